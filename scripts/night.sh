@@ -9,7 +9,7 @@
 #
 #     --quick        a tenth of each, to test this script
 #     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, data, fuzz, api, sign-in, programs, dashboard, kernel,
-#                    packages, databases, downloads, benchmarks
+#                    vpn, packages, databases, downloads, benchmarks
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
 # A part that can't run here prints a line `skipped: REASON`. The last line is one JSON object with the result of each part.
@@ -72,10 +72,17 @@ long_tests() {
     ./scripts/ci/next.sh || return
     echo "PROPTEST_RNG_SEED=$seed"
     PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --test logic --test rest || return
-    PANGOLIN_RELEASE="$fourth" cargo test --locked --workspace --test black_box --test serving -- --ignored --test-threads 8 --skip for_100000_requests || return
+    PANGOLIN_RELEASE="$fourth" cargo test --locked --workspace --test black_box --test serving -- --ignored --test-threads 8 --skip for_100000_requests --skip vpn:: || return
     # Without optimisation, the preview reaches its time limit.
     cargo test --locked --release --workspace --test black_box -- --ignored for_100000_requests || return
     PANGOLIN_RELEASE="$third" cargo test --locked --workspace --test black_box -- --ignored mixed_versions:: releases::
+}
+
+# These tests check times, so they run alone.
+vpn_tests() {
+    ./scripts/ci/install-tools.sh sshd
+    cargo build --locked --workspace --bins --tests || return
+    cargo test --locked --workspace --test black_box -- --ignored --test-threads 1 --nocapture vpn::
 }
 
 # with_postgres VERSION COMMAND...: runs it with Debian's package of this version, or else with that of conda-forge.
@@ -96,6 +103,7 @@ with_postgres() {
 
 if wanted simulator; then part simulator "$chaos" sim --json --seeds "$seeds"; fi
 if wanted tests; then part tests long_tests; fi
+if wanted vpn; then part vpn vpn_tests; fi
 if wanted planted-bugs; then part planted-bugs ./scripts/ci/planted-bugs.sh --seeds "$planted"; fi
 if wanted kills; then part kills "$chaos" kills --count "$kills" --out "$out/kills.json"; fi
 if wanted night; then

@@ -38,6 +38,7 @@ mod traefik;
 mod traffic;
 mod units;
 mod upgrade;
+mod vpn;
 mod wrong_date;
 
 #[path = "../layers/dns/tests/engine/mod.rs"]

@@ -176,6 +176,7 @@ fn facts(host: &HostName, request: usize) -> RequestFacts<'_> {
         link: None,
         token: None,
         personal_token: None,
+        network: Default::default(),
         token_in_basic: false,
         device: None,
         basic: None,

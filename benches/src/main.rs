@@ -61,6 +61,8 @@ enum Command {
     Visitor(tunnel::visitor::Options),
     /// Compare downloads, uploads and waiting times on slow and lossy lines with Newt and wireguard-go; needs root
     Line(tunnel::line::Options),
+    /// Compare a download through the VPN with wireguard-go, and measure the memory of profiles; needs root
+    Vpn,
     /// Measure how soon a site reconnects after node restarts, network failures and address changes; needs root
     Reconnect(reconnect::Options),
     /// Measure how soon thousands of sites reconnect at the same time; needs root
@@ -126,6 +128,7 @@ fn run(command: Command) -> Result<bool> {
             Command::Dns(options) => dns::run(&options),
             Command::Edge(options) => edge::run(&options).await,
             Command::Visitor(options) => tunnel::visitor::run(&options).await.map(|()| true),
+            Command::Vpn => tunnel::vpn::run().await,
             Command::Line(options) => tunnel::line::run(&options).await,
             Command::Reconnect(options) => reconnect::run(&options).await,
             Command::Storm(options) => storm::run(&options).await,

@@ -39,4 +39,5 @@ pub mod site;
 pub mod slowdown;
 pub mod testbed;
 pub mod verdict;
+pub mod vpn_device;
 pub mod wire;

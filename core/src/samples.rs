@@ -83,6 +83,7 @@ pub fn request<'a>(host: &'a HostName, path: &'a str, now: Timestamp) -> Request
         link: None,
         token: None,
         personal_token: None,
+        network: Default::default(),
         token_in_basic: false,
         device: None,
         basic: None,

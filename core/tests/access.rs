@@ -186,6 +186,7 @@ impl Facts {
             mail: fact("mail"),
             link: fact("link").map(|name| self.pass(name)),
             token: fact("token").map(|name| self.pass(name)),
+            network: Default::default(),
             token_in_basic: fact("basic") == Some("token"),
             basic: match fact("basic") {
                 Some("good") => Some(Basic::Correct),

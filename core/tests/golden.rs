@@ -16,8 +16,8 @@ use pangolin_core::{
         access::{
             AccessChange, AccessKey, AccessKeyKind, AccessSettings, AccountChange, AccountLink, Confirmation,
             CredentialId, Device, DeviceChange, IdentityChange, IdentityProvider, MailEncryption, MailServer,
-            Passkey, PeopleChange, PersonalToken, Profile, ProviderAnswer, RevokedCertificate, SecondFactor,
-            Session, SessionCheck, SharedSecret, SignIn, SignInRules, Totp,
+            NewProfile, Passkey, PeopleChange, PersonalToken, Profile, ProviderAnswer, RevokedCertificate,
+            SecondFactor, Session, SessionCheck, SharedSecret, SignIn, SignInRules, Totp, VpnChange,
         },
         alerts::{AlertsChange, ChannelProgress},
         certificates::{CertificatesChange, Issuer, OrderStep, Window},
@@ -100,6 +100,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::TimeReset { .. }
         | Body::DnsProvider(_)
         | Body::ControlHost(_)
+        | Body::Vpn(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
@@ -247,7 +248,26 @@ fn all_commands() -> Vec<Command> {
     ] {
         list.push(command(at, Body::ControlHost(Box::new(change))));
     }
+    list.extend(vpn().map(|change| command(at, Body::Vpn(Box::new(change)))));
     list
+}
+
+fn vpn() -> [VpnChange; 5] {
+    let (user, session) = (UserId(1), SessionId([1; 16]));
+    let profile = NewProfile {
+        user,
+        name: "phone".to_owned(),
+        public_key: TunnelKey([9; 32]),
+        until: Timestamp(9),
+        session: Some(session),
+    };
+    [
+        VpnChange::Enabled(crate::people::vpn::setup().into()),
+        VpnChange::ProfileAdded(profile),
+        VpnChange::ProfileUnlocked(user, session, "09".to_owned()),
+        VpnChange::Admitted(user, session, ResourceId(1), [192, 0, 2, 1].into()),
+        VpnChange::Disabled,
+    ]
 }
 
 fn database() -> DatabaseChange {

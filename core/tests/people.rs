@@ -24,6 +24,8 @@ use crate::facts::{
     sealed, slug,
 };
 
+pub(crate) mod vpn;
+
 const NOW: u64 = 1_000_000;
 const DAY: u64 = 86_400_000;
 const ADA: UserId = UserId(100);

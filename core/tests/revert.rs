@@ -515,6 +515,7 @@ fn admitted(state: &ClusterState, key: &Key, user: &Key, known: &str) -> Vec<boo
         link: (n / 16 == 8).then_some(pangolin_core::access::Pass::Known { until: None, has_uses: true }),
         token: None,
         personal_token: None,
+        network: Default::default(),
         token_in_basic: false,
         device: None,
         failures: 0,

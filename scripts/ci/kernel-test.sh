@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the tunnel backend `kernel` on Debian's kernel, in a QEMU guest without a network device. A node serves a page of a
-# site. Then the firewall is reloaded, the node is killed, and nft is removed (kernel-test/guest.sh).
+# site, also through the VPN. Then the firewall is reloaded, the node is killed, and nft is removed (kernel-test/guest.sh).
 #
 #     kernel-test.sh [DIR]     DIR contains the programs (default: target/debug)
 #
@@ -20,7 +20,7 @@ skip() {
 export PATH="$PATH:/usr/sbin:/sbin"
 [[ $(uname -m) == x86_64 ]] || skip "the kernel test needs x86-64"
 package="$(apt-cache depends linux-image-amd64 2> /dev/null | grep -om 1 'linux-image-[0-9].*')" || skip "the kernel test needs Debian"
-tools=(qemu-system-x86_64 busybox depmod xz nft curl)
+tools=(qemu-system-x86_64 busybox depmod xz nft curl wg-quick)
 ./scripts/ci/install-tools.sh "${tools[@]}"
 for tool in "${tools[@]}"; do
     command -v "$tool" > /dev/null || skip "$tool is not installed"
@@ -39,12 +39,16 @@ fi
 
 # The guest runs in its initial file system, which contains only these programs, their libraries, and the modules.
 mkdir -p "$root"/{bin,sbin,dev,proc,sys,run,tmp,modules}
-for program in "$programs"/{pangolind,pangolinctl,pangolin-connector} "$(command -v curl)" "$(command -v nft)" "$(command -v busybox)"; do
+for program in "$programs"/{pangolind,pangolinctl,pangolin-connector} "$(command -v curl)" "$(command -v nft)" "$(command -v busybox)" "$(command -v wg)" /bin/bash "$(command -v ip)"; do
     strip -o "$root/bin/${program##*/}" "$program"
     { ldd "$program" 2> /dev/null || true; } | awk '{ for (i = 1; i <= NF; i++) if ($i ~ /^\//) print $i }' |
         xargs -r cp --parents --dereference -t "$root"
 done
 mv "$root/bin/nft" "$root/sbin/"
+# Only the device of the VPN can find these.
+mkdir "$root/device"
+mv "$root/bin/ip" "$root/bin/wg" "$root/device/"
+cp "$(command -v wg-quick)" "$root/device/"
 number=100
 while read -r module; do
     xz --decompress --stdout --force "$module" > "$root/modules/$number.ko"

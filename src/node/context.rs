@@ -1,7 +1,8 @@
 //! Data that most tasks of a node need.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
+use arc_swap::ArcSwapOption;
 use pangolin_core::{
     ClusterState, NodeId,
     decide::database::{self, overview::DatabaseStatus},
@@ -10,6 +11,7 @@ use pangolin_core::{
 };
 use pangolin_peer::Peers;
 use pangolin_raft::Cluster;
+use pangolin_tunnel::gateway::Gateway;
 use pangolin_web::health::SignInHealth;
 
 use crate::{
@@ -48,6 +50,8 @@ pub struct NodeContext {
     pub join_checks: JoinChecks,
     /// What it knows about the agents of databases, as the leader.
     pub trackers: Trackers,
+    /// Its gateway of the VPN, while that runs.
+    pub gateway: Arc<ArcSwapOption<Gateway>>,
 }
 
 impl NodeContext {

@@ -104,6 +104,7 @@ use crate::{
             published_services::PublishedServices,
         },
         traefik::{TraefikFile, TraefikSync},
+        vpn::VpnTask,
     },
     watching::{
         alerts::Alerts,
@@ -114,8 +115,8 @@ use crate::{
         journal::Journal,
         metrics::{BoundMetrics, LayerSources, Sources},
         problems::{
-            ProblemWatch, SharedProblems, http3_ports::check_http3_ports, ports::check_ports,
-            targets::TargetProbes,
+            ProblemWatch, SharedProblems, ports::check_ports, targets::TargetProbes,
+            udp_ports::check_udp_ports,
         },
         reports::{
             ReportHandler, Reports,
@@ -325,6 +326,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         trackers: Default::default(),
         target_checks: Default::default(),
         uptime: Default::default(),
+        gateway: Default::default(),
     };
     let connections =
         Connections::new(&config, cluster.clone(), journal.clone(), keyring.clone(), tasks.traffic().clone());
@@ -577,8 +579,8 @@ async fn start_layers(
         tasks.spawn_traffic("traefik", syncing);
     }
     let checking =
-        check_http3_ports(core.ctx.clone(), edge.clone(), http3_ports(&core.config), shutdown.clone());
-    tasks.spawn("http3 ports", checking);
+        check_udp_ports(core.ctx.clone(), edge.clone(), http3_ports(&core.config), shutdown.clone());
+    tasks.spawn("udp ports", checking);
     let (serving, is_serving) = watch::channel(Some(false));
     // Before that, because the others might also be waiting for a report of this node.
     let reporter = Reporter {
@@ -607,6 +609,19 @@ async fn start_layers(
     }
     tasks.spawn_front("edge", edge_task.run(tasks.closing()));
     tasks.spawn_front("dns", dns_task.run(tasks.closing()));
+    let (file, endpoints) =
+        (EndpointsFile::new(core.config.state_dir.join("vpn-endpoints")), watch::Sender::default());
+    endpoints.send_replace(file.read());
+    tasks.spawn_traffic("vpn endpoints", file.keep(endpoints.subscribe(), shutdown.clone()));
+    let vpn = VpnTask {
+        ctx: core.ctx.clone(),
+        config: core.config.clone(),
+        keyring: keyring.clone(),
+        edge: edge.clone(),
+        endpoints,
+        stopping: core.stopping.clone(),
+    };
+    tasks.spawn_traffic("vpn", vpn.run(shutdown.clone()));
     serving.send_replace(Some(true));
     // This is set only once.
     let _ = core.layers.set(LayerSources {

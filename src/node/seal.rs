@@ -16,6 +16,12 @@ pub fn token(id: TokenId) -> String {
     format!("token|{id}")
 }
 
+/// The private key of a gateway of the VPN.
+#[must_use]
+pub fn gateway(index: usize) -> String {
+    format!("gateway|{index}")
+}
+
 /// The key that signs a DNS zone.
 #[must_use]
 pub fn zone_key(zone: &HostName) -> String {
@@ -62,6 +68,7 @@ pub fn place(state: &ClusterState, place: &SealedPlace) -> Option<String> {
         SealedPlace::Totp(user) => totp(*user),
         SealedPlace::IdentityProvider(id) => identity_provider(id),
         SealedPlace::RefreshToken(_, session) => refresh_token(*session),
+        SealedPlace::Gateway(index) => gateway(*index),
         SealedPlace::MailServer => MAIL_SERVER.to_owned(),
         SealedPlace::Password(key) => password(key),
         SealedPlace::ZoneKey(zone) | SealedPlace::NextZoneKey(zone) => zone_key(zone),

@@ -7,6 +7,7 @@
 //! keyring.sealed  keys that rotations have added to a keyring from the service manager
 //! recovery.pub    public half of the recovery key      backups/     encrypted copies of the state
 //! endpoints       last known addresses of Newts
+//! vpn-endpoints   the same for devices in the VPN
 //! connections     Postgres and Valkey from `init`, until the cluster has stored them
 //! history/        requests, visits, usage and outages
 //! first-settings  other settings from `init`, until the cluster has stored them

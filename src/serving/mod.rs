@@ -1,9 +1,10 @@
-//! Connects the plan with DNS, tunnels, the edge and Traefik.
+//! Connects the plan with DNS, tunnels, the edge, the VPN and Traefik.
 
 pub mod connectors;
 mod control_host;
 pub mod reconcile;
 pub mod relay;
 pub mod traefik;
+pub mod vpn;
 
 pub(crate) use control_host::ControlHost;

@@ -16,7 +16,7 @@ mod invitations;
 mod machines;
 mod mail;
 mod names;
-mod networks;
+pub(crate) mod networks;
 mod people;
 mod preview;
 mod problems;

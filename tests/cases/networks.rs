@@ -22,7 +22,7 @@ use pangolin_wire::{Client, ClusterStatus, CreateToken, CreatedToken, ProblemLis
 use crate::hosts::{TIMEOUT, wait_for};
 
 /// Sets up addresses, links and routes in a network.
-fn ip(network: &Network, batch: &str) {
+pub(crate) fn ip(network: &Network, batch: &str) {
     let mut command = tool("ip");
     command.args(["-batch", "-"]);
     network.enter(&mut command);
@@ -30,7 +30,7 @@ fn ip(network: &Network, batch: &str) {
 }
 
 /// Connects two networks: an interface in each, with its address.
-fn link([(a, a_name, a_address), (b, b_name, b_address)]: [(&Network, &str, &str); 2]) {
+pub(crate) fn link([(a, a_name, a_address), (b, b_name, b_address)]: [(&Network, &str, &str); 2]) {
     ip(a, &format!("link add {a_name} type veth peer name {b_name} netns {}\n", b.path().display()));
     for (network, name, address) in [(a, a_name, a_address), (b, b_name, b_address)] {
         ip(network, &format!("link set lo up\naddr add {address}/24 dev {name}\nlink set {name} up\n"));

@@ -58,7 +58,7 @@ async function createObjects(on, context) {
   await on.ctl('dns', 'record', 'add', 'walk.test', 'TXT', 'hello');
   const [name, headers] = ["It's new", [{ name: 'x-env', value: 'prod' }]];
   const within = (outer, values) => Object.fromEntries(Object.entries(values).map(([field, value]) => [`${outer}.${field}`, value]));
-  const rules = { allow: [], connections: 9, deny: [], idleSeconds: 9, perSource: 9, proxyProtocol: 'v2' };
+  const rules = { admitSeconds: null, allow: [], connections: 9, deny: [], idleSeconds: 9, perSource: 9, proxyProtocol: 'v2' };
   return {
     cluster: ['', { 'autopilot.removeAfterS': 86400, proxies: { '192.0.2.0/24': 'x-forwarded-for' }, regions: { '192.0.2.0/24': 'eu' }, operatorName: name, idleLimitSeconds: 7200 }],
     node: [(await on.api('GET', '/nodes')).nodes[0].nodeId, { sites: 5 }],
@@ -80,6 +80,7 @@ async function createObjects(on, context) {
         ...within('maintenance', { end: '2099-01-02T00:00:00.000Z', text: 'Soon' }),
       },
       { 'access.public': true, 'maintenance.start': '2099-01-01T00:00:00.000Z', ports: { tls: rules } },
+      { 'access.vpn': 'also', 'access.admitSeconds': 3600, privatePorts: { '22/tcp': rules } },
     ],
     target: [
       targetId,

@@ -20,7 +20,7 @@ use super::{
 use crate::{check::Check, edge::http3, print_line, sample::round};
 
 /// Rates of the lines in Mbit/s, including all headers.
-const FAST_LINE: f64 = 200.0;
+pub(super) const FAST_LINE: f64 = 200.0;
 const SLOW_LINE: f64 = 20.0;
 const USUAL: Conditions = Conditions { loss: 0.0, delay_ms: 20 };
 /// The systems that have targets.
@@ -136,7 +136,7 @@ fn ours(figures: &BTreeMap<System, f64>) -> impl Iterator<Item = (System, f64)> 
     OURS.into_iter().filter_map(|system| Some((system, *figures.get(&system)?)))
 }
 
-fn quality(mbit: f64, Conditions { loss, delay_ms }: Conditions) -> Quality {
+pub(super) fn quality(mbit: f64, Conditions { loss, delay_ms }: Conditions) -> Quality {
     Quality {
         delay: Duration::from_millis(delay_ms) / 2,
         loss,

@@ -11,6 +11,7 @@ mod setup;
 mod system;
 mod transfers;
 pub(crate) mod visitor;
+pub(crate) mod vpn;
 
 use std::{collections::BTreeMap, process::Command, time::Duration};
 

@@ -15,7 +15,7 @@ use crate::{
     device, dns, domain, events,
     failure::Failure,
     journal, key, keyring, leader, mail, manifest, node, org, port, provider, provisioning_key, proxy,
-    publish, resource, revert, role, service, settings, site, status, target, token, upgrade, user, why,
+    publish, resource, revert, role, service, settings, site, status, target, token, upgrade, user, vpn, why,
 };
 
 #[derive(Debug, Parser)]
@@ -161,6 +161,9 @@ pub(crate) enum Command {
     /// Manage the devices of people, which applications can require
     #[command(subcommand)]
     Device(device::Verb),
+    /// Manage private access with WireGuard: gateways, and the profiles of people
+    #[command(subcommand)]
+    Vpn(vpn::Verb),
     /// Manage identity providers, with which people sign in
     #[command(subcommand)]
     Provider(provider::Verb),

@@ -3,7 +3,6 @@
 use std::{
     fs::File,
     io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -26,6 +25,7 @@ use crate::{
     failure::Failure,
     names,
     print::{self, cell},
+    secret,
     session::{Session, read},
 };
 
@@ -113,17 +113,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 
 async fn add(session: &Session, args: &Add) -> Result<(), Failure> {
     let path = args.file.clone().unwrap_or_else(|| file_name(&args.user, &args.name));
-    // The response is the only copy of the key, so the file must exist before the request.
-    let file = File::options().write(true).create_new(true).mode(0o600).open(&path).map_err(|error| {
-        Failure::usage(format!("can't create {}: {error}", path.display()))
-            .hint("Name a new file with --file.")
-    })?;
-    let saved = save(session, args, (file, &path)).await;
-    if saved.is_err() {
-        // The first error is the one to report.
-        let _ = std::fs::remove_file(&path);
-    }
-    let CreatedDevice { device, password, .. } = saved?;
+    let CreatedDevice { device, password, .. } =
+        secret::with_new_file(&path, "--file", async |file| save(session, args, (file, &path)).await).await?;
     if session.is_json() {
         let mut data = crate::session::json(&device)?;
         (data["file"], data["password"]) = (path.display().to_string().into(), password.into());

@@ -60,6 +60,7 @@ mod token;
 mod upgrade;
 mod usage;
 mod user;
+mod vpn;
 mod what_if;
 mod whoami;
 mod why;
@@ -148,6 +149,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Org(verb) => org::run(session, verb).await,
         Command::User(verb) => user::run(session, verb).await,
         Command::Device(verb) => device::run(session, verb).await,
+        Command::Vpn(verb) => vpn::run(session, verb).await,
         Command::Provider(verb) => provider::run(session, verb).await,
         Command::Alert(verb) => alert::run(session, verb).await,
         Command::Mail(verb) => mail::run(session, verb).await,

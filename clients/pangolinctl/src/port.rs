@@ -3,7 +3,10 @@
 use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
 use pangolin_core::{
-    model::traffic::{self, PortKind},
+    model::{
+        access::ADMIT_SECONDS_MAX,
+        traffic::{self, PortKind},
+    },
     values::typed::network,
 };
 use pangolin_wire::{
@@ -26,9 +29,21 @@ pub(crate) enum Verb {
     /// connections for the resource's name to its targets with the method tcp, without decrypting them. Ports below
     /// 1024 need CAP_NET_BIND_SERVICE, which the systemd unit grants. A port that another program uses on a node is
     /// refused.
-    Open(Open),
+    Open {
+        #[command(flatten)]
+        open: Open,
+        /// Open it only inside the VPN, for the users with access to the resource
+        #[arg(long, conflicts_with = "admit")]
+        private: bool,
+    },
     /// Change the given rules of an open port and keep the others
-    Update(Open),
+    Update {
+        #[command(flatten)]
+        open: Open,
+        /// End all admissions of networks. The port then needs --allow
+        #[arg(long, conflicts_with = "admit")]
+        no_admit: bool,
+    },
     /// Close a port and end its connections
     Close {
         /// Port, such as 25565/tcp, 53/udp or tls
@@ -55,6 +70,9 @@ pub(crate) struct Open {
     /// Allow only clients from this network (can be repeated)
     #[arg(long, value_name = "NETWORK", value_parser = network)]
     allow: Vec<IpNet>,
+    /// Let users with access to the resource admit their network for this time, such as 12h. Others then need --allow
+    #[arg(long, value_name = "TIME", value_parser = admit_seconds)]
+    admit: Option<u32>,
     /// Reject clients from this network (can be repeated)
     #[arg(long, value_name = "NETWORK", value_parser = network)]
     deny: Vec<IpNet>,
@@ -88,11 +106,13 @@ impl From<ProxyProtocol> for traffic::ProxyProtocol {
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Open(open) => {
+        Verb::Open { open, private } => {
             let id = names::resource(session, &open.resource).await?;
             let request = OpenPort {
                 port: open.port.to_string(),
                 proxy_protocol: open.proxy_protocol.map(Into::into),
+                private,
+                admit_seconds: open.admit,
                 allow: open.allow,
                 deny: open.deny,
                 connections: open.connections,
@@ -101,17 +121,18 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             };
             let opened = session.send(PutPort(id), &request).await?;
             session.done(&opened)?;
-            if open.port != PortKind::Tls && !session.is_json() {
+            if open.port != PortKind::Tls && !private && !session.is_json() {
                 print::line(&firewall_reminder(open.port))?;
             }
             session.warn(&session.parse::<Port>(&opened)?.warning);
             Ok(())
         }
-        Verb::Update(open) => {
+        Verb::Update { open, no_admit } => {
             let id = names::resource(session, &open.resource).await?;
             let request = UpdatePort {
                 port: open.port.to_string(),
                 proxy_protocol: open.proxy_protocol.map(|version| Some(version.into())),
+                admit_seconds: (no_admit || open.admit.is_some()).then_some(open.admit),
                 allow: (!open.allow.is_empty()).then_some(open.allow),
                 deny: (!open.deny.is_empty()).then_some(open.deny),
                 connections: open.connections,
@@ -140,6 +161,15 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     }
 }
 
+/// Parses the time of `--admit`.
+pub(crate) fn admit_seconds(text: &str) -> Result<u32, String> {
+    let seconds =
+        u32::try_from(crate::args::duration(text).map_err(|error| error.to_string())?.as_secs()).ok();
+    seconds
+        .filter(|seconds| (1..=ADMIT_SECONDS_MAX).contains(seconds))
+        .ok_or_else(|| format!("use 1s to {}d", ADMIT_SECONDS_MAX / 86_400))
+}
+
 /// Parses the number of a port.
 pub(crate) fn port_number(text: &str) -> Result<u16, String> {
     text.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("invalid port {text:?}: use 1 to 65535"))
@@ -152,11 +182,15 @@ pub(crate) fn firewall_reminder(port: impl std::fmt::Display) -> String {
 
 fn row(port: &Port) -> [comfy_table::Cell; 7] {
     let proxy = port.proxy_protocol.map_or_else(|| "-".to_owned(), print::word);
+    let ways = [port.private.then_some("VPN only"), port.admit_seconds.map(|_| "admitted networks")];
+    let allow = Vec::from_iter(
+        ways.into_iter().flatten().map(str::to_owned).chain(port.allow.iter().map(ToString::to_string)),
+    );
     [
         cell(&port.port),
         cell(&port.full_domain),
         cell(proxy),
-        cell(print::list(&port.allow)),
+        cell(print::list(&allow)),
         cell(print::list(&port.deny)),
         cell(format!("{} ({} per source)", port.connections, port.per_source)),
         cell(format!("{} s", port.idle_seconds)),

@@ -201,6 +201,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("traffic", traffic),
                     ("maintenance", maintenance::describe(&resource.maintenance)),
                     ("ports", list(&resource.ports)),
+                    ("private ports", list(&resource.private_ports)),
                     ("request headers", fields(&resource.request_headers)),
                     ("response headers", fields(&resource.response_headers)),
                     ("redirects", list(&resource.redirects.iter().map(redirect).collect::<Vec<_>>())),

@@ -2,7 +2,9 @@
 //! can read the command line.
 
 use std::{
+    fs::File,
     io::{self, BufRead as _, Read as _, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -104,6 +106,21 @@ pub(crate) fn ask(question: &str) -> Result<String, Failure> {
     set(&before)?;
     read.map_err(failed)?;
     Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Creates a file that only its owner can read, and removes it if `write` fails. A response can be the only copy of a key, so the
+/// file must exist before the request. `option` names the file.
+pub(crate) async fn with_new_file<T>(
+    path: &Path,
+    option: &str,
+    write: impl AsyncFnOnce(File) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path).map_err(|error| {
+        Failure::usage(format!("can't create {}: {error}", path.display()))
+            .hint(format!("Name a new file with {option}."))
+    })?;
+    // The first error is the one to report.
+    write(file).await.inspect_err(|_| drop(std::fs::remove_file(path)))
 }
 
 #[cfg(test)]

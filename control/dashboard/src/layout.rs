@@ -81,7 +81,7 @@ const MENU: [MenuEntry; 6] = [
         icon: "M7 6a3 3 0 1 0 6 0a3 3 0 1 0-6 0M4 17c0-6 12-6 12 0",
         ..entry(
             "People",
-            &["/people", "/access", "/roles", "/keys", "/devices", "/identity"],
+            &["/people", "/access", "/roles", "/keys", "/devices", "/identity", "/vpn"],
             &["mail", "provider"],
         )
     },

@@ -7,3 +7,4 @@ pub mod passkey;
 pub mod password;
 pub mod recovery;
 pub mod totp;
+pub mod wireguard;

@@ -1,9 +1,11 @@
 //! Access methods: one that succeeds is enough, and one that fails does not block the others.
 
 use super::{
-    Access, AccessPolicy, AccessResult, Basic, FAILURES_MAX, Member, Pass, RequestFacts, RequestKind, Session,
+    Access, AccessPolicy, AccessResult, Basic, FAILURES_MAX, Member, Pass, RequestFacts, RequestKind,
+    Session,
+    vpn::{LOCKED_PROFILE, NO_PROFILE},
 };
-use crate::model::access::{ADMINISTRATORS, includes_guest};
+use crate::model::access::{ADMINISTRATORS, VpnAccess, includes_guest};
 
 /// The name of the user, if the credentials contain one, or the reason why they give no access.
 type Checked = Result<Option<String>, Rejection>;
@@ -25,6 +27,8 @@ enum Rejection {
 const ACCESS_TOKEN: &str = "access token";
 const PERSONAL_TOKEN: &str = "personal token";
 
+const PROFILE: &str = "VPN profile";
+
 /// Checks all credentials of a request.
 pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessResult {
     let because = AccessResult::because;
@@ -37,6 +41,18 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
             false => because(Access::Deny, "origin not allowed"),
         };
     }
+    if policy.vpn == VpnAccess::Only {
+        match request.network.profile.map(|own| profile(policy, request, own)) {
+            None => return because(Access::Deny, NO_PROFILE),
+            Some(Err(
+                Rejection::Rejected(why)
+                | Rejection::Forbidden(why)
+                | Rejection::Blocked(why)
+                | Rejection::Unsure(why),
+            )) => return because(Access::Deny, why),
+            Some(Ok(_)) => {}
+        }
+    }
     let shared = |accepted, entered: Option<u64>, texts: [&'static str; 3]| {
         entered.map(|entered| (texts[0], shared_secret(policy, accepted, entered, [texts[1], texts[2]])))
     };
@@ -47,6 +63,7 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
             .session
             .filter(|_| !policy.users.is_empty())
             .map(|session| ("signed in", user(policy, request, session))),
+        own_profile(policy, request).map(|own| (PROFILE, profile(policy, request, own))),
         shared(policy.pin, request.pin, ["PIN", "PIN changed", "PIN no longer accepted"]),
         shared(
             policy.password,
@@ -76,6 +93,11 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
             ];
             (ACCESS_TOKEN, pass(request, token, texts))
         }),
+        request
+            .network
+            .admitted_until
+            .filter(|until| policy.admits_networks && *until > request.now)
+            .map(|_| ("admitted network", not_embedded(policy, request).map(|()| None))),
     ];
     let mut problem = None;
     for (method, checked) in checked.into_iter().flatten() {
@@ -177,7 +199,46 @@ fn user(policy: &AccessPolicy, request: &RequestFacts<'_>, session: Session<'_>)
     Ok(Some(user.to_owned()))
 }
 
+/// Returns the profile of a request if it counts. The cookie of another person overrides it.
+fn own_profile<'a>(policy: &AccessPolicy, request: &RequestFacts<'a>) -> Option<Session<'a>> {
+    request.network.profile.filter(|profile| match (profile, request.session) {
+        _ if policy.vpn == VpnAccess::Off => false,
+        (Session::Open { user: own, .. }, Some(Session::Open { user, until, .. })) => {
+            *own == user || until <= request.now
+        }
+        _ => true,
+    })
+}
+
+fn profile(policy: &AccessPolicy, request: &RequestFacts<'_>, profile: Session<'_>) -> Checked {
+    let Session::Open { user: name, roles, until, .. } = profile else {
+        return Err(Rejection::Rejected("VPN profile removed"));
+    };
+    if policy.users.is_empty() || !is_listed(&policy.users, name, roles) {
+        // Another person can still sign in on this device.
+        return Err(Rejection::Rejected("no permission"));
+    }
+    if until <= request.now {
+        return Err(Rejection::Rejected(LOCKED_PROFILE));
+    }
+    not_embedded(policy, request).and_then(|()| user(policy, request, profile))
+}
+
+/// Every page in a browser can use its tunnel and its network. So these count only where a cookie with `SameSite=Lax` would.
+fn not_embedded(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Result<(), Rejection> {
+    match request.network.is_embedded && !has_allowed_origin(policy, request) {
+        true => Err(Rejection::Forbidden("origin not allowed")),
+        false => Ok(()),
+    }
+}
+
 impl AccessPolicy {
+    /// Returns whether the VPN profile of a request names its user.
+    #[must_use]
+    pub fn accepts_profile(&self, request: &RequestFacts<'_>) -> bool {
+        own_profile(self, request).is_some_and(|own| profile(self, request, own).is_ok())
+    }
+
     /// Returns whether the personal token of a request gives access. It is preferred to all other credentials.
     #[must_use]
     pub fn accepts_personal_token(&self, request: &RequestFacts<'_>) -> bool {

@@ -143,7 +143,13 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Result
     if policy.isolated_grace.is_some_and(|grace| request.isolated > grace) {
         return Err(DeviceProblem::Isolated);
     }
-    let sessions = [request.session, request.personal_token].into_iter().flatten();
+    let sessions = [
+        request.session,
+        request.personal_token,
+        request.network.profile.filter(|_| policy.accepts_profile(request)),
+    ]
+    .into_iter()
+    .flatten();
     let users = sessions.filter_map(|session| match session {
         Session::Open { user, until, .. } if until > request.now => Some(user),
         _ => None,

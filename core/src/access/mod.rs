@@ -9,6 +9,7 @@ pub mod principal;
 mod review;
 mod rules;
 pub mod sign_in;
+pub mod vpn;
 
 use std::{fmt, net::IpAddr, time::Duration};
 
@@ -22,7 +23,7 @@ pub use rules::is_private;
 use crate::{
     access::device::DeviceProblem,
     model::{
-        access::ISOLATED_GRACE,
+        access::{ISOLATED_GRACE, VpnAccess},
         rules::{Action, PathError, Rule, Values},
     },
     values::{HostName, Timestamp},
@@ -54,6 +55,10 @@ pub struct AccessPolicy {
     pub second_factor: bool,
     /// Visitors also need a known device, unless a rule allows the request.
     pub device: bool,
+    /// Whether the VPN profiles of these users are accepted or required.
+    pub vpn: VpnAccess,
+    /// Whether admitted networks have access.
+    pub admits_networks: bool,
     /// Time without requests after which a session ends.
     pub idle_limit: Option<Duration>,
     /// Time for which an isolated node accepts credentials that might have been revoked. `None`: unlimited.
@@ -76,6 +81,8 @@ impl Default for AccessPolicy {
             basic: false,
             second_factor: false,
             device: false,
+            vpn: VpnAccess::Off,
+            admits_networks: false,
             idle_limit: None,
             isolated_grace: Some(ISOLATED_GRACE),
             origins: Vec::new(),
@@ -245,6 +252,8 @@ pub struct RequestFacts<'a> {
     pub basic: Option<Basic>,
     /// The device behind the client certificate.
     pub device: Option<&'a ClientDevice>,
+    /// The VPN profile, and the admission of the client's network.
+    pub network: vpn::NetworkFacts<'a>,
     /// Number of failed attempts of this client and account.
     pub failures: u32,
     /// Time since the last contact with the leader.
@@ -331,7 +340,7 @@ pub fn check_access(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
     };
     match found {
         Some((Action::Deny, reason)) => AccessResult { access: Access::Deny, reason },
-        Some((Action::Allow, reason)) => {
+        Some((Action::Allow, reason)) if policy.vpn != VpnAccess::Only => {
             // The service gets the name of a user who would have access without the rule, too.
             let user = match without_rules(policy, request).access {
                 Access::Allow(user) => user,

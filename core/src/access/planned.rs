@@ -10,7 +10,7 @@ use super::AccessPolicy;
 use crate::{
     access::sign_in::PlannedSignIn,
     model::{
-        access::{AccessKey, AccessSettings, PlannedDevices},
+        access::{AccessKey, AccessSettings, PlannedDevices, VpnAccess},
         rules::ParsedRule,
     },
 };
@@ -59,6 +59,10 @@ pub struct PlannedAccess {
     pub rule_limits: Vec<Vec<String>>,
     /// Whether a known device is required, and the authorities of devices.
     pub devices: PlannedDevices,
+    /// Whether VPN profiles are accepted or required.
+    pub vpn: VpnAccess,
+    /// Whether admitted networks can use the web application.
+    pub admits_networks: bool,
 }
 
 impl PlannedAccess {
@@ -73,6 +77,8 @@ impl PlannedAccess {
             rule_limits: crate::model::AccessSpec::parse_rule_limits(&self.rule_limits)
                 .map_err(|error| error.to_string())?,
             device: self.devices.required,
+            vpn: self.vpn,
+            admits_networks: self.admits_networks,
             ..policy
         })
     }

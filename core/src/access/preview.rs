@@ -11,6 +11,7 @@ use super::{
     check_access,
     device::{self, ClientDevice},
     sign_in::roles_in,
+    vpn::NetworkFacts,
 };
 use crate::{
     model::{
@@ -52,6 +53,9 @@ impl LoggedCredentials {
             is_preflight: request.kind == RequestKind::Preflight,
             is_cross_origin: request.cross_origin,
             overrides_method: request.method_override.is_some(),
+            profile_factors: factors(request.network.profile),
+            is_admitted: request.network.admitted_until.is_some_and(|until| until > request.now),
+            is_embedded: request.network.is_embedded,
         }
     }
 }
@@ -258,6 +262,11 @@ impl<'a> Replay<'a> {
             token_in_basic: logged.token_in_basic,
             basic: None,
             device: (logged.has_device == Some(true)).then_some(&device),
+            network: NetworkFacts {
+                profile: session(logged.profile_factors),
+                admitted_until: logged.is_admitted.then_some(FOREVER),
+                is_embedded: logged.is_embedded,
+            },
             failures: 0,
             isolated: Duration::ZERO,
         };

@@ -4,11 +4,11 @@ use crate::{
     access::{Member, is_listed},
     model::{
         UsersSpec,
-        access::{ADMINISTRATORS, MEMBERS},
+        access::{ADMINISTRATORS, MEMBERS, Session},
         record::{Resource, User},
     },
     state::ClusterState,
-    values::{ResourceId, Slug},
+    values::{ResourceId, Slug, Timestamp},
 };
 
 /// Who can access a resource with an account, for the access check.
@@ -64,11 +64,22 @@ pub fn roles_in(state: &ClusterState, user: &User, org: &Slug) -> Vec<String> {
 
 /// Returns the enabled resources that a user can open after signing in. Rules and requirements can still refuse a request.
 pub fn applications_of<'a>(state: &'a ClusterState, user: &'a User) -> impl Iterator<Item = &'a Resource> {
-    let is_active = !state.is_suspended(user.id);
-    state.resources().values().filter(move |resource| {
-        let allows =
-            |sign_in: PlannedSignIn| sign_in.allows(&user.email, &roles_in(state, user, &resource.org));
-        is_active && resource.enabled && PlannedSignIn::of(state, resource).is_some_and(allows)
+    state.resources().values().filter(move |resource| has_access(state, user, resource))
+}
+
+/// Returns whether a resource is one of the [applications](applications_of) of a user.
+#[must_use]
+pub fn has_access(state: &ClusterState, user: &User, resource: &Resource) -> bool {
+    let allows = |sign_in: PlannedSignIn| sign_in.allows(&user.email, &roles_in(state, user, &resource.org));
+    resource.enabled && !state.is_suspended(user.id) && PlannedSignIn::of(state, resource).is_some_and(allows)
+}
+
+/// Returns until when a session counts in an organisation.
+#[must_use]
+pub fn session_end(state: &ClusterState, session: &Session, org: &Slug) -> Timestamp {
+    let limit = state.org_spec(org).and_then(|org| org.session_limit_seconds);
+    limit.map_or(session.until, |limit| {
+        session.until.min(session.created + std::time::Duration::from_secs(limit.into()))
     })
 }
 

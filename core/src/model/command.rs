@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     model::{
         Batch,
-        access::{AccessChange, AccountChange, Confirmation, DeviceChange, IdentityChange, PeopleChange},
+        access::{
+            AccessChange, AccountChange, Confirmation, DeviceChange, IdentityChange, PeopleChange, VpnChange,
+        },
         alerts::AlertsChange,
         certificates::CertificatesChange,
         cluster::{keyring::KeyringChange, node_authority::AuthorityChange, tunnels::TunnelsChange},
@@ -323,6 +325,8 @@ pub enum Body {
     DnsProvider(Box<ProviderChange>),
     /// The control host gets another name.
     ControlHost(Box<crate::model::cluster::control_host::ControlHostChange>),
+    /// Gateways, profiles and admitted networks.
+    Vpn(Box<VpnChange>),
 }
 
 impl Body {
@@ -389,6 +393,7 @@ impl Body {
             Self::Alerts(_) => "Alerts",
             Self::DnsProvider(_) => "DnsProvider",
             Self::ControlHost(_) => "ControlHost",
+            Self::Vpn(_) => "Vpn",
             Self::Database(_) => "Database",
             Self::RecoveryKeyCreated { .. } => "RecoveryKeyCreated",
             Self::TimeReset { .. } => "TimeReset",
@@ -419,7 +424,8 @@ impl Body {
             Self::RecoveryKeyCreated { .. }
             | Self::TimeReset { .. }
             | Self::DnsProvider(_)
-            | Self::ControlHost(_) => feature::FIFTH,
+            | Self::ControlHost(_)
+            | Self::Vpn(_) => feature::FIFTH,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

@@ -194,10 +194,12 @@ pub struct Report {
     pub served_targets: BTreeSet<TargetId>,
     /// The UDP addresses at which it accepts HTTP/3.
     pub http3_ports: BTreeSet<SocketAddr>,
-    /// Whether those of other nodes have responded to it.
-    pub http3_checks: BTreeMap<SocketAddr, bool>,
+    /// Whether those of other nodes, and their gateways, have responded to it.
+    pub udp_checks: BTreeMap<SocketAddr, bool>,
     /// Why a certificate authority could not connect to port 443 of the only node. No other host has done so since.
     pub authority_error: Option<String>,
+    /// If it is a gateway: the UDP addresses that other nodes can test, or why it can't start.
+    pub gateway: Option<Result<BTreeSet<SocketAddr>, String>>,
 }
 
 /// An address of an interface of a node's host.
@@ -293,8 +295,9 @@ impl Report {
             failing_targets: BTreeMap::new(),
             served_targets: BTreeSet::new(),
             http3_ports: BTreeSet::new(),
-            http3_checks: BTreeMap::new(),
+            udp_checks: BTreeMap::new(),
             authority_error: None,
+            gateway: None,
             public_ports: BTreeMap::new(),
             delegations: BTreeMap::new(),
             traefik: None,

@@ -84,6 +84,8 @@ pub(super) fn plan(
         guests: shared.guests.intern(guests),
         cluster_requests_per_minute: access.cluster_requests_per_minute,
         rule_limits: access.rule_limits.clone(),
+        vpn: access.vpn,
+        admits_networks: access.admit_seconds.is_some(),
         devices: PlannedDevices {
             required: access.device,
             authorities: shared.authorities.intern(authorities),

@@ -41,6 +41,7 @@ impl ClusterState {
             direct_names,
             accesses: Accesses { settings: access_settings, keys: access_keys },
             specs,
+            vpn,
             // Only the parts of a plan that are always derived again read these.
             revision: _,
             cluster: _,
@@ -103,6 +104,10 @@ impl ClusterState {
         if *nodes != after.nodes {
             (found.outdated.names, found.outdated.sites) = (Keys::All, Keys::All);
         }
+        if (&vpn.setup, vpn.is_enabled) != (&after.vpn.setup, after.vpn.is_enabled) {
+            found.outdated.names = Keys::All;
+        }
+        changed(&vpn.offsets, &after.vpn.offsets).for_each(|id| found.add_resource(*id));
         if *issuance != after.issuance || *direct_names != after.direct_names {
             found.outdated.add_issuance_names(self);
             found.outdated.add_issuance_names(after);

@@ -7,7 +7,10 @@ use super::{
     dns::{NAME_SERVER_TTL, Serving, addresses_of, nodes_by_region, nodes_in_order, service_binding},
 };
 use crate::{
-    model::record::{Node, RecordData, RecordKind, Settings},
+    model::{
+        access::VPN_TTL,
+        record::{Node, RecordData, RecordKind, Settings},
+    },
     state::{
         ClusterState,
         zones::{apexes, name_server_nodes},
@@ -107,7 +110,14 @@ impl<'a> NamePlanner<'a> {
             self.add_service(&mut sets, None, has_secondaries);
         }
         if let Some(resource) = self.state.resource_at(name).filter(|resource| resource.enabled) {
-            self.add_service(&mut sets, Some(resource.id), has_secondaries);
+            match super::vpn::public_answer(self.state, resource.id) {
+                Some(addresses) => {
+                    let set =
+                        PlannedSet { ttl: VPN_TTL, data: addresses.into_iter().map(RecordData::A).collect() };
+                    Arc::make_mut(&mut sets.general).insert(RecordKind::A, set);
+                }
+                None => self.add_service(&mut sets, Some(resource.id), has_secondaries),
+            }
         }
         let is_apex = *name == zone.apex;
         let more_servers = self.add_written(&mut sets, name, is_apex);

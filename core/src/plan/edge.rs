@@ -18,7 +18,7 @@ use super::{
 use crate::{
     access::PlannedAccess,
     model::{
-        Der, Key, MaintenanceSpec, Operator, PortName, Spec, TargetSpec,
+        Der, Key, MaintenanceSpec, Operator, PortName, PortSpec, Spec, TargetSpec,
         record::{Method, NodeRole, Resource, Sealed, Target},
         routing::{HeaderFields, PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
@@ -106,6 +106,8 @@ pub struct PlannedPort {
     pub kind: PortKind,
     /// Allowed clients, and limits.
     pub rules: PortRules,
+    /// Whether admitted networks can connect. An empty list of allowed ones then means nobody.
+    pub admits_networks: bool,
     /// Destination of connections.
     pub route: Route,
 }
@@ -145,6 +147,8 @@ pub struct EdgePlan {
     pub placements: SharedMap<SiteId, Vec<NodeId>>,
     /// Open ports of enabled resources, by resource and port.
     pub ports: Vec<PlannedPort>,
+    /// Their private ports, which have no listener.
+    pub private_ports: Vec<PlannedPort>,
     /// Enabled sites whose targets nodes reach directly.
     pub local_sites: SharedMap<SiteId, LocalSite>,
     /// Addresses of this node, and the tunnel network. Targets of local sites can't have such an address.
@@ -212,6 +216,7 @@ pub(super) fn plan(
         proofs: edge_proofs(state.issuance()),
         placements: plan.placements,
         ports: plan.ports,
+        private_ports: plan.private_ports,
         local_sites: plan.local_sites,
         own_networks: own_networks(state, node),
         unlogged: plan.unlogged,
@@ -246,7 +251,9 @@ fn update_routes(
 
 /// Replaces the ports and the options of resources.
 fn update_resources(plan: &mut EdgePlan, state: &ClusterState, resources: &BTreeSet<ResourceId>) {
-    plan.ports.retain(|port| !resources.contains(&port.route.resource));
+    for ports in [&mut plan.ports, &mut plan.private_ports] {
+        ports.retain(|port| !resources.contains(&port.route.resource));
+    }
     for id in resources {
         plan.unlogged.remove(id);
         plan.maintenance.remove(id);
@@ -263,19 +270,24 @@ fn update_resources(plan: &mut EdgePlan, state: &ClusterState, resources: &BTree
         if !spec.middlewares.is_empty() {
             plan.middlewares.insert(*id, spec.middlewares.clone());
         }
-        for (&PortName(kind), port) in spec.ports.iter().filter(|_| resource.enabled) {
-            let targets = port_targets(state, *id, kind);
-            let route = route(state, resource, |target| targets.contains(&target.id));
-            plan.ports.push(PlannedPort {
+        let planned = |(&PortName(kind), port): (&PortName, &PortSpec)| {
+            let targets = state.port_targets(*id, kind);
+            PlannedPort {
                 host: resource.host.clone(),
                 kind,
                 rules: port.rules(kind),
-                route,
-            });
+                admits_networks: port.admit_seconds.is_some(),
+                route: route(state, resource, |target| targets.contains(&target.id)),
+            }
+        };
+        if resource.enabled {
+            plan.ports.extend(spec.ports.iter().map(planned));
+            plan.private_ports.extend(spec.private_ports.iter().map(planned));
         }
     }
     // The sort is stable, so the ports of a resource keep their order.
     plan.ports.sort_by_key(|port| port.route.resource);
+    plan.private_ports.sort_by_key(|port| port.route.resource);
 }
 
 /// Returns whether a resource refuses some of the clients that connect to its name.
@@ -328,28 +340,17 @@ fn local_site(state: &ClusterState, site: SiteId) -> Option<LocalSite> {
     Some(LocalSite { nodes, targets, former })
 }
 
-/// Returns the targets that receive the traffic of a port, also disabled ones: those with this public port, or else those
-/// without one.
-#[must_use]
-pub fn port_targets(state: &ClusterState, resource: ResourceId, kind: PortKind) -> BTreeSet<TargetId> {
-    let with = |public_port: Option<u16>| -> BTreeSet<TargetId> {
-        let targets = state.targets_of(resource).filter(|target| target.method == kind.target_method());
-        let ids = targets.map(|target| target.id);
-        ids.filter(|id| state.target_spec(*id).and_then(|spec| spec.public_port) == public_port).collect()
-    };
-    Some(with(kind.number())).filter(|own| !own.is_empty()).unwrap_or_else(|| with(None))
-}
-
-/// Returns the open ports whose traffic a target receives.
+/// Returns the public and private ports whose traffic a target receives.
 pub(crate) fn ports_to<'a>(
     state: &'a ClusterState,
     target: &'a Target,
 ) -> impl Iterator<Item = PortKind> + 'a {
     let public_port = state.target_spec(target.id).and_then(|spec| spec.public_port);
-    let ports = state.ports_of(target.resource).filter(|kind| kind.target_method() == target.method);
+    let ports = state.ports_of(target.resource).chain(state.private_ports_of(target.resource));
+    let ports = ports.filter(|kind| kind.target_method() == target.method);
     ports.filter(move |kind| match public_port {
         Some(_) => kind.number() == public_port,
-        None => port_targets(state, target.resource, *kind).contains(&target.id),
+        None => state.port_targets(target.resource, *kind).contains(&target.id),
     })
 }
 

@@ -16,6 +16,7 @@ mod peers;
 mod planner;
 mod shared_map;
 mod tunnel;
+pub mod vpn;
 
 pub(crate) use challenges::challenge_obstacle;
 pub use challenges::{PlannedProof, challenge_names};
@@ -23,7 +24,7 @@ pub use dns::{DnsPlan, NameSets, PlannedSet, RecordSets, ZonePlan};
 pub(crate) use dns::{NAME_SERVER_TTL, Serving, addresses_of, nodes_in_order};
 pub use edge::{
     EdgePlan, LocalSite, PlannedCertificate, PlannedPort, Route, RouteTarget, Verification, is_routed,
-    port_targets, refuses_some, serving_resource,
+    refuses_some, serving_resource,
 };
 pub(crate) use edge::{blocks_wildcard, ports_to};
 pub use interner::Interner;

@@ -84,7 +84,7 @@ impl Outdated {
         let hosts =
             || state.resources().values().map(|resource| &resource.host).chain(edge.routes.keys()).cloned();
         let resources = || {
-            let ports = edge.ports.iter().map(|port| &port.route.resource);
+            let ports = edge.ports.iter().chain(&edge.private_ports).map(|port| &port.route.resource);
             let planned =
                 ports.chain(&edge.unlogged).chain(edge.maintenance.keys()).chain(edge.middlewares.keys());
             state.resources().keys().chain(planned).copied()

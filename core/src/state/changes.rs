@@ -13,6 +13,7 @@ mod keyring;
 mod problems;
 pub(super) mod settings;
 mod tunnels;
+mod vpn;
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
@@ -85,6 +86,7 @@ impl ClusterState {
         changes.problems();
         changes.databases();
         changes.dns_providers();
+        changes.vpn();
         changes.found
     }
 

@@ -70,7 +70,27 @@ impl ClusterState {
                 .map_or_else(|| token.name.clone(), |only| format!("{} (only {})", token.name, only.host));
             Credential { until: token.until, ..entry(id, &name, Some(token.created)) }
         });
-        password.into_iter().chain(authenticator).chain(passkeys).chain(links).chain(tokens).collect()
+        let profiles = self.profiles_of(user).map(|(id, profile)| Credential {
+            until: Some(profile.until),
+            ..entry(CredentialId::Vpn(id.clone()), &profile.name, Some(profile.created))
+        });
+        let networks = self.vpn.admissions.iter().filter(|((.., owner), _)| *owner == user);
+        let networks = networks.filter_map(|((resource, network, _), admission)| {
+            let name = format!("{network} at {}", self.resources.get(resource)?.host);
+            Some(Credential {
+                until: Some(admission.until),
+                ..entry(CredentialId::Network(*resource, *network), &name, Some(admission.created))
+            })
+        });
+        password
+            .into_iter()
+            .chain(authenticator)
+            .chain(passkeys)
+            .chain(links)
+            .chain(tokens)
+            .chain(profiles)
+            .chain(networks)
+            .collect()
     }
 
     /// Returns the settings of a user.

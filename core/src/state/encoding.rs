@@ -97,4 +97,5 @@ sections! {
     83 dns_providers
     84 second_name
     85 removed_control_hosts
+    86 vpn
 }

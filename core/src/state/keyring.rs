@@ -54,6 +54,8 @@ impl ClusterState {
         found.extend(zones.map(|(zone, key)| (SealedPlace::NextZoneKey(zone.clone()), &key.private)));
         let accounts = self.rollovers.account_keys.iter();
         found.extend(accounts.map(|(at, key)| (SealedPlace::NextAccount(at.clone()), key)));
+        let gateways = self.vpn.setup.iter().flat_map(|setup| &setup.gateways).enumerate();
+        found.extend(gateways.map(|(index, gateway)| (SealedPlace::Gateway(index), &gateway.key)));
         let users = self.accounts.credentials.iter();
         found.extend(
             users.filter_map(|(id, known)| Some((SealedPlace::Totp(*id), &known.totp.as_ref()?.secret))),
@@ -131,6 +133,9 @@ impl ClusterState {
                 credentials.map(|(_, password)| password)
             }
             SealedPlace::Password(_) => None,
+            SealedPlace::Gateway(index) => {
+                Some(&mut std::sync::Arc::make_mut(self.vpn.setup.as_mut()?).gateways.get_mut(*index)?.key)
+            }
             SealedPlace::RefreshToken(user, id) => {
                 self.people.refresh_tokens.get_mut(&(*user, *id)).map(|known| &mut known.token)
             }

@@ -51,6 +51,7 @@ mod time_reset;
 mod tunnels;
 pub(crate) mod two_owners;
 mod upgrade;
+mod vpn;
 pub mod zones;
 
 use std::net::Ipv4Addr;
@@ -75,7 +76,7 @@ pub(crate) use staging::Staged;
 use crate::{
     model::{
         Actor, Batch, Body, Cause, Command, Fence, Key, Limits, Outcome, Refusal, Spec,
-        access::{Accesses, AccountRefusal, Accounts, Devices, Identity, People},
+        access::{Accesses, AccountRefusal, Accounts, Devices, Identity, People, Vpn},
         alerts::ChannelProgress,
         certificates::Issuance,
         cluster::{
@@ -176,6 +177,7 @@ pub struct ClusterState {
     pub(crate) dns_providers: OrdMap<HostName, ProviderProgress>,
     pub(crate) second_name: Option<crate::model::cluster::control_host::SecondName>,
     pub(crate) removed_control_hosts: imbl::OrdSet<HostName>,
+    pub(crate) vpn: Vpn,
     /// Derived from the tables and `named_fields`.
     pub(crate) specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -246,6 +248,8 @@ impl ClusterState {
         people: People;
         /// Devices of people, and revoked certificates of devices.
         devices: Devices;
+        /// Gateways, VPN profiles and admitted networks.
+        vpn: Vpn;
         /// Problems that the leader has recorded.
         problems: RecordedProblems;
         /// The progress of each alert channel.
@@ -436,6 +440,7 @@ impl ClusterState {
         self.follow_origins(before, command, &mut changed)?;
         self.follow_earlier_restrictions(before, command)?;
         self.follow_restrictions(before, command, &changed)?;
+        self.follow_vpn(before, &changed)?;
         tenancy::check(before, self, command)?;
         Ok(made)
     }
@@ -570,6 +575,7 @@ impl ClusterState {
             }
             Body::DnsProvider(change) => self.change_dns_provider(change),
             Body::ControlHost(change) => self.change_control_host(change),
+            Body::Vpn(change) => self.change_vpn(change, &command.cause.actor),
             Body::Alerts(change) => self.change_alerts(change),
             Body::Database(change) => self.change_database(change),
             Body::Batch(batch) => self.apply_batch(&self.clone(), batch),

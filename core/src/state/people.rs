@@ -96,6 +96,14 @@ impl ClusterState {
                 self.people.tokens.remove(id);
                 return Ok(None);
             }
+            (CredentialId::Vpn(id), _) => {
+                self.vpn.profiles.remove(id);
+                return Ok(None);
+            }
+            (CredentialId::Network(resource, network), _) => {
+                self.vpn.admissions.remove(&(*resource, *network, user));
+                return Ok(None);
+            }
             (CredentialId::Password, Some(own)) => own.password.clear(),
             (CredentialId::Authenticator, Some(own)) => (own.totp, own.recovery_codes) = Default::default(),
             (CredentialId::Password | CredentialId::Authenticator, None) => {}

@@ -11,7 +11,7 @@ use super::ClusterState;
 use crate::{
     model::{
         AccessSpec, CapacitySpec, ClusterSpec, Key, OfKind, OrgSpec, PortName, PortSpec, ResourceSpec,
-        SiteSpec, Spec, TargetSpec, traffic::PortKind,
+        SiteSpec, Spec, TargetSpec, record::Method, traffic::PortKind,
     },
     state::tenancy::{counting, sizes},
     values::{NodeId, ResourceId, SiteId, Slug, TargetId, Timestamp},
@@ -21,11 +21,13 @@ use crate::{
 /// has no entry.
 pub(super) type NamedFields = OrdMap<Key, String>;
 
-/// The resources with ports, maintenance, middlewares or an origin in a blueprint. Periodic tasks only look for these.
+/// The resources with ports, private access, maintenance, middlewares or an origin in a blueprint. Periodic tasks only look for these.
 pub(super) type UnusualResources = OrdMap<ResourceId, Arc<ResourceSpec>>;
 
 fn is_unusual(spec: &ResourceSpec) -> bool {
     !spec.ports.is_empty()
+        || spec.uses_vpn()
+        || spec.access.admit_seconds.is_some()
         || spec.maintenance.is_set()
         || !spec.middlewares.is_empty()
         || spec.origin.is_some()
@@ -110,7 +112,7 @@ impl ClusterState {
         all.filter_map(|(key, spec)| Some((ResourceId(key.id()?), ResourceSpec::of(spec)?)))
     }
 
-    /// Returns the settings of the resources with ports, maintenance, middlewares or an origin in a blueprint, sorted by ID.
+    /// Returns the settings of the resources with ports, private access, maintenance, middlewares or an origin in a blueprint, sorted by ID.
     pub(crate) fn unusual_resources(&self) -> impl Iterator<Item = (ResourceId, &ResourceSpec)> {
         self.unusual.iter().map(|(id, spec)| (*id, &**spec))
     }
@@ -125,6 +127,35 @@ impl ClusterState {
     /// Returns the open ports of a resource.
     pub fn ports_of(&self, id: ResourceId) -> impl Iterator<Item = PortKind> {
         self.resource_spec(id).into_iter().flat_map(|spec| spec.ports.keys().map(|name| name.0))
+    }
+
+    /// Returns the private ports of a resource.
+    pub fn private_ports_of(&self, id: ResourceId) -> impl Iterator<Item = PortKind> {
+        self.resource_spec(id).into_iter().flat_map(|spec| spec.private_ports.keys().map(|name| name.0))
+    }
+
+    /// Returns the private ports of all resources.
+    pub fn private_ports(&self) -> impl Iterator<Item = (ResourceId, PortKind, &PortSpec)> {
+        self.unusual_resources()
+            .flat_map(|(id, spec)| spec.private_ports.iter().map(move |(name, port)| (id, name.0, port)))
+    }
+
+    /// Returns the targets that receive the traffic of a port, also disabled ones: those with this public port, or else those
+    /// without one.
+    #[must_use]
+    pub fn port_targets(&self, resource: ResourceId, kind: PortKind) -> BTreeSet<TargetId> {
+        let with = |public_port: Option<u16>| -> BTreeSet<TargetId> {
+            let targets = self.targets_of(resource).filter(|target| target.method == kind.target_method());
+            let ids = targets.map(|target| target.id);
+            ids.filter(|id| self.target_spec(*id).and_then(|spec| spec.public_port) == public_port).collect()
+        };
+        Some(with(kind.number())).filter(|own| !own.is_empty()).unwrap_or_else(|| with(None))
+    }
+
+    /// Returns whether a resource has a target for HTTP requests.
+    #[must_use]
+    pub fn has_web_target(&self, resource: ResourceId) -> bool {
+        self.targets_of(resource).any(|target| !matches!(target.method, Method::Tcp | Method::Udp))
     }
 
     /// Returns the open ports of all resources.

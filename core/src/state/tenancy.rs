@@ -313,6 +313,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::RecoveryKeyCreated { .. }
         | Body::TimeReset { .. }
         | Body::ControlHost(_)
+        | Body::Vpn(_)
         | Body::CatalogReplaced { .. }
         | Body::LineageBegun(_)
         | Body::NodePromoted(_)

@@ -101,6 +101,10 @@ impl ClusterState {
         retain(&mut self.accounts.sessions, |_, session| !reset.ends(session.created, Some(session.until)));
         retain(&mut self.accounts.links, |_, link| !reset.ends_undated(link.until));
         retain(&mut self.people.tokens, |_, token| !reset.ends(token.created, token.until));
+        retain(&mut self.vpn.profiles, |_, profile| !reset.ends(profile.created, Some(profile.until)));
+        retain(&mut self.vpn.admissions, |_, admission| {
+            !reset.ends(admission.created, Some(admission.until))
+        });
         retain(&mut self.devices.issued, |_, device| !reset.ends(device.created, Some(device.until)));
         retain(&mut self.tokens, |_, token| !reset.ends(token.created_at, Some(token.expires_at)));
         for keys in [&mut self.accesses.keys, &mut self.set_aside.access_keys] {

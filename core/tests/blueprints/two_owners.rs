@@ -94,6 +94,7 @@ fn visit(state: &ClusterState, path: &str) -> Access {
         link: None,
         token: None,
         personal_token: None,
+        network: Default::default(),
         token_in_basic: false,
         basic: None,
         device: None,

@@ -37,8 +37,8 @@ pub(crate) fn small_cluster() -> ClusterState {
 
 /// Returns objects for [`small_cluster`], with the temporary IDs of `batch`. They belong to the organisation `full`.
 pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
-    let [role, user, site, domain, resource, open, target, leaver, port_target] =
-        [(); 9].map(|()| batch.new_id());
+    let [role, user, site, domain, resource, open, target, leaver, port_target, private] =
+        [(); 10].map(|()| batch.new_id());
     let key = |kind: Kind, id| kind.key(id).expect("a kind with IDs");
     let (hash, digest, rate) = ("$argon2id$hash", [7; 32], json!({ "burst": 1, "every_ms": 2 }));
     let fields = json!([{ "name": "x-one", "value": "confidential" }]);
@@ -120,7 +120,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 },
                 "ports": { "2053/udp": {
                     "proxyProtocol": "v2", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.1/32"], "connections": 10,
-                    "perSource": 2, "idleSeconds": 30,
+                    "perSource": 2, "idleSeconds": 30, "admitSeconds": 60,
                 } },
                 "maintenance": {
                     "start": "2030-01-01T02:00:00Z", "end": "2030-01-01T03:00:00Z", "automatic": true, "text": "Back soon",
@@ -138,6 +138,17 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             json!({
                 "orgId": "full", "niceId": "open", "name": "Open", "domainId": domain, "fullDomain": "open.full.example",
                 "access": { "public": true }, "maintenance": { "enabled": true }, "manifest": "all",
+            }),
+        ),
+        (
+            key(Kind::Resource, private),
+            json!({
+                "orgId": "full", "niceId": "nas", "name": "NAS", "domainId": domain, "fullDomain": "nas.full.example",
+                "access": { "signIn": { "members": true }, "vpn": "also", "admitSeconds": 60 }, "manifest": "all",
+                "privatePorts": { "22/tcp": {
+                    "proxyProtocol": "v2", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.1/32"], "connections": 10,
+                    "perSource": 2, "idleSeconds": 30,
+                } },
             }),
         ),
         (

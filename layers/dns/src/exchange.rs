@@ -68,8 +68,10 @@ pub(crate) async fn query_udp(server: SocketAddr, query: &[u8]) -> Result<ReplyM
         let socket = UdpSocket::bind(any).await?;
         socket.connect(server).await?;
         socket.send(query).await?;
+        let announced =
+            Message::from_octets(query).ok().and_then(|query| Some(query.opt()?.udp_payload_size()));
         loop {
-            let mut reply = vec![0; usize::from(crate::reply::UDP_PAYLOAD)];
+            let mut reply = vec![0; usize::from(announced.unwrap_or(0).max(crate::reply::UDP_PAYLOAD))];
             let length = socket.recv(&mut reply).await?;
             reply.truncate(length);
             if let Some(reply) = matching_reply(query, reply) {

@@ -137,6 +137,10 @@ fn served() -> Served {
 /// Sends a query over UDP and TCP, unsigned and signed with a secondary's key. Checks that each reply is a valid DNS
 /// message within the size limit and matches the query.
 pub fn query(bytes: &[u8]) {
+    if let Some(query) = crate::DeviceQuery::read(bytes) {
+        let reply = query.reply(query.host().map(|_| [100, 88, 0, 2].into())).expect("a reply");
+        assert!(crate::exchange::matching_reply(bytes, reply).is_some());
+    }
     let policy =
         Policy { nsid: b"n1".to_vec(), cookie_secrets: vec![CookieSecret([7; 16])], regions: Vec::new() };
     let signed = sign(bytes);

@@ -18,6 +18,7 @@
 //! | `zonefile`, `inspect` | zones and replies as text |
 //! | `check` | checking a zone's delegation |
 //! | `parent`, `resolvers` | what the parent of a zone answers, and finding its servers |
+//! | `device_query` | queries of devices in the VPN |
 //! | `limit` | response rate limiting |
 //! | `ask`, `external`, `exchange` | queries to other servers |
 //! | `update` | changing records at another primary server |
@@ -34,6 +35,7 @@ mod check;
 mod config;
 mod counters;
 mod defect;
+mod device_query;
 mod distance;
 mod error;
 mod exchange;
@@ -69,6 +71,7 @@ pub use ask::ask_txt;
 pub use check::{Alias, Checked, ask_parent, check_zone};
 pub use config::{CookieSecret, DnsConfig, RateLimit};
 pub use counters::DnsCounters;
+pub use device_query::DeviceQuery;
 pub use distance::has_position;
 pub use error::{DnsError, Protocol};
 pub use external::{ask_external_txt, external_servers};

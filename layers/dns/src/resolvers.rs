@@ -127,7 +127,7 @@ impl Resolvers {
         Ok(addresses)
     }
 
-    fn all(&self) -> Vec<SocketAddr> {
+    pub(crate) fn all(&self) -> Vec<SocketAddr> {
         if self.configured.is_empty() { system_resolvers() } else { self.configured.clone() }
     }
 

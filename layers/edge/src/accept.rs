@@ -20,6 +20,7 @@ use crate::{
     service,
     signal::seldom,
     traefik,
+    transport::Transport,
 };
 
 /// Protocol of a listener.
@@ -98,6 +99,8 @@ async fn serve(
     match scheme {
         Scheme::Https => Box::pin(service::serve_tls(context, stream, peer, permit)).await,
         Scheme::Traefik => Box::pin(traefik::serve(context, stream, peer, permit)).await,
-        Scheme::Http { https_port } => service::serve_plain(context, stream, https_port, permit).await,
+        Scheme::Http { https_port } => {
+            service::serve_plain(context, Transport::Tcp(stream), https_port, permit).await
+        }
     }
 }

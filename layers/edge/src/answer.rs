@@ -41,6 +41,7 @@ pub(crate) struct ClientConnection {
     origin: Origin,
     /// Whether responses can announce HTTP/3.
     can_use_http3: bool,
+    profile: Option<Arc<str>>,
     fields: ClientFields,
     /// Server name of the TLS handshake.
     name: Box<str>,
@@ -62,6 +63,8 @@ pub(crate) struct Accepted {
     pub(crate) origin: Origin,
     /// Whether responses can announce HTTP/3.
     pub(crate) can_use_http3: bool,
+    /// The VPN profile through whose tunnel it comes.
+    pub(crate) profile: Option<Arc<str>>,
 }
 
 /// A request for a published name.
@@ -98,12 +101,14 @@ pub(crate) fn request_id() -> (EdgeRequestId, HeaderValue) {
 impl ClientConnection {
     pub(crate) fn new(
         context: &Arc<EdgeContext>,
-        Accepted { peer, permit, origin, can_use_http3 }: Accepted,
+        Accepted { peer, permit, origin, can_use_http3, profile }: Accepted,
         tls: TlsSession<'_>,
         activity: &Arc<Activity>,
     ) -> Self {
-        if let Some(mut peers) =
-            context.recent_peers.try_lock().filter(|peers| peers.len() < RECENT_PEERS_MAX)
+        if let Some(mut peers) = context
+            .recent_peers
+            .try_lock()
+            .filter(|peers| profile.is_none() && peers.len() < RECENT_PEERS_MAX)
         {
             peers.insert(peer.ip().to_canonical());
         }
@@ -112,6 +117,7 @@ impl ClientConnection {
             peer,
             origin,
             can_use_http3,
+            profile,
             fields: ClientFields::new(peer),
             name: tls.name.into(),
             was_asked: tls.was_asked,
@@ -223,7 +229,9 @@ impl ClientConnection {
         if *is_hidden && let Some(response) = robots::respond(&request) {
             return Ok(response);
         }
-        let source = forwarded.map_or_else(|| self.permit.source(), client_network);
+        let source = forwarded
+            .or(self.profile.as_ref().map(|_| self.peer.ip()))
+            .map_or_else(|| self.permit.source(), client_network);
         let (routed, version) =
             (Routed { route: &route, host, id, trace, forwarded, source }, request.version());
         let mut response = match self.admit(&routed, request).await? {
@@ -275,8 +283,16 @@ impl ClientConnection {
         // The certificate of a proxy says nothing about its clients.
         let chain = self.chain.as_ref().filter(|_| forwarded.is_none());
         let client = forwarded.unwrap_or_else(|| self.peer.ip());
-        let info =
-            RequestInfo { resource: route.resource, host, client, source, request_id: id, chain, trace };
+        let info = RequestInfo {
+            resource: route.resource,
+            host,
+            client,
+            source,
+            request_id: id,
+            chain,
+            profile: self.profile.as_ref(),
+            trace,
+        };
         Ok(access::admit(&self.context, route.access.as_deref(), request, info).await)
     }
 
@@ -369,7 +385,7 @@ impl ClientConnection {
             return Some(traefik::forwarded_client(proxies, headers));
         }
         let proxy = self.peer.ip();
-        if proxies.source(proxy) != Some(ClientSource::XForwardedFor) {
+        if self.profile.is_some() || proxies.source(proxy) != Some(ClientSource::XForwardedFor) {
             return None;
         }
         // Unreadable fields count as invalid addresses.

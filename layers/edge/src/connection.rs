@@ -14,16 +14,14 @@ use std::{
 use bytes::Bytes;
 use http::{Request, header};
 use parking_lot::Mutex;
-use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
     sync::Notify,
     time::{Sleep, sleep},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::loose_query::QueryEscaper;
+use crate::{loose_query::QueryEscaper, transport::Transport};
 
 /// Value of `head_since` while no byte of the next request has arrived.
 const NEVER: u64 = u64::MAX;
@@ -171,7 +169,7 @@ pub(crate) const LINGER_MAX: Duration = Duration::from_secs(30);
 /// A client stream that records received bytes in its [`Activity`], and lingers on close.
 pub(crate) struct ClientStream<T> {
     io: T,
-    socket: fn(&T) -> &TcpStream,
+    transport: fn(&T) -> &Transport,
     activity: Arc<Activity>,
     linger: Option<Linger>,
     escaper: QueryEscaper,
@@ -186,17 +184,21 @@ struct Linger {
 }
 
 impl<T> ClientStream<T> {
-    pub(crate) fn new(io: T, socket: fn(&T) -> &TcpStream, activity: Arc<Activity>, is_http1: bool) -> Self {
+    pub(crate) fn new(
+        io: T,
+        transport: fn(&T) -> &Transport,
+        activity: Arc<Activity>,
+        is_http1: bool,
+    ) -> Self {
         let escaper = if is_http1 { QueryEscaper::Start } else { QueryEscaper::Off };
-        Self { io, socket, activity, linger: None, escaper, escaped: Bytes::new() }
+        Self { io, transport, activity, linger: None, escaper, escaped: Bytes::new() }
     }
 }
 
 impl<T> Drop for ClientStream<T> {
     fn drop(&mut self) {
         if self.activity.aborted.is_cancelled() {
-            // If this fails, the connection is closed normally.
-            let _ = SockRef::from((self.socket)(&self.io)).set_linger(Some(Duration::ZERO));
+            (self.transport)(&self.io).reset();
         }
     }
 }

@@ -10,7 +10,7 @@ use rustls::ServerConfig;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    access::{cluster_rate::ClusterRates, open::OpenRequests, rate::RateLimits},
+    access::{cluster_rate::ClusterRates, open::OpenRequests, port::PortChanges, rate::RateLimits},
     body::EdgeBody,
     compression::Compressors,
     config::Limits,
@@ -39,6 +39,7 @@ pub(crate) struct EdgeContext {
     pub(crate) rates: RateLimits,
     pub(crate) cluster_rates: ClusterRates,
     pub(crate) open: OpenRequests,
+    pub(crate) port_changes: PortChanges,
     pub(crate) compressors: Compressors,
     pub(crate) counters: Arc<Counters>,
     pub(crate) requests: Arc<RequestQueue>,

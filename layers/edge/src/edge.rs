@@ -186,6 +186,7 @@ impl BoundEdge {
             rates: RateLimits::default(),
             cluster_rates: ClusterRates::default(),
             open: OpenRequests::default(),
+            port_changes: Default::default(),
             compressors: Compressors::default(),
             counters: Arc::default(),
             requests: Arc::default(),
@@ -257,6 +258,10 @@ struct Control {
 pub struct Edge(Arc<Control>);
 
 impl Edge {
+    pub(crate) fn context(&self) -> &Arc<EdgeContext> {
+        &self.0.context
+    }
+
     /// Applies a plan and returns what could not be applied, which stays unchanged. Ignores plans with an earlier
     /// revision. Applying the same revision again retries what failed. `open` decrypts the private key of a
     /// certificate (PKCS #8, DER). Active requests continue if they still have access.
@@ -505,7 +510,8 @@ impl EdgeTask {
         let _close = context.close.clone().drop_guard();
         let mut listeners = spawn_listeners(context, https, http, for_traefik);
         context.background.spawn(http3::listen(Arc::clone(context)));
-        let mut watching = pin!(open::watch(context));
+        let mut watching =
+            pin!(async { tokio::join!(open::watch(context), crate::access::port::watch(context)).0 });
         let ended = tokio::select! {
             () = shutdown.cancelled() => Ok(()),
             () = sweep(&control) => Ok(()),

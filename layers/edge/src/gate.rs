@@ -11,6 +11,7 @@ use pangolin_core::{
         Pass, PlannedAccess, Session,
         device::{ClientCertificate, ClientDevice, DeviceProblem},
     },
+    model::traffic::PortKind,
     values::SessionId,
 };
 
@@ -198,6 +199,17 @@ pub trait Gate: Send + Sync + 'static {
     /// another resource.
     fn personal_token(&self, resource: ResourceId, token: &PersonalToken) -> SessionState;
 
+    /// Returns the user of a VPN profile. If it is locked, its end is in the past.
+    fn profile(&self, resource: ResourceId, id: &str) -> SessionState;
+
+    /// Returns until when a client is admitted to a port, or else to the web application.
+    fn admitted_until(
+        &self,
+        resource: ResourceId,
+        port: Option<PortKind>,
+        client: IpAddr,
+    ) -> Option<Timestamp>;
+
     /// Returns whether an email address belongs to a suspended user.
     fn is_suspended(&self, email: &str) -> bool;
 
@@ -258,6 +270,9 @@ pub trait Gate: Send + Sync + 'static {
 
     /// Returns the page for a browser without access. The status gives the reason; with 401, the visitor can sign in.
     fn page(&self, visitor: &Visitor<'_>, status: StatusCode) -> Response<EdgeBody>;
+
+    /// Returns the page for a browser that needs the VPN, or whose profile is locked.
+    fn vpn_page(&self, visitor: &Visitor<'_>, is_locked: bool) -> Response<EdgeBody>;
 
     /// Returns the page for a browser that needs a known device.
     fn device_page(&self, visitor: &Visitor<'_>, problem: DeviceProblem) -> Response<EdgeBody>;

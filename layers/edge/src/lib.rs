@@ -73,6 +73,7 @@ mod upgrade;
 mod upstream;
 mod upstream_connection;
 mod upstream_tls;
+pub mod vpn;
 mod write_batch;
 
 pub use access::{

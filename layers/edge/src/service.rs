@@ -30,6 +30,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::task::TaskTracker;
 
 use crate::{
+    access::port::PortClient,
     answer::{Accepted, ClientConnection, TlsSession, request_id},
     body::RunningRequest,
     client_address,
@@ -42,9 +43,7 @@ use crate::{
     http3, plain,
     ports::{IncomingConnection, PrefixedStream, proxy_connection},
     request_body::RequestBody,
-    request_log::Trace,
     signal::seldom,
-    snapshot::Port,
     traefik::{self, Origin},
     transport::{ClientTls, Transport},
     write_batch::WriteBatch,
@@ -88,7 +87,7 @@ pub(crate) async fn serve_transport(
     peer: SocketAddr,
     permit: Permit,
 ) {
-    let origin = if matches!(stream, Transport::Tcp(_)) { Origin::Direct } else { Origin::Passthrough };
+    let origin = if matches!(stream, Transport::Traefik(_)) { Origin::Passthrough } else { Origin::Direct };
     let outcome = accept_tls(&context, stream, peer).await;
     match outcome {
         HandshakeOutcome::Decrypted { stream, was_asked } => {
@@ -101,11 +100,11 @@ pub(crate) async fn serve_transport(
                 context.close.run_until_cancelled(traefik::pass(&context, stream, peer, address)).await;
             });
         }
-        HandshakeOutcome::Passthrough { port, port_permit, incoming } => {
+        HandshakeOutcome::Passthrough { client, incoming } => {
             // These connections can last for days, so they must not delay the shutdown.
             context.background.clone().spawn(async move {
-                let _permits = (port_permit, permit);
-                proxy_connection(&context, &port, incoming).await;
+                let _permit = permit;
+                proxy_connection(&context, client, incoming).await;
             });
         }
         HandshakeOutcome::Refused => bump(&context.counters.refused_connections),
@@ -130,15 +129,18 @@ pub(crate) async fn serve_http(
         chain: session.peer_certificates(),
     };
     let activity = Arc::new(Activity::new(Instant::now()));
-    let is_direct =
-        origin == Origin::Direct && http3::is_direct(&context, stream.get_ref().0.inner().socket());
+    let (is_direct, profile) = match stream.get_ref().0.inner() {
+        Transport::Tcp(socket) => (origin == Origin::Direct && http3::is_direct(&context, socket), None),
+        Transport::Traefik(_) => (false, None),
+        Transport::Vpn(stream) => (false, Some(Arc::clone(&stream.client.profile))),
+    };
     let client = Arc::new(ClientConnection::new(
         &context,
-        Accepted { peer, permit, origin, can_use_http3: is_direct },
+        Accepted { peer, permit, origin, can_use_http3: is_direct, profile },
         tls,
         &activity,
     ));
-    let io = ClientStream::new(stream, |tls| tls.get_ref().0.inner().socket(), Arc::clone(&activity), !h2);
+    let io = ClientStream::new(stream, |tls| tls.get_ref().0.inner(), Arc::clone(&activity), !h2);
     let http1_activity = (!h2).then(|| Arc::clone(&activity));
     let service = service_fn(move |request: Request<Incoming>| {
         http1_activity.iter().for_each(|activity| activity.note_length(&request));
@@ -177,13 +179,13 @@ pub(crate) async fn serve_http(
 /// Serves one connection to a plain HTTP address.
 pub(crate) async fn serve_plain(
     context: Arc<EdgeContext>,
-    stream: TcpStream,
+    stream: Transport,
     https_port: u16,
     permit: Permit,
 ) {
     let _permit = permit;
     let activity = Arc::new(Activity::new(Instant::now()));
-    let io = TokioIo::new(ClientStream::new(stream, |socket| socket, Arc::clone(&activity), true));
+    let io = TokioIo::new(ClientStream::new(stream, |stream| stream, Arc::clone(&activity), true));
     let service = service_fn(|request: Request<Incoming>| {
         activity.note_length(&request);
         let running = RunningRequest::begin(&activity);
@@ -222,8 +224,7 @@ enum HandshakeOutcome {
     },
     /// TLS passthrough: a target gets the connection without decryption.
     Passthrough {
-        port: Arc<Port>,
-        port_permit: Permit,
+        client: PortClient,
         incoming: IncomingConnection,
     },
     /// Traefik gets the connection without decryption.
@@ -255,14 +256,12 @@ async fn accept_tls(context: &EdgeContext, mut stream: Transport, peer: SocketAd
         };
         let port = hello.name.as_ref().and_then(|name| context.snapshot.load().tls(name).cloned());
         if let Some(port) = port {
-            let Some(port_permit) = port.admit(peer.ip()) else {
-                Trace::refuse_connection(context, &port, peer.ip());
+            let Some(client) = PortClient::admit(context, port, peer, None) else {
                 return HandshakeOutcome::Refused;
             };
             return HandshakeOutcome::Passthrough {
-                port,
-                port_permit,
-                incoming: IncomingConnection::with_prefix(stream, peer, hello.bytes),
+                client,
+                incoming: IncomingConnection::with_prefix(stream, hello.bytes),
             };
         }
         if let Some(address) = traefik.and_then(|traefik| traefik.address_for(context, &hello)) {

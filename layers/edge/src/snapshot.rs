@@ -26,7 +26,7 @@ use crate::{
     balance::{Candidate, Selector, choose},
     certificates::Certificates,
     pool::TargetPool,
-    ports::state::{PortState, PortStates},
+    ports::state::{PortState, PortStates, all_ports},
     routing::{RequestChanges, SetFields},
     target_pools::Pools,
     traefik::middlewares_value,
@@ -136,6 +136,8 @@ pub(crate) struct Port {
     pub(crate) host: HostName,
     pub(crate) kind: PortKind,
     pub(crate) rules: PortRules,
+    pub(crate) is_private: bool,
+    pub(crate) admits_networks: bool,
     pub(crate) route: Arc<Route>,
     pub(crate) state: Arc<PortState>,
 }
@@ -204,6 +206,7 @@ pub(crate) struct Snapshot {
     planned: SharedMap<HostName, plan::Route>,
     /// Open ports of the node, by number.
     pub(crate) ports: BTreeMap<PortKind, Arc<Port>>,
+    private_ports: BTreeMap<(ResourceId, PortKind), Arc<Port>>,
     /// Ports with TLS passthrough, by server name.
     tls: ByName<Arc<Port>>,
     pub(crate) certificates: Certificates,
@@ -253,6 +256,13 @@ impl Snapshot {
         !self.unlogged.contains(&resource)
     }
 
+    /// Returns a private or public TCP or UDP port of a resource.
+    pub(crate) fn port_of(&self, resource: ResourceId, kind: PortKind) -> Option<&Arc<Port>> {
+        self.private_ports
+            .get(&(resource, kind))
+            .or_else(|| self.ports.get(&kind).filter(|port| port.route.resource == resource))
+    }
+
     /// Returns whether any port uses TLS passthrough.
     pub(crate) fn passes_tls(&self) -> bool {
         !self.tls.is_empty()
@@ -295,12 +305,26 @@ impl Snapshot {
                 None => snapshot.routes.remove(host),
             }
         }
-        for planned in &plan.ports {
+        for (planned, is_private) in all_ports(plan) {
             let route = Route::build(&planned.route, pools, None);
-            let state = states.get(&(planned.kind, route.resource)).cloned().unwrap_or_else(PortState::new);
+            let state = states
+                .get(&(planned.kind, route.resource, is_private))
+                .cloned()
+                .unwrap_or_else(PortState::new);
             let (host, kind) = (planned.host.clone(), planned.kind);
-            let port = Arc::new(Port { host, kind, rules: planned.rules.clone(), route, state });
+            let port = Arc::new(Port {
+                host,
+                kind,
+                rules: planned.rules.clone(),
+                is_private,
+                admits_networks: planned.admits_networks,
+                route,
+                state,
+            });
             match planned.kind {
+                kind if is_private => {
+                    drop(snapshot.private_ports.insert((planned.route.resource, kind), port))
+                }
                 PortKind::Tls => snapshot.tls.insert(planned.host.as_str(), port),
                 kind => drop(snapshot.ports.insert(kind, port)),
             }

@@ -50,7 +50,7 @@ impl Pools {
                 self.add(target, counters);
             }
         }
-        for target in plan.ports.iter().flat_map(|port| port.route.all_targets()) {
+        for target in plan.ports.iter().chain(&plan.private_ports).flat_map(|port| port.route.all_targets()) {
             self.add(target, counters);
             self.port_targets.push(target.id);
         }

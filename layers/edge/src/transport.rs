@@ -1,7 +1,8 @@
-//! The stream that carries the TLS connection of a client.
+//! The stream that carries the connection of a client.
 
 use std::{
     io,
+    net::SocketAddr,
     pin::Pin,
     task::{Context, Poll},
 };
@@ -12,7 +13,7 @@ use tokio::{
 };
 use tokio_rustls::server::TlsStream;
 
-use crate::ports::PrefixedStream;
+use crate::{ports::PrefixedStream, vpn::VpnStream};
 
 /// A TLS connection that the edge has terminated.
 pub(crate) type ClientTls = TlsStream<PrefixedStream<Transport>>;
@@ -21,13 +22,24 @@ pub(crate) enum Transport {
     Tcp(TcpStream),
     /// Traefik passes the connection of a client through its own TLS connection.
     Traefik(Box<ClientTls>),
+    Vpn(Box<VpnStream>),
 }
 
 impl Transport {
-    pub(crate) fn socket(&self) -> &TcpStream {
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
-            Self::Tcp(socket) => socket,
-            Self::Traefik(tls) => tls.get_ref().0.inner().socket(),
+            Self::Tcp(socket) => socket.local_addr(),
+            Self::Traefik(tls) => tls.get_ref().0.inner().local_addr(),
+            Self::Vpn(stream) => Ok(stream.client.server.into()),
+        }
+    }
+
+    /// Resets the connection, at the latest when it is dropped. If this fails, it is closed normally.
+    pub(crate) fn reset(&self) {
+        match self {
+            Self::Tcp(socket) => drop(socket.set_zero_linger()),
+            Self::Traefik(tls) => tls.get_ref().0.inner().reset(),
+            Self::Vpn(stream) => (stream.reset)(),
         }
     }
 
@@ -35,6 +47,7 @@ impl Transport {
         let writer: &mut (dyn AsyncWrite + Unpin) = match self.get_mut() {
             Self::Tcp(socket) => socket,
             Self::Traefik(tls) => tls,
+            Self::Vpn(stream) => &mut stream.io,
         };
         Pin::new(writer)
     }
@@ -49,6 +62,7 @@ impl AsyncRead for Transport {
         match self.get_mut() {
             Self::Tcp(socket) => Pin::new(socket).poll_read(cx, buffer),
             Self::Traefik(tls) => Pin::new(tls).poll_read(cx, buffer),
+            Self::Vpn(stream) => Pin::new(&mut stream.io).poll_read(cx, buffer),
         }
     }
 }
@@ -67,7 +81,7 @@ impl AsyncWrite for Transport {
     }
 
     fn is_write_vectored(&self) -> bool {
-        true
+        !matches!(self, Self::Vpn(_))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -3,7 +3,10 @@
 
 use std::{net::Ipv4Addr, time::Instant};
 
-use pangolin_core::{Timestamp, model::record::Digest};
+use pangolin_core::{
+    Timestamp,
+    model::record::{Digest, TunnelKey},
+};
 
 use crate::{
     control::{
@@ -11,7 +14,8 @@ use crate::{
         messages::{FromConnector, FromNode, Received, decode, decode_gzip, encode, key_text, parse_key},
     },
     fragments::{Fragment, Reassembly},
-    packet::{classify, parse_tcp},
+    gateway::{FlowKind, devices::Devices},
+    packet::{IP_HEADER, classify, parse_tcp, with_ip_header},
     probe::Probe,
     wireguard::{is_allowed, tun::merge_bytes},
 };
@@ -56,6 +60,38 @@ pub fn packets(bytes: &[u8]) {
     }
 }
 
+/// Packets from a device, whose flows are accepted or refused. Responses go only to this device.
+pub fn device_packets(bytes: &[u8]) {
+    let (own, service) = (Ipv4Addr::new(100, 88, 192, 2), Ipv4Addr::new(100, 88, 0, 2));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    runtime.block_on(async {
+        let (devices, mut responses, mut flows) =
+            Devices::new(ipnet::Ipv4Net::new_assert(service, 18).trunc());
+        devices.add(own, TunnelKey([1; 32]));
+        let mut accepted = Vec::new();
+        for chunk in bytes.chunks(48) {
+            devices.input(chunk);
+            let mut packet = with_ip_header(
+                own,
+                service,
+                [1, 6, 6, 17][usize::from(chunk[0] % 4)].into(),
+                chunk.len() - 1,
+            );
+            packet[IP_HEADER..].copy_from_slice(&chunk[1..]);
+            devices.input(&packet);
+            tokio::task::yield_now().await;
+            match flows.try_recv().map(|flow| flow.kind) {
+                Ok(FlowKind::Tcp(connection)) if chunk[0] < 128 => accepted.push(connection.accept()),
+                other => other.into_iter().for_each(FlowKind::refuse),
+            }
+        }
+        devices.remove_others(&Default::default()).await;
+        while let Ok(response) = responses.try_recv() {
+            assert_eq!(response[16..20], own.octets());
+        }
+    });
+}
+
 /// The session token of a connector.
 pub fn session_token(bytes: &[u8]) {
     if let Ok(token) = std::str::from_utf8(bytes) {
@@ -80,6 +116,7 @@ mod tests {
         fn random_bytes_never_fail(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             control_messages(&bytes);
             packets(&bytes);
+            device_packets(&bytes);
             session_token(&bytes);
             request_bodies(&bytes);
         }

@@ -17,6 +17,7 @@ mod error;
 mod fragments;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+pub mod gateway;
 mod key;
 mod liveness;
 mod node;

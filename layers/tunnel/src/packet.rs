@@ -11,8 +11,8 @@ use bytes::BytesMut;
 use smoltcp::{
     phy::ChecksumCapabilities,
     wire::{
-        Icmpv4Message, Icmpv4Packet, Icmpv4Repr, IpAddress, IpProtocol, Ipv4Packet, Ipv4Repr, TcpControl,
-        TcpPacket, TcpRepr, TcpSeqNumber, UdpPacket, UdpRepr,
+        Icmpv4DstUnreachable, Icmpv4Message, Icmpv4Packet, Icmpv4Repr, IpAddress, IpProtocol, Ipv4Packet,
+        Ipv4Repr, TcpControl, TcpPacket, TcpRepr, TcpSeqNumber, UdpPacket, UdpRepr,
     },
 };
 
@@ -154,6 +154,18 @@ pub(crate) fn echo_reply(from: Ipv4Addr, to: Ipv4Addr, ident: u16, seq_no: u16, 
     let repr = Icmpv4Repr::EchoReply { ident, seq_no, data };
     let mut bytes = with_ip_header(from, to, IpProtocol::Icmp, repr.buffer_len());
     repr.emit(&mut Icmpv4Packet::new_unchecked(&mut bytes[IP_HEADER..]), &ChecksumCapabilities::default());
+    bytes
+}
+
+/// Builds the ICMP error for a UDP flow that is refused. It quotes the headers of a datagram (RFC 792).
+pub(crate) fn port_unreachable(key: FlowKey) -> BytesMut {
+    let quoted = udp(key.remote, key.local, &[]);
+    let mut bytes = with_ip_header(*key.local.ip(), *key.remote.ip(), IpProtocol::Icmp, 8 + quoted.len());
+    bytes[IP_HEADER + 8..].copy_from_slice(&quoted);
+    let mut icmp = Icmpv4Packet::new_unchecked(&mut bytes[IP_HEADER..]);
+    icmp.set_msg_type(Icmpv4Message::DstUnreachable);
+    icmp.set_msg_code(Icmpv4DstUnreachable::PortUnreachable.into());
+    icmp.fill_checksum();
     bytes
 }
 

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pangolin_core::{HostName, ResourceId, RoleId, model::access::AccessKeyKind};
+use pangolin_core::{
+    HostName, ResourceId, RoleId,
+    model::access::{AccessKeyKind, VpnAccess},
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -69,6 +72,14 @@ response! {
         /// Visitors also need a known device, unless a rule allows the request.
         #[serde(default)]
         device: bool,
+        /// Whether the web application accepts or requires VPN profiles.
+        #[serde(default)]
+        vpn: VpnAccess,
+        /// Seconds for which people with access can admit their network.
+        admit_seconds: Option<u32>,
+        /// The ports that these people reach through the VPN.
+        #[serde(default)]
+        private_ports: Vec<String>,
         /// The resource or its organisation requires a second factor, so PIN, password, Basic credentials and codes give no
         /// access.
         #[serde(default)]
@@ -195,6 +206,12 @@ request! {
         /// Whether visitors also need a known device. It does not change whether they need permission.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         device: Option<bool>,
+        /// Whether the web application accepts or requires VPN profiles.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        vpn: Option<VpnAccess>,
+        /// Seconds for which people with access can admit their network; null = they can't.
+        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
+        admit_seconds: Option<Option<u32>>,
         /// Rules by their number; a null removes the rule. Others stay.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         rules: BTreeMap<u32, Option<String>>,
@@ -250,5 +267,17 @@ request! {
         /// Secret half, if the client creates its own credentials: letters, digits, `-` and `_`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         secret: Option<String>,
+    }
+}
+
+impl SetAccess {
+    /// Returns whether it gives anybody access, which protects a public resource.
+    #[must_use]
+    pub fn adds_method(&self) -> bool {
+        self.pin.iter().chain(&self.password).chain(self.basic.values()).any(Option::is_some)
+            || matches!(self.sign_in, Some(Some(_)))
+            || self.guests.as_ref().is_some_and(|guests| !guests.is_empty())
+            || self.vpn.is_some_and(|vpn| vpn != VpnAccess::Off)
+            || matches!(self.admit_seconds, Some(Some(_)))
     }
 }

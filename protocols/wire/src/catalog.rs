@@ -309,6 +309,9 @@ response! {
         balancing: Balancing,
         /// Its open ports: `25565/tcp`, `53/udp`, `tls`.
         ports: Vec<String>,
+        /// Its ports inside the VPN.
+        #[serde(default)]
+        private_ports: Vec<String>,
         /// The header fields that are set in requests to its targets.
         #[serde(default)]
         request_headers: Vec<HeaderField>,

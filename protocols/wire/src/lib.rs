@@ -52,6 +52,7 @@ mod traffic;
 mod tunnels;
 mod unique_keys;
 mod usage;
+mod vpn;
 mod what_if;
 mod why;
 pub mod yaml;
@@ -103,6 +104,7 @@ pub use summaries::*;
 pub use traffic::*;
 pub use tunnels::*;
 pub use usage::*;
+pub use vpn::*;
 pub use what_if::*;
 pub use why::{Event, EventPage, EventSubject, Explanation, Fact, HistoryRange, Step};
 

@@ -5,7 +5,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use pangolin_core::{
     HostName, NodeId, ResourceId, SiteId,
-    model::traffic::{Balancing, PortKind, PortRules, ProxyProtocol},
+    model::{
+        PortSpec,
+        traffic::{Balancing, PortKind, PortRules, ProxyProtocol},
+    },
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -66,6 +69,11 @@ response! {
         per_source: u32,
         /// Seconds without data until one is closed.
         idle_seconds: u32,
+        /// Whether it can be reached only through the VPN.
+        #[serde(default)]
+        private: bool,
+        /// Seconds for which people with access can admit their network. An empty `allow` then means nobody.
+        admit_seconds: Option<u32>,
         /// Why no connection to it can succeed.
         warning: Option<String>,
     }
@@ -88,8 +96,8 @@ response! {
 impl Port {
     /// Renders an open port.
     #[must_use]
-    pub fn new(resource_id: ResourceId, full_domain: HostName, kind: PortKind, rules: &PortRules) -> Self {
-        let PortRules { proxy_protocol, allow, deny, connections, per_source, idle } = rules.clone();
+    pub fn new(resource_id: ResourceId, full_domain: HostName, kind: PortKind, spec: &PortSpec) -> Self {
+        let PortRules { proxy_protocol, allow, deny, connections, per_source, idle } = spec.rules(kind);
         let port = kind.to_string();
         // The API has one version 2. The state has two: for TCP and for UDP.
         let proxy_protocol = match proxy_protocol {
@@ -106,6 +114,8 @@ impl Port {
             connections,
             per_source,
             idle_seconds: idle,
+            private: false,
+            admit_seconds: spec.admit_seconds,
             warning: None,
         }
     }
@@ -133,6 +143,12 @@ request! {
     OpenPort {
         /// Port and protocol: `25565/tcp`, `53/udp`, `tls`.
         port: String,
+        /// Whether only people with access to the resource reach it, through the VPN.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        private: bool,
+        /// Seconds for which people with access can admit their network. An empty `allow` then means nobody.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        admit_seconds: Option<u32>,
         /// Version of the PROXY protocol for targets; for UDP `v2`, in front of each datagram.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         proxy_protocol: Option<ProxyProtocol>,
@@ -162,6 +178,9 @@ request! {
         /// Version of the PROXY protocol for its targets; null = none.
         #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
         proxy_protocol: Option<Option<ProxyProtocol>>,
+        /// Seconds for which people with access can admit their network; null = they can't.
+        #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
+        admit_seconds: Option<Option<u32>>,
         /// Allowed clients; an empty list = all.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[schemars(with = "Option<Vec<crate::shape::Network>>")]
@@ -198,9 +217,9 @@ request! {
 impl OpenPort {
     /// Converts the rules for a port of this kind.
     #[must_use]
-    pub fn rules(self, kind: PortKind) -> PortRules {
+    pub fn spec(self, kind: PortKind) -> PortSpec {
         let defaults = PortRules::usual(kind);
-        PortRules {
+        let rules = PortRules {
             proxy_protocol: self.proxy_protocol.map(|version| version_for(kind, version)),
             allow: self.allow,
             deny: self.deny,
@@ -210,7 +229,8 @@ impl OpenPort {
                 .per_source
                 .unwrap_or(defaults.per_source.min(self.connections.unwrap_or(u32::MAX))),
             idle: self.idle_seconds.unwrap_or(defaults.idle),
-        }
+        };
+        PortSpec { admit_seconds: self.admit_seconds, ..PortSpec::of(kind, &rules) }
     }
 }
 
@@ -218,24 +238,37 @@ impl UpdatePort {
     /// Returns whether the request changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        let Self { port: _, proxy_protocol, allow, deny, connections, per_source, idle_seconds } = self;
+        let Self {
+            port: _,
+            proxy_protocol,
+            admit_seconds,
+            allow,
+            deny,
+            connections,
+            per_source,
+            idle_seconds,
+        } = self;
         proxy_protocol.is_none()
+            && admit_seconds.is_none()
             && [allow, deny].iter().all(|networks| networks.is_none())
             && [connections, per_source, idle_seconds].iter().all(|number| number.is_none())
     }
 
     /// Returns the rules of a port of this kind after the changes.
     #[must_use]
-    pub fn over(&self, kind: PortKind, before: PortRules) -> PortRules {
+    pub fn over(&self, kind: PortKind, before: &PortSpec) -> PortSpec {
+        let (admit_seconds, before) =
+            (self.admit_seconds.unwrap_or(before.admit_seconds), before.rules(kind));
         let protocol = self.proxy_protocol.map(|given| given.map(|version| version_for(kind, version)));
-        PortRules {
+        let rules = PortRules {
             proxy_protocol: protocol.unwrap_or(before.proxy_protocol),
             allow: self.allow.clone().unwrap_or(before.allow),
             deny: self.deny.clone().unwrap_or(before.deny),
             connections: self.connections.unwrap_or(before.connections),
             per_source: self.per_source.unwrap_or(before.per_source),
             idle: self.idle_seconds.unwrap_or(before.idle),
-        }
+        };
+        PortSpec { admit_seconds, ..PortSpec::of(kind, &rules) }
     }
 }
 

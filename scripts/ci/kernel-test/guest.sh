@@ -70,6 +70,22 @@ PANGOLIN_BACKEND=in-process pangolin-connector run "$invitation" > connector.log
 eventually page
 has_filter > /dev/null
 
+step "the kernel's WireGuard reaches a private port by name, until its profile is removed"
+pangolinctl vpn enable > vpn.log 2>&1
+pangolinctl publish nas.lab.test --to tcp://127.0.0.1:8080 --private >> vpn.log 2>&1
+pangolinctl user invite ada@example.com >> vpn.log 2>&1
+pangolinctl vpn add ada@example.com --name laptop --out lab.conf >> vpn.log 2>&1
+ln -s /proc/self/fd /dev/fd
+printf '#!/bin/sh\ncat > /etc/resolv.conf\n' > /device/resolvconf
+chmod +x /device/resolvconf
+/device/wg-quick up ./lab.conf >> vpn.log 2>&1
+grep -q DEVTYPE=wireguard /sys/class/net/lab/uevent
+private_page() { curl --silent --show-error --max-time 10 http://nas.lab.test:8080/ | grep 'the page'; }
+eventually private_page
+pangolinctl user suspend ada@example.com >> vpn.log 2>&1
+if private_page 2>> vpn.log; then exit 1; fi
+/device/wg-quick down ./lab.conf < /dev/null >> vpn.log 2>&1
+
 step "the filter returns after a reload of the firewall"
 nft -f firewall.nft
 eventually grep 'restored it' node.log

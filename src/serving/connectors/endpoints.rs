@@ -1,6 +1,6 @@
-//! Saves the addresses of Newts. They do not detect a restart of this node, so the node then starts the WireGuard handshakes.
+//! Saves the addresses of Newts or devices. They do not detect a restart of this node, so the node then starts the handshakes.
 //!
-//! Without the file, these sites reconnect some seconds later. Therefore it is not synced, and an unreadable one is deleted.
+//! Without the file, they reconnect some seconds later. Therefore it is not synced, and an unreadable one is deleted.
 
 use std::{
     convert::Infallible,
@@ -49,7 +49,7 @@ impl EndpointsFile {
         decoded.unwrap_or_else(|reason| {
             warn!(
                 path = %self.0.display(), reason,
-                "can't read the saved Newt addresses; some Newts might reconnect a few seconds later"
+                "can't read the saved WireGuard addresses; some Newts or devices might reconnect a few seconds later"
             );
             // Otherwise, every start would log this warning until the next write.
             let _ = fs::remove_file(&self.0);
@@ -88,10 +88,10 @@ impl EndpointsFile {
                 let result = spawn_blocking(move || file.write(sites)).await;
                 let result = result.map_err(io::Error::other).flatten();
                 match &result {
-                    Ok(()) => debug!("saved the addresses of Newts"),
+                    Ok(()) => debug!("saved the addresses of WireGuard peers"),
                     Err(error) if written => info!(
                         path = %self.0.display(), %error,
-                        "can't save the addresses of Newts; after a restart, some might reconnect a few seconds later"
+                        "can't save the addresses of Newts or devices; after a restart, some might reconnect a few seconds later"
                     ),
                     Err(_) => {}
                 }

@@ -1,10 +1,10 @@
 //! Finds problems: the checks of this node, and the list that the leader keeps and records.
 
-pub mod http3_ports;
 pub mod ports;
 mod shared;
 pub mod targets;
 mod tolerance;
+pub mod udp_ports;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 

@@ -287,6 +287,10 @@ impl Traffic {
             TrafficQuery::Load => {
                 Ok(TrafficReply::Load(load::measure(&self.0.ctx, self.0.started, &self.0.load.lock())))
             }
+            TrafficQuery::VpnUse(addresses) => {
+                let gateway = self.0.ctx.gateway.load_full().ok_or("its gateway does not run")?;
+                Ok(TrafficReply::VpnUse(gateway.last_use(&addresses).await))
+            }
             TrafficQuery::Backups => self.0.backups.summary().await.map(TrafficReply::Backups),
             TrafficQuery::JoinCheck(token) => Ok(TrafficReply::JoinCheck(self.0.ctx.join_checks.get(token))),
         }

@@ -57,6 +57,12 @@ pub(crate) struct Explain {
     /// The visitor has the device with this id, or without an id, any known device
     #[arg(long, value_name = "ID", num_args = 0..=1, default_missing_value = "known")]
     device: Option<String>,
+    /// The user comes through the VPN with an unlocked profile, instead of signing in
+    #[arg(long, requires = "user")]
+    vpn: bool,
+    /// Explain a connection to this port, such as 22/tcp
+    #[arg(long)]
+    port: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -90,6 +96,8 @@ pub(super) async fn run(session: &Session, args: &Explain) -> Result<(), Failure
         basic: args.basic.then_some(true),
         guest: args.guest.clone(),
         device: args.device.clone(),
+        vpn: args.vpn.then_some(true),
+        port: args.port.clone(),
     };
     let answer = session.query(GetAccessExplanation(id), &query).await?;
     if session.is_json() {

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, path::PathBuf};
 use clap::Args;
 use pangolin_core::{
     ResourceId,
-    model::rules::{Rule, RuleError, split_rule},
+    model::{
+        access::VpnAccess,
+        rules::{Rule, RuleError, split_rule},
+    },
 };
 use pangolin_wire::{
     AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess, User,
@@ -18,6 +21,7 @@ use crate::{
     failure::Failure,
     history::preview_text,
     names,
+    port::admit_seconds,
     print::{self, list, or_dash, yes},
     secret::{self, ChosenPin, Pin},
     session::Session,
@@ -80,6 +84,21 @@ pub(crate) struct Set {
     /// Stop requiring a known device
     #[arg(long, conflicts_with = "device")]
     no_device: bool,
+    /// Accept the VPN profile of a user with access, instead of a sign-in
+    #[arg(long, conflicts_with_all = ["public", "vpn_only", "no_vpn"])]
+    vpn: bool,
+    /// Accept only requests that come through the VPN
+    #[arg(long, conflicts_with_all = ["public", "no_vpn"])]
+    vpn_only: bool,
+    /// Stop accepting or requiring VPN profiles. Private ports stay private
+    #[arg(long)]
+    no_vpn: bool,
+    /// Let users with access admit their whole network for this time, such as 12h
+    #[arg(long, value_name = "TIME", value_parser = admit_seconds, conflicts_with_all = ["public", "no_admit"])]
+    admit: Option<u32>,
+    /// End all admissions of networks
+    #[arg(long)]
+    no_admit: bool,
     #[command(flatten)]
     pin: Pin,
     /// Remove the PIN
@@ -182,6 +201,14 @@ impl Set {
             sign_in: change(sign_in, self.no_sign_in),
             guests: (self.no_guest || !self.guest.is_empty()).then(|| self.guest.iter().cloned().collect()),
             device: (self.device || self.no_device).then_some(self.device),
+            vpn: [
+                (self.vpn, VpnAccess::Also),
+                (self.vpn_only, VpnAccess::Only),
+                (self.no_vpn, VpnAccess::Off),
+            ]
+            .into_iter()
+            .find_map(|(is_set, value)| is_set.then_some(value)),
+            admit_seconds: change(self.admit, self.no_admit),
             rules: rules.collect(),
             origins: (self.no_origin || !self.origin.is_empty()).then(|| self.origin.clone()),
             isolated_grace_seconds: self.grace.map(|Limit(seconds)| seconds),
@@ -291,6 +318,8 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
                 "rule limits",
                 if limits.is_empty() { "-".to_owned() } else { limits.join(&format!("\n{:14}", "")) },
             ),
+            ("VPN", print::word(access.vpn)),
+            ("admit for", or_dash(access.admit_seconds.map(|seconds| format!("{seconds} s")))),
             ("origins", list(&access.origins)),
             ("isolated for", grace),
             ("requests/min", or_dash(access.requests_per_minute)),

@@ -94,6 +94,11 @@ impl Changes<'_> {
             failure.message().contains("unknown field `") || (request.new_org && failure.is("not_found"))
         };
         let answer = match self.session.send(PutApplication(org.clone()), &request).await {
+            Err(failure) if is_earlier_version(&failure) && wanted.private => {
+                return Err(Failure::usage(
+                    "--private needs version 0.5 on all nodes: see `pangolinctl upgrade status`",
+                ));
+            }
             Err(failure) if is_earlier_version(&failure) => {
                 let id = self.publish_in_steps(wanted, org, request).await?;
                 self.session.call(GetResource(id)).await?

@@ -82,12 +82,18 @@ async fn request(session: &Session, wanted: &Wanted<'_>, plan: &Plan) -> Result<
     let (site_id, resource_id) =
         (site.map(|site| site.site_id), plan.resource.as_ref().map(|known| known.resource_id));
     let node = if wanted.here.is_some() { Some(super::this_node(session).await?.node_id) } else { None };
-    let protects =
-        wanted.ports.is_none() && !wanted.public && !is_protected(session, wanted, resource_id).await?;
+    let protects = (wanted.ports.is_none() || wanted.private)
+        && !wanted.public
+        && !is_protected(session, wanted, resource_id).await?;
     let rules = if wanted.allow.is_empty() { json!({}) } else { json!({ "allow": wanted.allow }) };
-    let ports = wanted.ports.filter(|ports| !wanted.allow.is_empty() || has_closed(plan, *ports));
+    let ports = wanted.ports.filter(|ports| !wanted.allow.is_empty() || has_closed(wanted, plan, *ports));
     let ports =
         ports.map(|ports| Value::from_iter(ports.kinds().map(|kind| (kind.to_string(), rules.clone()))));
+    let settings = match (wanted.private, wanted.ports) {
+        (true, None) => Some(json!({ "access": { "vpn": "only" } })),
+        (true, Some(_)) => ports.map(|ports| json!({ "privatePorts": ports })),
+        (false, _) => ports.map(|ports| json!({ "ports": ports })),
+    };
     Ok(CreateApplication {
         full_domain: wanted.host.clone(),
         target: None,
@@ -95,7 +101,7 @@ async fn request(session: &Session, wanted: &Wanted<'_>, plan: &Plan) -> Result<
         members: protects && wanted.pin.is_none(),
         pin: wanted.pin.filter(|_| protects).map(|chosen| chosen.pin.clone()),
         resource_id,
-        settings: ports.map(|ports| SettingsChange::new(json!({ "ports": ports }))),
+        settings: settings.map(SettingsChange::new),
         new_org: plan.org.is_none(),
         new_domain: if let Planned::New(name) = &plan.domain { Some(name.clone()) } else { None },
         site_id,
@@ -115,10 +121,11 @@ fn has_changes(request: &CreateApplication) -> bool {
         || targets.len() + delete_targets.len() > 0
 }
 
-fn has_closed(plan: &Plan, ports: Ports) -> bool {
-    plan.resource
-        .as_ref()
-        .is_none_or(|known| ports.kinds().any(|kind| !known.ports.contains(&kind.to_string())))
+fn has_closed(wanted: &Wanted<'_>, plan: &Plan, ports: Ports) -> bool {
+    plan.resource.as_ref().is_none_or(|known| {
+        let open = if wanted.private { &known.private_ports } else { &known.ports };
+        ports.kinds().any(|kind| !open.contains(&kind.to_string()))
+    })
 }
 
 /// Returns the new target of a step, or the change of the existing one if it differs.
@@ -184,7 +191,7 @@ impl Published {
     fn creations(&self, wanted: &Wanted<'_>, plan: &Plan) -> Vec<(&'static str, String)> {
         let Self { org, domain, site, target, .. } = self;
         let Resource { resource_id: id, domain_id, full_domain: host, .. } = &self.resource;
-        let ports = wanted.ports.filter(|ports| has_closed(plan, *ports));
+        let ports = wanted.ports.filter(|ports| has_closed(wanted, plan, *ports));
         let has_target = plan.steps.iter().any(|step| step.existing.is_none());
         let all = [
             plan.org.is_none().then(|| ("organisation", format!("org {org} created"))),
@@ -194,8 +201,10 @@ impl Published {
                 .then(|| ("site", format!("site {} created with id {}", site.nice_id, site.site_id))),
             plan.resource.is_none().then(|| ("resource", format!("resource {host} created with id {id}"))),
             has_target.then(|| ("target", format!("target {} of resource {id} created", target.target_id))),
-            ports
-                .map(|ports| ("port", format!("{ports} opened on every node. {}", firewall_reminder(ports)))),
+            ports.map(|ports| match wanted.private {
+                true => ("port", format!("{ports} opened inside the VPN")),
+                false => ("port", format!("{ports} opened on every node. {}", firewall_reminder(ports))),
+            }),
         ];
         all.into_iter().flatten().collect()
     }
@@ -209,7 +218,14 @@ impl Published {
             all.extend(changed.map(|id| format!("target {id} now points to {}", step.to)));
             all.extend(step.obsolete.iter().map(|id| format!("target {id} deleted")));
         }
-        if request.members {
+        if request.members && wanted.private {
+            all.push("Members of the organisation have access through the VPN. To add a device: pangolinctl vpn add MAIL --name NAME".to_owned());
+        } else if wanted.private {
+            all.push(format!(
+                "The people with access stay the same: see `pangolinctl access show {}`",
+                wanted.host
+            ));
+        } else if request.members {
             let remark = "Members of the organisation have access after signing in. To invite one: pangolinctl user invite MAIL";
             all.push(remark.to_owned());
         } else if request.pin.is_none() && wanted.ports.is_none() && !wanted.public {

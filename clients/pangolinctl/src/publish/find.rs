@@ -131,7 +131,8 @@ fn steps(
         let site = sites.iter().find(|site| site.site_id == id);
         site.map_or_else(|| id.to_string(), |site| site.nice_id.to_string())
     };
-    let open_ports = resource.into_iter().flat_map(|resource| &resource.ports);
+    let open_ports =
+        resource.into_iter().flat_map(|resource| resource.ports.iter().chain(&resource.private_ports));
     let open_ports: Vec<PortKind> = open_ports.filter_map(|port| port.parse().ok()).collect();
     let current = Current { host: wanted.host, targets, open_ports: &open_ports, site_name: &site_name };
     let mut ports = wanted.ports.into_iter().flat_map(super::ports::Ports::kinds);
@@ -225,7 +226,7 @@ fn check_enabled(site: Option<&Site>, resource: Option<&Resource>, steps: &[Step
 /// Refuses to publish a web application under a public name, unless the command confirms it.
 fn check_access(wanted: &Wanted<'_>, resource: Option<&Resource>) -> Result<(), Failure> {
     let is_public = resource.is_some_and(|resource| resource.access == AccessMode::Public);
-    if !is_public || wanted.public || wanted.ports.is_some() {
+    if !is_public || wanted.public || (wanted.ports.is_some() && !wanted.private) {
         return Ok(());
     }
     let (host, method) = (wanted.host, if wanted.pin.is_some() { "--pin" } else { "--sign-in" });

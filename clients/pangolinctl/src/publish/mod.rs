@@ -55,6 +55,7 @@ const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "
   pangolinctl publish nas.lab.example.com --site home --to https://nas.lan:5001 --pin
   pangolinctl publish grafana.lab.example.com --here --to http://127.0.0.1:3000 --public
   pangolinctl publish ssh.lab.example.com --to tcp://10.0.0.9:22 --port 2222 --allow 198.51.100.0/24
+  pangolinctl publish nas.lab.example.com --to tcp://10.0.0.7:22 --private
   pangolinctl publish games.lab.example.com --to udp://10.0.0.9:27015-27020 --public
   pangolinctl publish wiki.lab.example.com --to http://10.0.0.6:8080 --public --replace
 
@@ -83,6 +84,9 @@ pub(crate) struct Publish {
     /// Confirm that anyone who can reach the name can use the application
     #[arg(long, conflicts_with_all = ["pin", "pin_file"])]
     public: bool,
+    /// Only people with access reach it, through the VPN. At first, these are the members of the organisation
+    #[arg(long, conflicts_with_all = ["public", "pin", "pin_file"])]
+    private: bool,
     #[command(flatten)]
     pin: Pin,
     /// Add the address if the name already points to others
@@ -117,6 +121,8 @@ struct Wanted<'a> {
     here: Option<IpAddr>,
     /// Without this and a PIN, members of the organisation sign in to a web application with their account.
     public: bool,
+    /// Whether it is only for the VPN.
+    private: bool,
     pin: Option<&'a ChosenPin>,
     /// The changes of the target's settings for TLS.
     tls: &'a Value,
@@ -135,7 +141,19 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
         _ => OnConflict::Refuse,
     };
     let (site, pin, Publish { allow, public, .. }) = (site.as_deref(), pin.as_ref(), args);
-    let wanted = Wanted { host, site, to, ports, allow, on_conflict, here, public: *public, pin, tls };
+    let wanted = Wanted {
+        host,
+        site,
+        to,
+        ports,
+        allow,
+        on_conflict,
+        here,
+        public: *public,
+        private: args.private,
+        pin,
+        tls,
+    };
     let plan = find::plan(session, &wanted).await?;
     if plan.steps.iter().any(|step| step.existing.as_ref().is_none_or(|target| !target.tls_verify)) {
         check_roots(tls)?;
@@ -155,7 +173,7 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
         )
     });
     session.warn(&unverified);
-    let check = Check { session, published: &published, places: nodes, ports, ca };
+    let check = Check { session, published: &published, places: nodes, ports, ca, is_private: args.private };
     let is_missing = published.site.local.is_none() && published.site.connector.is_none();
     let invitation = if is_missing { Some(invite(session, &published.site).await?) } else { None };
     // A program has to see the invitation before anything can answer.
@@ -223,9 +241,9 @@ fn public_ports(args: &Publish, has_pin: bool) -> Result<Option<Ports>, Failure>
                 .hint("For the access to a web application, see `pangolinctl access set --help`.")),
         };
     }
-    if has_pin || !args.public && args.allow.is_empty() {
+    if has_pin || !args.public && !args.private && args.allow.is_empty() {
         return Err(Failure::usage("accounts and PINs can't protect a TCP or UDP port")
-            .hint("Use --public if anyone can connect, or --allow NETWORK to limit the clients."));
+            .hint("Use --public if anyone can connect, --allow NETWORK to limit the clients, or --private for the VPN."));
     }
     args.to.public_ports(args.port).map(Some).map_err(Failure::usage)
 }
@@ -243,7 +261,9 @@ async fn until_it_answers(
         let found = check.application(patience.unwrap_or(APPLICATION_PATIENCE)).await?;
         let mut warnings = check.unchecked(&found);
         let patience = patience.map_or(CERTIFICATE_PATIENCE, |time| time.min(CERTIFICATE_PATIENCE));
-        warnings.extend(name::warning(check, patience).await?);
+        if !check.is_private {
+            warnings.extend(name::warning(check, patience).await?);
+        }
         Ok((found, warnings))
     };
     tokio::select! {

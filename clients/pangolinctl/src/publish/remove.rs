@@ -43,7 +43,8 @@ pub(crate) async fn unpublish(session: &Session, args: &Unpublish) -> Result<(),
     let id = names::resource(session, &args.name).await?;
     let resource: Resource = session.parse(&session.call(GetResource(id)).await?)?;
     let mut targets: Vec<Target> = names::entries(session, GetTargets(id), "targets").await?;
-    let (host, mut ports, mut domain) = (&resource.full_domain, resource.ports.clone(), None);
+    let (host, mut ports, mut domain) =
+        (&resource.full_domain, [&resource.ports[..], &resource.private_ports].concat(), None);
     let total = targets.len() + ports.len();
     if let Some(only) = args.port {
         ports.retain(|open| only.kinds().any(|kind| kind.to_string() == *open));
@@ -78,9 +79,12 @@ pub(crate) async fn unpublish(session: &Session, args: &Unpublish) -> Result<(),
         session.call(DeleteResource(id)).await?;
     } else {
         // Ports come first: an open port can't lose its last own target.
-        let closed: Value = ports.iter().map(|port| (port.clone(), Value::Null)).collect();
+        let mut closed = Value::Null;
+        for port in &ports {
+            closed[if resource.ports.contains(port) { "ports" } else { "privatePorts" }][port] = Value::Null;
+        }
         if !ports.is_empty() {
-            let request = SettingsChange::new(serde_json::json!({ "ports": closed }));
+            let request = SettingsChange::new(closed);
             session.send(PostResourceSettings(id), &request).await?;
         }
         for target in &targets {

@@ -64,6 +64,8 @@ pub(super) struct Check<'a> {
     pub(super) ports: Option<Ports>,
     /// The content of `--ca-file`.
     pub(super) ca: Option<Vec<u8>>,
+    /// Whether it is only for the VPN, so that this host can't test it.
+    pub(super) is_private: bool,
 }
 
 impl Check<'_> {
@@ -98,6 +100,9 @@ impl Check<'_> {
 
     /// Waits until the application answers through every node that can be reached from here.
     pub(super) async fn application(&self, patience: Duration) -> Result<Vec<(String, Found)>, Failure> {
+        if self.is_private {
+            return self.until_it_answers(async || Vec::new(), patience).await;
+        }
         if let Some(ports) = self.ports {
             return self.until_it_connects(ports, patience).await;
         }
@@ -128,7 +133,13 @@ impl Check<'_> {
         let open: Vec<Port> =
             names::entries(self.session, GetPorts(self.published.org.clone()), "ports").await?;
         let first = format!("{}/tcp", ports.range.first);
-        let is_for_all = |port: &Port| port.port == first && port.allow.is_empty() && port.deny.is_empty();
+        let is_for_all = |port: &Port| {
+            port.port == first
+                && !port.private
+                && port.admit_seconds.is_none()
+                && port.allow.is_empty()
+                && port.deny.is_empty()
+        };
         let can_connect = ports.method == Method::Tcp && open.iter().any(is_for_all);
         let (places, start) = (if can_connect { &self.places[..] } else { &[] }, Instant::now());
         self.until_it_answers(async || connect(places, ports.range.first, start).await, patience).await
@@ -227,7 +238,7 @@ impl Check<'_> {
 
     /// Returns a warning for each node that was not checked.
     pub(super) fn unchecked(&self, found: &[(String, Found)]) -> Vec<String> {
-        if let Some(ports) = self.ports.filter(|_| found.is_empty()) {
+        if let Some(ports) = self.ports.filter(|_| found.is_empty() && !self.is_private) {
             return vec![format!(
                 "{ports} was not checked: only TCP ports without --allow and --deny can be"
             )];

@@ -5,7 +5,10 @@ use pangolin_core::{
     access::sign_in::needs_second_factor,
     edit::restriction::record_changes,
     model::{
-        AccessSpec, Key, ResourceSpec, Secret, UsersSpec, access::BASIC_USERS_MAX, record, rules::print_rule,
+        AccessSpec, Key, ResourceSpec, Secret, UsersSpec,
+        access::{BASIC_USERS_MAX, VpnAccess},
+        record,
+        rules::print_rule,
     },
     values::feature,
 };
@@ -213,7 +216,7 @@ pub(super) fn check_password(password: &str) -> Result<(), String> {
 /// Checks the request before its secrets are hashed.
 fn check(wanted: &SetAccess) -> Result<(), ApiFailure> {
     let SetAccess { access, pin, password, basic, .. } = wanted;
-    if *access == Some(AccessMode::Public) && adds_method(wanted) {
+    if *access == Some(AccessMode::Public) && wanted.adds_method() {
         return Err(ApiFailure::invalid(
             "public contradicts a PIN, a password, users or guests: use one of them",
         )
@@ -235,13 +238,6 @@ fn check(wanted: &SetAccess) -> Result<(), ApiFailure> {
     Ok(())
 }
 
-/// Returns whether a request gives anybody access, which protects a public resource.
-fn adds_method(SetAccess { pin, password, basic, sign_in, guests, .. }: &SetAccess) -> bool {
-    pin.iter().chain(password).chain(basic.values()).any(Option::is_some)
-        || matches!(sign_in, Some(Some(_)))
-        || guests.as_ref().is_some_and(|guests| !guests.is_empty())
-}
-
 /// Applies a request to settings. Its secrets are already hashes, and `users` are those that it names.
 pub(super) fn apply_changes(
     wanted: &SetAccess,
@@ -250,7 +246,7 @@ pub(super) fn apply_changes(
 ) -> AccessSpec {
     let mut after = before;
     after.public =
-        wanted.access.map_or(after.public && !adds_method(wanted), |access| access == AccessMode::Public);
+        wanted.access.map_or(after.public && !wanted.adds_method(), |access| access == AccessMode::Public);
     assign(&mut after.pin, &wanted.pin.clone().map(|hash| hash.map(Secret)));
     assign(&mut after.password, &wanted.password.clone().map(|hash| hash.map(Secret)));
     for (user, hash) in &wanted.basic {
@@ -265,9 +261,11 @@ pub(super) fn apply_changes(
     after.sign_in.iter_mut().for_each(|users| users.second_factor |= keeps_factor);
     assign(&mut after.guests, &wanted.guests);
     assign(&mut after.device, &wanted.device);
+    assign(&mut after.vpn, &wanted.vpn);
+    assign(&mut after.admit_seconds, &wanted.admit_seconds);
     // A public resource needs neither users nor guests.
     if after.public {
-        after.sign_in = None;
+        (after.sign_in, after.vpn, after.admit_seconds) = (None, VpnAccess::Off, None);
         after.guests.clear();
     }
     after.rules.retain(|rule| !access_rules::is_named(&wanted.rules, rule));
@@ -296,6 +294,9 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         sign_in: settings.sign_in.as_ref().map(|sign_in| access_people::render(view, resource, sign_in)),
         guests: settings.guests.iter().cloned().collect(),
         device: settings.device,
+        vpn: settings.vpn,
+        admit_seconds: settings.admit_seconds,
+        private_ports: state.private_ports_of(resource.id).map(|port| port.to_string()).collect(),
         needs_second_factor: needs_second_factor(state, resource),
         rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
         rule_limits: settings.rule_limits.clone(),

@@ -9,6 +9,7 @@ use pangolin_core::{
         check_access,
         device::{ClientCertificate, ClientDevice},
         sign_in::{PlannedSignIn, needs_second_factor, roles_in},
+        vpn::NetworkFacts,
     },
     model::{
         AccessSpec,
@@ -53,7 +54,15 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         basic,
         guest,
         device,
+        vpn,
+        port,
     } = call.query()?;
+    let port: Option<PortKind> = port
+        .map(|port| port.parse().map_err(|error: String| ApiFailure::invalid(error).field("port")))
+        .transpose()?;
+    if vpn == Some(true) && user.is_none() {
+        return Err(ApiFailure::invalid("a VPN profile belongs to a person: name the user").field("vpn"));
+    }
     let [pin, password, basic] = [pin, password, basic].map(Option::unwrap_or_default);
     let settings = call.state.edge_settings_of(resource.id);
     let sign_in = PlannedSignIn::of(&call.state, resource);
@@ -61,10 +70,17 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     let policy = settings.policy(sign_in.as_ref()).map_err(ApiFailure::internal)?;
     let policy =
         AccessPolicy { mail: guests, second_factor: needs_second_factor(&call.state, resource), ..policy };
-    let AccessSpec { device: needs_device, rule_limits, .. } = call.state.access_of(resource.id);
+    let AccessSpec { device: needs_device, rule_limits, vpn: profiles, admit_seconds, .. } =
+        call.state.access_of(resource.id);
     let rule_limits = AccessSpec::parse_rule_limits(rule_limits)
         .map_err(|error| ApiFailure::internal(error.to_string()))?;
-    let policy = AccessPolicy { device: *needs_device, rule_limits, ..policy };
+    let policy = AccessPolicy {
+        device: *needs_device,
+        rule_limits,
+        vpn: *profiles,
+        admits_networks: admit_seconds.is_some(),
+        ..policy
+    };
     let device = device.map(|id| used_device(&call, resource.id, &id)).transpose()?;
     let user = user.map(|email| user_of(&call, &resource.org, &email)).transpose()?;
     let roles = user.map(|user| roles_in(&call.state, user, &resource.org)).unwrap_or_default();
@@ -72,7 +88,7 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     let (country, asn) = call.app.node.location(client_address, policy.uses_location()).unwrap_or_default();
     let key = key.map(|id| used_key(&call, resource.id, &id));
     let pass = |is_token| key.and_then(|(kind, pass)| (kind.is_token() == is_token).then_some(pass));
-    let request = RequestFacts {
+    let mut request = RequestFacts {
         now,
         host: &resource.host,
         method: method.as_deref().unwrap_or("GET"),
@@ -105,15 +121,23 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         token_in_basic: false,
         device: device.as_ref(),
         basic: basic.then_some(Basic::Correct),
+        network: NetworkFacts {
+            admitted_until: call.state.admitted_until(id, port, client_address),
+            ..NetworkFacts::default()
+        },
         failures: 0,
         isolated: Duration::ZERO,
     };
-    let port = call.state.port_spec(resource.id, PortKind::Tls).map(|port| port.rules(PortKind::Tls));
-    let mut explanation = match &port {
-        Some(rules) => tls_explanation(rules, client_address),
+    request.network.profile = request.session.take_if(|_| vpn == Some(true));
+    let port = port.or(call.state.port_spec(id, PortKind::Tls).map(|_| PortKind::Tls));
+    let mut explanation = match port {
+        _ if vpn == Some(true) && !call.state.vpn().is_enabled => {
+            by_address(client_address, false, "the VPN is off".to_owned())
+        }
+        Some(kind) => port_explanation(&call.state, (id, kind), &policy, &request),
         None => explanation(&policy, &request),
     };
-    if let Some(user) = user.filter(|_| port.is_none()) {
+    if let Some(user) = user.filter(|_| port.is_none_or(|kind| call.state.port_spec(id, kind).is_none())) {
         name_user(&call.state, resource, user, &mut explanation);
     }
     let response =
@@ -123,19 +147,42 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     })))
 }
 
-/// Explains a connection to the port `tls`, where only the address of the client counts.
-fn tls_explanation(rules: &PortRules, client: IpAddr) -> AccessExplanation {
-    let (result, words, reason) = if rules.admits(client) {
-        (AccessDecision::Allow, "has access", "the port tls allows this address, and checks nothing else")
-    } else {
-        (AccessDecision::Deny, "has no access", "the networks of the port tls exclude this address")
+/// Explains a connection to a port. Only the address of the client, its admission and a VPN profile count there.
+fn port_explanation(
+    state: &ClusterState,
+    (id, kind): (ResourceId, PortKind),
+    policy: &AccessPolicy,
+    request: &RequestFacts<'_>,
+) -> AccessExplanation {
+    let RequestFacts { host, client, now, place, network, .. } = *request;
+    let Some(port) = state.resource_spec(id).and_then(|spec| spec.any_port(kind)) else {
+        return by_address(client, false, format!("the port {kind} is not open"));
     };
-    AccessExplanation {
-        result,
-        reason: reason.to_owned(),
-        rule: None,
-        text: format!("{client} {words}: {reason}"),
+    let (rules, is_private) = (port.rules(kind), state.port_spec(id, kind).is_none());
+    let is_allowed = rules.admits(client) && (port.admit_seconds.is_none() || !rules.allow.is_empty());
+    let is_admitted =
+        network.admitted_until > Some(now) && PortRules { allow: Vec::new(), ..rules }.admits(client);
+    match (is_allowed, is_private, is_admitted) {
+        (true, false, _) => {
+            by_address(client, true, format!("the port {kind} allows this address, and checks nothing else"))
+        }
+        (false, _, false) => {
+            by_address(client, false, format!("the networks of the port {kind} exclude this address"))
+        }
+        _ => explanation(
+            &policy.for_ports(is_private),
+            &RequestFacts { place, network, ..RequestFacts::anonymous(host, client, now) },
+        ),
     }
+}
+
+fn by_address(client: IpAddr, has_access: bool, reason: String) -> AccessExplanation {
+    let (result, words) = if has_access {
+        (AccessDecision::Allow, "has access")
+    } else {
+        (AccessDecision::Deny, "has no access")
+    };
+    AccessExplanation { result, rule: None, text: format!("{client} {words}: {reason}"), reason }
 }
 
 /// Adds the user to an explanation, and what the account lacks.

@@ -8,7 +8,9 @@ use pangolin_core::{
     },
     edit::openings::{self, Opening, OpeningKind, one_factor_methods},
     model::{
-        AccessSpec, Key, record,
+        AccessSpec, Key,
+        access::VpnAccess,
+        record,
         rules::{Action, ParsedRule, split_rule},
         traffic::PortKind,
     },
@@ -24,6 +26,7 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
     let mut warnings: Vec<String> = settings.rules.iter().flat_map(|rule| rule_warnings(rule)).collect();
     warnings.extend(ipv6_warning(&settings.rules));
     warnings.extend(unprotected_ports(state, resource, |_| true));
+    warnings.extend(super::vpn::warnings(state, resource));
     let applies_rules = pangolin::applies_rules(settings);
     if !applies_rules && settings.rules.len() > 1 {
         warnings.push(format!(
@@ -79,7 +82,7 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
         ));
     }
     let allowed = rules().filter(|rule| rule.action == Some(Action::Allow));
-    warnings.extend(allowed.filter(|_| has_method).map(|rule| {
+    warnings.extend(allowed.filter(|_| has_method && settings.vpn != VpnAccess::Only).map(|rule| {
         format!(
             "rule {} gives access without signing in. To only exclude the others, use deny, for example \
              \"{} deny country not DE\"",

@@ -48,19 +48,22 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(revoke_certificate);
 }
 
+pub(super) fn lifetime(seconds: u64) -> Result<Duration, ApiFailure> {
+    let text = || format!("invalid lifetime of {seconds} s: use 1 second to {} days", LIFETIMES.end() / DAY);
+    LIFETIMES
+        .contains(&seconds)
+        .then(|| Duration::from_secs(seconds))
+        .ok_or_else(|| ApiFailure::invalid(text()).field("lifetimeSeconds"))
+}
+
 async fn create(call: CallTo<PutDevice>) -> Reply<PutDevice> {
     let PutDevice(id) = call.path();
     let user = call.view().user(id)?;
     let CreateDevice { name, lifetime_seconds } = call.body()?;
-    let seconds = lifetime_seconds.unwrap_or(LIFETIME);
-    if !LIFETIMES.contains(&seconds) {
-        let text = format!("invalid lifetime of {seconds} s: use 1 second to {} days", LIFETIMES.end() / DAY);
-        return Err(ApiFailure::invalid(text).field("lifetimeSeconds"));
-    }
+    let lifetime = lifetime(lifetime_seconds.unwrap_or(LIFETIME))?;
     let cluster = call.state.settings().map(|settings| settings.control_host.as_str()).unwrap_or_default();
     let (name, port) = (name.trim().to_owned(), call.app.node.certificates());
-    let issued =
-        port.issue_device(&format!("{name} ({})", user.email), cluster, Duration::from_secs(seconds))?;
+    let issued = port.issue_device(&format!("{name} ({})", user.email), cluster, lifetime)?;
     let (ClientCertificate { key, until, .. }, _) = port.read_client_certificate(&issued.certificate)?;
     let device = access::Device { user: id, name: name.clone(), created: now(), until };
     let changed = call.propose(Body::Devices(Box::new(DeviceChange::Added { key, device }))).await?;

@@ -56,6 +56,7 @@ mod usage;
 mod user;
 mod visitor_pages;
 mod visits;
+mod vpn;
 mod what_if;
 mod whoami;
 mod why;
@@ -123,6 +124,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         alerts::routes,
         dns_providers::routes,
         device::routes,
+        vpn::routes,
         identity::routes,
         import::routes,
         manifest::routes,

@@ -58,15 +58,23 @@ async fn suspend(call: CallTo<PostUserSuspend>) -> Reply<PostUserSuspend> {
     let [was, is] = [before, after].map(|state| {
         let created = state.people().origins.values().filter(|origin| origin.user == Some(id));
         let tokens = state.people().tokens.values().filter(|token| token.user == id);
-        [session_count(state, id), tokens.count(), state.api_keys_of(id).count(), created.count()]
+        [
+            session_count(state, id),
+            tokens.count(),
+            state.profiles_of(id).count(),
+            state.api_keys_of(id).count(),
+            created.count(),
+        ]
     });
-    let nouns = ["session", "personal token", "API key", "other link or key"];
+    let nouns = ["session", "personal token", "VPN profile", "API key", "other link or key"];
     let ended = (0..nouns.len()).map(|at| (was[at].saturating_sub(is[at]), nouns[at]));
     let ended: Vec<String> = ended.filter(|(count, _)| *count > 0).map(counted).collect();
     let ended = if ended.is_empty() { String::new() } else { format!(". Ended: {}", ended.join(", ")) };
     let user = user::render(after, call.view_of(&changed).user(id)?);
     let response = ApiResponse::new(changed.revision, format!("{email} is suspended{ended}"), user);
-    Ok(response.with_warnings(shared_secrets(before, id)))
+    Ok(response.with_warnings(
+        shared_secrets(before, id).into_iter().chain(ended_tokens_of_others(before, after, id)),
+    ))
 }
 
 fn counted((count, noun): (usize, &str)) -> String {
@@ -234,10 +242,12 @@ fn removal_warnings(
             "{email} can {how}. To lock the person out, suspend them (`pangolinctl user suspend {email}`)"
         )
     });
-    returns.into_iter().chain(lost_local_credentials(&call.state, state, user)).collect()
+    let tunnel = (kind == "vpn")
+        .then(|| "the device can't resolve any name until its tunnel is turned off".to_owned());
+    returns.into_iter().chain(tunnel).chain(lost_local_credentials(&call.state, state, user)).collect()
 }
 
-/// Names the people who have lost the personal tokens that an administrator had created for them.
+/// Names the people who have lost the personal tokens or VPN profiles that an administrator had created for them.
 pub(super) fn ended_tokens_of_others(
     before: &ClusterState,
     after: &ClusterState,
@@ -248,10 +258,19 @@ pub(super) fn ended_tokens_of_others(
         Grant::PersonalToken(id) if !after.people().tokens.contains_key(id) => before.people().tokens.get(id),
         _ => None,
     });
-    let holders: BTreeSet<&String> =
-        ended.filter_map(|token| Some(&before.users().get(&token.user)?.email)).collect();
+    let profiles =
+        before.vpn().profiles.iter().filter(|(id, profile)| {
+            profile.creator == Some(creator) && !after.vpn().profiles.contains_key(*id)
+        });
+    let profiles: Vec<UserId> = profiles.map(|(_, profile)| profile.user).collect();
+    let kinds = if profiles.is_empty() { "personal tokens" } else { "VPN profiles and personal tokens" };
+    let holders: BTreeSet<&String> = ended
+        .map(|token| token.user)
+        .chain(profiles)
+        .filter_map(|user| Some(&before.users().get(&user)?.email))
+        .collect();
     let (holders, email) = (pangolin_core::values::listed(holders)?, &before.users().get(&creator)?.email);
-    Some(format!("the personal tokens that {email} has created for these people have ended: {holders}"))
+    Some(format!("the {kinds} that {email} has created for these people have ended: {holders}"))
 }
 
 /// Warns if a user has lost passkeys or tokens, because the account now belongs to an identity provider.

@@ -59,7 +59,9 @@ pub(super) async fn publish(call: CallTo<PutApplication>) -> Reply<PutApplicatio
         (None, None) => Vec::new(),
     };
     let records = wanted.new_domain.as_ref().and_then(|name| super::domain::known_records(&call.state, name));
-    Ok(response.with_warnings(warnings.into_iter().chain(records)))
+    Ok(response.with_warnings(
+        warnings.into_iter().chain(records).chain(super::vpn::warnings(&changed.state, found)),
+    ))
 }
 
 fn check(wanted: &CreateApplication) -> Result<(), ApiFailure> {

@@ -50,7 +50,9 @@ fn render(view: View<'_>, user: &User) -> UserSummary {
     let (state, sees_cluster) = (view.state, view.principal.can_read_cluster());
     let methods = || {
         let own = state.credentials_of(user.id).into_iter().map(|own| own.id);
-        let own = own.filter(|id| !matches!(id, CredentialId::Token(_)));
+        let own = own.filter(|id| {
+            !matches!(id, CredentialId::Token(_) | CredentialId::Vpn(_) | CredentialId::Network(..))
+        });
         let mut kinds: Vec<String> = own.map(|id| id.kind().to_owned()).collect();
         kinds.dedup();
         kinds

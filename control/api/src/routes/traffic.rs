@@ -5,7 +5,7 @@ use pangolin_core::{
     model::{
         Key, PortName, PortSpec, ResourceSpec, SiteSpec,
         record::{self, Method},
-        traffic::{PortKind, PortRules},
+        traffic::PortKind,
     },
 };
 use pangolin_wire::{
@@ -55,13 +55,15 @@ async fn set_share(call: CallTo<PostTargetShare>) -> Reply<PostTargetShare> {
 
 async fn list(call: CallTo<GetPorts>) -> Reply<GetPorts> {
     let GetPorts(org) = call.path();
-    let of_org = call.state.open_ports().filter_map(|(id, kind, port)| {
+    let mut all = Vec::from_iter(call.state.open_ports().chain(call.state.private_ports()));
+    all.sort_by_key(|(id, kind, _)| (*id, *kind));
+    let of_org = all.into_iter().filter_map(|(id, kind, port)| {
         let resource = call.state.resources().get(&id).filter(|resource| resource.org == org)?;
         Some(((id, kind), resource, port))
     });
     let dropped = call.app.node.dropped_datagrams();
     let shown = |((id, kind), resource, port): ((ResourceId, PortKind), _, &PortSpec)| {
-        let port = render(&call.state, resource, kind, &port.rules(kind));
+        let port = render(&call.state, resource, kind, port);
         let dropped = dropped.get(&id).filter(|_| matches!(kind, PortKind::Udp(_)));
         Port { warning: port.warning.or_else(|| dropped.cloned()), ..port }
     };
@@ -81,13 +83,15 @@ async fn open(call: CallTo<PutPort>) -> Reply<PutPort> {
     let PutPort(id) = call.path();
     let wanted = call.body()?;
     let kind = kind(&wanted.port)?;
-    let rules = wanted.rules(kind);
-    let changed = change_port(&call, id, kind, |_| Ok(Some(PortSpec::of(kind, &rules)))).await?;
+    let (is_private, rules) = (wanted.private, wanted.spec(kind));
+    let changed = change_port(&call, id, (kind, Some(is_private)), |_| Ok(Some(rules.clone()))).await?;
     let resource = call.view_of(&changed).resource(id)?;
     let port = render(&changed.state, resource, kind, &rules);
-    let response = ApiResponse::new(changed.revision, opened_message(resource, kind), port);
+    let response = ApiResponse::new(changed.revision, opened_message(resource, kind, is_private), port);
     let response = response.with_warnings(unprotected_ports(&changed.state, resource, |open| open == kind));
-    Ok(response.with_more_warnings(closed_warnings(&call, id, kind)))
+    Ok(response.with_more_warnings(
+        [closed_warnings(&call, id, kind), super::vpn::warnings(&changed.state, resource)].concat(),
+    ))
 }
 
 /// Names the nodes that don't serve a port that was already open. Opening it again does not change this.
@@ -108,36 +112,45 @@ fn closed_warnings(call: &Call, id: ResourceId, kind: PortKind) -> Vec<String> {
     warnings.collect()
 }
 
-/// Opens, changes or closes a port. `change` gets its settings, or an error if it is not open.
+/// Opens, changes or closes a port. `change` gets its settings, or an error if it is not open. Without `is_private`, the
+/// port stays public or private.
 async fn change_port(
     call: &Call,
     id: ResourceId,
-    kind: PortKind,
+    (kind, is_private): (PortKind, Option<bool>),
     change: impl Fn(Result<PortSpec, ApiFailure>) -> Result<Option<PortSpec>, ApiFailure> + Sync,
 ) -> Result<AppliedChange, ApiFailure> {
     let change = |resource: &mut ResourceSpec| {
-        let before = resource.ports.remove(&PortName(kind)).ok_or_else(|| not_open(id, kind));
-        resource.ports.extend(change(before)?.map(|port| (PortName(kind), port)));
+        let is_private = is_private.unwrap_or_else(|| resource.private_ports.contains_key(&PortName(kind)));
+        let ports = if is_private { &mut resource.private_ports } else { &mut resource.ports };
+        let before = ports.remove(&PortName(kind)).ok_or_else(|| not_open(id, kind));
+        ports.extend(change(before)?.map(|port| (PortName(kind), port)));
         Ok(())
     };
     let changed = call.update(Key::Resource(id), change).await;
-    changed.map_err(|failure| failure.inside(&format!("ports.{kind}")).inside("ports"))
+    changed.map_err(|failure| {
+        failure.inside(&format!("ports.{kind}")).inside("ports").inside(&format!("privatePorts.{kind}"))
+    })
 }
 
 fn not_open(id: ResourceId, kind: PortKind) -> ApiFailure {
     ApiFailure::invalid(format!("{kind} is not open for resource {id}")).field("port")
 }
 
-fn render(state: &ClusterState, resource: &record::Resource, kind: PortKind, rules: &PortRules) -> Port {
+fn render(state: &ClusterState, resource: &record::Resource, kind: PortKind, rules: &PortSpec) -> Port {
     let method = kind.target_method();
-    let served = !pangolin_core::plan::port_targets(state, resource.id, kind).is_empty();
+    let served = !state.port_targets(resource.id, kind).is_empty();
     let (host, name) = (&resource.host, if method == Method::Udp { "udp" } else { "tcp" });
     let warning = format!(
         "{kind} does not work: {host} has no target with the method {name}. Create one: pangolinctl target create \
          --resource {host} --site SITE --ip ADDRESS --port PORT --method {name}"
     );
     let port = Port::new(resource.id, host.clone(), kind, rules);
-    Port { warning: (!served).then_some(warning), ..port }
+    Port {
+        warning: (!served).then_some(warning),
+        private: state.port_spec(resource.id, kind).is_none(),
+        ..port
+    }
 }
 
 /// Changes only the given rules.
@@ -150,18 +163,33 @@ async fn update(call: CallTo<PostPort>) -> Reply<PostPort> {
             "nothing to change: set proxyProtocol, allow, deny, connections, perSource or idleSeconds",
         ));
     }
-    let change =
-        |before: Result<PortSpec, _>| Ok(Some(PortSpec::of(kind, &wanted.over(kind, before?.rules(kind)))));
-    let changed = change_port(&call, id, kind, change).await?;
+    let change = |before: Result<PortSpec, _>| {
+        let before = before?;
+        let after = wanted.over(kind, &before);
+        if before.admit_seconds.is_some() && !after.is_limited() {
+            return Err(ApiFailure::invalid(format!(
+                "without admissions, everyone could connect to {kind}: allow some networks, close the port, or open it again"
+            )));
+        }
+        Ok(Some(after))
+    };
+    let changed = change_port(&call, id, (kind, None), change).await?;
     let resource = call.view_of(&changed).resource(id)?;
-    let rules = changed.state.port_spec(id, kind).ok_or_else(|| not_open(id, kind))?.rules(kind);
-    let port = render(&changed.state, resource, kind, &rules);
+    let rules = changed
+        .state
+        .resource_spec(id)
+        .and_then(|spec| spec.any_port(kind))
+        .ok_or_else(|| not_open(id, kind))?;
+    let port = render(&changed.state, resource, kind, rules);
     let response = ApiResponse::new(changed.revision, format!("{kind} of {} updated", resource.host), port);
-    Ok(response.with_warnings(unprotected_ports(&changed.state, resource, |open| open == kind)))
+    Ok(response
+        .with_warnings(unprotected_ports(&changed.state, resource, |open| open == kind))
+        .with_more_warnings(super::vpn::warnings(&changed.state, resource)))
 }
 
-fn opened_message(resource: &record::Resource, kind: PortKind) -> String {
+fn opened_message(resource: &record::Resource, kind: PortKind, is_private: bool) -> String {
     match kind {
+        _ if is_private => format!("port {kind} of {} is open inside the VPN", resource.host),
         PortKind::Tls => {
             format!("TLS connections for {} are forwarded to its targets with the method tcp", resource.host)
         }
@@ -178,7 +206,7 @@ async fn close(call: CallTo<PostPortClose>) -> Reply<PostPortClose> {
     let PostPortClose(id) = call.path();
     let ClosePort { port } = call.body()?;
     let kind = kind(&port)?;
-    let changed = change_port(&call, id, kind, |before| before.map(|_| None)).await?;
+    let changed = change_port(&call, id, (kind, None), |before| before.map(|_| None)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("port {kind} of resource {id} closed")))
 }
 

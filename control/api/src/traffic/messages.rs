@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::{Ipv4Addr, SocketAddr},
     ops::Range,
 };
 
@@ -40,6 +41,8 @@ pub enum TrafficQuery {
     Visits(VisitFilter),
     /// Compare settings for its requests since a time.
     Preview(Vec<AccessChange>, Timestamp),
+    /// Return the last use of the VPN profiles with these addresses.
+    VpnUse(Vec<Ipv4Addr>),
 }
 
 /// The response to the [`TrafficQuery`] with the same name.
@@ -61,6 +64,8 @@ pub enum TrafficReply {
     Visits(FoundVisits),
     /// The result for each resource, and the time since which it includes all requests.
     Preview(BTreeMap<ResourceId, Tally>, Timestamp),
+    /// When each profile was used since the start of the gateway, and from where.
+    VpnUse(BTreeMap<Ipv4Addr, (Timestamp, SocketAddr)>),
 }
 
 /// Conditions for visits. All of them must hold.

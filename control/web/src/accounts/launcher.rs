@@ -10,7 +10,10 @@ use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, ResourceId,
     access::sign_in::{applications_of, needs_second_factor, roles_in},
-    model::record::{Method, Resource, User},
+    model::{
+        access::VpnAccess,
+        record::{Resource, User},
+    },
 };
 use pangolin_wire::PublicState;
 use serde_json::json;
@@ -49,9 +52,11 @@ pub(super) fn listed<'a>(
         name: resource.name.clone(),
         icon: state.resource_spec(resource.id).map(|spec| spec.icon).unwrap_or_default(),
         host: resource.host.to_string(),
-        address: (!resource.host.is_wildcard())
-            .then(|| format!("https://{}{}/", resource.host, request.port())),
+        address: (!resource.host.is_wildcard()
+            && (state.has_web_target(resource.id) || !state.is_private(resource.id)))
+        .then(|| format!("https://{}{}/", resource.host, request.port())),
         needs_pin: false,
+        needs_vpn: state.is_private(resource.id) || state.access_of(resource.id).vpn == VpnAccess::Only,
     };
     found.into_iter().take(APPLICATIONS_MAX).map(application).collect()
 }
@@ -64,7 +69,7 @@ fn is_shared(state: &ClusterState, user: &User, resource: &Resource) -> bool {
     };
     (spec.access.public || (spec.access.pin.is_some() && !needs_second_factor(state, resource)))
         && !roles_in(state, user, &resource.org).is_empty()
-        && state.targets_of(resource.id).any(|target| !matches!(target.method, Method::Tcp | Method::Udp))
+        && state.has_web_target(resource.id)
 }
 
 impl AccountPages {
@@ -90,6 +95,7 @@ impl AccountPages {
             email: &user.email,
             applications: &applications,
             states: &states,
+            offers: super::vpn::offers(&state, user),
             search: &search,
             has_more: applications.len() == APPLICATIONS_MAX,
             dashboard: dashboard.as_ref(),

@@ -22,6 +22,7 @@ mod session;
 mod settings;
 mod sign_in;
 mod tokens;
+mod vpn;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -69,6 +70,8 @@ pub const SIGN_OUT: &str = "/sign-out";
 pub const ACCOUNT: &str = "/account";
 /// Lets browsers add the applications to a home screen.
 pub(crate) const WEB_MANIFEST: &str = "/account/app.webmanifest";
+/// The VPN profiles and the admitted networks of a user.
+pub(crate) const DEVICES: &str = "/account/devices";
 const SECOND_FACTOR: &str = "/account/second-factor";
 /// The page of the dashboard at which the first administrator continues.
 const FIRST_RUN: &str = "/setup";

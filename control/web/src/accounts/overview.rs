@@ -92,6 +92,7 @@ impl AccountPages {
             // The request might have changed the name.
             name: &state.users().get(&user).unwrap_or(&login.user).name,
             email: &login.user.email,
+            offers: super::vpn::offers(&state, &login.user),
             can_rename: can_rename(&state, user),
             dashboard: dashboard.as_ref(),
             applications: &listed(&state, request, applications_of(&state, &login.user)),

@@ -194,9 +194,11 @@ impl Destination {
     /// Returns what a visitor wants to open. Only hosts of this cluster count.
     pub(super) fn goal<'a>(of: Option<&'a Self>, state: &ClusterState) -> Goal<'a> {
         match of {
-            Some(to) if state.settings().is_some_and(|own| own.control_host == to.host) => {
-                if to.path == FIRST_RUN { Goal::FirstRun } else { Goal::Dashboard }
-            }
+            Some(to) if state.settings().is_some_and(|own| own.control_host == to.host) => match &*to.path {
+                FIRST_RUN => Goal::FirstRun,
+                super::DEVICES => Goal::Account,
+                _ => Goal::Dashboard,
+            },
             Some(to) if state.resource_for(&to.host).is_some() => Goal::Service(to.host.as_str()),
             _ => Goal::Account,
         }

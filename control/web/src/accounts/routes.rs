@@ -75,6 +75,8 @@ pub(super) fn all() -> Route {
         post(at("/account/name"), User(|p, r, l| p.show_after(r, l, p.change_name(r, l)).boxed())),
         post(at("/account/token"), User(|p, r, l| p.show_new_token(r, l).boxed())),
         post(at("/account/password"), User(|p, r, l| p.show_after(r, l, p.change_password(r, l)).boxed())),
+        get(at(super::DEVICES), User(|p, r, l| ready(p.show_devices(r, l, Ok(""))).boxed())),
+        post(at(super::DEVICES), User(|p, r, l| p.change_devices(r, l).boxed())),
         get(below(ACCOUNT), User(|_, _, _| not_found())),
         post(below(ACCOUNT), User(|_, _, _| not_found())),
         get(below("/"), Public(|_, _| not_found())),
@@ -124,6 +126,9 @@ async fn respond((pages, request): Call, handler: Handler) -> Response<String> {
     let response = match (handler, &request.login) {
         (Public(handler), _) => handler(&pages, &request).await,
         (User(handler), Some(login)) => handler(&pages, &request, login).await,
+        (User(_), None) if request.path == super::DEVICES => {
+            see_other(&request.address(&super::vpn::sign_in_address(&pages.cluster.state())), None)
+        }
         (User(_), None) => see_other(&request.address(SIGN_IN), None),
     };
     with_operator(response, &pages.cluster.state())

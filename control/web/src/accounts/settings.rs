@@ -65,7 +65,7 @@ impl AccountPages {
         }
     }
 
-    /// Removes a passkey or a personal token of the user.
+    /// Removes a passkey, a personal token, a VPN profile or an admitted network of the user.
     pub(super) async fn remove_credential(
         &self,
         request: &PageRequest,
@@ -78,6 +78,13 @@ impl AccountPages {
         };
         let (body, done) = match own.find(|id| id.to_string() == request.form.get("id")) {
             Some(token @ CredentialId::Token(_)) => (removed(token), "The token was removed."),
+            Some(profile @ CredentialId::Vpn(_)) => (
+                removed(profile),
+                "The device was removed. Turn the tunnel off in its WireGuard app: until then, it can't open any web page.",
+            ),
+            Some(network @ CredentialId::Network(..)) => {
+                (removed(network), "You no longer allow this network.")
+            }
             Some(CredentialId::Passkey(id)) => {
                 // Otherwise the password would be enough to replace the second factor.
                 self.need_proof(login)?;
@@ -86,7 +93,7 @@ impl AccountPages {
                     "The passkey was removed. All other sessions were ended.",
                 )
             }
-            _ => return Err(Failure::text("There is no such passkey or token.")),
+            _ => return Err(Failure::text("There is no such passkey, token, device or network.")),
         };
         self.change_own(request, login, "removed a credential", body).await?;
         Ok(done)

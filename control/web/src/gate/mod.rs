@@ -42,6 +42,7 @@ use pangolin_core::{
         Pass,
         device::{ClientCertificate, ClientDevice, DeviceProblem},
     },
+    model::traffic::PortKind,
 };
 use pangolin_edge::{
     ClientPlace, EdgeBody, Gate, GateVersion, OWN_PATHS, PasswordCheck, PersonalToken, PlaceQuery,
@@ -56,7 +57,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use visit::{CODES, COOKIES, LIFETIME, Scope, SignedVisits};
 
-use crate::{clock, cookies, form::Form, health::SignInHealth, keys::Keys};
+use crate::{
+    accounts::DEVICES, clock, cookies, form::Form, health::SignInHealth, keys::Keys, templates::vpn,
+};
 
 /// Returns the location of a client.
 type Locate = Box<dyn Fn(IpAddr, PlaceQuery) -> ClientPlace + Send + Sync>;
@@ -198,6 +201,19 @@ impl Gate for NodeGate {
         users::personal_token(&self.cluster.state(), resource, token)
     }
 
+    fn profile(&self, resource: ResourceId, id: &str) -> SessionState {
+        users::profile(&self.cluster.state(), resource, id).unwrap_or(SessionState::Ended)
+    }
+
+    fn admitted_until(
+        &self,
+        resource: ResourceId,
+        port: Option<PortKind>,
+        client: IpAddr,
+    ) -> Option<Timestamp> {
+        self.cluster.state().admitted_until(resource, port, client)
+    }
+
     fn is_suspended(&self, email: &str) -> bool {
         let state = self.cluster.state();
         state.user_with_email(email).is_some_and(|user| state.is_suspended(user.id))
@@ -317,6 +333,16 @@ impl Gate for NodeGate {
             _ => response::refused(visitor, status),
         };
         response::finish(page, &self.cluster.state())
+    }
+
+    fn vpn_page(&self, visitor: &Visitor<'_>, is_locked: bool) -> Response<EdgeBody> {
+        let state = self.cluster.state();
+        let control_host = state.settings().map_or("", |settings| settings.control_host.as_str());
+        let address = format!("https://{control_host}{}{DEVICES}", users::port_of(visitor.authority));
+        response::finish(
+            response::html(StatusCode::FORBIDDEN, vpn::refusal(visitor.host, is_locked, &address)),
+            &state,
+        )
     }
 
     fn device_page(&self, visitor: &Visitor<'_>, problem: DeviceProblem) -> Response<EdgeBody> {

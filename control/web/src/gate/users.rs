@@ -3,7 +3,7 @@
 //! People sign in once, at the control host. It sends them back with a code, which the host of the service exchanges for its own
 //! visit cookie. The code works only in the browser that has started the sign-in: both carry the digest of its browser cookie.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use aws_lc_rs::{
     constant_time::verify_slices_are_equal,
@@ -15,7 +15,7 @@ use form_urlencoded::Serializer;
 use http::{Request, Response, StatusCode};
 use pangolin_core::{
     ClusterState, ResourceId, Revision, Slug, Timestamp, UserId,
-    access::sign_in::roles_in,
+    access::sign_in::{roles_in, session_end},
     model::record::User,
     values::{SessionId, without_layout_controls},
 };
@@ -73,9 +73,18 @@ pub(crate) fn session(state: &ClusterState, resource: ResourceId, visit: &UserVi
     let Some(org) = state.resources().get(&resource).map(|resource| &resource.org) else {
         return SessionState::Ended;
     };
-    let session_limit = state.org_spec(org).and_then(|org| org.session_limit_seconds);
-    let limit = session_limit.map(|limit| session.created + Duration::from_secs(limit.into()));
-    open(state, user, org, (session.factors, limit.map_or(session.until, |limit| limit.min(session.until))))
+    open(state, user, org, (session.factors, session_end(state, session, org)))
+}
+
+/// Returns the state of a VPN profile for a service.
+pub(super) fn profile(state: &ClusterState, resource: ResourceId, id: &str) -> Option<SessionState> {
+    let (profile, org) = (state.vpn().profiles.get(id)?, &state.resources().get(&resource)?.org);
+    Some(open(
+        state,
+        state.users().get(&profile.user)?,
+        org,
+        (profile.factors, state.profile_end(profile, org)),
+    ))
 }
 
 /// Returns the state of a personal token for a service.

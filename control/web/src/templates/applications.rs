@@ -23,10 +23,12 @@ pub struct Application {
     pub icon: Icon,
     /// Host name.
     pub host: String,
-    /// Its address. A wildcard has none.
+    /// Its address. A wildcard has none, and neither has a name with only private ports.
     pub address: Option<String>,
     /// Whether the account gives no access, but a PIN does.
     pub needs_pin: bool,
+    /// Whether it can be reached only through the VPN.
+    pub needs_vpn: bool,
 }
 
 impl Application {
@@ -35,6 +37,7 @@ impl Application {
             Some("fails") => ("bad", "down"),
             Some("degraded") => ("part", "partly up"),
             Some("maintenance") => ("wait", "in maintenance"),
+            _ if self.needs_vpn => ("wait", "needs VPN"),
             _ if self.needs_pin => ("wait", "needs PIN"),
             Some("works") => ("up", "up"),
             _ => ("wait", "not checked"),
@@ -103,6 +106,8 @@ pub struct Applications<'a> {
     pub search: &'a str,
     /// Whether the user might have more applications than these.
     pub has_more: bool,
+    /// The ways of access without a sign-in.
+    pub offers: super::vpn::Offers,
     /// `None`: the user has no rights.
     pub dashboard: Option<&'a DashboardLink>,
 }
@@ -123,6 +128,7 @@ impl Applications<'_> {
             @if self.states.values().any(|now| now.state == "fails") {
                 p .note { "If an application is down, your device and your account are fine. Try again later." }
             }
+            (self.offers.links())
             @if self.has_more { p { "This page shows only the first " (self.applications.len()) " applications." } }
         };
         with_menu("Your applications", APPLICATIONS, self.dashboard, &content)

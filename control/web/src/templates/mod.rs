@@ -10,6 +10,7 @@ pub mod pictures;
 pub mod setup;
 mod style;
 pub mod visitor;
+pub mod vpn;
 
 pub use edge::error_page;
 pub(crate) use layout::add_operator;

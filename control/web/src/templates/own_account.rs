@@ -57,6 +57,8 @@ pub struct Account<'a> {
     pub email: &'a str,
     /// Whether the user can change the name.
     pub can_rename: bool,
+    /// The ways of access without a sign-in.
+    pub offers: super::vpn::Offers,
     /// `None`: the user has no rights.
     pub dashboard: Option<&'a DashboardLink>,
     /// The user's applications.
@@ -139,6 +141,7 @@ impl Account<'_> {
             .columns {
                 div {
                     (section("Applications", &self.applications()))
+                    (self.offers.links())
                     (section("Sessions", &self.sessions()))
                     @if self.can_rename { (section("Name", &self.name())) }
                     @if self.allows_local || !self.tokens.is_empty() {
@@ -308,6 +311,7 @@ mod tests {
         let text = || evil.to_owned();
         let credential = Credential { id: text(), name: text(), since: None, until: None };
         let applications = &[Application {
+            needs_vpn: false,
             id: Default::default(),
             name: text(),
             host: format!("{evil}!"),
@@ -318,6 +322,7 @@ mod tests {
         let link = DashboardLink { address: text(), needs_second_factor: true };
         let dashboard = Some(&link);
         let account = Account {
+            offers: Default::default(),
             name: evil,
             email: evil,
             can_rename: true,
@@ -348,6 +353,7 @@ mod tests {
             account.page(),
             Account { missing_proof: Some((evil, evil)), ..account }.page(),
             Applications {
+                offers: Default::default(),
                 email: evil,
                 applications,
                 search: evil,

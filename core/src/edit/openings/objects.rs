@@ -186,6 +186,8 @@ impl Judge<'_> {
             (grows(&before.dns().transfer_keys, &after.dns().transfer_keys), "transfer key"),
             (grows(before.tokens(), after.tokens()), "join token"),
             (invited, "invitation"),
+            (grows(&before.vpn().profiles, &after.vpn().profiles), "VPN profile"),
+            (after.vpn().is_enabled && !before.vpn().is_enabled, "VPN gateway"),
         ] {
             if is_new {
                 self.push(&Key::Cluster, None, OpeningKind::Created(format!("a new {name}")));

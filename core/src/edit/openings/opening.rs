@@ -59,6 +59,12 @@ pub enum OpeningKind {
     RuleLimit(Vec<String>),
     /// The resource no longer needs a known device.
     Device,
+    /// The application no longer needs a VPN profile.
+    VpnOnly,
+    /// The targets of this private port are now behind a public one.
+    Private(PortKind),
+    /// This port is no longer limited to admitted networks.
+    Admitted(PortKind),
     /// This limit of requests per minute at one node was raised.
     Rate(u32),
     /// This limit of requests per minute in the cluster was raised.
@@ -143,6 +149,11 @@ impl fmt::Display for Opening {
             K::Rule(rule) => write!(f, "{host} no longer has the rule \"{rule}\""),
             K::RuleLimit(rules) => write!(f, "{host} no longer has the rule limit \"{}\"", join(rules)),
             K::Device => write!(f, "{host} no longer needs a known device"),
+            K::VpnOnly => write!(f, "{host} can now be reached without the VPN"),
+            K::Private(port) => {
+                write!(f, "the service at the private port {port} of {host} now has a public port")
+            }
+            K::Admitted(port) => write!(f, "port {port} of {host} is no longer limited to admitted networks"),
             K::Rate(rate) => write!(f, "{host} no longer limits clients to {rate} requests per minute"),
             K::ClusterRate(rate) => {
                 write!(f, "{host} no longer limits clients to {rate} requests per minute in the cluster")

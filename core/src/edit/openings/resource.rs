@@ -7,7 +7,8 @@ use crate::{
     access::sign_in::needs_second_factor,
     model::{
         AccessSpec, Key, Spec,
-        record::{Method, Resource},
+        access::VpnAccess,
+        record::Resource,
         rules::{Action, ListedRule, ParsedRule, Rule},
         traffic::PortKind,
     },
@@ -33,6 +34,16 @@ impl Judge<'_> {
             was.rule_limits.iter().filter(|list| !is.rule_limits.iter().any(|kept| has_rules(kept, list)));
         kinds.extend(lost_limits.cloned().map(OpeningKind::RuleLimit));
         kinds.extend((was.device && !is.device).then_some(OpeningKind::Device));
+        kinds.extend(
+            (was.vpn == VpnAccess::Only && is.vpn != VpnAccess::Only).then_some(OpeningKind::VpnOnly),
+        );
+        let is_public = |private: &PortKind| {
+            let targets = before.port_targets(old.id, *private);
+            after
+                .ports_of(new.id)
+                .any(|port| port == *private || !after.port_targets(new.id, port).is_disjoint(&targets))
+        };
+        kinds.extend(before.private_ports_of(old.id).filter(is_public).map(OpeningKind::Private));
         kinds.extend(raised(was.requests_per_minute, is.requests_per_minute).map(OpeningKind::Rate));
         let rate = raised(was.cluster_requests_per_minute, is.cluster_requests_per_minute);
         kinds.extend(rate.map(OpeningKind::ClusterRate));
@@ -79,7 +90,7 @@ impl Judge<'_> {
         let Some(was) = self.before.port_spec(old.id, port) else { return };
         let Some(is) = self.after.port_spec(new.id, port) else {
             // Without the port tls, the edge itself answers for the name.
-            if port == PortKind::Tls && has_web_target(self.after, new) {
+            if port == PortKind::Tls && self.after.has_web_target(new.id) {
                 let was_open = was.allow.is_empty() && was.deny.is_empty() && answers(self.before, old);
                 let kind = if was_open {
                     OpeningKind::Target("its HTTP targets".to_owned())
@@ -95,8 +106,13 @@ impl Judge<'_> {
         if !denied.is_empty() {
             self.push(&key, host, OpeningKind::Denied(port, denied));
         }
-        if is.allow.is_empty() && !was.allow.is_empty() {
-            self.push(&key, host, OpeningKind::Allowed(port, was.allow.clone()));
+        if was.is_limited() && !is.is_limited() {
+            let kind = if was.allow.is_empty() {
+                OpeningKind::Admitted(port)
+            } else {
+                OpeningKind::Allowed(port, was.allow.clone())
+            };
+            self.push(&key, host, kind);
         }
     }
 }
@@ -123,8 +139,8 @@ pub fn unprotected_ports(
     let (tls, mut others): (Vec<_>, Vec<_>) = ports.partition(|port| *port == PortKind::Tls);
     // Without a web application, the allowed networks of a port are the intended protection.
     others.retain(|port| {
-        state.port_spec(resource.id, *port).is_none_or(|port| port.allow.is_empty())
-            || has_web_target(state, resource)
+        state.port_spec(resource.id, *port).is_none_or(|port| !port.is_limited())
+            || state.has_web_target(resource.id)
     });
     let access = state.access_of(resource.id);
     let refuses_some = || {
@@ -145,10 +161,6 @@ pub fn unprotected_ports(
 /// Returns whether a list has all rules of an earlier one that keep visitors out.
 fn has_rules(list: &[String], earlier: &[String]) -> bool {
     earlier.iter().all(|rule| list.contains(rule) || ListedRule::new(rule).action == Some(Action::Allow))
-}
-
-fn has_web_target(state: &ClusterState, resource: &Resource) -> bool {
-    state.targets_of(resource.id).any(|target| !matches!(target.method, Method::Tcp | Method::Udp))
 }
 
 /// Returns the former limit if the new one is higher. `None` is unlimited.

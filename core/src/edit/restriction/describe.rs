@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use super::Members;
 use crate::{
-    model::{BlueprintSource, Grant, ResourceSpec, RestrictionSpec, SiteLimits, rules::ListedRule},
+    model::{
+        BlueprintSource, Grant, ResourceSpec, RestrictionSpec, SiteLimits, access::VpnAccess,
+        rules::ListedRule,
+    },
     state::ClusterState,
     values::{HostName, SiteId, Slug, listed},
 };
@@ -62,6 +65,8 @@ impl RestrictionSpec {
                 "time for isolated nodes",
             ),
             (!added.origins.is_empty(), "origins"),
+            (limits.vpn != VpnAccess::Off, "VPN"),
+            (added.admit_seconds.is_some(), "admitted networks"),
             (!limits.middlewares.is_empty(), "middlewares"),
             (limits.maintenance.is_set(), "maintenance"),
         ]));

@@ -210,10 +210,10 @@ fn without_target(state: &ClusterState, resource: &Resource) -> Option<ClusterPr
 /// Returns the open ports without a target.
 pub(super) fn unused_ports(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
-    let ports = state.open_ports().filter_map(|(resource, kind, _)| {
+    let ports = state.open_ports().chain(state.private_ports()).filter_map(|(resource, kind, _)| {
         let resource = state.resources().get(&resource).filter(|resource| resource.enabled)?;
         let method = kind.target_method();
-        if !crate::plan::port_targets(state, resource.id, kind).is_empty() {
+        if !state.port_targets(resource.id, kind).is_empty() {
             return None;
         }
         let texts = (

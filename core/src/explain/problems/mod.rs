@@ -21,6 +21,7 @@ mod state_size;
 pub mod summary;
 pub mod tracker;
 mod traefik;
+pub mod vpn;
 pub mod what_if;
 
 use std::{
@@ -152,6 +153,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         databases::supervised,
         state_size::nearly_full,
         rules::without_database,
+        vpn::problems,
     ];
     let moved = new_addresses(&situation.state, &situation.seen, situation.now);
     let actual = Situation { state: with_new_addresses(&situation.state, &moved), ..situation.clone() };

@@ -221,7 +221,7 @@ fn blocked_for_authority(situation: &Situation, node: &Node, error: &str) -> Clu
 }
 
 fn blocked_http3(situation: &Situation, node: &Node, address: SocketAddr) -> Option<ClusterProblem> {
-    let is_open = situation.reports().filter_map(|(_, report)| report.http3_checks.get(&address)).max()?;
+    let is_open = situation.reports().filter_map(|(_, report)| report.udp_checks.get(&address)).max()?;
     let texts = (
         format!("port {}/udp (HTTP/3) of {} is blocked", address.port(), node.spec.name),
         format!("no other node gets a response from {address}, so visitors probably use TCP"),

@@ -8,6 +8,7 @@ use crate::{
     explain::problems::hiding_records,
     model::{
         Object, RedirectSpec, TargetSpec,
+        access::VpnAccess,
         decision::Decision,
         dns::AnswerPolicy,
         record::{Method, Node, NodeRole, RecordKind, RecordSet, Resource, Target},
@@ -151,6 +152,16 @@ fn provider(history: &History<'_>, name: &HostName) -> Option<Fact> {
 /// records.
 fn addresses(history: &History<'_>, resource: Option<&Resource>, own: &[RecordKind]) -> Vec<Fact> {
     let state = history.state;
+    if let Some(addresses) = resource
+        .and_then(|resource| crate::plan::vpn::public_answer(state, resource.id))
+        .filter(|_| !own.contains(&RecordKind::A))
+    {
+        let text = format!(
+            "DNS answers {}: addresses inside the VPN, at its gateways",
+            crate::values::join(&addresses)
+        );
+        return vec![history.fact(text, [])];
+    }
     let serving = Serving::of(state);
     let answered = nodes_in_order(state, resource.map(|resource| resource.id), &serving);
     let ttl = serving.ttl(state.settings().map_or(0, |settings| settings.ttl));
@@ -214,7 +225,8 @@ fn route(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
     let has_only_limited_ports = redirects.is_empty()
         && targets.iter().all(|target| matches!(target.method, Method::Tcp | Method::Udp))
         && state.ports_of(resource.id).next().is_some()
-        && state.ports_of(resource.id).all(is_limited);
+        && state.ports_of(resource.id).all(is_limited)
+        && state.private_ports_of(resource.id).next().is_none();
     let mut facts = if has_only_limited_ports { Vec::new() } else { vec![access(history, resource)] };
     facts.extend(middlewares(history, resource));
     facts.extend(maintenance(history, resource));
@@ -226,6 +238,12 @@ fn route(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
     facts.extend(headers(history, resource));
     facts.extend(balancing(history, resource));
     facts.extend(ports(history, resource));
+    facts.extend(state.private_ports_of(resource.id).map(|kind| {
+        let text = format!(
+            "port {kind} is private: only people with an account and access reach it, through the VPN"
+        );
+        history.fact(text, [history.edit(&Object::Resource(resource.id), &[&format!("privatePorts.{kind}")])])
+    }));
     let mut sites: Vec<_> = targets.iter().filter_map(|target| state.sites().get(&target.site)).collect();
     sites.sort_by_key(|site| site.id);
     sites.dedup_by_key(|site| site.id);
@@ -250,6 +268,8 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         ("the PIN", one_factor && settings.pin.is_some()),
         ("the password", one_factor && settings.password.is_some()),
         ("Basic credentials", one_factor && !settings.basic.is_empty()),
+        ("a VPN profile", settings.sign_in.is_some() && settings.vpn == VpnAccess::Also),
+        ("an admitted network", settings.admit_seconds.is_some()),
         ("a share link", has_key(false)),
         ("an access token", has_key(true)),
     ];
@@ -260,6 +280,9 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         (false, true) => "access: nobody, because no access method is set".to_owned(),
         (false, false) => format!("access: visitors with {}", methods.join(" or ")),
     };
+    if settings.vpn == VpnAccess::Only {
+        text.push_str(", only through the VPN");
+    }
     if settings.device {
         text.push_str(", only from a known device");
     }
@@ -361,6 +384,9 @@ fn ports(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
             {
                 let networks: Vec<String> = port.allow.iter().map(ToString::to_string).collect();
                 text.push_str(&format!(", only for clients from {}", networks.join(", ")));
+            }
+            if history.state.port_spec(resource.id, kind).is_some_and(|port| port.admit_seconds.is_some()) {
+                text.push_str("; a network that is not listed must be admitted by a person");
             }
             let (field, label) = (format!("ports.{kind}"), format!("port {kind}"));
             history.fact(text, [history.edit(&Object::Resource(resource.id), &[&field, &label])])

@@ -7,5 +7,6 @@ mod imported;
 mod limits;
 mod people;
 mod stored;
+mod vpn;
 
-pub use self::{account::*, device::*, identity::*, imported::*, limits::*, people::*, stored::*};
+pub use self::{account::*, device::*, identity::*, imported::*, limits::*, people::*, stored::*, vpn::*};

@@ -299,6 +299,10 @@ pub enum CredentialId {
     Provider(Slug, String),
     /// The personal token with this public half.
     Token(String),
+    /// The VPN profile with this ID.
+    Vpn(String),
+    /// A network that the user has admitted to a resource.
+    Network(ResourceId, ipnet::IpNet),
 }
 
 impl CredentialId {
@@ -311,6 +315,8 @@ impl CredentialId {
             Self::Passkey(_) => "passkey",
             Self::Provider(..) => "provider",
             Self::Token(_) => "token",
+            Self::Vpn(_) => "vpn",
+            Self::Network(..) => "network",
         }
     }
 }
@@ -321,7 +327,8 @@ impl fmt::Display for CredentialId {
         f.write_str(self.kind())?;
         let digest = match self {
             Self::Password | Self::Authenticator => return Ok(()),
-            Self::Token(id) => return write!(f, "-{id}"),
+            Self::Token(id) | Self::Vpn(id) => return write!(f, "-{id}"),
+            Self::Network(resource, network) => Sha256::digest(format!("{resource} {network}")),
             Self::Passkey(id) => Sha256::digest(id),
             Self::Provider(provider, subject) => Sha256::digest(format!("{provider} {subject}")),
         };

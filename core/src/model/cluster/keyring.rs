@@ -113,6 +113,8 @@ pub enum SealedPlace {
     Password(Key),
     /// Refresh token of a session at an identity provider.
     RefreshToken(UserId, SessionId),
+    /// Private key of a gateway of the VPN.
+    Gateway(usize),
 }
 
 /// A secret whose data key was encrypted with another KEK.

@@ -110,6 +110,8 @@ kinds! {
     Rule = "rule",
     /// The leader can't keep the records of a zone at its DNS provider.
     DnsProvider = "dns_provider",
+    /// A gateway does not work, profiles are outdated, or a resource needs the VPN while it is off.
+    Vpn = "vpn",
 }
 
 impl ProblemKind {

@@ -33,4 +33,10 @@ pub struct LoggedCredentials {
     pub is_cross_origin: bool,
     /// Whether a header field has named another method.
     pub overrides_method: bool,
+    /// Number of factors of its VPN profile. 0: it had none.
+    pub profile_factors: u8,
+    /// Whether its network was admitted.
+    pub is_admitted: bool,
+    /// Whether it was a part of a page of another site.
+    pub is_embedded: bool,
 }

@@ -12,8 +12,9 @@ use super::{
 use crate::{
     model::{
         access::{
-            ACCESS_RULE_MAX, ACCESS_RULES_MAX, BASIC_USER_MAX, BASIC_USERS_MAX, GUESTS_MAX, ISOLATED_GRACE,
-            ORIGINS_MAX, RULE_LIMITS_MAX, SIGN_IN_LIST_MAX, is_guest, is_origin,
+            ACCESS_RULE_MAX, ACCESS_RULES_MAX, ADMIT_SECONDS_MAX, BASIC_USER_MAX, BASIC_USERS_MAX,
+            GUESTS_MAX, ISOLATED_GRACE, ORIGINS_MAX, RULE_LIMITS_MAX, SIGN_IN_LIST_MAX, VpnAccess, is_guest,
+            is_origin,
         },
         rules::{ParsedRule, Rule, RuleError, print_rule, rule_to_store, split_rule},
     },
@@ -46,6 +47,13 @@ pub struct AccessSpec {
     #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "on"))]
     #[schemars(title = "Require a known device")]
     pub device: bool,
+    /// Whether a VPN profile counts as its person at the web application. Private ports always need one.
+    #[schemars(title = "VPN profiles", extend("x-level" = 5, "x-restore" = "stricter", "x-label" = "VPN"))]
+    pub vpn: VpnAccess,
+    /// Seconds for which people with access can admit their whole network, for example for a TV. Null: they can't.
+    #[schemars(range(min = 1, max = ADMIT_SECONDS_MAX), extend("x-level" = 5, "x-restore" = "stricter"))]
+    #[schemars(title = "People can admit their network for", extend("x-option" = "admit", "x-unit" = "s"))]
+    pub admit_seconds: Option<u32>,
     /// Rules with their numbers, for example `10 deny country not DE and path /admin/*`.
     #[schemars(length(max = ACCESS_RULES_MAX), extend("x-restore" = "stricter", "x-option" = "rule"))]
     pub rules: Vec<String>,
@@ -97,6 +105,8 @@ impl Default for AccessSpec {
             sign_in: None,
             guests: BTreeSet::new(),
             device: false,
+            vpn: VpnAccess::Off,
+            admit_seconds: None,
             rules: Vec::new(),
             rule_limits: Vec::new(),
             origins: Vec::new(),
@@ -119,6 +129,7 @@ impl AccessSpec {
             return Ok(());
         }
         self.prepare_people(before)?;
+        self.check_private_access()?;
         self.prepare_rules(before.map_or(&[], |before| &before.rules))?;
         self.check_rule_limits(before)?;
         at_most("origins", "origins of the resource", self.origins.len(), ORIGINS_MAX)?;
@@ -131,6 +142,20 @@ impl AccessSpec {
         in_range("requestsPerMinute", "number of requests per minute", rate, 1..=u32::MAX)?;
         let rate = self.cluster_requests_per_minute.unwrap_or(1);
         in_range("clusterRequestsPerMinute", "number of requests per minute", rate, 1..=u32::MAX)
+    }
+
+    fn check_private_access(&self) -> Checked {
+        if self.public && self.vpn != VpnAccess::Off {
+            return Err(InvalidSetting::new(
+                "vpn",
+                "a public resource needs no VPN profile: protect it, or set vpn to off",
+            ));
+        }
+        if self.admit_seconds.is_some() && (self.public || self.vpn == VpnAccess::Only) {
+            let reason = "networks can't be admitted to a resource that is public, or only for the VPN: use one of these settings";
+            return Err(InvalidSetting::new("admitSeconds", reason));
+        }
+        in_range("admitSeconds", "number of seconds", self.admit_seconds.unwrap_or(1), 1..=ADMIT_SECONDS_MAX)
     }
 
     /// Returns whether any rules apply.

@@ -29,6 +29,7 @@ mod key;
 mod maintenance;
 mod org;
 mod port;
+mod private_access;
 mod provider;
 mod resource;
 mod restore;

@@ -11,6 +11,7 @@ use super::{
     invalid::{Checked, in_range},
     traffic::{CONNECTIONS_MAX, IDLE_MAX, NETWORKS_MAX, PortKind, PortRules, ProxyProtocol, UDP_IDLE_MAX},
 };
+use crate::model::access::ADMIT_SECONDS_MAX;
 
 /// A port as text: `25565/tcp`, `53/udp`, or `tls`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -75,6 +76,9 @@ pub struct PortSpec {
     /// Seconds without data after which a connection is closed. Null: an hour, or a minute for UDP.
     #[schemars(range(min = 1, max = IDLE_MAX), extend("x-restore" = "earlier"))]
     pub idle_seconds: Option<u32>,
+    /// Seconds for which people with access to the resource can admit their network. An empty `allow` then means nobody.
+    #[schemars(range(min = 1, max = ADMIT_SECONDS_MAX), extend("x-level" = 5, "x-restore" = "stricter"))]
+    pub admit_seconds: Option<u32>,
 }
 
 impl Default for PortSpec {
@@ -98,7 +102,14 @@ impl PortSpec {
             connections,
             per_source,
             idle_seconds,
+            admit_seconds: None,
         }
+    }
+
+    /// Returns whether only some networks can connect.
+    #[must_use]
+    pub fn is_limited(&self) -> bool {
+        !self.allow.is_empty() || self.admit_seconds.is_some()
     }
 
     /// Returns the rules for the edge.
@@ -133,6 +144,18 @@ impl PortSpec {
                 "version 1 of the PROXY protocol has no UDP: use v2",
             ));
         }
+        if kind == PortKind::Tls && self.admit_seconds.is_some() {
+            return Err(InvalidSetting::new(
+                "admitSeconds",
+                "networks can be admitted only to TCP and UDP ports",
+            ));
+        }
+        in_range(
+            "admitSeconds",
+            "number of seconds",
+            self.admit_seconds.unwrap_or(1),
+            1..=ADMIT_SECONDS_MAX,
+        )?;
         for (field, networks) in [("allow", &self.allow), ("deny", &self.deny)] {
             if networks.len() > NETWORKS_MAX {
                 return Err(InvalidSetting::new(

@@ -87,6 +87,10 @@ pub struct ResourceSpec {
     #[serde(default)]
     #[schemars(extend("x-restore" = "stricter", "x-group" = "ports"))]
     pub ports: BTreeMap<PortName, PortSpec>,
+    /// Ports that only people with access reach, through the VPN, such as `22/tcp`.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 5, "x-restore" = "stricter", "x-group" = "ports"))]
+    pub private_ports: BTreeMap<PortName, PortSpec>,
     /// Header fields that the edge sets in requests to targets.
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier", "x-group" = "headers"))]
@@ -202,6 +206,7 @@ impl ResourceSpec {
             access: AccessSpec::default(),
             rule_ids: BTreeMap::new(),
             ports: BTreeMap::new(),
+            private_ports: BTreeMap::new(),
             request_headers: Vec::new(),
             response_headers: Vec::new(),
             redirects: Vec::new(),
@@ -302,6 +307,7 @@ impl Settings for ResourceSpec {
         self.sent_values.forget_outdated("responseHeaders", &self.response_headers);
         self.maintenance.prepare().map_err(|error| error.within("maintenance"))?;
         self.check_middlewares()?;
+        self.prepare_private_access(before)?;
         if self.compression && self.ports.contains_key(&PortName(PortKind::Tls)) {
             let reason = "compression can't apply to the port tls, whose connections stay encrypted: use only one of them";
             return Err(InvalidSetting::new("compression", reason));

@@ -9,7 +9,10 @@ use super::{
     Grant, Grants, Key, MaintenanceSpec, PortName, PortSpec, ProxyVersion, ResourceSpec, Settings,
     invalid::Checked,
 };
-use crate::model::{access::ISOLATED_GRACE, rules::split_rule};
+use crate::model::{
+    access::{ISOLATED_GRACE, VpnAccess},
+    rules::split_rule,
+};
 
 /// The changes of operators to a name that a site publishes, and the site's own declaration. Without such changes, this object
 /// does not exist, and the resource is the declaration.
@@ -62,6 +65,8 @@ pub struct Additions {
     pub rules: Vec<AddedRules>,
     /// Origins of other sites whose scripts can use the resource.
     pub origins: Vec<String>,
+    /// Seconds for which people can admit their network.
+    pub admit_seconds: Option<u32>,
 }
 
 /// Consecutive rules of operators.
@@ -90,6 +95,8 @@ pub struct SiteLimits {
     pub second_factor: bool,
     /// Whether visitors need a known device.
     pub device: bool,
+    /// Whether VPN profiles are accepted or required.
+    pub vpn: VpnAccess,
     /// The site's rules when an operator protected the name. Only these can skip the protection.
     pub exemptions: Vec<String>,
     /// The site's `allow` and `pass` rules that an operator has removed.
@@ -120,6 +127,7 @@ impl Default for SiteLimits {
             grants: None,
             second_factor: false,
             device: false,
+            vpn: VpnAccess::Off,
             exemptions: Vec::new(),
             removed_rules: Vec::new(),
             rule_lists: Vec::new(),

@@ -10,8 +10,9 @@ use ipnet::IpNet;
 
 use crate::{
     model::{
-        AccessSpec, MailSpec, PortSpec, ProviderSpec, ResourceSpec, SiteSpec, Spec, TargetSpec, UsersSpec,
-        access::{ANY_DOMAIN, RULE_LIMITS_MAX, includes_guest},
+        AccessSpec, MailSpec, PortName, PortSpec, ProviderSpec, ResourceSpec, SiteSpec, Spec, TargetSpec,
+        UsersSpec,
+        access::{ANY_DOMAIN, RULE_LIMITS_MAX, VpnAccess, includes_guest},
         traffic::{NETWORKS_MAX, PortKind},
     },
     state::ClusterState,
@@ -104,6 +105,7 @@ fn resource(resource: &mut ResourceSpec, now: &ResourceSpec, state: &ClusterStat
     if !now.middlewares.is_empty() || now.ports.keys().any(|name| name.0 == PortKind::Tls) {
         resource.middlewares.clone_from(&now.middlewares);
     }
+    private_ports(resource, now);
     resource.ports.retain(|name, _| now.ports.contains_key(name));
     for (name, current) in &now.ports {
         // Without the port tls, the edge itself serves the name, also to the networks that the port excludes.
@@ -118,17 +120,45 @@ fn resource(resource: &mut ResourceSpec, now: &ResourceSpec, state: &ClusterStat
     resource.compression &= !resource.ports.keys().any(|name| name.0 == PortKind::Tls);
 }
 
+fn private_ports(resource: &mut ResourceSpec, now: &ResourceSpec) {
+    let mut earlier = std::mem::take(&mut resource.private_ports);
+    for (name, current) in &now.private_ports {
+        // A port that was public stays private.
+        if let Some(mut kept) =
+            earlier.remove(name).or_else(|| resource.ports.get(name).map(|_| current.clone()))
+        {
+            port(&mut kept, current);
+            resource.private_ports.insert(*name, kept);
+        }
+    }
+    // A port that is public now is narrower as a private one.
+    resource
+        .private_ports
+        .extend(earlier.into_iter().filter(|(name, _)| now.ports.get(name) == Some(&PortSpec::default())));
+    // The VPN excludes middlewares and the port tls.
+    if !now.middlewares.is_empty() {
+        resource.private_ports.clear();
+    }
+    if !now.middlewares.is_empty() || now.ports.contains_key(&PortName(PortKind::Tls)) {
+        resource.access.vpn = VpnAccess::Off;
+    }
+    if resource.uses_vpn() {
+        resource.middlewares.clear();
+    }
+}
+
 fn port(port: &mut PortSpec, now: &PortSpec) {
     let covers = |list: &[IpNet], network: &IpNet| list.iter().any(|other| other.contains(network));
-    if !now.allow.is_empty() {
+    if now.is_limited() {
+        port.admit_seconds = port.admit_seconds.min(now.admit_seconds);
         let earlier = std::mem::take(&mut port.allow);
         port.allow.extend(earlier.iter().filter(|network| covers(&now.allow, network)));
         let smaller =
             now.allow.iter().filter(|network| covers(&earlier, network) && !earlier.contains(network));
         port.allow.extend(smaller);
         // An empty list would allow all clients.
-        if port.allow.is_empty() || port.allow.len() > NETWORKS_MAX {
-            port.allow.clone_from(&now.allow);
+        if !port.is_limited() || port.allow.len() > NETWORKS_MAX {
+            (port.allow, port.admit_seconds) = (now.allow.clone(), now.admit_seconds);
         }
     }
     let added: Vec<IpNet> = now.deny.iter().filter(|network| !covers(&port.deny, network)).copied().collect();
@@ -151,6 +181,7 @@ fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId)
         let AccessSpec { pin, password, basic, sign_in, guests, origins, .. } = now.clone();
         (access.public, access.pin, access.password, access.basic) = (false, pin, password, basic);
         (access.sign_in, access.guests, access.origins) = (sign_in, guests, origins);
+        (access.vpn, access.admit_seconds) = (now.vpn, now.admit_seconds);
         return;
     }
     access.pin = access.pin.as_ref().and(now.pin.clone());
@@ -161,6 +192,10 @@ fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId)
         // Everyone has access, so any list of people is narrower.
         return;
     }
+    if now.vpn != VpnAccess::Also {
+        access.vpn = now.vpn;
+    }
+    access.admit_seconds = access.admit_seconds.min(now.admit_seconds);
     access.origins.retain(|origin| now.origins.contains(origin));
     access.guests = common(&access.guests, &now.guests, |list, guest| includes_guest(list.iter(), guest));
     access.sign_in = now.sign_in.as_ref().and_then(|now| match &access.sign_in {

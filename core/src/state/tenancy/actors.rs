@@ -4,7 +4,10 @@
 use crate::{
     model::{
         Actor, ApiKeySpec, Body, Command, Key, Refusal, Spec, UserSpec,
-        access::{AccessChange, AccountChange, AccountRefusal, DeviceChange, IdentityChange, PeopleChange},
+        access::{
+            AccessChange, AccountChange, AccountRefusal, DeviceChange, IdentityChange, PeopleChange,
+            VpnChange,
+        },
         certificates::CertificatesChange,
         cluster::tunnels::TunnelsChange,
         dns::DnsChange,
@@ -122,6 +125,11 @@ fn account_of(state: &ClusterState, body: &Body) -> Option<UserId> {
             IdentityChange::PasskeyAdded { passkey, .. } => Some(passkey.user),
             IdentityChange::PasskeyRemoved { user, .. } => Some(*user),
             _ => None,
+        },
+        Body::Vpn(change) => match &**change {
+            VpnChange::ProfileAdded(profile) => profile.session.map(|_| profile.user),
+            VpnChange::ProfileUnlocked(user, ..) | VpnChange::Admitted(user, ..) => Some(*user),
+            VpnChange::Enabled(_) | VpnChange::Disabled => None,
         },
         Body::People(change) => match &**change {
             PeopleChange::Confirmed { link_to, .. } => *link_to,

@@ -4,7 +4,7 @@ use super::{catalog_change, is_first_sign_in};
 use crate::{
     model::{
         self, BATCH_MAX, Body,
-        access::{DeviceChange, PeopleChange},
+        access::{DeviceChange, PeopleChange, VpnChange},
         certificates::CertificatesChange,
         cluster::tunnels::TunnelsChange,
         dns::DnsChange,
@@ -104,6 +104,7 @@ fn adds(body: &Body) -> bool {
         Body::Account(change) => change.adds(),
         Body::Identity(change) => change.adds(),
         Body::Devices(change) => matches!(**change, DeviceChange::Added { .. }),
+        Body::Vpn(change) => matches!(**change, VpnChange::ProfileAdded(_) | VpnChange::Admitted(..)),
         Body::People(change) => matches!(**change, PeopleChange::TokenCreated { .. }),
         Body::Object(change) => matches!(
             change.action,

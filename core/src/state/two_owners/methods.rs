@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::Members;
-use crate::model::{AccessSpec, Grant, Grants, RestrictionSpec, access::includes_guest};
+use crate::model::{
+    AccessSpec, Grant, Grants, RestrictionSpec,
+    access::{VpnAccess, includes_guest},
+};
 
 impl Members<'_> {
     /// Returns whether everyone whom a grant admits is also admitted by one of `all`.
@@ -21,7 +24,11 @@ impl Members<'_> {
 impl RestrictionSpec {
     /// Returns whether operators require some way to sign in.
     pub(crate) fn requires_method(&self) -> bool {
-        self.limits.grants.is_some() || self.limits.second_factor || !self.added.grants.is_empty()
+        self.limits.grants.is_some()
+            || self.limits.second_factor
+            || self.limits.vpn != VpnAccess::Off
+            || self.added.admit_seconds.is_some()
+            || !self.added.grants.is_empty()
     }
 
     pub(super) fn is_public(&self) -> bool {

@@ -69,6 +69,8 @@ impl RestrictionSpec {
         served.access = AccessSpec {
             public: self.is_public(),
             device: limits.device,
+            vpn: limits.vpn,
+            admit_seconds: added.admit_seconds,
             origins: added.origins.clone(),
             isolated_grace_seconds: limits.isolated_grace_seconds,
             requests_per_minute: limits.requests_per_minute,
@@ -148,6 +150,8 @@ impl RestrictionSpec {
             limits.ports.remove(name);
             limits.closed_ports.extend(self.declared.ports.contains_key(name).then_some(*name));
         }
+        // The site must not publish a private port, also after its resource was deleted.
+        limits.closed_ports.extend(new.private_ports.keys());
         limits.closed_ports.retain(|name| !ports.contains_key(name));
         if *middlewares != old.middlewares {
             limits.middlewares.clone_from(middlewares);
@@ -164,6 +168,8 @@ impl RestrictionSpec {
         let AccessSpec {
             sign_in,
             device,
+            vpn,
+            admit_seconds,
             origins,
             isolated_grace_seconds,
             requests_per_minute,
@@ -177,7 +183,9 @@ impl RestrictionSpec {
             rule_limits: _,
         } = &spec.access;
         self.added.origins.clone_from(origins);
+        self.added.admit_seconds = *admit_seconds;
         let limits = &mut self.limits;
+        limits.vpn = *vpn;
         limits.second_factor = sign_in.as_ref().is_some_and(|users| users.second_factor);
         limits.device = *device;
         limits.isolated_grace_seconds = *isolated_grace_seconds;

@@ -37,6 +37,8 @@ impl Refused {
 
     pub(super) const SIGN_IN: Self = Self::new(StatusCode::UNAUTHORIZED, "sign_in_required", "16");
     pub(super) const DENIED: Self = Self::new(StatusCode::FORBIDDEN, "access_denied", "7");
+    pub(super) const NO_PROFILE: Self = Self::new(StatusCode::FORBIDDEN, "vpn_required", "7");
+    pub(super) const LOCKED_PROFILE: Self = Self::new(StatusCode::FORBIDDEN, "vpn_profile_locked", "7");
     pub(super) const INVALID: Self = Self::new(StatusCode::BAD_REQUEST, "invalid_request", "3");
 
     pub(super) const fn too_many(wait: Duration) -> Self {
@@ -74,6 +76,9 @@ impl Refused {
     ) -> Response<EdgeBody> {
         let Self { status, code, grpc, retry_after, device } = self;
         let mut response = match client {
+            ClientKind::Page if [Self::NO_PROFILE, Self::LOCKED_PROFILE].contains(&self) => {
+                gate.vpn_page(visitor, self == Self::LOCKED_PROFILE)
+            }
             ClientKind::Page => {
                 let page = device
                     .map_or_else(|| gate.page(visitor, status), |problem| gate.device_page(visitor, problem));

@@ -10,6 +10,7 @@ use pangolin_core::{
         Basic, Location, Pass, RequestFacts, RequestKind,
         device::{ClientDevice, DeviceProblem},
         is_cross_origin,
+        vpn::NetworkFacts,
     },
     model::request_log::LoggedCredentials,
 };
@@ -40,6 +41,8 @@ pub(crate) struct RequestInfo<'a> {
     pub(crate) request_id: &'a HeaderValue,
     /// The certificates of the client.
     pub(crate) chain: Option<&'a Arc<ClientChain>>,
+    /// The VPN profile through whose tunnel it comes.
+    pub(crate) profile: Option<&'a Arc<str>>,
     pub(crate) trace: &'a Trace,
 }
 
@@ -55,6 +58,8 @@ pub(crate) struct Claims {
     pub(super) kind: ClientKind,
     origin: Option<HeaderValue>,
     cross_origin: bool,
+    is_embedded: bool,
+    profile: Option<Arc<str>>,
     /// Values of the visit cookies.
     visits: Vec<String>,
     pub(super) token: Option<Token>,
@@ -67,7 +72,7 @@ pub(crate) struct Claims {
     pub(super) session: Option<SessionGuard>,
 }
 
-/// What the gate knows about the visit cookie, the personal token and the certificate of a request.
+/// What the gate knows about the credentials of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Proof {
     pub(super) visit: Option<Visit>,
@@ -75,6 +80,8 @@ pub(super) struct Proof {
     pub(super) link: Option<Pass>,
     pub(super) personal_token: Option<SessionState>,
     pub(super) device: Option<ClientDevice>,
+    profile: Option<SessionState>,
+    pub(super) admitted_until: Option<Timestamp>,
 }
 
 impl Proof {
@@ -95,7 +102,13 @@ impl Proof {
         let chain = claims.chain.as_ref().zip(control.devices.as_ref());
         let device = chain
             .map(|(chain, devices)| gate.device(resource, &chain.certificate, chain.is_trusted(devices)));
-        Self { visit, session, link, personal_token, device }
+        let profile = claims.profile.as_ref().map(|id| gate.profile(resource, id));
+        let admitted_until = control
+            .planned
+            .admits_networks
+            .then(|| gate.admitted_until(resource, None, claims.client))
+            .flatten();
+        Self { visit, session, link, personal_token, device, profile, admitted_until }
     }
 
     /// The same, but waits for a session, a share link or a device that another node might have just created.
@@ -118,16 +131,21 @@ impl Proof {
         Self::current(gate, request, proof.visit)
     }
 
-    /// Returns the users of the personal token and the session.
+    /// Returns the users of the personal token, the session and the VPN profile.
     pub(super) fn users(&self) -> impl Iterator<Item = &SignedInUser> {
-        self.personal_token.iter().chain(&self.session).filter_map(SessionState::user)
+        self.personal_token.iter().chain(&self.session).chain(&self.profile).filter_map(SessionState::user)
     }
 
-    /// Returns the user or guest to whom the access check has given access, and the session if it was used. `by_token`: the
-    /// personal token has given it.
-    pub(super) fn into_user(self, email: String, by_token: bool) -> (Option<UserVisit>, Arc<SignedInUser>) {
-        match (self.visit, self.session, self.personal_token) {
-            (.., Some(SessionState::Open(user))) if by_token => (None, user),
+    /// Returns the user or guest to whom the access check has given access, and the session if it was used. The flags say
+    /// whether the personal token or the profile has given it.
+    pub(super) fn into_user(
+        self,
+        email: String,
+        (by_token, by_profile): (bool, bool),
+    ) -> (Option<UserVisit>, Arc<SignedInUser>) {
+        let preferred = self.personal_token.filter(|_| by_token).or(self.profile.filter(|_| by_profile));
+        match (self.visit, self.session, preferred) {
+            (.., Some(SessionState::Open(user))) => (None, user),
             (Some(Visit::User(visit)), Some(SessionState::Open(user)), _) => (Some(visit), user),
             _ => (None, Arc::new(SignedInUser::guest(email))),
         }
@@ -137,7 +155,14 @@ impl Proof {
 impl Claims {
     /// Reads everything except tokens and Basic credentials, which only resources with access settings have.
     pub(super) fn of(head: &Parts, info: RequestInfo<'_>) -> Self {
-        let origin = head.headers.get(header::ORIGIN);
+        let (origin, site) = (head.headers.get(header::ORIGIN), head.headers.get("sec-fetch-site"));
+        let cross_origin = is_cross_origin(
+            info.host.value.to_str().unwrap_or_default(),
+            origin.map(HeaderValue::as_bytes),
+            site.map(HeaderValue::as_bytes),
+        );
+        let is_link =
+            || head.headers.get("sec-fetch-dest").is_some_and(|destination| destination == "document");
         Self {
             resource: info.resource,
             host: info.host.clone(),
@@ -148,11 +173,9 @@ impl Claims {
             path: path_of(&head.uri),
             kind: ClientKind::of(head),
             origin: origin.cloned(),
-            cross_origin: is_cross_origin(
-                info.host.value.to_str().unwrap_or_default(),
-                origin.map(HeaderValue::as_bytes),
-                head.headers.get("sec-fetch-site").map(HeaderValue::as_bytes),
-            ),
+            cross_origin,
+            is_embedded: cross_origin && site.is_none_or(|site| site != "same-site") && !is_link(),
+            profile: info.profile.cloned(),
             visits: client::visits(&head.headers).map(str::to_owned).collect(),
             token: None,
             personal_token: None,
@@ -249,6 +272,11 @@ impl Claims {
             personal_token: proof.personal_token.as_ref().map(SessionState::to_fact),
             token_in_basic: self.token_in_basic,
             device: proof.device.as_ref(),
+            network: NetworkFacts {
+                profile: proof.profile.as_ref().map(SessionState::to_fact),
+                admitted_until: proof.admitted_until,
+                is_embedded: self.is_embedded,
+            },
             failures: 0,
             isolated: gate.isolated(),
         };

@@ -1,6 +1,6 @@
 //! Access settings of a resource, prepared for checks.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use pangolin_core::{
@@ -21,6 +21,8 @@ pub(crate) struct AccessControl {
     pub(super) planned: PlannedAccess,
     /// None if a rule is invalid. Then access is denied to everyone.
     pub(super) policy: Option<AccessPolicy>,
+    /// The policies for public and private ports, once one is needed.
+    port_policies: OnceLock<Box<[AccessPolicy; 2]>>,
     has_tokens: bool,
     pub(super) place: PlaceQuery,
     /// None if no request needs a device.
@@ -54,7 +56,21 @@ impl AccessControl {
         let place = PlaceQuery { country, asn };
         let uses_device = policy.as_ref().is_some_and(AccessPolicy::uses_device);
         let devices = uses_device.then(|| DeviceControl::new(&planned.devices.authorities));
-        Arc::new(Self { planned: planned.clone(), policy, has_tokens, place, devices })
+        Arc::new(Self {
+            planned: planned.clone(),
+            policy,
+            port_policies: OnceLock::new(),
+            has_tokens,
+            place,
+            devices,
+        })
+    }
+
+    pub(super) fn port_policy(&self, is_private: bool) -> Option<&AccessPolicy> {
+        let policy = self.policy.as_ref()?;
+        let [public, private] =
+            &**self.port_policies.get_or_init(|| Box::new([policy.for_ports(false), policy.for_ports(true)]));
+        Some(if is_private { private } else { public })
     }
 
     /// Checks an access token, `ID.SECRET`.
@@ -103,6 +119,8 @@ mod tests {
             keys: Arc::default(),
             sign_in: None,
             guests: Arc::default(),
+            vpn: Default::default(),
+            admits_networks: false,
             rule_limits: Vec::new(),
             cluster_requests_per_minute: None,
             devices: Default::default(),

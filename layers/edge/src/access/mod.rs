@@ -10,6 +10,7 @@ pub(crate) mod control;
 pub(crate) mod device;
 pub(crate) mod open;
 pub(crate) mod personal_token;
+pub(crate) mod port;
 pub(crate) mod rate;
 mod user_fields;
 
@@ -27,7 +28,10 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, requ
 use http_body_util::{BodyExt as _, Limited};
 use pangolin_core::{
     HostName,
-    access::{Access, Basic, FAILURES_MAX, Reason, RequestFacts, check_access},
+    access::{
+        Access, Basic, FAILURES_MAX, Reason, RequestFacts, check_access,
+        vpn::{LOCKED_PROFILE, NO_PROFILE},
+    },
     model::{request_log::LoggedCredentials, rules::merge_first_slashes},
 };
 use pangolin_host::clock::now;
@@ -328,6 +332,10 @@ async fn check(
     let credentials = LoggedCredentials::of(policy, &facts, has_basic && facts.basic.is_none());
     trace.set_credentials(credentials, claims.access_key(&proof));
     let decision = match Refused::of(&result.access, wait) {
+        Some(_) if result.reason == Reason::Because(NO_PROFILE) => Decision::Refused(Refused::NO_PROFILE),
+        Some(_) if result.reason == Reason::Because(LOCKED_PROFILE) => {
+            Decision::Refused(Refused::LOCKED_PROFILE)
+        }
         Some(Refused::DENIED) => {
             gate.record_refusal(visitor, claims.client, proof.users().next(), &result.reason.to_string());
             Decision::Refused(denied(&facts, result.reason))
@@ -335,9 +343,9 @@ async fn check(
         Some(refused) => Decision::Refused(refused),
         None if result.access == Access::Preflight => Decision::Preflight,
         None => {
-            let by_token = policy.accepts_personal_token(&facts);
+            let accepted = (policy.accepts_personal_token(&facts), policy.accepts_profile(&facts));
             let user = match result.access {
-                Access::Allow(Some(email)) => Some(proof.into_user(email, by_token)),
+                Access::Allow(Some(email)) => Some(proof.into_user(email, accepted)),
                 _ => None,
             };
             let session = user.as_ref().and_then(|(session, _)| session.as_ref());

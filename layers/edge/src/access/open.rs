@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Pause between two rounds of checks. A request ends in the first or second round after a change.
-const INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 const MINUTE_MS: u64 = 60_000;
 
 /// A request that was forwarded. It is open while its response, its body or its upgraded connection has a reference.
@@ -214,7 +214,14 @@ impl Round<'_> {
         };
         // Only the gate knows when a cookie expires.
         let cookie_check = proof.visit.as_ref().map(|_| Timestamp(self.now.0 + MINUTE_MS));
-        let times = [expiry(facts.link), expiry(facts.token), device_end, next_minute, cookie_check];
+        let times = [
+            expiry(facts.link),
+            expiry(facts.token),
+            device_end,
+            proof.admitted_until,
+            next_minute,
+            cookie_check,
+        ];
         let times = times.into_iter().flatten().chain(proof.users().map(|user| user.until));
         let until = times.filter(|time| *time > self.now).min();
         *last = Some(LastCheck {

@@ -18,7 +18,7 @@ use tokio::{io::Interest, net::UdpSocket};
 
 /// Both ends of a datagram flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Endpoints {
+pub(crate) struct Endpoints {
     /// Address of the client.
     pub(super) client: SocketAddr,
     /// Address of this host that the client used. None if the system did not return it.
@@ -45,7 +45,7 @@ struct Local {
 }
 
 /// A UDP socket that returns the destination address of datagrams (RFC 3542 §6).
-pub(super) struct PortSocket(UdpSocket);
+pub(crate) struct PortSocket(UdpSocket);
 
 impl PortSocket {
     /// Enables the destination address on the socket.

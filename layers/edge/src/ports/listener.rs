@@ -17,11 +17,12 @@ use super::{
     udp,
 };
 use crate::{
+    access::port::PortClient,
     context::EdgeContext,
     counters::bump,
     error::EdgeError,
     listen::{self, ACCEPT_PAUSE},
-    request_log::Trace,
+    transport::Transport,
 };
 
 /// Binds a port on every address, and serves it when the edge accepts clients. The error contains a solution.
@@ -111,22 +112,17 @@ async fn accept(
             Ok((stream, peer)) => {
                 listen::prepare(&stream);
                 let port = context.snapshot.load().ports.get(&kind).cloned();
-                let permits = port
-                    .as_ref()
-                    .and_then(|port| port.admit(peer.ip()))
-                    .zip(context.limiter.admit(peer.ip()));
-                if let (Some(port), None) = (&port, &permits) {
-                    Trace::refuse_connection(context, port, peer.ip());
-                }
-                let Some((port, permits)) = port.zip(permits) else {
+                let client = port.and_then(|port| PortClient::admit(context, port, peer, None));
+                let Some((client, permit)) = client.and_then(|client| client.with_permit(context, peer.ip()))
+                else {
                     bump(&context.counters.refused_connections);
                     continue;
                 };
-                let incoming = IncomingConnection::new(stream, peer);
+                let incoming = IncomingConnection::new(Transport::Tcp(stream));
                 let context = Arc::clone(context);
                 context.background.clone().spawn(async move {
-                    let _permits = permits;
-                    proxy_connection(&context, &port, incoming).await;
+                    let _permit = permit;
+                    proxy_connection(&context, client, incoming).await;
                 });
             }
             Err(error) if listen::is_gone(&error) => {}

@@ -32,15 +32,13 @@ use state::{PortState, PortStates};
 pub(crate) use tcp::{IncomingConnection, proxy_connection};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+pub(crate) use udp::{ReturnPath, proxy_datagrams};
 
 use crate::{context::EdgeContext, snapshot::Port};
 
 impl Port {
-    /// Returns a permit for a client if the rules and limits allow it.
-    pub(crate) fn admit(&self, client: IpAddr) -> Option<Permit> {
-        if !self.rules.admits(client) {
-            return None;
-        }
+    /// Returns a permit for a client if the limits allow it.
+    pub(crate) fn permit(&self, client: IpAddr) -> Option<Permit> {
         let limit = |limit: u32| usize::try_from(limit).unwrap_or(usize::MAX);
         self.state.limiter.admit_within(client, limit(self.rules.connections), limit(self.rules.per_source))
     }
@@ -84,8 +82,8 @@ impl OpenPorts {
     /// Returns the states for the ports of a plan. Closes the connections of ports that are no longer in the plan.
     pub(crate) fn update_states(&mut self, plan: &EdgePlan) -> &PortStates {
         let mut old = std::mem::take(&mut self.states);
-        for port in &plan.ports {
-            let key = (port.kind, port.route.resource);
+        for (port, is_private) in state::all_ports(plan) {
+            let key = (port.kind, port.route.resource, is_private);
             self.states.insert(key, old.remove(&key).unwrap_or_else(PortState::new));
         }
         for state in old.into_values() {

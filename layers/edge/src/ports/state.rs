@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use pangolin_core::{ResourceId, model::traffic::PortKind};
+use pangolin_core::{
+    ResourceId,
+    model::traffic::PortKind,
+    plan::{EdgePlan, PlannedPort},
+};
 use tokio_util::sync::CancellationToken;
 
 use pangolin_host::connections::ConnectionLimiter;
@@ -21,5 +25,11 @@ impl PortState {
     }
 }
 
-/// The states of all ports. They outlive snapshots.
-pub(crate) type PortStates = BTreeMap<(PortKind, ResourceId), Arc<PortState>>;
+/// The states of all ports. They outlive snapshots. The flag is true for private ports, so a port that becomes one loses its
+/// connections.
+pub(crate) type PortStates = BTreeMap<(PortKind, ResourceId, bool), Arc<PortState>>;
+
+/// Returns the ports of a plan, each with whether it is private.
+pub(crate) fn all_ports(plan: &EdgePlan) -> impl Iterator<Item = (&PlannedPort, bool)> {
+    plan.ports.iter().map(|port| (port, false)).chain(plan.private_ports.iter().map(|port| (port, true)))
+}

@@ -5,7 +5,6 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
     time::timeout,
 };
 
@@ -15,6 +14,7 @@ use super::{
     target_search::TargetSearch,
 };
 use crate::{
+    access::port::PortClient,
     context::EdgeContext,
     counters::bump,
     dial::{BoxedIo, DialError, Dialed},
@@ -35,51 +35,52 @@ const GREETING: usize = 16 * 1024;
 /// A connection from a client.
 pub(crate) struct IncomingConnection {
     stream: Transport,
-    peer: SocketAddr,
     /// Bytes that were already read from it.
     prefix: Bytes,
 }
 
 impl IncomingConnection {
-    pub(crate) fn new(stream: TcpStream, peer: SocketAddr) -> Self {
-        Self { stream: Transport::Tcp(stream), peer, prefix: Bytes::new() }
+    pub(crate) fn new(stream: Transport) -> Self {
+        Self { stream, prefix: Bytes::new() }
     }
 
     /// Creates a connection from which some bytes were already read. The target gets them first.
-    pub(crate) fn with_prefix(stream: Transport, peer: SocketAddr, prefix: Bytes) -> Self {
-        Self { stream, peer, prefix }
+    pub(crate) fn with_prefix(stream: Transport, prefix: Bytes) -> Self {
+        Self { stream, prefix }
     }
 }
 
 /// Connects to a target of the port and copies data in both directions. Ends with the connection, after the idle
-/// timeout, or when the port or the edge is closed.
-pub(crate) async fn proxy_connection(context: &EdgeContext, port: &Port, incoming: IncomingConnection) {
-    let carrying = Box::pin(proxy_to_end(context, port, incoming));
-    tokio::select! {
-        () = carrying => {}
-        () = port.state.close.cancelled() => {}
-        () = context.close.cancelled() => {}
+/// timeout, when the access is withdrawn, or when the port or the edge is closed.
+pub(crate) async fn proxy_connection(
+    context: &EdgeContext,
+    client: PortClient,
+    incoming: IncomingConnection,
+) {
+    let IncomingConnection { mut stream, prefix } = incoming;
+    if client.run(context, Box::pin(proxy_to_end(context, &client, &mut stream, prefix))).await {
+        stream.reset();
     }
 }
 
-async fn proxy_to_end(context: &EdgeContext, port: &Port, incoming: IncomingConnection) {
-    let IncomingConnection { stream, peer, prefix } = incoming;
+async fn proxy_to_end(context: &EdgeContext, client: &PortClient, stream: &mut Transport, prefix: Bytes) {
+    let (port, peer, trace) = (&*client.port, client.peer, &*client.trace);
     let header = port.rules.proxy_protocol.and_then(|version| {
-        let local = stream.socket().local_addr().ok()?;
+        let local = stream.local_addr().ok()?;
         Some(proxy_header::encode(version, peer, local))
     });
-    let trace = Trace::of_port(context, port, peer.ip());
+
     let Some(reached) =
-        connect_target((context, &trace), port, peer, header.as_deref().unwrap_or_default()).await
+        connect_target((context, trace), port, peer, header.as_deref().unwrap_or_default()).await
     else {
         // With a reset, the client detects the failure. A normal close would look like an empty response.
-        let _ = stream.socket().set_zero_linger();
+        stream.reset();
         return;
     };
     let ConnectedTarget { io, greeting, pool } = reached;
     let _running = pool.begin();
     let (end, answered) = copy_until_idle(
-        CountedStream { inner: PrefixedStream::new(prefix, stream), trace: &trace },
+        CountedStream { inner: PrefixedStream::new(prefix, stream), trace },
         PrefixedStream::new(greeting, io),
         port.idle_timeout(),
     )

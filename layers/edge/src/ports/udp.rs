@@ -3,13 +3,13 @@
 
 use std::{
     collections::HashMap,
+    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use pangolin_core::model::traffic::{PortKind, PortRules};
-use pangolin_host::connections::Permit;
+use pangolin_core::model::traffic::PortKind;
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, time::sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +20,7 @@ use super::{
     target_search::TargetSearch,
 };
 use crate::{
+    access::port::PortClient,
     context::EdgeContext,
     counters::bump,
     dial::{BoxedDatagrams, Via},
@@ -100,9 +101,7 @@ fn handle_datagram(
         None => datagram,
     };
     let port = context.snapshot.load().ports.get(&kind).cloned();
-    let Some((port, permit)) =
-        port.and_then(|port| port.admit(endpoints.client.ip()).map(|permit| (port, permit)))
-    else {
+    let Some(client) = port.and_then(|port| PortClient::admit(context, port, endpoints.client, None)) else {
         bump(&context.counters.refused_connections);
         return;
     };
@@ -111,25 +110,11 @@ fn handle_datagram(
     let _ = sender.try_send(datagram);
     all.insert(endpoints, sender);
     drop(all);
-    let flow = UdpFlow {
-        context: Arc::clone(context),
-        datagram_header: datagram_header(&port.rules, kind, endpoints),
-        trace: Trace::of_port(context, &port, endpoints.client.ip()),
-        port,
-        endpoints,
-        socket: Arc::clone(socket),
-        queue,
-        _permit: permit,
-    };
-    let flows = Arc::clone(flows);
-    context.background.spawn(async move {
-        let endpoints = flow.endpoints;
-        let (stop, close) = (flow.context.close.clone(), flow.port.state.close.clone());
-        tokio::select! {
-            () = Box::pin(flow.run()) => {}
-            () = close.cancelled() => {}
-            () = stop.cancelled() => {}
-        }
+    let (context, flows, path) =
+        (Arc::clone(context), Arc::clone(flows), ReturnPath::Socket(Arc::clone(socket), endpoints));
+    context.background.clone().spawn(async move {
+        proxy_datagrams(&context, &client, endpoints.server(kind.number().unwrap_or_default()), queue, path)
+            .await;
         let mut all = flows.lock();
         if all.get(&endpoints).is_some_and(mpsc::Sender::is_closed) {
             all.remove(&endpoints);
@@ -137,28 +122,38 @@ fn handle_datagram(
     });
 }
 
+/// How responses reach a client.
+pub(crate) enum ReturnPath<'a> {
+    Socket(Arc<PortSocket>, Endpoints),
+    Vpn(&'a (dyn Fn(&[u8]) + Sync)),
+}
+
+/// Forwards the datagrams that a client has sent to the address `server`, and the responses.
+pub(crate) async fn proxy_datagrams(
+    context: &EdgeContext,
+    client: &PortClient,
+    server: SocketAddr,
+    queue: mpsc::Receiver<Bytes>,
+    path: ReturnPath<'_>,
+) {
+    let (port, peer, trace) = (&*client.port, client.peer, &*client.trace);
+    let header = port.rules.proxy_protocol.map(|version| proxy_header::encode(version, peer, server));
+    let flow =
+        UdpFlow { context, port, peer, path, datagram_header: header.unwrap_or_default(), queue, trace };
+    client.run(context, Box::pin(flow.run())).await;
+}
+
 /// Forwards datagrams between one client and its target.
-struct UdpFlow {
-    context: Arc<EdgeContext>,
-    port: Arc<Port>,
-    endpoints: Endpoints,
-    socket: Arc<PortSocket>,
+struct UdpFlow<'a> {
+    context: &'a EdgeContext,
+    port: &'a Port,
+    peer: SocketAddr,
+    path: ReturnPath<'a>,
     /// PROXY protocol header, sent with each datagram because datagrams can be lost and targets keep no state.
     /// Software that supports it expects this (dnsdist, BIND, unbound, go-mmproxy).
     datagram_header: Vec<u8>,
     queue: mpsc::Receiver<Bytes>,
-    trace: Trace,
-    _permit: Permit,
-}
-
-/// Returns the header for each datagram of a flow. Empty if the port does not use the PROXY protocol.
-fn datagram_header(rules: &PortRules, kind: PortKind, endpoints: Endpoints) -> Vec<u8> {
-    match (rules.proxy_protocol, kind) {
-        (Some(version), PortKind::Udp(port)) => {
-            proxy_header::encode(version, endpoints.client, endpoints.server(port))
-        }
-        _ => Vec::new(),
-    }
+    trace: &'a Trace,
 }
 
 /// Why forwarding ended.
@@ -169,7 +164,7 @@ enum FlowEnd {
     Lost,
 }
 
-impl UdpFlow {
+impl UdpFlow<'_> {
     async fn run(mut self) {
         while let Some((io, via, pool)) = self.connect_target().await {
             let _running = pool.begin();
@@ -181,8 +176,7 @@ impl UdpFlow {
     }
 
     async fn connect_target(&self) -> Option<(BoxedDatagrams, Via, Arc<TargetPool>)> {
-        let mut search =
-            TargetSearch::new(&self.context, &self.port.route, self.endpoints.client.ip(), &self.trace);
+        let mut search = TargetSearch::new(self.context, &self.port.route, self.peer.ip(), self.trace);
         loop {
             let (index, pool) = search.next()?;
             match self.context.connector.open_datagrams(&pool.target, search.exclude()).await {
@@ -227,7 +221,7 @@ impl UdpFlow {
                     };
                     // The session counts datagrams that are too long for its path.
                     if let Err(error) = io.send(&datagram).await {
-                        tracing::debug!(client = %self.endpoints.client, %error, "a datagram is lost");
+                        tracing::debug!(client = %self.peer, %error, "a datagram is lost");
                         if error.kind() != std::io::ErrorKind::InvalidInput {
                             return FlowEnd::Lost;
                         }
@@ -240,7 +234,10 @@ impl UdpFlow {
                         deadline = Instant::now() + idle;
                         self.trace.sent(length);
                         // If the client is gone, the flow ends after the idle timeout.
-                        let _ = self.socket.answer(&buffer[..length], self.endpoints).await;
+                        match &self.path {
+                            ReturnPath::Socket(socket, endpoints) => drop(socket.answer(&buffer[..length], *endpoints).await),
+                            ReturnPath::Vpn(send) => send(&buffer[..length]),
+                        }
                     }
                     // The other end closed the session because it was idle.
                     Err(error) if error.kind() == std::io::ErrorKind::TimedOut => return FlowEnd::Idle,

@@ -16,7 +16,7 @@ use std::{
 
 use http::{Request, StatusCode};
 use pangolin_core::{
-    ResourceId,
+    HostName, ResourceId,
     model::{
         request_log::{LoggedCredentials, LoggedRequest, MAINTENANCE_REASON, Protocol, RequestOutcome},
         traffic::PortKind,
@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 pub(crate) use self::counted::CountedStream;
-use crate::{context::EdgeContext, counters::bump, dial::Via, snapshot::Port};
+use crate::{context::EdgeContext, counters::bump, dial::Via};
 
 /// Most entries that wait for the node: 1.6 s at 20,000 requests a second. Further ones are dropped and counted.
 const QUEUE_MAX: usize = 32_768;
@@ -129,25 +129,20 @@ impl Trace {
     }
 
     /// Starts the trace of a connection or a UDP flow.
-    pub(crate) fn of_port(context: &EdgeContext, port: &Port, client: IpAddr) -> Self {
-        let (protocol, host) = match port.kind {
-            PortKind::Tcp(number) => (Protocol::Tcp, format!("{}:{number}", port.host)),
-            PortKind::Udp(number) => (Protocol::Udp, format!("{}:{number}", port.host)),
-            PortKind::Tls => (Protocol::Tls, port.host.to_string()),
+    pub(crate) fn of_port(
+        context: &EdgeContext,
+        (resource, name, kind): (ResourceId, &HostName, PortKind),
+        client: IpAddr,
+    ) -> Self {
+        let (protocol, host) = match kind {
+            PortKind::Tcp(number) => (Protocol::Tcp, format!("{name}:{number}")),
+            PortKind::Udp(number) => (Protocol::Udp, format!("{name}:{number}")),
+            PortKind::Tls => (Protocol::Tls, name.to_string()),
         };
-        let (id, resource) = (EdgeRequestId(rand::random()), port.route.resource);
+        let id = EdgeRequestId(rand::random());
         let entry = LoggedRequest::new(id, Some(resource), protocol, client.to_canonical());
         let is_logged = context.snapshot.load().is_logged(resource);
         Self::new(&context.requests, LoggedRequest { host: host.into(), ..entry }, is_logged)
-    }
-
-    /// Records a connection that a port does not accept.
-    pub(crate) fn refuse_connection(context: &EdgeContext, port: &Port, client: IpAddr) {
-        let reason = match port.rules.admits(client) {
-            true => "too many connections",
-            false => "the port does not allow this address",
-        };
-        Self::of_port(context, port, client).refused(reason, None);
     }
 
     fn change(&self, change: impl FnOnce(&mut LoggedRequest)) {

@@ -58,6 +58,7 @@ fn exact_routes_are_preferred_to_wildcards() {
 fn a_wildcard_tls_port_never_gets_the_control_host() {
     let control_host = Some("control.a.example".parse().expect("a host"));
     let port = PlannedPort {
+        admits_networks: false,
         host: "*.a.example".parse().expect("a host"),
         kind: PortKind::Tls,
         rules: PortRules::usual(PortKind::Tls),
@@ -133,6 +134,8 @@ fn plan_of(resources: &[Option<(&str, u16, bool)>]) -> EdgePlan {
             keys: Arc::default(),
             sign_in: None,
             guests: Arc::default(),
+            vpn: Default::default(),
+            admits_networks: false,
             rule_limits: Vec::new(),
             cluster_requests_per_minute: None,
             devices: Default::default(),

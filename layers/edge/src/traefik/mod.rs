@@ -156,7 +156,7 @@ pub(crate) async fn pass(
     traefik: SocketAddr,
 ) {
     let connecting = async {
-        let local = stream.inner().socket().local_addr()?;
+        let local = stream.inner().local_addr()?;
         let mut socket = timeout(context.limits.handshake_timeout, TcpStream::connect(traefik)).await??;
         prepare(&socket);
         socket.write_all(&encode_proxy_header(ProxyProtocol::V2, client, local)).await?;

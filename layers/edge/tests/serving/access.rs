@@ -62,6 +62,23 @@ pub(crate) struct TestGate {
 }
 
 impl Gate for TestGate {
+    fn profile(&self, _: ResourceId, _: &str) -> SessionState {
+        SessionState::Ended
+    }
+
+    fn admitted_until(
+        &self,
+        _: ResourceId,
+        _: Option<pangolin_core::model::traffic::PortKind>,
+        _: IpAddr,
+    ) -> Option<Timestamp> {
+        None
+    }
+
+    fn vpn_page(&self, visitor: &Visitor<'_>, _: bool) -> Response<EdgeBody> {
+        self.page(visitor, StatusCode::FORBIDDEN)
+    }
+
     fn record_use(&self, _: &Visitor<'_>, _: IpAddr, _: &UserVisit) -> pangolin_edge::SessionGuard {
         Box::new(())
     }
@@ -224,6 +241,8 @@ pub(crate) async fn lab(settings: AccessSettings) -> (Lab, Target) {
         keys: Arc::new(keys),
         sign_in: None,
         guests,
+        vpn: Default::default(),
+        admits_networks: false,
         rule_limits: Vec::new(),
         cluster_requests_per_minute: None,
         devices: Default::default(),

@@ -106,7 +106,7 @@ pub(crate) fn plan(lab: &mut Lab, resource: u16, kind: PortKind, rules: PortRule
         ..Route::default()
     };
     lab.plan.ports.retain(|port| port.route.resource != route.resource || port.kind != kind);
-    lab.plan.ports.push(PlannedPort { host: name(HOST), kind, rules, route });
+    lab.plan.ports.push(PlannedPort { host: name(HOST), kind, rules, admits_networks: false, route });
 }
 
 /// Opens a free port and returns its address.

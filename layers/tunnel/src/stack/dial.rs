@@ -32,7 +32,7 @@ impl Stack {
         (0..TRIES)
             .find_map(|_| {
                 let port = FIRST_PORT + self.0.next_port.fetch_add(1, Ordering::Relaxed) % PORTS;
-                open(FlowKey { local: SocketAddrV4::new(self.0.address, port), remote })
+                open(FlowKey { local: SocketAddrV4::new(self.0.addresses.addr(), port), remote })
             })
             .ok_or_else(|| io::ErrorKind::WouldBlock.into())
     }

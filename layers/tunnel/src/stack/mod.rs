@@ -1,9 +1,10 @@
-//! In-process network stack for one tunnel address, with TCP, UDP and ping. It needs no privileges.
+//! In-process network stack for the addresses of one side of a tunnel, with TCP, UDP and ping. It needs no privileges.
 //!
 //! Outgoing packets use one bounded queue. Code that handles an incoming packet must never wait for this queue: the
 //! WireGuard device holds the lock of a peer while it delivers a packet, and needs the same lock to empty the queue. If
 //! the queue is full, the task of the flow sends later.
 
+mod deferred;
 mod dial;
 mod tcp;
 mod udp;
@@ -19,11 +20,16 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use ipnet::Ipv4Net;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub(crate) use self::{tcp::FlowStream, udp::UdpFlow};
+pub(crate) use self::{
+    deferred::ConnectionRequest,
+    tcp::{FlowStream, TcpFlow},
+    udp::UdpFlow,
+};
 use crate::{
     fragments::{self, Fragment, Reassembly},
     packet::{self, Class, FlowKey, Segment},
@@ -46,7 +52,7 @@ const PROBE_QUEUE: usize = 1024;
 /// Longer probes are truncated, which limits the memory of their queue. Valid ones fit the MTU.
 const PROBE_MAX: usize = *crate::node::MTU_RANGE.end() as usize;
 /// Interval for removing idle UDP sessions, idle buffers and incomplete datagrams.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A flow that the other side has opened.
 pub(crate) enum Accepted {
@@ -72,7 +78,8 @@ struct Ports {
 }
 
 struct Shared {
-    address: Ipv4Addr,
+    /// One address, or the range of a gateway.
+    addresses: Ipv4Net,
     mtu: u16,
     start: Instant,
     out: mpsc::Sender<BytesMut>,
@@ -97,11 +104,16 @@ pub(crate) struct Stack(Arc<Shared>);
 
 impl Stack {
     pub(crate) fn new(address: Ipv4Addr, mtu: u16) -> (Self, Queues) {
+        Self::with_addresses(address.into(), mtu, Budget::default())
+    }
+
+    /// With several addresses, it is the stack of a gateway. It then has no probes, and accepts UDP on all ports.
+    pub(crate) fn with_addresses(addresses: Ipv4Net, mtu: u16, budget: Budget) -> (Self, Queues) {
         let (out, out_queue) = mpsc::channel(OUT_QUEUE);
         let (accept, accepted) = mpsc::channel(ACCEPT_QUEUE);
         let (probes, probe_queue) = mpsc::channel(PROBE_QUEUE);
         let shared = Shared {
-            address,
+            addresses,
             mtu,
             start: Instant::now(),
             out,
@@ -113,11 +125,21 @@ impl Stack {
             reassembly: Mutex::default(),
             tcp: Mutex::default(),
             udp: Mutex::default(),
-            budget: Budget::default(),
+            budget,
             drivers: TaskTracker::new(),
             closed: CancellationToken::new(),
         };
         (Self(Arc::new(shared)), Queues { out: out_queue, accepted, probes: probe_queue })
+    }
+
+    fn is_gateway(&self) -> bool {
+        self.0.addresses.prefix_len() < 32
+    }
+
+    /// Returns the destination of a packet if it is an address of this stack.
+    fn destination(&self, packet: &[u8]) -> Option<Ipv4Addr> {
+        Some(Ipv4Addr::from(*packet.get(16..)?.first_chunk::<4>()?))
+            .filter(|address| self.0.addresses.contains(address))
     }
 
     /// Sets the ports on which flows are accepted. Existing flows are not affected.
@@ -127,13 +149,11 @@ impl Stack {
 
     /// Handles a packet from the tunnel. Never waits.
     pub(crate) fn input(&self, bytes: &[u8]) {
-        if self.0.closed.is_cancelled() {
-            return;
-        }
-        let Some(fragment) = Fragment::parse(bytes, self.0.address) else { return self.whole_input(bytes) };
+        let Some(own) = self.destination(bytes).filter(|_| !self.0.closed.is_cancelled()) else { return };
+        let Some(fragment) = Fragment::parse(bytes, own) else { return self.whole_input(own, bytes) };
         let whole = self.0.reassembly.lock().add(&fragment, Instant::now());
         if let Some(whole) = whole {
-            self.whole_input(&whole);
+            self.whole_input(own, &whole);
         }
     }
 
@@ -142,17 +162,17 @@ impl Stack {
         self.0.reassembly.lock().discarded()
     }
 
-    fn whole_input(&self, bytes: &[u8]) {
-        match packet::classify(self.0.address, bytes) {
+    fn whole_input(&self, own: Ipv4Addr, bytes: &[u8]) {
+        match packet::classify(own, bytes) {
             Class::Tcp(segment) => self.tcp_input(&segment, bytes),
-            Class::Udp { key, payload } if key.local.port() == PROBE_PORT => {
+            Class::Udp { key, payload } if key.local.port() == PROBE_PORT && !self.is_gateway() => {
                 let payload = &payload[..payload.len().min(PROBE_MAX)];
                 // If the queue is full, the probe is lost. The next one follows soon.
                 let _ = self.0.probes.try_send((key.remote, Bytes::copy_from_slice(payload)));
             }
             Class::Udp { key, payload } => self.udp_input(key, payload),
             Class::Echo { from, ident, sequence, data } => {
-                self.send(packet::echo_reply(self.0.address, from, ident, sequence, data));
+                self.send(packet::echo_reply(own, from, ident, sequence, data));
             }
             Class::Other => {}
         }
@@ -185,7 +205,11 @@ impl Stack {
 
     /// Sends a datagram, in fragments if it exceeds the MTU. Returns false if the queue is full.
     pub(crate) fn send_udp(&self, from_port: u16, to: SocketAddrV4, payload: &[u8]) -> bool {
-        let packet = packet::udp(SocketAddrV4::new(self.0.address, from_port), to, payload);
+        self.send_udp_from(SocketAddrV4::new(self.0.addresses.addr(), from_port), to, payload)
+    }
+
+    fn send_udp_from(&self, from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> bool {
+        let packet = packet::udp(from, to, payload);
         if packet.len() <= usize::from(self.0.mtu) {
             return self.send(packet);
         }
@@ -218,14 +242,21 @@ impl Stack {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                _ = sweep.tick() => {
-                    self.sweep(Instant::now());
-                    let flows: Vec<_> = self.0.tcp.lock().values().cloned().collect();
-                    flows.iter().for_each(|flow| flow.sweep());
-                    self.0.reassembly.lock().sweep(Instant::now);
-                }
+                _ = sweep.tick() => self.remove_idle(),
             }
         }
+    }
+
+    pub(crate) fn remove_idle(&self) {
+        self.sweep(Instant::now());
+        let flows: Vec<_> = self.0.tcp.lock().values().cloned().collect();
+        flows.iter().for_each(|flow| flow.sweep());
+        self.0.reassembly.lock().sweep(Instant::now);
+    }
+
+    /// Returns the number of handles. Each flow and each request for one has its own.
+    pub(crate) fn handles(&self) -> usize {
+        Arc::strong_count(&self.0)
     }
 
     /// Aborts all flows and rejects further packets.

@@ -41,7 +41,7 @@ impl Inner {
     }
 }
 
-pub(super) struct TcpFlow {
+pub(crate) struct TcpFlow {
     key: FlowKey,
     stack: Stack,
     inner: Mutex<Inner>,
@@ -88,7 +88,7 @@ impl TcpFlow {
     }
 
     /// Resets the connection.
-    pub(super) fn abort(&self) {
+    pub(crate) fn abort(&self) {
         let mut inner = self.inner.lock();
         inner.connection.abort();
         self.transmit(&mut inner);
@@ -195,7 +195,7 @@ impl TcpFlow {
 pub(crate) struct FlowStream(Arc<TcpFlow>);
 
 impl FlowStream {
-    pub(super) fn flow(&self) -> Arc<TcpFlow> {
+    pub(crate) fn flow(&self) -> Arc<TcpFlow> {
         self.0.clone()
     }
 

@@ -38,7 +38,7 @@ impl Stack {
             session.inbound.push(Bytes::copy_from_slice(payload));
             return;
         }
-        if !self.0.ports.read().udp.contains(&key.local.port()) {
+        if !self.is_gateway() && !self.0.ports.read().udp.contains(&key.local.port()) {
             return;
         }
         let Ok(slot) = self.0.accept.try_reserve() else { return };
@@ -87,8 +87,13 @@ impl UdpFlow {
         }
         self.last_used.store(self.stack.millis(Instant::now()), Ordering::Relaxed);
         // If the queue is full, the datagram is lost, as on any network.
-        self.stack.send_udp(self.key.local.port(), self.key.remote, payload);
+        self.stack.send_udp_from(self.key.local, self.key.remote, payload);
         Ok(())
+    }
+
+    /// Reports that the port is closed.
+    pub(crate) fn refuse(&self) {
+        self.stack.send(crate::packet::port_unreachable(self.key));
     }
 
     /// Waits for the next datagram.

@@ -61,13 +61,15 @@ fn bind_with(address: SocketAddr, only_v6: Option<bool>) -> io::Result<BoundSock
     if let Err(error) = socket.enable_udp_gro() {
         tracing::debug!(%error, "no UDP receive offload");
     }
-    Ok(BoundSocket { sockets: vec![socket], handshake_replies: HandshakeReplies::default() })
+    Ok(BoundSocket { sockets: vec![socket], handshake_replies: HandshakeReplies::default(), port_test: None })
 }
 
 /// Bound sockets without a device.
 pub(crate) struct BoundSocket {
     sockets: Vec<UdpSocket>,
     handshake_replies: HandshakeReplies,
+    /// Datagrams that start with this get one byte as the response.
+    pub(crate) port_test: Option<&'static [u8]>,
 }
 
 impl BoundSocket {
@@ -158,7 +160,13 @@ impl UdpTransportFactory for BoundSocket {
         let sender = Sender::new(Arc::clone(&sockets), handshakes.clone());
         Ok((
             sender,
-            Receiver { sockets, position: 0, handshake_replies: self.handshake_replies.clone(), handshakes },
+            Receiver {
+                sockets,
+                position: 0,
+                handshake_replies: self.handshake_replies.clone(),
+                handshakes,
+                port_test: self.port_test,
+            },
         ))
     }
 }
@@ -170,6 +178,7 @@ pub(crate) struct Receiver {
     position: usize,
     handshake_replies: HandshakeReplies,
     handshakes: HandshakeLimiter,
+    port_test: Option<&'static [u8]>,
 }
 
 impl Receiver {
@@ -181,6 +190,12 @@ impl Receiver {
 
     /// Records handshake replies, and returns whether to pass the datagram to the device.
     fn accept(&self, datagram: &[u8], from: SocketAddr) -> bool {
+        if self.port_test.is_some_and(|start| datagram.starts_with(start)) {
+            // The other node repeats its test.
+            let _ = socket2::SockRef::from(self.sockets.all()[self.position].socket())
+                .send_to(&[0], &from.into());
+            return false;
+        }
         self.handshake_replies.record(datagram, from);
         self.sockets.record(from, self.position);
         self.handshakes.accept(datagram)

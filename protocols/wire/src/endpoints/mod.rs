@@ -42,6 +42,7 @@ mod site_status;
 mod summaries;
 mod usage;
 mod users;
+mod vpn;
 mod what_if;
 
 pub use access::*;
@@ -68,4 +69,5 @@ pub use site_status::*;
 pub use summaries::*;
 pub use usage::*;
 pub use users::*;
+pub use vpn::*;
 pub use what_if::*;

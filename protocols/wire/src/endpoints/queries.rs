@@ -133,5 +133,9 @@ query! {
         "guest" guest: Option<String>,
         /// ID of the visitor's device, or `known` for any device that counts.
         "device" device: Option<String>,
+        /// Whether the user comes through the VPN, instead of signing in.
+        "vpn" vpn: Option<bool>,
+        /// Explains a connection to this port, such as `22/tcp`, instead of a request.
+        "port" port: Option<String>,
     }
 }

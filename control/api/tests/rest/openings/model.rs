@@ -15,11 +15,25 @@ use pangolin_core::{
 pub(super) const DOMAIN: &str = "lab.example.org";
 /// Only a wildcard can serve the last name.
 const NAMES: [&str; 4] = ["app", "b", "c", "other"];
-const VISITORS: [&str; 10] =
-    ["anyone", "pin", "password", "basic", "link", "guest bob", "ada 1", "ada 2", "bob 1", "bob 2"];
+const VISITORS: [&str; 12] = [
+    "anyone",
+    "pin",
+    "password",
+    "basic",
+    "link",
+    "guest bob",
+    "ada 1",
+    "ada 2",
+    "ada 2 vpn",
+    "ada 2 tv",
+    "bob 1",
+    "bob 2",
+];
 /// The address of each client, and whether it comes through the proxy.
 const CLIENTS: [([u8; 4], bool); 3] =
     [([192, 0, 2, 1], false), ([198, 51, 100, 1], false), ([192, 0, 2, 1], true)];
+/// The path of a visit to a private port.
+const PRIVATE_PORT: &str = "private port";
 const PROXY: [u8; 4] = [10, 0, 0, 1];
 
 /// One attempt of a visitor.
@@ -27,7 +41,8 @@ const PROXY: [u8; 4] = [10, 0, 0, 1];
 pub(super) struct Visit {
     /// A host name, or a port.
     pub(super) place: String,
-    /// What the visitor knows, or the user with the number of factors.
+    /// What the visitor knows, or the user with the number of factors. Instead of a session, `vpn` has a profile, and `tv` is in a
+    /// network that the user has admitted.
     pub(super) visitor: &'static str,
     pub(super) client: usize,
     pub(super) path: &'static str,
@@ -42,12 +57,26 @@ pub(super) fn reached(state: &ClusterState) -> Reached {
     for (client, (address, is_proxied)) in CLIENTS.into_iter().enumerate() {
         let peer = IpAddr::from(if is_proxied { PROXY } else { address });
         for port in plan.ports.iter().filter(|port| port.kind != PortKind::Tls) {
-            if port.rules.admits(peer) && !port.route.targets.is_empty() {
+            if port.rules.admits(peer)
+                && !(port.admits_networks && port.rules.allow.is_empty())
+                && !port.route.targets.is_empty()
+            {
                 found.insert(
                     Visit { place: port.kind.to_string(), visitor: "anyone", client, path: "" },
                     port.route.resource,
                 );
             }
+        }
+        for port in
+            plan.private_ports.iter().filter(|port| port.rules.admits(peer) && !port.route.targets.is_empty())
+        {
+            let visit =
+                Visit { place: port.host.to_string(), visitor: "ada 2 vpn", client, path: PRIVATE_PORT };
+            let route = plan
+                .routes
+                .get(&port.host)
+                .filter(|route| route.access.is_some() && admits(state, route, &port.host, &visit, peer));
+            found.extend(route.map(|route| (visit, route.resource)));
         }
         for name in NAMES {
             let host: HostName = format!("{name}.{DOMAIN}").parse().expect("a name");
@@ -88,6 +117,7 @@ fn route<'a>(
 fn admits(state: &ClusterState, route: &Route, host: &HostName, visit: &Visit, client: IpAddr) -> bool {
     let Some(access) = &route.access else { return true };
     let policy: AccessPolicy = access.policy().expect("valid rules");
+    let policy = if visit.path == PRIVATE_PORT { policy.for_ports(true) } else { policy };
     let is = |visitor: &str| visit.visitor == visitor;
     let (name, factors) = visit.visitor.split_once(' ').unwrap_or_default();
     let user =
@@ -95,7 +125,7 @@ fn admits(state: &ClusterState, route: &Route, host: &HostName, visit: &Visit, c
     let roles = user.map(|user| roles_in(state, user, &"lab".parse().expect("a name"))).unwrap_or_default();
     let guest = "bob@example.com";
     let is_locked_out = state.user_with_email(guest).is_some_and(|user| state.is_suspended(user.id));
-    let request = RequestFacts {
+    let mut request = RequestFacts {
         now: Timestamp(1),
         host,
         method: "GET",
@@ -109,7 +139,7 @@ fn admits(state: &ClusterState, route: &Route, host: &HostName, visit: &Visit, c
         session: user.map(|user| Session::Open {
             user: &user.email,
             roles: &roles,
-            factors: factors.parse().expect("a number"),
+            factors: factors[..1].parse().expect("a number"),
             until: Timestamp(9),
             idle: std::time::Duration::ZERO,
         }),
@@ -120,10 +150,16 @@ fn admits(state: &ClusterState, route: &Route, host: &HostName, visit: &Visit, c
         link: (is("link") && !access.keys.is_empty()).then_some(Pass::Known { until: None, has_uses: true }),
         token: None,
         personal_token: None,
+        network: Default::default(),
         token_in_basic: false,
         device: None,
         failures: 0,
         isolated: std::time::Duration::ZERO,
     };
+    request.network.profile = request.session.take_if(|_| is("ada 2 vpn"));
+    let is_listed =
+        access.sign_in.as_ref().zip(user).is_some_and(|(list, user)| list.allows(&user.email, &roles));
+    request.network.admitted_until =
+        request.session.take_if(|_| is("ada 2 tv")).filter(|_| is_listed).map(|_| Timestamp(9));
     matches!(check_access(&policy, &request).access, Access::Allow(_))
 }

@@ -63,6 +63,12 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PostAccess", r#"{"rules": {"10": "deny net 192.0.2.0/24"}}"#, Nothing),
     ("PostAccess", r#"{"rules": {"5": "pass path /admin", "20": "allow net 198.51.100.0/24"}}"#, Resource),
     ("PostAccess", r#"{"rules": {"10": null}}"#, Resource),
+    ("PostAccess", r#"{"vpn": "also", "signIn": {"members": true}}"#, Visitors(USERS)),
+    ("PostAccess", r#"{"vpn": "only", "admitSeconds": null}"#, Visitors(&["ada 2 vpn"])),
+    ("PostAccess", r#"{"vpn": "off"}"#, Nothing),
+    ("PostAccess", r#"{"admitSeconds": 60}"#, Visitors(&["ada 2 tv"])),
+    ("PutPort", r#"{"port": "$PORT", "private": true}"#, Visitors(&["ada 2 vpn"])),
+    ("PostPort", r#"{"port": "$PORT", "admitSeconds": 60}"#, Visitors(&["ada 2 tv"])),
     ("DeleteAccess", "", Resource),
     ("PutAccessKey", r#"{"kind": "link"}"#, Visitors(&["link"])),
     ("PostResourcePin v1", r#"{"pincode": null}"#, Nothing),
@@ -136,11 +142,11 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
 pub(super) const CREDENTIALS: &str = "
     PutApiKey PostRole PutUserLink PutAdministratorLink PutUserToken PutDevice PutDeviceAuthorities DeleteSecondFactor
     DeleteUserCredential PutIdentityProvider PutMailServer PostSiteSecret PutInvitation PutProvisioningKey PutToken
-    PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset PutMember";
+    PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset PutMember PutVpn PutVpnProfile";
 
 /// These routes can't give a visitor access to a name or a port.
 pub(super) const OPEN_NOTHING: &str = "
-    DeleteMember PutOrg PostOrg DeleteOrg PostOrgLimits PutDomain DeleteDomain PostSiteRegion PostControlAliases PostBranding
+    DeleteVpn DeleteMember PutOrg PostOrg DeleteOrg PostOrgLimits PutDomain DeleteDomain PostSiteRegion PostControlAliases PostBranding
     PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PostMaintenance PostTargetShare
     DeleteAccessKey DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
     DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest

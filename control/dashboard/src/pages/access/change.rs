@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use pangolin_core::{RoleId, access::blocking_rule, model::rules::ParsedRule};
+use pangolin_core::{
+    RoleId,
+    access::blocking_rule,
+    model::{access::VpnAccess, rules::ParsedRule},
+};
 use pangolin_wire::{
     AccessMode, SetAccess, SetSignIn,
     endpoints::{PostAccess, PostAccessPreview},
@@ -139,6 +143,17 @@ fn option_list(request: &SetAccess, roles: &RoleNames) -> Vec<(String, Option<St
         options.extend(list.iter().flatten().map(|entry| with(name, entry)));
     }
     options.extend(request.device.map(|is_required| flag("device", is_required)));
+    options.extend(
+        request
+            .vpn
+            .map(|vpn| flag(if vpn == VpnAccess::Only { "vpn-only" } else { "vpn" }, vpn != VpnAccess::Off)),
+    );
+    options.extend(request.admit_seconds.map(|time| {
+        time.map_or_else(
+            || flag("admit", false),
+            |time| with("admit", &lifetime::argument(Some(time.into()))),
+        )
+    }));
     options.extend(request.rules.iter().map(|(number, rule)| match rule {
         Some(rule) => with("rule", &format!("{number} {rule}")),
         None => with("no-rule", number),
@@ -165,11 +180,8 @@ fn edit_entry(entry: &mut Value, request: &SetAccess, roles: &RoleNames, rules: 
     let was_public = entry["access"] == "public" || entry["access"]["public"] == true;
     let mut access = if entry["access"].is_object() { entry["access"].take() } else { json!({}) };
     let secrets = [("pin", &request.pin), ("password", &request.password)];
-    let adds_method = secrets.iter().any(|(_, secret)| matches!(secret, Some(Some(_))))
-        || request.basic.values().any(Option::is_some)
-        || matches!(request.sign_in, Some(Some(_)))
-        || request.guests.as_ref().is_some_and(|guests| !guests.is_empty());
-    let is_public = request.access.map_or(was_public && !adds_method, |access| access == AccessMode::Public);
+    let is_public =
+        request.access.map_or(was_public && !request.adds_method(), |access| access == AccessMode::Public);
     let mut changes = json!({ "public": is_public.then_some(true) });
     for (name, secret) in secrets {
         if let Some(secret) = secret {
@@ -177,14 +189,22 @@ fn edit_entry(entry: &mut Value, request: &SetAccess, roles: &RoleNames, rules: 
         }
     }
     let plain = json!(request);
-    for name in ["guests", "device", "origins", "requestsPerMinute", "clusterRequestsPerMinute"] {
+    for name in [
+        "guests",
+        "device",
+        "vpn",
+        "admitSeconds",
+        "origins",
+        "requestsPerMinute",
+        "clusterRequestsPerMinute",
+    ] {
         plain.get(name).into_iter().for_each(|value| changes[name] = value.clone());
     }
     if is_public || request.sign_in.is_some() {
         file::merge(&mut access, &json!({ "users": null, "signIn": null }));
     }
     if is_public {
-        changes["guests"] = Value::Null;
+        ["guests", "vpn", "admitSeconds"].into_iter().for_each(|name| changes[name] = Value::Null);
     } else if let Some(Some(SetSignIn { members, users, role_ids, second_factor })) = &request.sign_in {
         let roles: Vec<_> = role_ids.iter().filter_map(|id| roles.get(id)).collect();
         changes["signIn"] =

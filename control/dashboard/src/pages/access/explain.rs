@@ -15,7 +15,8 @@ use crate::{
 };
 
 /// The fields that are below "More details".
-const DETAILS: [&str; 9] = ["client", "guest", "at", "origin", "key", "pin", "password", "basic", "device"];
+const DETAILS: [&str; 11] =
+    ["vpn", "port", "client", "guest", "at", "origin", "key", "pin", "password", "basic", "device"];
 
 fn query(ctx: &PageContext, from: &str) -> Result<ExplainQuery, Failure> {
     let is_set = |name: &str| ctx.filter(name).map(|_| true);
@@ -34,6 +35,8 @@ fn query(ctx: &PageContext, from: &str) -> Result<ExplainQuery, Failure> {
         basic: is_set("basic"),
         guest: ctx.filter("guest"),
         device: ctx.filter("device"),
+        vpn: is_set("vpn"),
+        port: ctx.filter("port"),
     })
 }
 
@@ -107,10 +110,12 @@ pub(super) async fn show(ctx: &PageContext, access: &Access, keys: &[AccessKey])
                         @if settings.password { (check("password", "true", "the password")) }
                         @if !settings.basic.is_empty() { (check("basic", "true", "Basic credentials")) }
                         (check("device", "known", "a known device"))
+                        (check("vpn", "true", "a VPN profile, instead of a session"))
                     }
                     @if !keys.is_empty() { (select("key", "Link or token", [("", "None".to_owned())].into_iter().chain(named).collect())) }
                     @if !settings.guests.is_empty() { (input("guest", "Guest who has entered a code", "", "joe@example.org")) }
                     (select("client", "Client", clients.map(|(value, text)| (value, text.to_owned())).into()))
+                    (input("port", "Port, instead of a request", "", "22/tcp"))
                     (input("origin", "Origin", "", "https://app.example.com"))
                     (input("at", "Time", "", "2026-12-24T18:00:00Z"))
                 }

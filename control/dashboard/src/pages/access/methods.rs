@@ -231,6 +231,14 @@ async fn settings(ctx: PageContext) -> Prepared {
         .fields([
             Field::check("device", "Require a known device")
                 .hint("Visitors need a client certificate, in addition to their other access."),
+            Field::select(
+                "vpn",
+                "VPN profiles",
+                [("off", "Not accepted"), ("also", "Accepted instead of a sign-in"), ("only", "Required")],
+            )
+            .hint("For the people with an account who have access. Private ports always need one.")
+            .required(),
+            lifetime::admission(settings.admit_seconds),
             rate("requestsPerMinute", "Requests a minute of one client at each node"),
             rate("clusterRequestsPerMinute", "Requests a minute of one client at all nodes"),
             Field::lines("origins", "Other origins").hint("One per line, such as `https://app.example.com`."),

@@ -9,7 +9,10 @@ mod rules;
 pub(super) mod summary;
 
 use maud::{Markup, html};
-use pangolin_core::{ResourceId, model::ResourceSpec};
+use pangolin_core::{
+    ResourceId,
+    model::{ResourceSpec, access::VpnAccess},
+};
 use pangolin_wire::{
     AccessKey, AccessMode, Failure, Resource, ResourceAccess,
     endpoints::{Endpoint, GetAccess, GetAccessKeys, GetOrgSignIn, PageQuery},
@@ -222,6 +225,14 @@ fn limits(settings: &ResourceAccess) -> Markup {
         "limits",
         [
             ("Known device", html! { @if settings.device { "required" } @else { "not required" } }),
+            (
+                "VPN profiles",
+                html! { @match settings.vpn { VpnAccess::Off => "not accepted", VpnAccess::Also => "accepted", VpnAccess::Only => "required" } },
+            ),
+            (
+                "Admitted networks",
+                html! { @if let Some(seconds) = settings.admit_seconds { "for " (lifetime::words(seconds.into())) } @else { "not possible" } },
+            ),
             ("Client at a node", rate(settings.requests_per_minute)),
             ("Client in total", rate(settings.cluster_requests_per_minute)),
             ("Other origins", html! { (settings.origins.join(", ")) }),

@@ -1,5 +1,6 @@
 //! Says in words who has access.
 
+use pangolin_core::model::access::VpnAccess;
 use pangolin_wire::{AccessMode, ResourceAccess, SignInAccess};
 
 use crate::text;
@@ -52,6 +53,12 @@ fn groups(settings: &ResourceAccess, org: &str, has_key: bool) -> Vec<String> {
         }
         groups.extend(few(&sign_in.users, String::clone, "named people"));
     }
+    if settings.vpn == VpnAccess::Only {
+        return groups;
+    }
+    groups.extend(
+        settings.sign_in.as_ref().and(settings.admit_seconds).map(|_| "networks that they admit".to_owned()),
+    );
     let mut secrets = Vec::new();
     if !settings.needs_second_factor {
         groups.extend((!settings.guests.is_empty()).then(|| "the listed guests".to_owned()));
@@ -60,6 +67,17 @@ fn groups(settings: &ResourceAccess, org: &str, has_key: bool) -> Vec<String> {
     secrets.extend(has_key.then_some("a link or token"));
     groups.extend((!secrets.is_empty()).then(|| format!("visitors with {}", join(&secrets, "or"))));
     groups
+}
+
+/// Names the ways on which people with access need no sign-in.
+pub(crate) fn private_ways(settings: &ResourceAccess) -> Vec<&'static str> {
+    let all = [
+        (settings.vpn == VpnAccess::Also, "also VPN"),
+        (settings.vpn == VpnAccess::Only, "only VPN"),
+        (!settings.private_ports.is_empty(), "private ports"),
+        (settings.admit_seconds.is_some(), "admits networks"),
+    ];
+    all.into_iter().filter_map(|(is_set, name)| is_set.then_some(name)).collect()
 }
 
 /// Returns the summary of the settings. `has_key`: a share link or access token has not expired.
@@ -76,13 +94,15 @@ pub(crate) fn sentence(settings: &ResourceAccess, org: &str, has_key: bool) -> S
         (_, false) => format!("Only {} can open it", join(&groups, "and")),
         (_, true) => format!("Only {} can open it, from a known device", join(&groups, "and")),
     };
-    let rules = match (has_rule("deny"), has_rule("allow") && (settings.device || !is_public)) {
-        (false, false) => "",
-        (true, false) => ", unless a rule denies the request",
-        (false, true) => ". Rules also allow some requests from anyone",
-        (true, true) => ". Rules deny some requests, and allow others from anyone",
-    };
-    format!("{who}{rules}.")
+    let vpn = if settings.vpn == VpnAccess::Only { ", only through the VPN" } else { "" };
+    let rules =
+        match (has_rule("deny"), has_rule("allow") && vpn.is_empty() && (settings.device || !is_public)) {
+            (false, false) => "",
+            (true, false) => ", unless a rule denies the request",
+            (false, true) => ". Rules also allow some requests from anyone",
+            (true, true) => ". Rules deny some requests, and allow others from anyone",
+        };
+    format!("{who}{vpn}{rules}.")
 }
 
 #[test]

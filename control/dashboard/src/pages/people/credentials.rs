@@ -43,6 +43,8 @@ pub(super) fn label(credential: &UserCredential) -> &str {
         "key" => "API key",
         "link" => "One-time link",
         "device" => "Device",
+        "vpn" => "VPN profile",
+        "network" => "Admitted network",
         other => other,
     }
 }
@@ -109,6 +111,9 @@ async fn remove(ctx: PageContext) -> Prepared {
         .consequence("It stops working within a second, and can't be restored.")
         .button("Remove the credential")
         .notice(format!("{kind} removed"));
+    if credential.kind == "vpn" {
+        form = form.warning("The device can't resolve any name until its tunnel is turned off.");
+    }
     if ["password", "authenticator", "passkey", "provider"].contains(&credential.kind.as_str()) {
         let is_locked_out = person::first_factors(&user).all(|own| own.credential_id == id);
         form = form.consequence("All sessions of the person end.");

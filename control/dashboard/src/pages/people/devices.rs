@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use maud::{Markup, html};
-use pangolin_core::Slug;
+use pangolin_core::{Slug, UserId};
 use pangolin_wire::{
     CreatedDevice, Device, DeviceAuthorities, DeviceCertificate, Failure,
     endpoints::{
@@ -155,7 +155,8 @@ async fn add(ctx: PageContext) -> Prepared {
         .command(|command| lifetime::option(command.run("device add").argument("email").option("--name", "name"), "--for", "lifetimeSeconds")))
 }
 
-async fn issue(form: Arc<Submission>) -> Result<Done, Failure> {
+/// Returns the user with the address in the field `email`.
+pub(super) async fn named_user(form: &Submission) -> Result<UserId, Failure> {
     let email = form.text("email");
     let query = UserSummariesQuery { search: Some(email.clone()), ..UserSummariesQuery::default() };
     let users = form.ctx.get_with(GetUserSummaries, query).await?.users;
@@ -163,9 +164,13 @@ async fn issue(form: Arc<Submission>) -> Result<Done, Failure> {
     let user = user.ok_or_else(|| {
         invalid("email", "no one has an account with this address: invite the person first")
     })?;
+    Ok(user.user_id)
+}
+
+async fn issue(form: Arc<Submission>) -> Result<Done, Failure> {
     let request = json!({ "name": form.body["name"], "lifetimeSeconds": form.body["lifetimeSeconds"] });
     let CreatedDevice { device, pkcs12, password } =
-        form.send_to(PutDevice(user.user_id), (), &request).await?;
+        form.send_to(PutDevice(named_user(&form).await?), (), &request).await?;
     let file = file_name(&device.email, &device.name);
     // The page is the only copy of the key, so the link contains the file.
     let advice = html! {

@@ -22,7 +22,7 @@ use crate::{
     context::PageContext,
     form::{ChangeForm, Done, Prepared},
     pages::{
-        access::change::options,
+        access::{change::options, summary},
         resources::{readable_orgs, tiles},
     },
     routes::Routes,
@@ -189,8 +189,11 @@ async fn grid(ctx: &PageContext, org: &Slug) -> Result<Markup, Failure> {
     };
     let (found, people, mut columns) =
         (ctx.get_with(GetResourceSummaries, query).await?, People::read(ctx, org).await?, Vec::new());
+    let mut ways = Vec::new();
     for application in &found.resources {
-        columns.push((application, listed(ctx.get(GetAccess(application.resource_id)).await?)));
+        let access = ctx.get(GetAccess(application.resource_id)).await?;
+        ways.push(summary::private_ways(&access));
+        columns.push((application, listed(access)));
     }
     let (rows, total) = search_in(ctx, people.rows(), |row| format!("{} {}", row.name(), row.note()));
     if columns.is_empty() || rows.is_empty() {
@@ -209,8 +212,9 @@ async fn grid(ctx: &PageContext, org: &Slug) -> Result<Markup, Failure> {
         html! {
             form.matrix action=[can_change.then(|| format!("/access/{org}/review"))] {
                 .scroll role="region" aria-label="People by applications" tabindex="0" { table.table.quiet {
-                    thead { tr { td {} @for (application, list) in &columns { th scope="col" {
+                    thead { tr { td {} @for ((application, list), ways) in columns.iter().zip(&ways) { th scope="col" {
                         (tiles::icon(application)) a href={ (tiles::address(application)) "/access" } { (application.name) }
+                        @for way in ways { small.sub { (way) } }
                         @let ticked = rows.iter().filter(|row| list.as_ref().is_some_and(|list| row.is_in(list))).map(|row| row.key());
                         input type="hidden" name=(application.resource_id) value=(ticked.collect::<Vec<_>>().join("."));
                     } } } }

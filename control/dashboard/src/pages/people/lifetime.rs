@@ -38,6 +38,15 @@ pub(crate) fn field(
         .value(current)
 }
 
+/// Returns the field for the time for which people can admit their network.
+pub(crate) fn admission(current: Option<u32>) -> Field {
+    let offered: BTreeSet<u64> =
+        [HOUR, 4 * HOUR, 12 * HOUR, DAY].into_iter().chain(current.map(u64::from)).collect();
+    let choices = offered.into_iter().map(|seconds| (Some(seconds), format!("For {}", words(seconds))));
+    Field::select("admitSeconds", "People can admit their network", [(None, "No".to_owned())].into_iter().chain(choices))
+   .hint("For TVs. Everyone with the same address then gets in, so use it only for services with their own sign-in.")
+}
+
 /// Adds the value of such a field as an option.
 pub(crate) fn option(command: CommandLine, option: &str, field: &str) -> CommandLine {
     let seconds = command.value(field).as_u64().filter(|seconds| *seconds > 0);

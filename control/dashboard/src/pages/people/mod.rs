@@ -1,4 +1,4 @@
-//! People, and the other tabs of their page: roles, API keys, devices, and sign-in.
+//! People, and the other tabs of their page: roles, API keys, devices, sign-in, and the VPN.
 
 mod change;
 mod credentials;
@@ -14,6 +14,7 @@ mod members;
 mod person;
 mod providers;
 mod roles;
+mod vpn;
 
 use maud::{Markup, Render, html};
 use pangolin_core::{HostName, values::pem};
@@ -41,6 +42,7 @@ pub(super) fn routes(routes: &mut Routes) {
     roles::routes(routes);
     keys::routes(routes);
     devices::routes(routes);
+    vpn::routes(routes);
     identity::routes(routes);
     providers::routes(routes);
     mail::routes(routes);
@@ -48,7 +50,7 @@ pub(super) fn routes(routes: &mut Routes) {
 
 /// The title of one of the tabs, and the links to the others.
 fn heading(ctx: &PageContext, name: &str, summary: impl Render, buttons: impl Render) -> Markup {
-    let pages = [
+    let mut pages = vec![
         ("People", "/people"),
         ("Access", "/access"),
         ("Roles", "/roles"),
@@ -56,6 +58,7 @@ fn heading(ctx: &PageContext, name: &str, summary: impl Render, buttons: impl Re
         ("Devices", "/devices"),
         (identity::name(ctx), "/identity"),
     ];
+    pages.extend(ctx.sees_cluster().then_some(("VPN", "/vpn")));
     html! { (title(name, summary, buttons)) (tabs(ctx, "People and access", &pages)) }
 }
 

@@ -113,7 +113,7 @@ async fn show(ctx: PageContext) -> Shown {
                 (section(
                     "Devices",
                     html! { @if can_change { a href=(new_device) { "Add a device" } } },
-                    list("devices", &["device"], "No devices."),
+                    list("devices", &["device", "vpn", "network"], "No devices."),
                 ))
                 (section(
                     "Personal tokens and API keys",

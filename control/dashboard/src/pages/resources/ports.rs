@@ -17,6 +17,7 @@ use crate::{
     content::PageError,
     context::PageContext,
     form::{Field, Prepared, file},
+    pages::people::lifetime,
     text,
 };
 
@@ -24,18 +25,20 @@ use crate::{
 const NETWORKS_SHOWN: usize = 3;
 
 pub(super) fn list(resource: &Resource, spec: &ResourceSpec, can_change: bool) -> Markup {
-    let rows = spec.ports.iter().map(|(name, port)| {
+    let rows = spec.ports.iter().chain(&spec.private_ports).map(|(name, port)| {
         let link = |form: &str, text: &str| html! {
             a href={ (path(resource)) "/ports/" (name.to_string().replace('/', "-")) "/" (form) } { (text) span.hidden { " " (name) } }
         };
+        let is_private = spec.private_ports.contains_key(name);
         let clients = match port.allow.len() {
+            0 if is_private => "people with access".to_owned(), 0 if port.admit_seconds.is_some() => "admitted networks".to_owned(),
             0 => "everyone".to_owned(),
             1..=NETWORKS_SHOWN => port.allow.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
             count => format!("{count} networks"),
         };
         [
-            html! { (name) },
-            html! { (clients) @if !port.deny.is_empty() { ", except " (text::count(port.deny.len(), "network", "networks")) } },
+            html! { (name) @if is_private { " " span.tag { "VPN only" } } },
+            html! { (clients) @if port.admit_seconds.is_some() && !port.allow.is_empty() { " and admitted networks" } @if !port.deny.is_empty() { ", except " (text::count(port.deny.len(), "network", "networks")) } },
             html! { @if can_change { (link("edit", "Edit")) (link("close", "Close")) } },
         ]
     });
@@ -54,7 +57,7 @@ fn port_name(text: &str) -> Result<PortName, String> {
 /// Returns the open port in the path.
 fn selected(ctx: &PageContext, edited: &Edited) -> Result<(PortName, PortSpec), PageError> {
     let name = port_name(&ctx.parameter::<String>("port")?).map_err(|_| PageError::NotFound)?;
-    Ok((name, edited.spec.ports.get(&name).cloned().ok_or(PageError::NotFound)?))
+    Ok((name, edited.spec.any_port(name.0).cloned().ok_or(PageError::NotFound)?))
 }
 
 fn networks(text: &str) -> Result<Vec<String>, String> {
@@ -70,7 +73,8 @@ fn networks(text: &str) -> Result<Vec<String>, String> {
 fn set_entry(entry: &mut Value, body: &Value) {
     let Ok(request) = serde_json::from_value::<OpenPort>(body.clone()) else { return };
     let Ok(kind) = request.port.parse::<PortKind>() else { return };
-    entry["ports"][kind.to_string()] = file::renamed(&json!(PortSpec::of(kind, &request.rules(kind))));
+    let map = if request.private { "private_ports" } else { "ports" };
+    entry[map][kind.to_string()] = file::renamed(&json!(request.spec(kind)));
 }
 
 /// Opens a port, or edits the one in the path.
@@ -81,24 +85,28 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
     let form = match &current {
         Some((name, _)) => edited
             .form(format!("Edit the port {name}"), &PutPort(id), set_entry)
-            .fixed(json!({ "port": name }))
+            .fixed(json!({ "port": name, "private": edited.spec.private_ports.contains_key(name) }))
             .button("Save the port")
             .notice("Port saved"),
         None => {
             // The request would replace the rules of an open port.
-            let open = edited.spec.ports.clone();
+            let open = edited.spec.clone();
             let port = Field::text("port", "Port")
                 .placeholder("2222/tcp")
                 .hint("Such as `2222/tcp` or `53/udp`. `tls` forwards TLS connections for the name without decrypting them.")
                 .required()
                 .parsed(move |text| match port_name(text)? {
-                    name if open.contains_key(&name) => Err(format!("{name} is already open. Edit it on the page of the application")),
+                    name if open.any_port(name.0).is_some() => Err(format!("{name} is already open. Edit it on the page of the application")),
                     name => Ok(name),
                 });
             let targets = ctx.get(GetTargets(id)).await?.targets;
             let form = edited
                 .form("Open a port", &PutPort(id), set_entry)
-                .fields([port])
+                .fields([
+                    port,
+                    Field::check("private", "Only inside the VPN")
+                        .hint("For the people with an account who have access."),
+                ])
                 .button("Open the port")
                 .notice("Port opened");
             let form = match targets.iter().any(|target| matches!(target.method, Method::Tcp | Method::Udp)) {
@@ -116,16 +124,17 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
                 )),
                 false => form,
             };
-            form.consequence("You must allow the port in the firewalls of all nodes.")
+            form.consequence("You must allow a public port in the firewalls of all nodes.")
         }
     };
     let versions = [(None, "Off"), (Some("v1"), "Version 1"), (Some("v2"), "Version 2")];
     Ok(form
         .fields([
             Field::lines("allow", "Allowed networks")
-                .hint("One per line, such as `198.51.100.0/24`. Empty: everyone.")
+                .hint("One per line, such as `198.51.100.0/24`. Empty: everyone, unless people admit their networks.")
                 .parsed(networks),
-            Field::lines("deny", "Denied networks")
+            lifetime::admission(current.as_ref().and_then(|(_, port)| port.admit_seconds)).advanced(),
+Field::lines("deny", "Denied networks")
                 .hint("These are denied even if they are in an allowed network.")
                 .parsed(networks)
                 .advanced(),
@@ -139,10 +148,11 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
                 .advanced(),
         ])
         .filled_from(&current.map(|(_, port)| port))
-        .warning("Ports have no sign-in: anyone in an allowed network can connect.")
+        .warning("Public ports have no sign-in: anyone in an allowed network can connect.")
         .command(move |command| {
-            edited
-                .options(command.run("port open").argument("port"))
+            let admit = command.value("admitSeconds").as_u64();
+let command = command.run("port open").argument("port").flag("--private", "private", true);
+edited.options(if admit.is_some() { command.with("--admit", lifetime::argument(admit)) } else { command })
                 .option("--allow", "allow")
                 .option("--deny", "deny")
                 .option("--proxy-protocol", "proxyProtocol")
@@ -155,9 +165,9 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
 pub(super) async fn close(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
     let (name, _) = selected(&ctx, &edited)?;
-    let edit = move |entry: &mut Value, _: &Value| {
-        file::merge(entry, &json!({ "ports": { name.to_string(): null } }))
-    };
+    let map = if edited.spec.ports.contains_key(&name) { "ports" } else { "privatePorts" };
+    let edit =
+        move |entry: &mut Value, _: &Value| file::merge(entry, &json!({ map: { name.to_string(): null } }));
     Ok(edited
         .form(format!("Close the port {name}"), &PostPortClose(edited.resource.resource_id), edit)
         .fixed(json!({ "port": name }))

@@ -184,6 +184,16 @@ impl<'a> Dependencies<'a> {
                 None => drop(self.failing.insert(affected)),
             }
         }
+        if state.vpn().offsets.contains_key(&resource.id) {
+            let (gateways, is_private) =
+                (super::vpn::working_gateways(self.situation), state.is_private(resource.id));
+            let affected = Affected { name: host.clone(), part: (!is_private).then(|| "VPN".to_owned()) };
+            self.add(&affected, [Need::new(Cause::Gateway, gateways)]);
+            // The gateways answer for its name, so it does not depend on public DNS.
+            if is_private {
+                return;
+            }
+        }
         let needs = resolver.needs(host, None);
         for port in state.ports_of(resource.id) {
             if resolver.is_closed_somewhere(port) {

@@ -28,6 +28,8 @@ pub(super) enum Cause {
     ParentRecord(HostName),
     /// This name has fixed addresses: records of an operator, or those of a node.
     Record(HostName),
+    /// They are gateways of the VPN.
+    Gateway,
     /// They accept visitors.
     Edge,
     /// They are in the current DNS answer, for all visitors or those of a region. Only a leader can change it.
@@ -97,6 +99,10 @@ impl Need {
             Cause::Record(name) => Risk::new(
                 format!("the fixed addresses of {name} lead only to {nodes}"),
                 "Use a name whose addresses the cluster chooses, without A and AAAA records of your own.",
+            ),
+            Cause::Gateway => Risk::new(
+                format!("the VPN has a working gateway only on {nodes}"),
+                "Add gateways with `pangolinctl vpn enable`, and then replace the profiles.",
             ),
             Cause::Edge => Risk::new(
                 format!("DNS answers lead visitors to an open port only at {nodes}"),

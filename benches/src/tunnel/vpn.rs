@@ -1,0 +1,109 @@
+//! Compares a download from a private port with one from a plain WireGuard server, and measures the memory of idle profiles.
+
+use std::{net::SocketAddr, process::Command, time::Duration};
+
+use anyhow::{Context as _, Result};
+use pangolin_chaos::{
+    cluster::{Backend, COMMAND_TIMEOUT},
+    connector::Connector,
+    host::Network,
+    process,
+    testbed::network::VirtualNetwork,
+    vpn_device::VpnDevice,
+    wire::Wire,
+};
+use pangolin_core::model::access::{USER_PROFILES_MAX, VPN_MTU};
+use serde_json::{Value, json};
+
+use super::{
+    hosts::{Conditions, Hosts, SITE, VISITOR, set_segmentation},
+    line::{FAST_LINE, quality},
+    load::{self, Direction},
+    system::{RunningSystem, System},
+};
+use crate::{
+    check::Check,
+    print_line,
+    processes::resident_mb,
+    sample::{median, round},
+    traffic::lab::Lab,
+};
+
+const PROFILES: usize = 5000;
+const ROUNDS: usize = 3;
+const SPAN: Duration = Duration::from_secs(5);
+
+/// Measures, prints the results, and returns whether they are within the limits.
+///
+/// # Errors
+/// This host lacks a requirement, or a transfer fails.
+pub(crate) async fn run() -> Result<bool> {
+    let (hosts, mut lab) =
+        (Hosts::new()?, Box::pin(Lab::start_with(1, &Connector::Pangolin(None), Backend::Auto)).await?);
+    load::serve(&hosts.site().network)?;
+    load::serve(&lab.site_network()?)?;
+    let peer = RunningSystem::start(System::WireguardGo, &hosts, VPN_MTU)?;
+    let ctl = |line: &str| {
+        let mut command = Command::new(&lab.cluster.programs.pangolinctl);
+        command.arg("--socket").arg(lab.cluster.nodes[0].socket()).args(line.split(' '));
+        process::run(command, "", COMMAND_TIMEOUT)?.ok(line)
+    };
+    let (device, name) =
+        (VpnDevice::new(lab.visitor_network()?)?, format!("nas.{}", lab.cluster.options.zone));
+    ctl("vpn enable")?;
+    ctl(&format!("publish {name} --to tcp://127.0.0.1:{} --private", load::PORT))?;
+    ctl("user invite ada@example.com")?;
+    device.connect(&ctl("vpn add ada@example.com --name laptop")?.stdout)?;
+    let found = device.run(&format!("getent ahostsv4 {name}"))?.stdout;
+    let service = SocketAddr::new(
+        found.split(' ').next().unwrap_or_default().parse().context("no address")?,
+        load::PORT,
+    );
+
+    let _lines = (lossy_line(&lab.virtual_network, VISITOR)?, lossy_line(&hosts.virtual_network, SITE)?);
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        ours.push(download(&device.network, service)?);
+        theirs.push(download(&hosts.node().network, peer.far_end)?);
+    }
+    print_line(&format!("Mbit/s: {ours:?}; wireguard-go: {theirs:?}"));
+    let ratio = median(ours).zip(median(theirs)).map_or(0.0, |(ours, theirs)| round(ours / theirs));
+    let checks = [
+        Check::at_least("download at 1 % loss and 20 ms, compared with wireguard-go", ratio, 0.8),
+        Check::at_most("KiB for each idle profile", memory_per_profile(&mut lab).await?, 25.0),
+    ];
+    checks.iter().for_each(|check| print_line(&check.line()));
+    let ok = checks.iter().all(|check| check.ok);
+    print_line(&json!({ "bench": "vpn", "checks": checks, "ok": ok }).to_string());
+    Ok(ok)
+}
+
+fn lossy_line(network: &VirtualNetwork, host: usize) -> Result<Wire> {
+    network.plugs.iter().try_for_each(|plug| set_segmentation(&plug.network, false))?;
+    network
+        .wire(host)
+        .inspect(|wire| wire.set_quality(quality(FAST_LINE, Conditions { loss: 0.01, delay_ms: 20 })))
+}
+
+fn download(client: &Network, server: SocketAddr) -> Result<f64> {
+    let (bytes, took) = load::transfer(client, server, Direction::SiteToNode, 1, SPAN, 0)?;
+    Ok(round(bytes as f64 * 8e-6 / took.as_secs_f64()))
+}
+
+/// Returns the growth of the whole node, including its log and history.
+async fn memory_per_profile(lab: &mut Lab) -> Result<f64> {
+    let node = &mut lab.cluster.nodes[0];
+    let (client, pid) = (node.client(), node.process().context("the node has ended")?.pid());
+    let before = resident_mb(pid)?;
+    for number in 0..PROFILES / USER_PROFILES_MAX {
+        let user: Value =
+            client.put("/user", &json!({ "email": format!("{number}@example.com"), "name": "User" })).await?;
+        for name in 0..USER_PROFILES_MAX {
+            let _: Value = client
+                .put(&format!("/user/{}/vpn-profile", user["userId"]), &json!({ "name": name.to_string() }))
+                .await?;
+        }
+    }
+    tokio::time::sleep(SPAN).await;
+    Ok(round((resident_mb(pid)? - before) * 1024.0 / PROFILES as f64))
+}

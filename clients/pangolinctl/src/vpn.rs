@@ -1,0 +1,201 @@
+//! `pangolinctl vpn`: gateways, and the profiles of people.
+
+use std::{fs::File, io::Write as _, path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use ipnet::IpNet;
+use pangolin_wire::{
+    CreateVpnProfile, CreatedVpnProfile, EnableVpn, VpnProfile, VpnProfileList, VpnStatus,
+    endpoints::{
+        DeleteUserCredential, DeleteVpn, DevicesQuery, GetVpn, GetVpnProfiles, PutVpn, PutVpnProfile,
+    },
+};
+use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
+
+use crate::{
+    args::duration,
+    confirm::Confirmation,
+    failure::Failure,
+    names,
+    port::port_number,
+    print::{self, cell},
+    secret,
+    session::Session,
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Verb {
+    /// Make up to three nodes gateways, or change them, and print the firewall rules
+    Enable {
+        /// Use this node: id or name (can be repeated) [default: the current gateways, and more nodes up to three]
+        #[arg(long)]
+        node: Vec<String>,
+        /// Private /16 for the addresses inside the VPN [default: 100.88.0.0/16]
+        #[arg(long)]
+        network: Option<IpNet>,
+        /// UDP port of the gateways [default: 51821]
+        #[arg(long, value_parser = port_number)]
+        port: Option<u16>,
+    },
+    /// Stop the gateways. Profiles and settings stay
+    Disable(Confirmation),
+    /// Show the gateways
+    Show,
+    /// Create the WireGuard profile for a device of a person, and print it once
+    Add(Add),
+    /// List the profiles, with their last use at each gateway
+    List {
+        /// Only those with this text in their id, name or email address
+        search: Option<String>,
+    },
+    /// Remove a profile. Its connections end immediately
+    Remove {
+        /// Id of the profile
+        id: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Add {
+    /// User: id or e-mail address
+    user: String,
+    /// Name of the device, such as phone
+    #[arg(long)]
+    name: String,
+    /// Print a QR code for the WireGuard app
+    #[arg(long, conflicts_with = "public_key")]
+    qr: bool,
+    /// Create this file, such as lab.conf
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Use the key that the device has created: the output of `wg pubkey`
+    #[arg(long, value_name = "KEY")]
+    public_key: Option<String>,
+    /// How long the profile works [default: 365d]
+    #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+    lifetime: Option<Duration>,
+    /// Keep the DNS servers of the device. It then reaches only names in a delegated zone that have nothing public
+    #[arg(long)]
+    no_dns: bool,
+}
+
+pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
+    match verb {
+        Verb::Enable { node, network, port } => {
+            let mut node_ids = Vec::new();
+            for name in &node {
+                node_ids.push(names::node(session, name).await?);
+            }
+            session.show(&session.send(PutVpn, &EnableVpn { node_ids, network, port }).await?, gateways)
+        }
+        Verb::Disable(confirmation) => {
+            confirmation.ask("disable the VPN, and end all its connections")?;
+            session.done(&session.call(DeleteVpn).await?)
+        }
+        Verb::Show => session.show(&session.call(GetVpn).await?, gateways),
+        Verb::Add(args) => match &args.out {
+            Some(path) => {
+                secret::with_new_file(path, "--out", async |file| add(session, &args, Some(file)).await).await
+            }
+            None => add(session, &args, None).await,
+        },
+        Verb::List { search } => session.show(
+            &session.query(GetVpnProfiles, &DevicesQuery { search, ..DevicesQuery::default() }).await?,
+            profiles,
+        ),
+        Verb::Remove { id, confirmation } => {
+            // `user show` prints IDs with this prefix.
+            let id = id.trim_start_matches("vpn-");
+            let query = DevicesQuery { search: Some(id.to_owned()), ..DevicesQuery::default() };
+            let found: VpnProfileList = session.parse(&session.query(GetVpnProfiles, &query).await?)?;
+            let missing = || {
+                Failure::new(format!("there is no profile {id:?}"))
+                    .code("not_found")
+                    .hint("See `pangolinctl vpn list`.")
+            };
+            let profile =
+                found.profiles.iter().find(|profile| profile.profile_id == id).ok_or_else(missing)?;
+            confirmation.ask(&format!("remove the profile {} of {}", profile.name, profile.email))?;
+            session.done(&session.call(DeleteUserCredential(profile.user_id, format!("vpn-{id}"))).await?)
+        }
+    }
+}
+
+fn gateways(VpnStatus { enabled, port, gateways, .. }: VpnStatus) -> String {
+    if !enabled {
+        return "The VPN is off. To use it: pangolinctl vpn enable".to_owned();
+    }
+    let rows = gateways
+        .iter()
+        .map(|one| [&one.name, &one.endpoint, &one.range, one.problem.as_deref().unwrap_or("-")].map(cell));
+    format!(
+        "{}\n\nAllow {port}/udp in the firewalls of these nodes and their providers, and forward it on any router in front of them:\n  \
+         ufw allow {port}/udp\n  firewall-cmd --permanent --add-port={port}/udp && firewall-cmd --reload",
+        print::table(["GATEWAY", "ENDPOINT", "RANGE", "PROBLEM"], rows)
+    )
+}
+
+fn profiles(VpnProfileList { mut profiles, .. }: VpnProfileList) -> String {
+    profiles.sort_by(|one, other| (&one.email, &one.name).cmp(&(&other.email, &other.name)));
+    let row = |profile: &VpnProfile| {
+        let uses = profile
+            .last_used
+            .iter()
+            .map(|used| format!("{} at {} from {}", print::moment(used.at), used.node, used.from));
+        let (expires, uses) = (print::moment(profile.expires_at), print::list(&Vec::from_iter(uses)));
+        [&profile.profile_id, &profile.email, &profile.name, &profile.state, &expires, &uses].map(cell)
+    };
+    print::table(["PROFILE", "USER", "NAME", "STATE", "EXPIRES", "LAST USE"], profiles.iter().map(row))
+}
+
+async fn add(session: &Session, args: &Add, file: Option<File>) -> Result<(), Failure> {
+    let request = CreateVpnProfile {
+        name: args.name.clone(),
+        public_key: args.public_key.clone(),
+        lifetime_seconds: args.lifetime.map(|time| time.as_secs()),
+        dns: Some(!args.no_dns),
+    };
+    let mut answer = session.send(PutVpnProfile(names::user(session, &args.user).await?), &request).await?;
+    let CreatedVpnProfile { profile, configuration, .. } = session.parse_exact(&answer)?;
+    if let Some(mut file) = file {
+        file.write_all(configuration.as_bytes()).and_then(|()| file.sync_all()).map_err(|error| {
+            Failure::new(format!("can't write the file: {error}")).hint(format!(
+                "Run `pangolinctl vpn remove {}`, and add the device again.",
+                profile.profile_id
+            ))
+        })?;
+        answer.data["configuration"].take();
+    }
+    if session.is_json() {
+        return print::json(&answer.data);
+    }
+    match QrCode::with_error_correction_level(&configuration, EcLevel::L) {
+        Ok(code) if args.qr => {
+            // Black on white, whatever the colours of the terminal.
+            let lines: String = code
+                .render::<Dense1x2>()
+                .build()
+                .lines()
+                .map(|line| format!("\x1b[30;107m{line}\x1b[0m\n"))
+                .collect();
+            std::io::stdout()
+                .write_all(lines.as_bytes())
+                .map_err(|error| Failure::new(format!("can't print the code: {error}")))?;
+        }
+        _ if args.out.is_none() => print::line(configuration.trim_end())?,
+        _ => {}
+    }
+    let advice = if args.public_key.is_some() {
+        "Insert the private key of the device."
+    } else {
+        "Its key is shown only once."
+    };
+    print::remark(&format!(
+        "Added profile {}, valid until {}. Import it in the WireGuard app. {advice}",
+        profile.profile_id,
+        print::moment(profile.expires_at)
+    ));
+    Ok(())
+}

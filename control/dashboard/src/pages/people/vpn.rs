@@ -1,0 +1,181 @@
+//! The gateways of the VPN, and the profiles of people.
+
+use std::sync::Arc;
+
+use maud::{Markup, html};
+use pangolin_core::model::access::PROFILE_DAYS;
+use pangolin_web::templates::{pictures::qr_code, vpn::download};
+use pangolin_wire::{
+    CreatedVpnProfile, Failure, VpnStatus,
+    endpoints::{DeleteVpn, DevicesQuery, GetNodes, GetVpn, GetVpnProfiles, PutVpn, PutVpnProfile},
+};
+use serde_json::json;
+
+use super::{
+    action,
+    devices::named_user,
+    expiry, heading,
+    lifetime::{self, DAY, Unlimited},
+    person, show_once,
+};
+use crate::{
+    components::{PAGE_SIZE, Tone, offset, pager, search, section, state, table, time},
+    content::{Content, PageError, Shown},
+    context::PageContext,
+    form::{ChangeForm, Done, Field, Prepared, Submission},
+    routes::Routes,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.page("/vpn", show);
+    routes.form("/vpn/enable", enable);
+    routes.form("/vpn/disable", disable);
+    routes.form("/vpn/new", add);
+}
+
+async fn show(ctx: PageContext) -> Shown {
+    let vpn = ctx.get(GetVpn).await?;
+    let (address, verb) =
+        if vpn.enabled { ("/vpn/new", "Add a profile") } else { ("/vpn/enable", "Enable the VPN") };
+    let summary = "People reach private ports and applications with the WireGuard app. They add their devices on their account page.";
+    let main = html! {
+        (heading(&ctx, "VPN", summary, html! { @if ctx.can_change(None) { a.button.primary href=(address) { (verb) } } }))
+        (gateways(&ctx, &vpn))
+        (section("Profiles", "", profiles(&ctx).await?))
+    };
+    Ok(Content::new("VPN", main))
+}
+
+fn gateways(ctx: &PageContext, vpn: &VpnStatus) -> Markup {
+    let rows = vpn.gateways.iter().map(|one| {
+        let status = one
+            .problem
+            .as_ref()
+            .map_or_else(|| state(Tone::Good, "up", None), |problem| state(Tone::Warning, problem, None));
+        [html! { (one.name) }, status, html! { (one.endpoint) "/udp" }, html! { (one.range) }]
+    });
+    let link = |address, verb| action(vpn.enabled && ctx.can_change(None), address, verb, "the VPN");
+    let links = html! { span.links { (link("/vpn/enable", "Change")) (link("/vpn/disable", "Disable")) } };
+    let empty = if vpn.enabled { "The nodes of all gateways were removed." } else { "The VPN is off." };
+    section("Gateways", links, table("gateways", ["Node", "State", "Endpoint", "Range"], rows, empty))
+}
+
+async fn profiles(ctx: &PageContext) -> Result<Markup, Failure> {
+    let query = DevicesQuery {
+        search: ctx.filter("q"),
+        limit: Some(PAGE_SIZE),
+        offset: Some(offset(ctx)),
+        cursor: None,
+    };
+    let mut list = ctx.get_with(GetVpnProfiles, query).await?;
+    list.profiles.sort_by(|one, other| (&one.email, &one.name).cmp(&(&other.email, &other.name)));
+    let rows = list.profiles.iter().map(|profile| {
+        let person = person::path(profile.user_id);
+        let remove = format!("{person}/credentials/vpn-{}/remove", profile.profile_id);
+        [
+            html! { (profile.name) br; span.small.code { (profile.profile_id) } },
+            state(if profile.state == "active" { Tone::Good } else { Tone::Warning }, &profile.state, None),
+            html! { a href=(person) { (profile.email) } },
+            html! { @if let Some(used) = profile.last_used.first() { (time(used.at)) br; span.small { (used.from) " at " (used.node) } } },
+            expiry(Some(profile.expires_at)),
+            action(ctx.can_change(None), &remove, "Remove", &format!("{} of {}", profile.name, profile.email)),
+        ]
+    });
+    let empty = if ctx.filter("q").is_some() {
+        "No profile matches this filter."
+    } else {
+        "No one has a profile yet."
+    };
+    Ok(html! {
+        .filters { (search(ctx, "Name, ID or email", &[], "")) }
+        (table("profiles", ["Device", "State", "Person", "Last use", "Expires|whole", "Actions|actions"], rows, empty))
+        (pager(ctx, list.pagination.total))
+    })
+}
+
+async fn enable(ctx: PageContext) -> Prepared {
+    let (vpn, nodes) = (ctx.get(GetVpn).await?, ctx.get(GetNodes).await?.nodes);
+    let gateways =
+        Field::checks("nodeIds", "Gateways", nodes.iter().map(|node| (node.node_id, node.name.to_string())))
+            .value(Vec::from_iter(vpn.gateways.iter().map(|gateway| gateway.node_id)))
+            .hint("Up to three. None: the cluster chooses.");
+    Ok(ChangeForm::new(if vpn.enabled { "Change the gateways" } else { "Enable the VPN" }, &PutVpn)
+        .below("VPN", "/vpn")
+        .fields([
+            gateways,
+            Field::number("port", "UDP port").value(vpn.port).required(),
+            Field::text("network", "Network inside the VPN")
+                .value(&vpn.network)
+                .hint("A private /16. If devices also use Tailscale, enter `10.88.0.0/16`.")
+                .required(),
+        ])
+        .consequence("You must allow the UDP port in the firewalls of the gateways.")
+        .consequence("Existing profiles work only through gateways that keep their address and port.")
+        .notice("VPN enabled")
+        .command(|command| {
+            command
+                .run("vpn enable")
+                .option("--node", "nodeIds")
+                .option("--port", "port")
+                .option("--network", "network")
+        }))
+}
+
+async fn disable(_: PageContext) -> Prepared {
+    Ok(ChangeForm::new("Disable the VPN", &DeleteVpn)
+        .below("VPN", "/vpn")
+        .dangerous()
+        .warning(
+            "All its connections end. Devices can't resolve any name until their tunnels are turned off.",
+        )
+        .consequence("Private ports stay private. The profiles work again when you enable the VPN.")
+        .notice("VPN disabled")
+        .command(|command| command.run("vpn disable")))
+}
+
+async fn add(ctx: PageContext) -> Prepared {
+    // The person is known only after the form is sent.
+    Ok(ChangeForm::new("Add a profile", &PutVpnProfile(ctx.caller.user_id.ok_or(PageError::NotFound)?))
+        .below("VPN", "/vpn")
+        .fields([
+            Field::text("email", "Email address of the person").required(),
+            Field::text("name", "Name of the device").placeholder("phone").required(),
+            lifetime::field(
+                "lifetimeSeconds",
+                "Valid for",
+                &[30 * DAY, 90 * DAY, 3650 * DAY],
+                Some(PROFILE_DAYS * DAY),
+                Unlimited::Impossible,
+            ),
+        ])
+        .consequence(
+            "Anyone with the profile can act as this person in the VPN. The cluster does not store its key.",
+        )
+        .consequence("A profile for another person ends when you are no longer an administrator.")
+        .button("Create the profile")
+        .action(create)
+        .command(|command| {
+            lifetime::option(
+                command.run("vpn add").argument("email").option("--name", "name"),
+                "--for",
+                "lifetimeSeconds",
+            )
+        }))
+}
+
+async fn create(form: Arc<Submission>) -> Result<Done, Failure> {
+    let request = json!({ "name": form.body["name"], "lifetimeSeconds": form.body["lifetimeSeconds"] });
+    let CreatedVpnProfile { profile, configuration, file_name } =
+        form.send_to(PutVpnProfile(named_user(&form).await?), (), &request).await?;
+    let advice = html! {
+        p { "Import the file in the WireGuard app, or scan the code with it." }
+        p { (download(&configuration, &file_name)) }
+        .profile { (qr_code(&configuration)) }
+    };
+    Ok(show_once(
+        &format!("Profile {} of {}", profile.name, profile.email),
+        ("VPN", "/vpn"),
+        &configuration,
+        advice,
+    ))
+}

@@ -1,0 +1,181 @@
+//! The pages on which people add devices to the VPN, and admit their network.
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use maud::{Markup, html};
+use pangolin_core::{
+    HostName, Timestamp,
+    access::vpn::ProfileState,
+    model::{
+        access::{CredentialId, VpnProfile},
+        record::Resource,
+    },
+    state::credential_list::Credential,
+};
+
+use super::{
+    applications::{DashboardLink, with_menu},
+    layout::page,
+    parts::{Way, copy, error, time, way},
+    pictures::qr_code,
+    style::{CONTROLS_SCRIPT, script},
+};
+use crate::accounts::DEVICES;
+
+const TITLE: &str = "Devices and networks";
+const ADD: &str = "Add a device to the VPN";
+const ALLOW: &str = "Allow this network for my TV";
+
+/// What a person can do on the page for devices and networks.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Offers {
+    /// The person has an application in the VPN.
+    pub vpn: bool,
+    /// The person can admit a network to an application.
+    pub network: bool,
+    /// The person has a profile.
+    pub has_profile: bool,
+}
+
+impl Offers {
+    pub(super) fn links(self) -> Markup {
+        let link = |anchor: &str, name: &str, text: &str| html! { li { div { a href={ (DEVICES) (anchor) } { (name) } small { (text) } } } };
+        html! { @if self.vpn || self.network || self.has_profile { section { h2 { (TITLE) } ul {
+            @if self.network { (link("#network", ALLOW, "For a TV that can’t sign in")) }
+            @if self.vpn { (link("#vpn", ADD, "For private services, and apps that can’t sign in")) }
+            @if self.has_profile { (link("", "Your devices", "Unlock or remove one")) }
+        } } } }
+    }
+}
+
+/// The profiles and admitted networks of a person.
+pub(crate) struct Devices<'a> {
+    pub(crate) profiles: Vec<(&'a String, &'a VpnProfile, ProfileState)>,
+    pub(crate) networks: Vec<Credential>,
+    pub(crate) can_add: bool,
+    /// The applications that admit networks, each with the end of an admission that starts now.
+    pub(crate) admitting: Vec<(&'a Resource, Timestamp)>,
+    pub(crate) client: std::net::IpAddr,
+    /// The address for signing in again, if new and locked profiles need that.
+    pub(crate) sign_in: Option<String>,
+    pub(crate) dashboard: Option<DashboardLink>,
+    pub(crate) done: Result<&'a str, &'a str>,
+}
+
+fn button(action: &str, id: &dyn std::fmt::Display, verb: &str, object: &str) -> Markup {
+    html! { form method="post" action=(DEVICES) {
+        input type="hidden" name="id" value=(id.to_string());
+        button .plain[action == "remove"] name="action" value=(action) aria-label={ (verb) " " (object) } { (verb) }
+    } }
+}
+
+impl Devices<'_> {
+    pub(crate) fn page(&self) -> String {
+        let content = html! {
+            h1 { (TITLE) }
+            @if let Some(done) = self.done.ok().filter(|text| !text.is_empty()) { p .note role="status" { (done) } }
+            (error(self.done.err()))
+            @if let Some(address) = self.sign_in.as_ref().filter(|_| self.can_add) {
+                p .note { "To add or unlock a device, " a href=(address) { "sign in again" } "." }
+            }
+            .columns {
+                div { section { h2 { "These get in without a sign-in" } (self.list()) } }
+                div {
+                    @if !self.admitting.is_empty() { section #network { h2 { (ALLOW) } (self.allow_network()) } }
+                    @if self.can_add { section #vpn { h2 { (ADD) } (self.add_device()) } }
+                }
+            }
+            (script(CONTROLS_SCRIPT))
+        };
+        with_menu(TITLE, DEVICES, self.dashboard.as_ref(), &content)
+    }
+
+    fn list(&self) -> Markup {
+        html! {
+            @if self.profiles.is_empty() && self.networks.is_empty() { p { "You have no devices or networks." } }
+            ul {
+                @for (id, profile, state) in &self.profiles { li {
+                    div { (profile.name) small { @match state {
+                        ProfileState::Active => span .state { "VPN, until " (time(profile.until)) },
+                        ProfileState::Locked => span .state .part { "VPN, locked" },
+                        other => span .state .part { "VPN, " (other.as_str()) ": remove it, and add it again" },
+                    } } }
+                    @if *state == ProfileState::Locked && self.sign_in.is_none() { (button("unlock", id, "Unlock", &profile.name)) }
+                    (button("remove", &CredentialId::Vpn((*id).clone()), "Remove", &profile.name))
+                } }
+                @for network in &self.networks { li {
+                    div { (network.name) @if let Some(until) = network.until { small { "until " (time(until)) } } }
+                    (button("remove", &network.id, "End", &network.name))
+                } }
+            }
+        }
+    }
+
+    fn allow_network(&self) -> Markup {
+        html! {
+            p { "Connect this device to the same Wi-Fi as the TV first. Its address is now " b { (self.client.to_string()) } "." }
+            p .note {
+                b { "Everyone on this network can then reach the application." }
+                " So can other customers, if your provider shares addresses. Don’t do this in a hotel or on mobile data."
+                " Turn off other VPNs and Private Relay first."
+                @if self.client.is_ipv6() { " This is an IPv6 address, so the TV must use IPv6, too." }
+            }
+            ul { @for (resource, until) in &self.admitting { li {
+                div { (resource.name) small { (resource.host) ", until " (time(*until)) " or until you sign out" } }
+                (button("admit", &resource.id, "Allow", &resource.name))
+            } } }
+        }
+    }
+
+    fn add_device(&self) -> Markup {
+        html! {
+            p { "Install the free WireGuard app first. Only your applications go through the VPN. A phone runs one VPN at a time." }
+            p { "Our servers look up all web addresses for the device, and keep no record of them." }
+            @if self.sign_in.is_none() { form method="post" action=(DEVICES) {
+                label for="name" { "Name of the device" }
+                input #name name="name" maxlength="100" placeholder="phone" required;
+                button .primary name="action" value="add" { "Create the profile" }
+            } }
+        }
+    }
+}
+
+/// Returns the link that saves a profile. The page is its only copy. With a text type, phones would add `.txt` to the name.
+#[must_use]
+pub fn download(configuration: &str, file: &str) -> Markup {
+    let address = format!("data:application/octet-stream;base64,{}", BASE64_STANDARD.encode(configuration));
+    html! { a .button .primary download=(file) href=(address) { "Download " (file) } }
+}
+
+pub(crate) fn new_profile(configuration: &str, file: &str) -> String {
+    let content = html! { .profile {
+        h1 { "Your profile is ready" }
+        p { "You see it only once. It works like a password: don’t pass it on. One profile is for one device." }
+        p { "On this device, open the file with WireGuard, and turn the tunnel on." }
+        p { (download(configuration, file)) }
+        p { "On another device, scan this code with WireGuard." }
+        (qr_code(configuration))
+        details { summary { "Show it as text" } (copy(configuration, None)) }
+        a .button href=(DEVICES) { "Done" }
+    } };
+    page("Your profile is ready", &content)
+}
+
+/// Returns the page of an application for a device without a working profile.
+pub(crate) fn refusal(host: &HostName, is_locked: bool, devices: &str) -> String {
+    let (title, text, link) = match is_locked {
+        true => (
+            "This device is locked".to_owned(),
+            "Its VPN profile needs a new sign-in, or has expired.",
+            "Unlock it",
+        ),
+        false => (
+            format!("{host} needs the VPN"),
+            "Turn the tunnel on in your WireGuard app. If it is on, restart your browser.",
+            ADD,
+        ),
+    };
+    page(
+        &title,
+        &html! { (way(Way::Refused)) h1 { (title) } p { (text) } a .button .primary href=(devices) { (link) } },
+    )
+}

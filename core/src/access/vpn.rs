@@ -1,0 +1,197 @@
+//! When VPN profiles and admitted networks count.
+
+use std::{net::IpAddr, time::Duration};
+
+use super::{
+    AccessPolicy, Location, RequestFacts, RequestKind, Session,
+    sign_in::{has_access, needs_second_factor, session_end},
+};
+use crate::{
+    model::{
+        access::{VpnAccess, VpnProfile, admitted_network},
+        record::{Resource, User},
+        rules::{Action, Rule, Values},
+        traffic::PortKind,
+    },
+    state::ClusterState,
+    values::{HostName, ResourceId, SessionId, Slug, Timestamp, UserId},
+};
+
+/// The reason for refusing a request that does not come through the VPN.
+pub const NO_PROFILE: &str = "VPN required";
+/// The reason for refusing a profile that its person must unlock or replace.
+pub const LOCKED_PROFILE: &str = "VPN profile locked or expired";
+
+/// What the way of a request proves.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NetworkFacts<'a> {
+    /// The person whose tunnel it has come through.
+    pub profile: Option<Session<'a>>,
+    /// Until when the network of the client is admitted.
+    pub admitted_until: Option<Timestamp>,
+    /// Whether a page of another site has sent it, other than by a link.
+    pub is_embedded: bool,
+}
+
+impl<'a> RequestFacts<'a> {
+    /// Returns the facts of a program that connects without credentials.
+    #[must_use]
+    pub fn anonymous(host: &'a HostName, client: IpAddr, now: Timestamp) -> Self {
+        Self {
+            now,
+            host,
+            method: "GET",
+            method_override: None,
+            path: "/",
+            client,
+            place: Location::default(),
+            kind: RequestKind::Program,
+            origin: None,
+            cross_origin: false,
+            session: None,
+            pin: None,
+            password: None,
+            mail: None,
+            link: None,
+            token: None,
+            personal_token: None,
+            token_in_basic: false,
+            basic: None,
+            device: None,
+            network: NetworkFacts::default(),
+            failures: 0,
+            isolated: Duration::ZERO,
+        }
+    }
+}
+
+impl AccessPolicy {
+    /// Returns the policy for private ports, or else for admitted networks at public ones. Rules can only deny there.
+    #[must_use]
+    pub fn for_ports(&self, is_private: bool) -> Self {
+        let without_requests = |rules: &Vec<Rule>| -> Vec<Rule> {
+            let rules = rules
+                .iter()
+                .filter(|rule| !rule.uses(|values| matches!(values, Values::Paths(_) | Values::Methods(_))));
+            rules
+                .map(|rule| Rule {
+                    action: rule.action.map(|action| action.min(Action::Pass)),
+                    ..rule.clone()
+                })
+                .collect()
+        };
+        Self {
+            rules: without_requests(&self.rules),
+            rule_limits: self.rule_limits.iter().map(without_requests).collect(),
+            users: self.users.clone(),
+            second_factor: self.second_factor,
+            device: self.device,
+            vpn: if is_private { VpnAccess::Only } else { VpnAccess::Off },
+            admits_networks: !is_private,
+            isolated_grace: self.isolated_grace,
+            ..Self::default()
+        }
+    }
+}
+
+/// Whether a profile works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProfileState {
+    /// It works.
+    Active,
+    /// It lacks a gateway, or names one that is gone.
+    Outdated,
+    /// Its person must unlock it, at least for one organisation.
+    Locked,
+    /// It must be replaced.
+    Expired,
+}
+
+impl ProfileState {
+    /// Returns its name in the API and on pages.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Outdated => "outdated",
+            Self::Locked => "locked",
+            Self::Expired => "expired",
+        }
+    }
+}
+
+impl ClusterState {
+    /// Returns until when a profile counts in an organisation. It needs a session if the organisation limits sessions, or if it
+    /// would otherwise outlast the account at an identity provider.
+    #[must_use]
+    pub fn profile_end(&self, profile: &VpnProfile, org: &Slug) -> Timestamp {
+        let is_limited = self.org_spec(org).is_some_and(|org| org.session_limit_seconds.is_some());
+        if !is_limited && (profile.by_administrator || self.allows_local_credentials(profile.user)) {
+            return profile.until;
+        }
+        let session = profile.unlocked_by.and_then(|id| self.accounts().sessions.get(&(profile.user, id)));
+        session.map_or(Timestamp(0), |session| session_end(self, session, org).min(profile.until))
+    }
+
+    /// Returns whether a profile works.
+    #[must_use]
+    pub fn profile_state(&self, profile: &VpnProfile, now: Timestamp) -> ProfileState {
+        let is_locked = |org: &Slug| self.profile_end(profile, org) <= now;
+        let has_locked = |user| {
+            self.vpn_resources_of(user).any(|resource| is_locked(&resource.org))
+                || user.memberships.keys().any(is_locked)
+        };
+        if profile.until <= now {
+            ProfileState::Expired
+        } else if self.orgs().keys().any(is_locked) && self.users().get(&profile.user).is_some_and(has_locked)
+        {
+            ProfileState::Locked
+        } else if self.vpn().setup.as_ref().is_some_and(|setup| setup.endpoints() != profile.endpoints) {
+            ProfileState::Outdated
+        } else {
+            ProfileState::Active
+        }
+    }
+
+    /// Returns the resources that a user can open with a profile.
+    pub fn vpn_resources_of<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a Resource> {
+        let all = self.vpn().offsets.keys().filter_map(|id| self.resources().get(id));
+        all.filter(move |resource| has_access(self, user, resource))
+    }
+
+    /// Returns the resources to which a user can admit a network, each with the time in seconds.
+    pub fn admitting_resources_of<'a>(&'a self, user: &'a User) -> impl Iterator<Item = (&'a Resource, u32)> {
+        let all = self
+            .unusual_resources()
+            .filter_map(|(id, spec)| self.resources().get(&id).zip(spec.admit_seconds()));
+        all.filter(move |(resource, _)| has_access(self, user, resource))
+    }
+
+    /// Returns until when a session has access to a resource.
+    #[must_use]
+    pub fn access_end(&self, (user, session): (UserId, SessionId), resource: &Resource) -> Option<Timestamp> {
+        let session = self.accounts().sessions.get(&(user, session))?;
+        let has_factors = session.factors >= 2 || !needs_second_factor(self, resource);
+        (has_factors && has_access(self, self.users().get(&user)?, resource))
+            .then(|| session_end(self, session, &resource.org))
+    }
+
+    /// Returns until when a client is admitted to a port of a resource, or else to its web application.
+    #[must_use]
+    pub fn admitted_until(
+        &self,
+        id: ResourceId,
+        port: Option<PortKind>,
+        client: IpAddr,
+    ) -> Option<Timestamp> {
+        let seconds =
+            port.map_or(self.access_of(id).admit_seconds, |port| self.port_spec(id, port)?.admit_seconds)?;
+        let (resource, network) = (self.resources().get(&id)?, admitted_network(client));
+        let all = self.vpn().admissions.range((id, network, UserId(0))..=(id, network, UserId(u64::MAX)));
+        let ends = all.filter_map(|((.., user), admission)| {
+            let end = admission.until.min(admission.created + Duration::from_secs(seconds.into()));
+            Some(end.min(self.access_end((*user, admission.session), resource)?))
+        });
+        ends.max()
+    }
+}

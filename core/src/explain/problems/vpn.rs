@@ -1,0 +1,121 @@
+//! Gateways that devices can't use, outdated profiles, and resources that need the VPN while it is off.
+
+use std::collections::BTreeSet;
+
+use super::Situation;
+use crate::{
+    model::{
+        access::VpnAccess,
+        decision::Subject,
+        problems::{ClusterProblem, ProblemKind, Texts},
+        record::Node,
+    },
+    state::changes::Record as _,
+    values::{NodeId, listed},
+};
+
+/// Returns why devices can't use the gateway on a node that responds.
+#[must_use]
+pub fn gateway_failure(situation: &Situation, node: &Node) -> Option<Texts> {
+    let (name, (_, report)) = (&node.spec.name, situation.reports().find(|(id, _)| *id == node.id)?);
+    let is_blocked = |address: &&_| {
+        situation.reports().filter_map(|(_, other)| other.udp_checks.get(*address)).max() == Some(&false)
+    };
+    Some(match report.gateway.as_ref()? {
+        Err(reason) => (
+            format!("the VPN gateway on {name} can't start"),
+            reason.clone(),
+            "Remove the cause on that host, or choose another port with `pangolinctl vpn enable --port`."
+                .to_owned(),
+        ),
+        Ok(addresses) => {
+            let address = addresses.iter().find(is_blocked)?;
+            (
+                format!("port {}/udp (VPN) of {name} is blocked", address.port()),
+                format!("no other node gets a response from {address}"),
+                format!(
+                    "Open the port in the firewalls of the host, its router and its provider, for example with `ufw allow {}/udp`.",
+                    address.port()
+                ),
+            )
+        }
+    })
+}
+
+pub(super) fn working_gateways(situation: &Situation) -> BTreeSet<NodeId> {
+    let all = situation.state.gateways().map(|(_, node)| node);
+    all.filter(|node| situation.is_current(node.id) && gateway_failure(situation, node).is_none())
+        .map(|node| node.id)
+        .collect()
+}
+
+pub(super) fn problems(situation: &Situation) -> Vec<ClusterProblem> {
+    let state = &situation.state;
+    let failures = state.gateways().filter_map(|(_, node)| {
+        Some(ClusterProblem::warning(
+            ProblemKind::Vpn,
+            node.id,
+            node.subject(state),
+            gateway_failure(situation, node)?,
+        ))
+    });
+    failures
+        .chain([unavailable, removed_gateways, outdated_profiles].iter().filter_map(|check| check(situation)))
+        .collect()
+}
+
+fn warning(key: &str, summary: String, cause: impl Into<String>, remedy: &str) -> ClusterProblem {
+    ClusterProblem::warning(
+        ProblemKind::Vpn,
+        key,
+        Subject::cluster(),
+        (summary, cause.into(), remedy.to_owned()),
+    )
+}
+
+fn unavailable(situation: &Situation) -> Option<ClusterProblem> {
+    if !working_gateways(situation).is_empty() {
+        return None;
+    }
+    let is_enabled = situation.state.vpn().is_enabled;
+    let all = situation.state.unusual_resources().filter(|(_, spec)| spec.enabled);
+    let dependent =
+        all.filter(|(_, spec)| !spec.private_ports.is_empty() || spec.access.vpn == VpnAccess::Only);
+    let (fails, hosts): (Vec<_>, Vec<_>) = dependent.map(|(id, spec)| (id, &spec.full_domain)).unzip();
+    let (cause, remedy) = match is_enabled {
+        true => ("no gateway works", "See `pangolinctl vpn show`."),
+        false => ("the VPN is off", "Run `pangolinctl vpn enable`."),
+    };
+    let problem =
+        warning("unavailable", format!("there is no private access to {}", listed(hosts)?), cause, remedy);
+    Some(ClusterProblem { fails, ..problem }.critical_if(is_enabled))
+}
+
+fn removed_gateways(Situation { state, .. }: &Situation) -> Option<ClusterProblem> {
+    let all = state.enabled_vpn()?.gateways.iter().filter_map(|gateway| gateway.node.as_ref());
+    let hosts = listed(all.filter(|(id, _)| !state.nodes().contains_key(id)).map(|(_, host)| host))?;
+    Some(warning(
+        "removed",
+        format!("the VPN has no gateway at {hosts}"),
+        "the node was removed, so devices can wait for DNS answers from it",
+        "Add a node with the same address, or run `pangolinctl vpn enable` and replace the profiles.",
+    ))
+}
+
+fn outdated_profiles(Situation { state, clock, .. }: &Situation) -> Option<ClusterProblem> {
+    let endpoints = state.enabled_vpn()?.endpoints();
+    let outdated = state
+        .vpn()
+        .profiles
+        .values()
+        .filter(|profile| profile.endpoints != endpoints && profile.until > *clock);
+    let names = outdated.filter_map(|profile| {
+        Some(format!("{} of {}", profile.name, state.users().get(&profile.user)?.email))
+    });
+    Some(warning(
+        "outdated",
+        "VPN profiles are outdated".to_owned(),
+        format!("the gateways have changed since these were created: {}", listed(names)?),
+        "They work only through unchanged gateways. Remove them, and add the devices again: see `pangolinctl vpn list`.",
+    ))
+}

@@ -1,0 +1,44 @@
+//! The addresses of names inside the VPN.
+
+use std::net::Ipv4Addr;
+
+use super::serving_resource;
+use crate::{
+    access::sign_in::has_access,
+    model::access::VpnProfile,
+    state::ClusterState,
+    values::{HostName, NodeId, ResourceId},
+};
+
+/// Returns what a gateway answers to a device: its own address for the name, or that of another gateway while it is out of
+/// service. `None`: the name is not in the VPN for this person.
+pub fn gateway_answer(
+    state: &ClusterState,
+    (own, responds): (usize, impl Fn(NodeId) -> bool),
+    profile: &VpnProfile,
+    name: &HostName,
+) -> Option<Ipv4Addr> {
+    let (setup, resource) = (state.enabled_vpn()?, serving_resource(state, name)?);
+    let offset = *state.vpn().offsets.get(&resource.id)?;
+    // A wildcard never serves the control host, where people unlock their profiles.
+    let is_control_host =
+        state.settings()?.control_host == *name || state.control_aliases().any(|alias| alias == name);
+    if is_control_host || !has_access(state, state.users().get(&profile.user)?, resource) {
+        return None;
+    }
+    let endpoints = setup.endpoints();
+    let is_known = |index: usize| index == own || profile.endpoints[index] == endpoints[index];
+    let usable =
+        state.gateways().filter(|(index, node)| node.in_service() && responds(node.id) && is_known(*index));
+    let chosen = usable.map(|(index, _)| index).min_by_key(|index| (*index < own, *index));
+    Some(setup.address(chosen.unwrap_or(own), offset))
+}
+
+/// Returns the public DNS answer for a resource that serves nothing outside the VPN. Devices with other DNS servers need it.
+pub(crate) fn public_answer(state: &ClusterState, resource: ResourceId) -> Option<Vec<Ipv4Addr>> {
+    let (setup, offset) = (state.enabled_vpn()?, *state.vpn().offsets.get(&resource)?);
+    let has_working = state.gateways().any(|(_, node)| node.in_service());
+    let gateways = state.gateways().filter(|(_, node)| node.in_service() || !has_working);
+    let addresses: Vec<_> = gateways.map(|(index, _)| setup.address(index, offset)).collect();
+    (state.is_private(resource) && !addresses.is_empty()).then_some(addresses)
+}

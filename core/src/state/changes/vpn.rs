@@ -1,0 +1,41 @@
+//! Changes of gateways, profiles and admitted networks.
+
+use super::{Changes, Edits, Record as _, dns::differences};
+use crate::{model::decision::Subject, values::UserId};
+
+impl Changes<'_> {
+    pub(super) fn vpn(&mut self) {
+        let (before, after, state) = (&self.before.vpn, &self.after.vpn, self.after);
+        if (&before.setup, before.is_enabled) != (&after.setup, after.is_enabled) {
+            let [old, new] = [before, after].map(|vpn| {
+                let endpoints = vpn.setup.as_ref().filter(|_| vpn.is_enabled)?.endpoints();
+                Some(endpoints.into_iter().flatten().collect::<Vec<_>>().join(", "))
+            });
+            self.edited(Subject::cluster(), Edits::default().optional("VPN gateways", &old, &new));
+        }
+        let user = |id: &UserId| state.users.get(id).map(|user| user.subject(state));
+        for change in differences(&before.profiles, &after.profiles) {
+            let Some(profile) = change.new.or(change.old) else { continue };
+            let field = format!("vpn-{} ({})", change.key, profile.name);
+            let edits = match (change.old.is_some(), change.new.is_some()) {
+                (true, true) => Edits::default().flag(&format!("{field} unlocked"), false, true),
+                (old, new) => Edits::default().flag(&field, old, new),
+            };
+            self.edited(user(&profile.user), edits);
+        }
+        for change in differences(&before.admissions, &after.admissions) {
+            let (resource, network, owner) = change.key;
+            let Some(resource) = state.resources.get(resource) else { continue };
+            let [old, new] =
+                [change.old, change.new].map(|admission| admission.map(|admission| admission.until));
+            self.edited(
+                user(owner),
+                Edits::default().optional(
+                    &format!("{network} admitted to {} until", resource.host),
+                    &old,
+                    &new,
+                ),
+            );
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Admits clients to ports, and ends their flows when a VPN profile or an admission no longer counts.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use pangolin_core::{
+    Timestamp,
+    access::{Access, Location, Reason, RequestFacts, check_access, vpn::NetworkFacts},
+    model::traffic::PortKind,
+};
+use pangolin_host::{clock::now, connections::Permit};
+use tokio::{
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
+
+use super::{open::INTERVAL, rule_of};
+use crate::{SessionState, context::EdgeContext, request_log::Trace, snapshot::Port, vpn::VpnClient};
+
+/// Without any change, flows are checked at multiples of this time, for rules about times and for the grace time.
+const RECHECK_MS: u64 = 5000;
+const TOO_MANY: &str = "too many connections";
+const OTHER_ADDRESS: Reason = Reason::Because("the port does not allow this address");
+
+/// A client that has access to a port, and counts for its limits.
+pub(crate) struct PortClient {
+    pub(crate) port: Arc<Port>,
+    pub(crate) peer: SocketAddr,
+    pub(crate) trace: Box<Trace>,
+    profile: Option<Arc<str>>,
+    _permit: Permit,
+}
+
+/// Returns until when a client has access to a port.
+fn check(
+    context: &EdgeContext,
+    port: &Port,
+    peer: SocketAddr,
+    profile: Option<&SessionState>,
+) -> Result<Timestamp, Reason> {
+    let (client, rules, gate) = (peer.ip().to_canonical(), &port.rules, &*context.gate);
+    let is_allowed = rules.admits(client) && !(port.admits_networks && rules.allow.is_empty());
+    let mut network = NetworkFacts::default();
+    let until = match (is_allowed, port.is_private) {
+        (true, false) => return Ok(Timestamp(u64::MAX)),
+        (true, true) => {
+            network.profile = profile.map(SessionState::to_fact);
+            profile.and_then(SessionState::user).map(|user| user.until).unwrap_or_default()
+        }
+        (false, _) if port.admits_networks && !rules.deny.iter().any(|denied| denied.contains(&client)) => {
+            network.admitted_until = gate.admitted_until(port.route.resource, Some(port.kind), client);
+            network.admitted_until.filter(|until| *until > now()).ok_or(OTHER_ADDRESS)?
+        }
+        (false, _) => return Err(OTHER_ADDRESS),
+    };
+    let snapshot = context.snapshot.load();
+    let route = snapshot.route(port.host.as_str()).filter(|route| route.resource == port.route.resource);
+    let control = route.and_then(|route| route.access.as_ref()).ok_or(Reason::Because("no permission"))?;
+    let (policy, place) = (control.port_policy(port.is_private), gate.place(client, control.place));
+    let facts = RequestFacts {
+        place: Location { country: place.country.as_deref(), asn: place.asn },
+        network,
+        isolated: gate.isolated(),
+        ..RequestFacts::anonymous(&port.host, client, now())
+    };
+    let result = check_access(policy.ok_or(Reason::Because("invalid rule"))?, &facts);
+    if matches!(result.access, Access::Allow(_)) { Ok(until) } else { Err(result.reason) }
+}
+
+impl PortClient {
+    /// Checks the access and the limits, and logs a refusal.
+    pub(crate) fn admit(
+        context: &EdgeContext,
+        port: Arc<Port>,
+        peer: SocketAddr,
+        vpn: Option<&VpnClient>,
+    ) -> Option<Self> {
+        let state = vpn.map(|vpn| context.gate.profile(port.route.resource, &vpn.profile));
+        // Devices behind the same router don't share a limit.
+        let source = vpn.map_or(peer.ip(), |vpn| vpn.address.into());
+        let permit = check(context, &port, peer, state.as_ref())
+            .and_then(|_| port.permit(source).ok_or(Reason::Because(TOO_MANY)));
+        // Anyone can forge the source of a datagram.
+        if permit.is_err() && vpn.is_none() && matches!(port.kind, PortKind::Udp(_)) {
+            return None;
+        }
+        let trace =
+            Box::new(Trace::of_port(context, (port.route.resource, &port.host, port.kind), peer.ip()));
+        state.iter().filter_map(SessionState::user).for_each(|user| trace.set_user(&user.email));
+        let permit =
+            permit.inspect_err(|reason| trace.refused(&reason.to_string(), rule_of(*reason))).ok()?;
+        Some(Self { port, peer, trace, profile: vpn.map(|vpn| Arc::clone(&vpn.profile)), _permit: permit })
+    }
+
+    /// Also counts a connection for the limits of the whole edge.
+    pub(crate) fn with_permit(self, context: &EdgeContext, source: IpAddr) -> Option<(Self, Permit)> {
+        let Some(permit) = context.limiter.admit(source) else {
+            self.trace.refused(TOO_MANY, None);
+            return None;
+        };
+        Some((self, permit))
+    }
+
+    /// Runs a flow until it ends, or the port or the edge is closed. Returns true if the access was withdrawn before.
+    pub(crate) async fn run(&self, context: &EdgeContext, flow: impl Future<Output = ()>) -> bool {
+        tokio::select! {
+            () = flow => false,
+            () = self.port.state.close.cancelled() => self.port.is_private,
+            () = context.close.cancelled() => false,
+            reason = self.withdrawn(context), if self.port.is_private || self.port.admits_networks => {
+                self.trace.refused(&format!("the access was withdrawn: {reason}"), rule_of(reason));
+                true
+            }
+        }
+    }
+
+    async fn withdrawn(&self, context: &EdgeContext) -> Reason {
+        let (resource, mut changes) = (self.port.route.resource, context.port_changes.sender.subscribe());
+        context.port_changes.has_receiver.notify_one();
+        loop {
+            let port = context.snapshot.load().port_of(resource, self.port.kind).cloned();
+            let Some(port) = port else { return Reason::Because("the port is closed") };
+            let state = self.profile.as_ref().map(|id| context.gate.profile(resource, id));
+            match check(context, &port, self.peer, state.as_ref()) {
+                Ok(until) => {
+                    drop(timeout(until.since(now()).min(Duration::from_secs(60)), changes.changed()).await)
+                }
+                Err(reason) => return reason,
+            }
+        }
+    }
+}
+
+/// Wakes the flows of ports when their access might have changed.
+#[derive(Default)]
+pub(crate) struct PortChanges {
+    sender: watch::Sender<()>,
+    has_receiver: Notify,
+}
+
+/// Looks for changes until the future is dropped.
+pub(crate) async fn watch(context: &EdgeContext) {
+    let (PortChanges { sender, has_receiver }, mut known) = (&context.port_changes, None);
+    loop {
+        if sender.is_closed() {
+            has_receiver.notified().await;
+        }
+        sleep(INTERVAL).await;
+        let current = (context.gate.version(), context.snapshot.load().revision, now().0 / RECHECK_MS);
+        if known.replace(current) != Some(current) {
+            sender.send_replace(());
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Serves the flows that devices open through the VPN: private ports, and the web application and public ports of the same name.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use pangolin_core::model::{record::Resource, traffic::PortKind};
+use pangolin_host::connections::Permit;
+use tokio::sync::mpsc;
+
+use crate::{
+    Edge, Io,
+    access::port::PortClient,
+    context::EdgeContext,
+    counters::bump,
+    ports::{IncomingConnection, ReturnPath, proxy_connection, proxy_datagrams},
+    request_log::Trace,
+    service,
+    transport::Transport,
+};
+
+/// The device that opens a flow.
+pub struct VpnClient {
+    /// The ID of its profile.
+    pub profile: Arc<str>,
+    /// Its address inside the tunnel, only for limits.
+    pub address: Ipv4Addr,
+    /// Its address outside the tunnel, for rules, logs and targets.
+    pub peer: SocketAddr,
+    /// The address to which it connects.
+    pub server: SocketAddrV4,
+}
+
+pub(crate) struct VpnStream {
+    pub(crate) client: VpnClient,
+    pub(crate) io: Box<dyn Io + Sync>,
+    pub(crate) reset: Box<dyn Fn() + Send + Sync>,
+}
+
+enum Destination {
+    Port(PortClient),
+    /// Each request is checked.
+    Https(Permit),
+    /// Redirects to this HTTPS port.
+    Http(Permit, u16),
+}
+
+/// A flow that the edge has admitted.
+pub struct VpnFlow {
+    context: Arc<EdgeContext>,
+    client: VpnClient,
+    destination: Destination,
+}
+
+impl Edge {
+    /// Decides about a flow to the address of a resource, and logs a refusal. `https_port` is the public one of this node.
+    #[must_use]
+    pub fn admit_vpn(
+        &self,
+        client: VpnClient,
+        resource: &Resource,
+        kind: PortKind,
+        https_port: u16,
+    ) -> Option<VpnFlow> {
+        let context = Arc::clone(self.context());
+        let port = context.snapshot.load().port_of(resource.id, kind).cloned();
+        let (is_https, permit) =
+            (|number| [443, https_port].contains(&number), || context.limiter.admit(client.address.into()));
+        let destination = match (port, kind) {
+            _ if context.stop.is_cancelled() => None,
+            (Some(port), _) => {
+                PortClient::admit(&context, port, client.peer, Some(&client)).map(Destination::Port)
+            }
+            (None, PortKind::Tcp(number)) if is_https(number) => permit().map(Destination::Https),
+            (None, PortKind::Tcp(80)) => permit().map(|permit| Destination::Http(permit, https_port)),
+            // Browsers remember HTTP/3 from outside the tunnel, and continue with TCP.
+            (None, PortKind::Udp(number)) if is_https(number) => return None,
+            (None, _) => {
+                let trace = Trace::of_port(&context, (resource.id, &resource.host, kind), client.peer.ip());
+                context
+                    .gate
+                    .profile(resource.id, &client.profile)
+                    .user()
+                    .into_iter()
+                    .for_each(|user| trace.set_user(&user.email));
+                trace.refused("the port is not published", None);
+                None
+            }
+        };
+        if destination.is_none() {
+            bump(&context.counters.refused_connections);
+        }
+        Some(VpnFlow { context, client, destination: destination? })
+    }
+}
+
+impl VpnFlow {
+    /// Starts a task for a TCP connection. `reset` aborts it.
+    pub fn serve_connection(self, io: Box<dyn Io + Sync>, reset: Box<dyn Fn() + Send + Sync>) {
+        let Self { context, client, destination } = self;
+        let (peer, connections) = (client.peer, context.connections.clone());
+        let stream = Transport::Vpn(Box::new(VpnStream { client, io, reset }));
+        match destination {
+            Destination::Port(client) => {
+                context.background.clone().spawn(async move {
+                    proxy_connection(&context, client, IncomingConnection::new(stream)).await
+                });
+            }
+            Destination::Https(permit) => {
+                drop(connections.spawn(service::serve_transport(context, stream, peer, permit)))
+            }
+            Destination::Http(permit, port) => {
+                drop(connections.spawn(service::serve_plain(context, stream, port, permit)))
+            }
+        }
+    }
+
+    /// Serves a UDP flow: forwards the datagrams in `received`, and calls `send` with the responses.
+    pub async fn serve_datagrams(self, received: mpsc::Receiver<Bytes>, send: &(dyn Fn(&[u8]) + Sync)) {
+        if let Destination::Port(client) = &self.destination {
+            proxy_datagrams(
+                &self.context,
+                client,
+                self.client.server.into(),
+                received,
+                ReturnPath::Vpn(send),
+            )
+            .await;
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! The packets of devices. Each active device has its own stack, queues and limits, so that it can't starve others.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    io,
+    net::{Ipv4Addr, SocketAddrV4},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::BytesMut;
+use gotatun::{
+    packet::{Ip, Packet},
+    tun::IpSend,
+};
+use ipnet::Ipv4Net;
+use pangolin_core::{
+    Timestamp,
+    model::{access::VPN_MTU, record::TunnelKey},
+};
+use pangolin_host::{
+    clock,
+    connections::{ConnectionLimiter, Permit},
+};
+use parking_lot::{Mutex, RwLock};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, interval_at, sleep},
+};
+
+use super::{DeviceDatagrams, FlowKind, NewConnection, NewFlow};
+use crate::{
+    packet::{self, FlowKey},
+    stack::{Accepted, Queues, SWEEP_INTERVAL, Stack},
+    tcp::Budget,
+};
+
+/// Most flows of a gateway, and of one device.
+const FLOWS_MAX: usize = 16_384;
+const DEVICE_FLOWS_MAX: usize = 1024;
+/// Most DNS queries of a device in a second.
+const QUERY_RATE: u32 = 100;
+/// Most new flows of a device in a second, including those of its queries. Each refusal is an entry in the request log.
+const FLOW_RATE: u32 = 300;
+/// Length of the queue to WireGuard. When it is full, the devices take turns.
+const OUT_QUEUE: usize = 256;
+/// Time between two handshakes that the gateway starts.
+const CONTACT_INTERVAL: Duration = Duration::from_millis(2);
+/// The port for datagrams that are to be discarded (RFC 863).
+const DISCARD_PORT: u16 = 9;
+
+/// The end of the current second, and the number of events in it.
+#[derive(Default)]
+struct RateWindow(Mutex<(Option<Instant>, u32)>);
+
+impl RateWindow {
+    fn admit(&self, limit: u32) -> bool {
+        let (now, (end, count)) = (Instant::now(), &mut *self.0.lock());
+        if end.is_none_or(|end| now >= end) {
+            (*end, *count) = (Some(now + Duration::from_secs(1)), 0);
+        }
+        *count = count.saturating_add(1);
+        *count <= limit
+    }
+}
+
+/// A device with a profile.
+pub struct Device {
+    /// Its public key.
+    pub key: TunnelKey,
+    /// `None` while it has no flows.
+    stack: Mutex<Option<Stack>>,
+    last_used: Mutex<Option<Timestamp>>,
+    flows: RateWindow,
+    queries: RateWindow,
+}
+
+impl Device {
+    /// Counts a DNS query, and returns whether it is within the limit.
+    pub fn admit_query(&self) -> bool {
+        self.queries.admit(QUERY_RATE)
+    }
+
+    pub(super) fn last_used(&self) -> Option<Timestamp> {
+        *self.last_used.lock()
+    }
+
+    /// Drops the stack if only the device and its task refer to it. Returns whether the device has none now.
+    fn stop_if_idle(&self) -> bool {
+        let mut stack = self.stack.lock();
+        stack.take_if(|stack| stack.handles() <= 2);
+        stack.is_none()
+    }
+}
+
+/// All devices of a gateway. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Devices(Arc<Shared>);
+
+struct Shared {
+    range: Ipv4Net,
+    by_address: RwLock<HashMap<Ipv4Addr, Arc<Device>>>,
+    out: mpsc::Sender<BytesMut>,
+    flows: mpsc::UnboundedSender<NewFlow>,
+    limiter: Arc<ConnectionLimiter>,
+    budget: Budget,
+}
+
+impl Devices {
+    /// Also returns the packets for the devices, and their new flows.
+    pub(crate) fn new(range: Ipv4Net) -> (Self, mpsc::Receiver<BytesMut>, mpsc::UnboundedReceiver<NewFlow>) {
+        let ((out, packets), (flows, new_flows)) = (mpsc::channel(OUT_QUEUE), mpsc::unbounded_channel());
+        let limiter = ConnectionLimiter::new(FLOWS_MAX, DEVICE_FLOWS_MAX);
+        let shared =
+            Shared { range, by_address: RwLock::default(), out, flows, limiter, budget: Budget::default() };
+        (Self(Arc::new(shared)), packets, new_flows)
+    }
+
+    pub(super) fn get(&self, address: Ipv4Addr) -> Option<Arc<Device>> {
+        self.0.by_address.read().get(&address).cloned()
+    }
+
+    /// Returns false if the address has a device already.
+    pub(crate) fn add(&self, address: Ipv4Addr, key: TunnelKey) -> bool {
+        let (stack, last_used, flows, queries) = Default::default();
+        let mut all = self.0.by_address.write();
+        !all.contains_key(&address)
+            && all.insert(address, Arc::new(Device { key, stack, last_used, flows, queries })).is_none()
+    }
+
+    /// Removes the devices that are not wanted, ends their flows, and returns their keys.
+    pub(crate) async fn remove_others(&self, wanted: &BTreeMap<Ipv4Addr, TunnelKey>) -> Vec<TunnelKey> {
+        let removed: Vec<_> = self
+            .0
+            .by_address
+            .write()
+            .extract_if(|address, device| wanted.get(address) != Some(&device.key))
+            .collect();
+        let stacks: Vec<Stack> =
+            removed.iter().filter_map(|(_, device)| device.stack.lock().clone()).collect();
+        for stack in stacks {
+            stack.close().await;
+        }
+        removed.into_iter().map(|(_, device)| device.key).collect()
+    }
+
+    /// Sends an empty datagram to each address, so that WireGuard starts a handshake.
+    pub(super) async fn contact(self, addresses: Vec<Ipv4Addr>) {
+        for address in addresses {
+            let [from, to] = [self.0.range.addr(), address].map(|ip| SocketAddrV4::new(ip, DISCARD_PORT));
+            if self.0.out.send(packet::udp(from, to, &[])).await.is_err() {
+                return;
+            }
+            sleep(CONTACT_INTERVAL).await;
+        }
+    }
+
+    /// Handles a packet whose source address WireGuard has checked. Never waits.
+    pub(crate) fn input(&self, bytes: &[u8]) {
+        let source = bytes.get(12..).and_then(<[u8]>::first_chunk::<4>).filter(|_| bytes[0] >> 4 == 4);
+        let Some(device) = source.and_then(|source| self.get((*source).into())) else { return };
+        let start = || {
+            let (stack, queues) = Stack::with_addresses(self.0.range, VPN_MTU, self.0.budget.clone());
+            tokio::spawn(self.clone().run_stack(Arc::clone(&device), stack.clone(), queues));
+            stack
+        };
+        let stack = device.stack.lock().get_or_insert_with(start).clone();
+        match stack.request_in(bytes) {
+            Some(request) => self.offer(&device, request.segment.key, |permit| {
+                FlowKind::Tcp(NewConnection { request, permit })
+            }),
+            None => stack.input(bytes),
+        }
+    }
+
+    /// Passes a flow on. Above the limits, it is dropped, and the device tries again.
+    fn offer(&self, device: &Arc<Device>, key: FlowKey, kind: impl FnOnce(Permit) -> FlowKind) {
+        if device.flows.admit(FLOW_RATE)
+            && let Some(permit) = self.0.limiter.admit((*key.remote.ip()).into())
+        {
+            *device.last_used.lock() = Some(clock::now());
+            // This fails only while the gateway closes.
+            let _ = self.0.flows.send(NewFlow {
+                device: Arc::clone(device),
+                from: key.remote,
+                to: key.local,
+                kind: kind(permit),
+            });
+        }
+    }
+
+    /// Empties the queues of a stack until it is idle.
+    async fn run_stack(self, device: Arc<Device>, stack: Stack, mut queues: Queues) {
+        let mut sweep = interval_at(Instant::now() + SWEEP_INTERVAL, SWEEP_INTERVAL);
+        loop {
+            tokio::select! {
+                Some(packet) = queues.out.recv() => drop(self.0.out.send(packet).await),
+                Some(Accepted::Udp(key, flow)) = queues.accepted.recv() => {
+                    self.offer(&device, key, |permit| FlowKind::Udp(DeviceDatagrams { flow, _permit: permit }));
+                }
+                _ = sweep.tick() => {
+                    stack.remove_idle();
+                    if queues.out.is_empty() && device.stop_if_idle() {
+                        return;
+                    }
+                    *device.last_used.lock() = Some(clock::now());
+                }
+            }
+        }
+    }
+}
+
+impl IpSend for Devices {
+    async fn send(&mut self, packet: Packet<Ip>) -> io::Result<()> {
+        self.input(&packet.into_bytes());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use smoltcp::wire::{TcpControl, TcpSeqNumber};
+
+    use super::*;
+
+    const GREEDY: Ipv4Addr = Ipv4Addr::new(100, 88, 192, 2);
+    const OTHER: Ipv4Addr = Ipv4Addr::new(100, 88, 192, 3);
+    const SERVICE: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(100, 88, 0, 2), 22);
+
+    fn gateway() -> (Devices, mpsc::Receiver<BytesMut>, mpsc::UnboundedReceiver<NewFlow>) {
+        let new = Devices::new("100.88.0.0/18".parse().unwrap());
+        assert!(new.0.add(GREEDY, TunnelKey([1; 32])) && new.0.add(OTHER, TunnelKey([2; 32])));
+        new
+    }
+
+    fn syn(from: Ipv4Addr, port: u16, to: SocketAddrV4) -> BytesMut {
+        let key = FlowKey { local: SocketAddrV4::new(from, port), remote: to };
+        packet::tcp(key, &packet::tcp_header(key, TcpControl::Syn, TcpSeqNumber(1)))
+    }
+
+    #[tokio::test]
+    async fn one_device_cannot_use_all_flows_or_queries() {
+        let (devices, _packets, flows) = gateway();
+        for expected in [300, 600, 900, 1024, 1024] {
+            (1..400).for_each(|port| devices.input(&syn(GREEDY, port, SERVICE)));
+            assert_eq!(flows.len(), expected);
+            *devices.get(GREEDY).unwrap().flows.0.lock() = Default::default();
+        }
+        devices.input(&syn(OTHER, 1, SERVICE));
+        assert_eq!(flows.len(), 1025);
+        for address in [GREEDY, OTHER] {
+            assert_eq!((0..500).filter(|_| devices.get(address).unwrap().admit_query()).count(), 100);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_device_does_not_wait_for_the_packets_of_another() {
+        let (devices, mut packets, mut flows) = gateway();
+        for (address, count) in [(GREEDY, 1000), (OTHER, 1)] {
+            devices.input(&packet::udp(SocketAddrV4::new(address, 1), SERVICE, b"hello"));
+            let FlowKind::Udp(flow) = flows.recv().await.unwrap().kind else { panic!("not UDP") };
+            (0..count).for_each(|_| flow.send(b"data"));
+            sleep(Duration::from_millis(1)).await;
+        }
+        let mut earlier = 0;
+        while packets.recv().await.unwrap()[16..20] != OTHER.octets() {
+            earlier += 1;
+        }
+        assert!(earlier < 2 * OUT_QUEUE, "{earlier}");
+    }
+
+    #[tokio::test]
+    async fn only_the_range_is_reachable_and_idle_stacks_end() {
+        let (devices, packets, flows) = gateway();
+        for to in [OTHER, Ipv4Addr::LOCALHOST, Ipv4Addr::new(100, 88, 64, 2), Ipv4Addr::new(100, 89, 0, 1)] {
+            devices.input(&syn(GREEDY, 1, SocketAddrV4::new(to, 22)));
+        }
+        devices.input(&syn(Ipv4Addr::new(100, 88, 192, 4), 1, SERVICE));
+        sleep(SWEEP_INTERVAL / 2).await;
+        sleep(SWEEP_INTERVAL).await;
+        assert!(flows.is_empty() && packets.is_empty());
+        assert!(devices.get(GREEDY).unwrap().stack.lock().is_none());
+    }
+}

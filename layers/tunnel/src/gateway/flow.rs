@@ -1,0 +1,92 @@
+//! The connections and UDP flows that devices open.
+
+use std::{io, net::SocketAddrV4, sync::Arc};
+
+use bytes::Bytes;
+use pangolin_host::connections::Permit;
+
+use super::Device;
+use crate::{
+    TunnelStream,
+    stack::{ConnectionRequest, TcpFlow, UdpFlow},
+};
+
+/// A flow that a device has started.
+pub struct NewFlow {
+    /// The device.
+    pub device: Arc<Device>,
+    /// Its address inside the tunnel.
+    pub from: SocketAddrV4,
+    /// The address of the gateway that it has used.
+    pub to: SocketAddrV4,
+    /// The protocol.
+    pub kind: FlowKind,
+}
+
+/// The protocol of a flow.
+pub enum FlowKind {
+    /// A connection.
+    Tcp(NewConnection),
+    /// Datagrams.
+    Udp(DeviceDatagrams),
+}
+
+impl FlowKind {
+    /// Responds like a closed port.
+    pub fn refuse(self) {
+        match self {
+            Self::Tcp(connection) => connection.request.refuse(),
+            Self::Udp(datagrams) => datagrams.flow.refuse(),
+        }
+    }
+}
+
+/// A connection that has no response yet.
+pub struct NewConnection {
+    pub(super) request: ConnectionRequest,
+    pub(super) permit: Permit,
+}
+
+impl NewConnection {
+    /// Completes the handshake. `None`: a repeated segment has already opened it, or the device is gone.
+    #[must_use]
+    pub fn accept(self) -> Option<(TunnelStream, ConnectionHandle)> {
+        let stream = self.request.accept()?;
+        let handle = ConnectionHandle { flow: stream.flow(), _permit: self.permit };
+        Some((TunnelStream::stack(stream), handle))
+    }
+}
+
+/// Counts a connection for the limits until it is dropped.
+pub struct ConnectionHandle {
+    flow: Arc<TcpFlow>,
+    _permit: Permit,
+}
+
+impl ConnectionHandle {
+    /// Resets the connection. The device does not get what was not sent yet.
+    pub fn reset(&self) {
+        self.flow.abort();
+    }
+}
+
+/// A UDP flow. Dropping it ends the flow.
+pub struct DeviceDatagrams {
+    pub(super) flow: UdpFlow,
+    pub(super) _permit: Permit,
+}
+
+impl DeviceDatagrams {
+    /// Sends a datagram. It might be lost, as on any network.
+    pub fn send(&self, datagram: &[u8]) {
+        let _ = crate::datagram::check_length(datagram).and_then(|()| self.flow.send(datagram));
+    }
+
+    /// Waits for the next datagram.
+    ///
+    /// # Errors
+    /// The flow was idle for 90 seconds, or the device is gone.
+    pub async fn next(&self) -> io::Result<Bytes> {
+        self.flow.next().await
+    }
+}

@@ -1,0 +1,41 @@
+//! Connections that get no response until they are accepted or refused.
+
+use super::{FlowStream, Stack, TcpFlow};
+use crate::packet::{self, Class, Segment};
+
+/// The first segment of a connection.
+pub(crate) struct ConnectionRequest {
+    stack: Stack,
+    pub(crate) segment: Segment,
+    packet: Box<[u8]>,
+}
+
+impl Stack {
+    /// Returns the request if a packet opens a new connection. All other packets are for [`Self::input`].
+    pub(crate) fn request_in(&self, bytes: &[u8]) -> Option<ConnectionRequest> {
+        let Class::Tcp(segment @ Segment { opens: true, .. }) =
+            packet::classify(self.destination(bytes)?, bytes)
+        else {
+            return None;
+        };
+        let (syn, known) = (packet::parse_tcp(bytes)?, self.0.tcp.lock().get(&segment.key).cloned());
+        let is_new =
+            bytes.len() <= usize::from(self.0.mtu) && known.is_none_or(|flow| flow.end_if_replaced(&syn));
+        is_new.then(|| ConnectionRequest { stack: self.clone(), segment, packet: bytes.into() })
+    }
+}
+
+impl ConnectionRequest {
+    /// Returns `None` if a repeated segment has opened the connection, or the stack is full or closed.
+    pub(crate) fn accept(self) -> Option<FlowStream> {
+        let stream = TcpFlow::accept(&self.stack, self.segment.key)?;
+        stream.flow().input(&packet::parse_tcp(&self.packet)?);
+        Some(stream)
+    }
+
+    pub(crate) fn refuse(&self) {
+        if let Some(reset) = packet::reset_for(&self.segment) {
+            self.stack.send(reset);
+        }
+    }
+}

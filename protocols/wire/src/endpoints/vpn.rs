@@ -1,0 +1,25 @@
+//! The VPN: its gateways, and the profiles of people.
+
+use pangolin_core::UserId;
+
+use super::{DevicesQuery, declaration::endpoints};
+use crate::{CreateVpnProfile, CreatedVpnProfile, EnableVpn, VpnProfileList, VpnStatus};
+
+endpoints! {
+    /// Show the gateways of the VPN.
+    GetVpn = GET "/vpn" { permission: Administrator, response: 200 VpnStatus }
+    /// Enable the VPN, or change its gateways.
+    PutVpn = PUT "/vpn"
+        { permission: Administrator, body: EnableVpn, response: 200 VpnStatus, recent_sign_in: true }
+    /// Disable the VPN.
+    /// Profiles and settings stay.
+    DeleteVpn = DELETE "/vpn" { permission: Administrator, response: 200 () }
+    /// Create a VPN profile for a device of a user.
+    /// A repeated request gets 409, because the cluster does not store the key.
+    PutVpnProfile(user: UserId) = PUT "/user/{userId}/vpn-profile"
+        { permission: Administrator, body: CreateVpnProfile, response: 201 CreatedVpnProfile, recent_sign_in: true }
+    /// List the VPN profiles of all users.
+    /// To remove one, delete the credential `vpn-ID` of its user.
+    GetVpnProfiles = GET "/vpn/profiles"
+        { permission: Administrator, query: DevicesQuery, response: 200 VpnProfileList }
+}

@@ -1,0 +1,181 @@
+//! Runs the gateway of the VPN while the state names this node as one.
+
+mod dns;
+mod flows;
+
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use ipnet::Ipv4Net;
+use pangolin_core::{ClusterState, model::record::TunnelKey};
+use pangolin_edge::Edge;
+use pangolin_tunnel::{
+    SecretKey, SiteEndpoints, TunnelError,
+    gateway::{Gateway, GatewayConfig},
+};
+use tokio::{
+    sync::watch,
+    time::{interval, sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use self::{dns::DeviceDns, flows::Flows};
+use crate::{
+    node::{NodeContext, config::Config, keys::Keys, seal},
+    watching::problems::udp_ports::PORT_TEST,
+};
+
+/// How often the addresses of devices are saved, and a failed start is repeated.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Pause after each look at the state, so that a series of changes causes little work.
+const REST: Duration = Duration::from_millis(50);
+
+/// The task of the gateway.
+pub struct VpnTask {
+    /// This node and its connections to the cluster.
+    pub ctx: NodeContext,
+    /// The configuration of this node.
+    pub config: Config,
+    /// Decrypts the private key.
+    pub keyring: Keys,
+    /// Serves the flows.
+    pub edge: Edge,
+    /// The addresses of the devices that have a session. At first, those from before the start.
+    pub endpoints: watch::Sender<SiteEndpoints>,
+    /// Cancelled when the node is about to stop.
+    pub stopping: CancellationToken,
+}
+
+/// The settings whose change restarts the gateway.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Assignment {
+    index: usize,
+    port: u16,
+    range: Ipv4Net,
+    key: TunnelKey,
+}
+
+impl VpnTask {
+    /// Runs until shutdown.
+    ///
+    /// # Errors
+    /// None. A gateway that can't start is a problem in the report of the node.
+    pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let (mut states, report) = (self.ctx.cluster.watch(), &self.ctx.findings.gateway);
+        while !shutdown.is_cancelled() {
+            let state = states.borrow_and_update().clone();
+            let Some(assignment) = self.assignment(&state) else {
+                drop(state);
+                report.send_replace(None);
+                shutdown.run_until_cancelled(async { tokio::join!(sleep(REST), states.changed()) }).await;
+                continue;
+            };
+            if let Err(error) = self.serve(state, assignment, &shutdown).await {
+                let reason = format!("{error:#}");
+                if report.send_replace(Some(Err(reason.clone()))) != Some(Err(reason.clone())) {
+                    warn!(reason, "failed to start the VPN gateway; devices can't use this node");
+                }
+                let _ = timeout(INTERVAL, shutdown.cancelled()).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn assignment(&self, state: &ClusterState) -> Option<Assignment> {
+        let (setup, (index, _)) =
+            (state.enabled_vpn()?, state.gateways().find(|(_, node)| node.id == self.ctx.node)?);
+        Some(Assignment {
+            index,
+            port: setup.port,
+            range: setup.range(index),
+            key: setup.gateways[index].public_key,
+        })
+    }
+
+    fn gateway_config(
+        &self,
+        state: &ClusterState,
+        Assignment { index, port, range, .. }: Assignment,
+    ) -> anyhow::Result<GatewayConfig> {
+        let sealed = &state.enabled_vpn().context("the VPN is off")?.gateways[index].key;
+        let key =
+            pangolin_identity::wireguard::read_key(&self.keyring.now().open(sealed, &seal::gateway(index))?);
+        let with_port = |address: &SocketAddr| SocketAddr::new(address.ip(), port);
+        Ok(GatewayConfig {
+            listen: with_port(&self.config.tunnel_listen),
+            more_addresses: self.config.more_tunnel_addresses.iter().map(with_port).collect(),
+            key: SecretKey::from_bytes(key.context("invalid key")?),
+            range,
+            port_test: PORT_TEST,
+        })
+    }
+
+    /// Runs the gateway until shutdown, or until its assignment changes.
+    async fn serve(
+        &self,
+        state: Arc<ClusterState>,
+        assignment: Assignment,
+        shutdown: &CancellationToken,
+    ) -> anyhow::Result<()> {
+        let config = self.gateway_config(&state, assignment)?;
+        drop(state);
+        let listen = config.listen;
+        let (gateway, new_flows) = Gateway::open(config).await.map_err(|error| match error {
+            TunnelError::Listen { source, .. } => anyhow::anyhow!("can't listen on {listen}/udp: {source}"),
+            other => other.into(),
+        })?;
+        info!(%listen, range = %assignment.range, "started the VPN gateway");
+        let public = self
+            .config
+            .public_addresses
+            .iter()
+            .find(|ip| self.config.check_ports && ip.is_ipv4() == listen.is_ipv4());
+        let tested = public.map(|ip| SocketAddr::new(*ip, assignment.port));
+        self.ctx.findings.gateway.send_replace(Some(Ok(tested.into_iter().collect())));
+        let gateway = Arc::new(gateway);
+        self.ctx.gateway.store(Some(Arc::clone(&gateway)));
+        let flows = Flows {
+            ctx: self.ctx.clone(),
+            edge: self.edge.clone(),
+            gateway: Arc::clone(&gateway),
+            dns: DeviceDns::new(self, assignment.index),
+        };
+        let result = tokio::select! {
+            result = self.follow_profiles(&gateway, assignment) => result,
+            () = Arc::new(flows).accept(new_flows) => Ok(()),
+            () = shutdown.cancelled() => Ok(()),
+        };
+        self.ctx.gateway.store(None);
+        gateway.close().await;
+        Ok(result?)
+    }
+
+    async fn follow_profiles(&self, gateway: &Gateway, assignment: Assignment) -> Result<(), TunnelError> {
+        let (mut states, mut known, mut saving) = (self.ctx.cluster.watch(), None, interval(INTERVAL));
+        saving.reset();
+        loop {
+            let state = states.borrow_and_update().clone();
+            if self.assignment(&state) != Some(assignment) {
+                return Ok(());
+            }
+            let profiles = &state.vpn().profiles;
+            if known.replace(profiles.clone()).is_none_or(|known| !known.ptr_eq(profiles)) {
+                let recent = self.endpoints.borrow().clone();
+                gateway
+                    .set_devices(
+                        &profiles.values().map(|profile| (profile.address, profile.public_key)).collect(),
+                        &recent,
+                    )
+                    .await?;
+            }
+            tokio::select! {
+                Ok(()) = states.changed() => sleep(REST).await,
+                _ = saving.tick() => {
+                    let recent = gateway.recent_endpoints().await;
+                    self.endpoints.send_if_modified(|saved| std::mem::replace(saved, recent) != *saved);
+                }
+            }
+        }
+    }
+}

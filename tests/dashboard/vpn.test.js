@@ -1,0 +1,49 @@
+// Gateways, profiles and admitted networks, for administrators and for members.
+const fs = require('node:fs');
+const { api, assert, cluster, open, submit, test } = require('./harness');
+const { freePort } = require('./support/processes');
+
+test('an administrator sets up the VPN, and a member adds a device and admits a network', async () => {
+  const { resourceId } = await api('PUT', '/org/lab/resource', { niceId: 'cinema', name: 'Cinema', fullDomain: 'cinema.lab.test' });
+  await api('POST', `/resource/${resourceId}/access`, { signIn: { members: true } });
+  const [page, member] = [await open('administrator'), await open('member')];
+  await submit(page, '/vpn/enable', { 'UDP port': String(await freePort()) });
+  assert.equal((await api('GET', '/vpn')).gateways.length, 3);
+  const port = await submit(page, '/resources/lab/cinema/ports/new', { Port: '22', 'Only inside the VPN': true });
+  assert.match(port.command, /port open 22\/tcp --private/);
+  await submit(page, '/resources/lab/cinema/ports/22-tcp/edit', { 'Allowed networks': '127.0.0.0/8' });
+  const { ports, privatePorts } = await api('GET', `/resource/${resourceId}`);
+  assert.deepEqual([ports, privatePorts], [[], ['22/tcp']]);
+  const settings = { 'VPN profiles': 'Accepted instead of a sign-in', 'People can admit their network': 'For 12 hours' };
+  assert.match((await submit(page, '/resources/lab/cinema/access/settings', settings)).command, /--vpn --admit 12h/);
+  await page.goto(`${cluster.origin}/access?org=lab&application=cinema`);
+  await page.getByText('also VPN').waitFor();
+  await inspect(page, 'vpn-grid');
+  await submit(page, '/vpn/new', { 'Email address of the person': 'member@example.com', 'Name of the device': '<b>tablet' });
+  await inspect(page, 'vpn-created');
+
+  await member.goto(`${cluster.origin}/applications`);
+  await inspect(member, 'vpn-launcher');
+  await member.getByRole('link', { name: 'Add a device to the VPN' }).click();
+  await member.getByLabel('Name of the device').fill('phone');
+  await member.getByRole('button', { name: 'Create the profile' }).click();
+  const [download] = await Promise.all([member.waitForEvent('download'), member.getByRole('link', { name: 'Download' }).click()]);
+  assert.match(download.suggestedFilename(), /^[\w-]{1,15}\.conf$/);
+  assert.match(fs.readFileSync(await download.path(), 'utf8'), /^\[Interface\]\nPrivateKey = \S{44}\n/);
+  await inspect(member, 'vpn-profile');
+  await member.getByRole('link', { name: 'Done' }).click();
+  await member.getByRole('button', { name: 'Allow Cinema' }).click();
+  await member.getByText('This network is allowed').waitFor();
+  await inspect(member, 'vpn-devices');
+  await member.getByRole('button', { name: /^End 127/ }).click();
+  await member.getByRole('button', { name: 'Remove <b>tablet' }).click();
+  await member.getByText('The device was removed').waitFor();
+
+  await page.goto(`${cluster.origin}/vpn`);
+  await inspect(page, 'vpn');
+  await submit(page, await page.getByRole('link', { name: 'Remove phone' }).getAttribute('href'), {});
+  assert.deepEqual((await api('GET', '/vpn/profiles')).profiles, []);
+  await api('DELETE', `/resource/${resourceId}`);
+  await submit(page, '/vpn/disable', {});
+  assert.equal((await api('GET', '/vpn')).enabled, false);
+});
