@@ -230,7 +230,7 @@ fn a_change_is_refused_if_an_object_that_the_judge_has_read_changes_first() {
 #[test]
 fn withdrawn_access_stays_withdrawn() {
     let full = full_cluster();
-    let [wiki, open] = ["wiki", "open"].map(|name| find(&full, Kind::Resource, name));
+    let [wiki, open, nas] = ["wiki", "open", "nas"].map(|name| find(&full, Kind::Resource, name));
     let (site, user) = (find(&full, Kind::Site, "rack"), find(&full, Kind::User, "ada@example.com"));
     let (org, sso) = (Key::Org(slug("full")), Key::Provider(slug("sso")));
     let on = json!({ "enabled": true });
@@ -259,6 +259,14 @@ fn withdrawn_access_stays_withdrawn() {
         (&open, json!({ "access": { "public": false, "guests": ["one@example.org"] } })),
         (&open, json!({ "ports": { "tls": { "allow": ["192.0.2.0/24"] } } })),
         (&open, json!({ "middlewares": ["crowdsec@file"] })),
+        (&nas, json!({ "access": { "vpn": "off", "admitSeconds": 30 } })),
+        (&nas, json!({ "access": { "vpn": "only", "admitSeconds": null } })),
+        (&nas, json!({ "ports": { "9000/tcp": { "admitSeconds": 30 } } })),
+        (&nas, json!({ "privatePorts": { "22/tcp": null } })),
+        (
+            &nas,
+            json!({ "privatePorts": { "22/tcp": { "allow": ["192.0.2.0/25"], "deny": ["192.0.2.1/32", "192.0.2.2/32"] } } }),
+        ),
         (&org, json!({ "secondFactor": true, "sessionLimitSeconds": 60 })),
         (&user, json!({ "administrator": false, "memberships": { "full": null } })),
         (&site, json!({ "enabled": false, "local": [1], "connectorSecret": null })),
@@ -300,10 +308,16 @@ fn withdrawn_access_stays_withdrawn() {
     let fields = Kind::ALL.iter().flat_map(|kind| decisions(&format!("{} ", kind.as_str()), kind.shape()));
     let own =
         fields.filter(|(_, field)| field.restore == Some(Restore::Stricter) && field.stricter.is_none());
-    let is_covered = |path: &str| covered.iter().any(|one| one.replace(".2053/udp", "").starts_with(path));
-    // The tests of zones and of blueprints have these.
+    let without_port =
+        |path: &str| path.replace(".2053/udp", "").replace(".9000/tcp", "").replace(".22/tcp", "");
+    let is_covered = |path: &str| covered.iter().any(|one| without_port(one).starts_with(path));
+    // The tests of zones and of blueprints have the first two. Private ports admit no networks.
     let missing: Vec<_> = own.map(|(path, _)| path).filter(|path| !is_covered(path)).collect();
-    assert_eq!(missing, ["zone signingKey", "resource origin"], "add a case for each new field");
+    assert_eq!(
+        missing,
+        ["zone signingKey", "resource origin", "resource privatePorts.admitSeconds"],
+        "add a case for each new field"
+    );
     // A port tls that stays excludes the earlier compression.
     let compressed = edited(&then, &[(&open, json!({ "compression": true }))]);
     let tls = json!({ "compression": false, "ports": { "tls": { "allow": ["192.0.2.0/24"] } } });

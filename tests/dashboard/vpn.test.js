@@ -1,7 +1,12 @@
 // Gateways, profiles and admitted networks, for administrators and for members.
 const fs = require('node:fs');
-const { api, assert, cluster, open, submit, test } = require('./harness');
+const { api, assert, axe, cluster, open, screenshot, submit, test } = require('./harness');
 const { freePort } = require('./support/processes');
+
+async function inspect(page, name) {
+  await screenshot(page, name);
+  await axe(page);
+}
 
 test('an administrator sets up the VPN, and a member adds a device and admits a network', async () => {
   const { resourceId } = await api('PUT', '/org/lab/resource', { niceId: 'cinema', name: 'Cinema', fullDomain: 'cinema.lab.test' });

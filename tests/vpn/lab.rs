@@ -180,7 +180,7 @@ impl Lab {
 
     #[track_caller]
     pub(super) fn json(&self, line: &str) -> Value {
-        serde_json::from_str(&self.ctl(&format!("--json {line}"))).expect("JSON")
+        serde_json::from_str(&self.ctl(&format!("-o json {line}"))).expect("JSON")
     }
 
     #[track_caller]

@@ -114,6 +114,10 @@ fn others_are_refused(lab: &Lab) {
     }
     lab.wait_for_output("requests", "the port is not published");
 
+    for url in [WEB, DEVICES] {
+        expect_status("421", || lab.curl(&format!("--connect-to ::{nas}: {url}")));
+    }
+
     let own = lab.device.run("cat lab.conf").expect("read").stdout;
     lab.ctl("org create other");
     let invited =
@@ -122,9 +126,8 @@ fn others_are_refused(lab: &Lab) {
     let other = lab.ctl("vpn add eve@example.com --name phone");
     lab.use_profile(&other);
     expect_refusal(lab, (nas, 22));
-    lab.wait_for_output("requests --user eve", "no permission");
-    // The check follows the name in the request, not the address.
-    expect_status("401", || lab.curl(&format!("--connect-to ::{nas}: {WEB}")));
+    expect_refusal(lab, (nas, 443));
+    assert!(!lab.ctl("requests").contains("eve@"));
     for (person, expected) in [("ada", "has access: VPN profile"), ("eve", "has no access: no permission")] {
         let text = lab.ctl(&format!(
             "access explain nas.demo.test --as {person}@example.com --from 192.0.2.1 --vpn --port 22/tcp"
@@ -196,7 +199,8 @@ fn withdrawals_end_flows(lab: &Lab, id: &str) {
     lab.ctl("role create family");
     lab.ctl("user assign ada@example.com --role family");
     lab.ctl("access set nas.demo.test --role family");
-    withdraw("user assign ada@example.com");
+    withdraw("user assign ada@example.com --no-roles");
+    lab.wait_for_output("requests --user ada@example.com", "no permission");
     lab.ctl("access set nas.demo.test --sign-in");
 
     withdraw("org sign-in demo --session-limit 1h");

@@ -57,6 +57,7 @@ pub(crate) enum Verb {
 }
 
 #[derive(Debug, Args)]
+#[group(skip)]
 pub(crate) struct Open {
     /// Port, such as 25565/tcp, 53/udp or tls
     port: PortKind,

@@ -37,8 +37,8 @@ pub(crate) fn small_cluster() -> ClusterState {
 
 /// Returns objects for [`small_cluster`], with the temporary IDs of `batch`. They belong to the organisation `full`.
 pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
-    let [role, user, site, domain, resource, open, target, leaver, port_target, private] =
-        [(); 10].map(|()| batch.new_id());
+    let [role, user, site, domain, resource, open, target, leaver, port_target] =
+        [(); 9].map(|()| batch.new_id());
     let key = |kind: Kind, id| kind.key(id).expect("a kind with IDs");
     let (hash, digest, rate) = ("$argon2id$hash", [7; 32], json!({ "burst": 1, "every_ms": 2 }));
     let fields = json!([{ "name": "x-one", "value": "confidential" }]);
@@ -120,7 +120,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 },
                 "ports": { "2053/udp": {
                     "proxyProtocol": "v2", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.1/32"], "connections": 10,
-                    "perSource": 2, "idleSeconds": 30, "admitSeconds": 60,
+                    "perSource": 2, "idleSeconds": 30,
                 } },
                 "maintenance": {
                     "start": "2030-01-01T02:00:00Z", "end": "2030-01-01T03:00:00Z", "automatic": true, "text": "Back soon",
@@ -138,17 +138,6 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             json!({
                 "orgId": "full", "niceId": "open", "name": "Open", "domainId": domain, "fullDomain": "open.full.example",
                 "access": { "public": true }, "maintenance": { "enabled": true }, "manifest": "all",
-            }),
-        ),
-        (
-            key(Kind::Resource, private),
-            json!({
-                "orgId": "full", "niceId": "nas", "name": "NAS", "domainId": domain, "fullDomain": "nas.full.example",
-                "access": { "signIn": { "members": true }, "vpn": "also", "admitSeconds": 60 }, "manifest": "all",
-                "privatePorts": { "22/tcp": {
-                    "proxyProtocol": "v2", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.1/32"], "connections": 10,
-                    "perSource": 2, "idleSeconds": 30,
-                } },
             }),
         ),
         (
@@ -218,6 +207,21 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
     ]
 }
 
+/// It is separate from [`objects`], whose IDs are part of a recorded batch.
+fn private_resource(batch: &mut Batch, others: &[(Key, Value)]) -> (Key, Value) {
+    let domain = others.iter().find_map(|(_, settings)| settings.get("domainId"));
+    let settings = json!({
+        "orgId": "full", "niceId": "nas", "name": "NAS", "domainId": domain, "fullDomain": "nas.full.example",
+        "access": { "signIn": { "members": true }, "vpn": "also", "admitSeconds": 60 }, "manifest": "all",
+        "ports": { "9000/tcp": { "admitSeconds": 60 } },
+        "privatePorts": { "22/tcp": {
+            "proxyProtocol": "v2", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.1/32"], "connections": 10,
+            "perSource": 2, "idleSeconds": 30,
+        } },
+    });
+    (Kind::Resource.key(batch.new_id()).expect("a kind with IDs"), settings)
+}
+
 /// Switches on the options that are stored by name, so that a new one is tested without a change of this file.
 fn set_named_options(shape: &Shape, value: &mut Value) {
     let (Form::Object(fields), Value::Object(values)) = (&shape.form, value) else { return };
@@ -236,7 +240,10 @@ fn set_named_options(shape: &Shape, value: &mut Value) {
 /// Returns [`small_cluster`] with all [`objects`].
 pub(crate) fn full_cluster() -> ClusterState {
     let (mut state, mut batch) = (small_cluster(), Batch::default());
-    for (key, mut json) in objects(&mut batch) {
+    let mut all = objects(&mut batch);
+    let private = private_resource(&mut batch, &all);
+    all.push(private);
+    for (key, mut json) in all {
         set_named_options(key.kind().shape(), &mut json);
         put(&mut batch, &state, &key, &json);
     }

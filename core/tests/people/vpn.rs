@@ -118,7 +118,8 @@ fn an_admission_covers_one_network_while_its_person_has_access() {
     }
     let (until, end) = (
         |lab: &Lab, client| lab.state.admitted_until(FILMS, None, address(client)),
-        Some(Timestamp(NOW + 3_600_000)),
+        // The sign-in was 2 ms after the start.
+        Some(Timestamp(NOW + 2 + 3_600_000)),
     );
     assert_eq!(
         ["192.0.2.7", "192.0.2.6", "2001:db8:0:1::9", "2001:db8:0:2::7"].map(|client| until(&then, client)),

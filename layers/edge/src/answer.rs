@@ -41,7 +41,7 @@ pub(crate) struct ClientConnection {
     origin: Origin,
     /// Whether responses can announce HTTP/3.
     can_use_http3: bool,
-    profile: Option<Arc<str>>,
+    profile: Option<(Arc<str>, ResourceId)>,
     fields: ClientFields,
     /// Server name of the TLS handshake.
     name: Box<str>,
@@ -63,8 +63,8 @@ pub(crate) struct Accepted {
     pub(crate) origin: Origin,
     /// Whether responses can announce HTTP/3.
     pub(crate) can_use_http3: bool,
-    /// The VPN profile through whose tunnel it comes.
-    pub(crate) profile: Option<Arc<str>>,
+    /// The VPN profile through whose tunnel it comes, and the only resource that it can use.
+    pub(crate) profile: Option<(Arc<str>, ResourceId)>,
 }
 
 /// A request for a published name.
@@ -206,6 +206,11 @@ impl ClientConnection {
             let client = forwarded.unwrap_or_else(|| self.peer.ip());
             let is_control = snapshot.is_control_host(&host.name);
             let route = snapshot.route(&host.name);
+            if let Some((_, only)) = self.profile
+                && (is_control || route.is_none_or(|route| route.resource != only))
+            {
+                return Err(page::MISDIRECTED.into());
+            }
             *traced = (!is_control).then(|| {
                 // The route of a withheld name has no resource.
                 let resource = route.map(|route| route.resource).filter(|id| *id != ResourceId::default());
@@ -290,7 +295,7 @@ impl ClientConnection {
             source,
             request_id: id,
             chain,
-            profile: self.profile.as_ref(),
+            profile: self.profile.as_ref().map(|(id, _)| id),
             trace,
         };
         Ok(access::admit(&self.context, route.access.as_deref(), request, info).await)

@@ -88,7 +88,16 @@ pub(crate) async fn serve_transport(
     permit: Permit,
 ) {
     let origin = if matches!(stream, Transport::Traefik(_)) { Origin::Passthrough } else { Origin::Direct };
-    let outcome = accept_tls(&context, stream, peer).await;
+    let only = if let Transport::Vpn(stream) = &stream { Some(stream.client.resource) } else { None };
+    let outcome = match accept_tls(&context, stream, peer).await {
+        HandshakeOutcome::Traefik { .. } if only.is_some() => HandshakeOutcome::Refused,
+        HandshakeOutcome::Passthrough { client, .. }
+            if only.is_some_and(|only| only != client.port.route.resource) =>
+        {
+            HandshakeOutcome::Refused
+        }
+        outcome => outcome,
+    };
     match outcome {
         HandshakeOutcome::Decrypted { stream, was_asked } => {
             Box::pin(serve_http(context, stream, (peer, permit), origin, was_asked)).await;
@@ -132,7 +141,7 @@ pub(crate) async fn serve_http(
     let (is_direct, profile) = match stream.get_ref().0.inner() {
         Transport::Tcp(socket) => (origin == Origin::Direct && http3::is_direct(&context, socket), None),
         Transport::Traefik(_) => (false, None),
-        Transport::Vpn(stream) => (false, Some(Arc::clone(&stream.client.profile))),
+        Transport::Vpn(stream) => (false, Some((Arc::clone(&stream.client.profile), stream.client.resource))),
     };
     let client = Arc::new(ClientConnection::new(
         &context,

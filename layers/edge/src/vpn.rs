@@ -6,7 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_core::model::{record::Resource, traffic::PortKind};
+use pangolin_core::{
+    ResourceId,
+    model::{record::Resource, traffic::PortKind},
+};
 use pangolin_host::connections::Permit;
 use tokio::sync::mpsc;
 
@@ -25,6 +28,8 @@ use crate::{
 pub struct VpnClient {
     /// The ID of its profile.
     pub profile: Arc<str>,
+    /// The resource to which it connects. The flow serves no other, because a device can forge `peer`.
+    pub resource: ResourceId,
     /// Its address inside the tunnel, only for limits.
     pub address: Ipv4Addr,
     /// Its address outside the tunnel, for rules, logs and targets.

@@ -8,7 +8,7 @@ use pangolin_dns::{DeviceQuery, Resolvers, Transport};
 use pangolin_host::connections::ConnectionLimiter;
 use pangolin_tunnel::{
     TunnelStream,
-    gateway::{Device, DeviceDatagrams, FlowKind, NewFlow},
+    gateway::{Device, DeviceDatagrams, FlowKind, NewFlow, admit_with_reserve},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -101,7 +101,7 @@ impl DeviceDns {
             {
                 return query.reply(Some(address));
             }
-            self.forwarded.admit(profile.address.into())?
+            admit_with_reserve(&self.forwarded, profile.address, (FORWARDED_MAX, DEVICE_FORWARDED_MAX))?
         };
         query.forward(&self.resolvers, transport).await
     }

@@ -2,9 +2,12 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use pangolin_core::model::{
-    access::{DNS_OFFSET, VpnSetup, profile_id},
-    traffic::PortKind,
+use pangolin_core::{
+    access::sign_in::has_access,
+    model::{
+        access::{DNS_OFFSET, VpnSetup, profile_id},
+        traffic::PortKind,
+    },
 };
 use pangolin_edge::{
     Edge,
@@ -53,8 +56,15 @@ impl Flows {
             state.resources().get(state.vpn().resources.get(&VpnSetup::offset_of(*flow.to.ip()))?)?;
         let kind =
             if matches!(flow.kind, FlowKind::Tcp(_)) { PortKind::Tcp } else { PortKind::Udp }(flow.to.port());
+        let profile = profile_id(flow.device.key);
+        let user = state.users().get(&state.vpn().profiles.get(&profile)?.user)?;
+        // The request log of another organisation must not identify the person.
+        if !user.memberships.contains_key(&resource.org) && !has_access(&state, user, resource) {
+            return None;
+        }
         let client = VpnClient {
-            profile: profile_id(flow.device.key).into(),
+            profile: profile.into(),
+            resource: resource.id,
             address: *flow.from.ip(),
             peer,
             server: flow.to,

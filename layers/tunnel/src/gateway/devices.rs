@@ -176,7 +176,8 @@ impl Devices {
     /// Passes a flow on. Above the limits, it is dropped, and the device tries again.
     fn offer(&self, device: &Arc<Device>, key: FlowKey, kind: impl FnOnce(Permit) -> FlowKind) {
         if device.flows.admit(FLOW_RATE)
-            && let Some(permit) = self.0.limiter.admit((*key.remote.ip()).into())
+            && let Some(permit) =
+                admit_with_reserve(&self.0.limiter, *key.remote.ip(), (FLOWS_MAX, DEVICE_FLOWS_MAX))
         {
             *device.last_used.lock() = Some(clock::now());
             // This fails only while the gateway closes.
@@ -217,6 +218,17 @@ impl IpSend for Devices {
     }
 }
 
+/// Keeps the last quarter of a limit for devices that use little, because one person can have many devices.
+pub fn admit_with_reserve(
+    limiter: &Arc<ConnectionLimiter>,
+    device: Ipv4Addr,
+    (total, per_device): (usize, usize),
+) -> Option<Permit> {
+    limiter
+        .admit_within(device.into(), total / 4 * 3, per_device)
+        .or_else(|| limiter.admit_within(device.into(), total, per_device / 16))
+}
+
 #[cfg(test)]
 mod tests {
     use smoltcp::wire::{TcpControl, TcpSeqNumber};
@@ -236,6 +248,18 @@ mod tests {
     fn syn(from: Ipv4Addr, port: u16, to: SocketAddrV4) -> BytesMut {
         let key = FlowKey { local: SocketAddrV4::new(from, port), remote: to };
         packet::tcp(key, &packet::tcp_header(key, TcpControl::Syn, TcpSeqNumber(1)))
+    }
+
+    #[test]
+    fn all_devices_of_a_person_leave_flows_for_others() {
+        let limiter = ConnectionLimiter::new(FLOWS_MAX, DEVICE_FLOWS_MAX);
+        let take_all = |device: u32| {
+            Vec::from_iter(std::iter::from_fn(|| {
+                admit_with_reserve(&limiter, device.into(), (FLOWS_MAX, DEVICE_FLOWS_MAX))
+            }))
+        };
+        let _held = Vec::from_iter((0..20).map(take_all));
+        assert_eq!(take_all(20).len(), 64);
     }
 
     #[tokio::test]

@@ -24,7 +24,7 @@ use tokio::{
 
 use self::devices::Devices;
 pub use self::{
-    devices::Device,
+    devices::{Device, admit_with_reserve},
     flow::{ConnectionHandle, DeviceDatagrams, FlowKind, NewConnection, NewFlow},
 };
 use crate::{
