@@ -1,5 +1,5 @@
 // Gateways, profiles and admitted networks, for administrators and for members.
-const fs = require('node:fs');
+const { text } = require('node:stream/consumers');
 const { api, assert, axe, cluster, open, screenshot, submit, test } = require('./harness');
 const { freePort } = require('./support/processes');
 
@@ -34,7 +34,7 @@ test('an administrator sets up the VPN, and a member adds a device and admits a 
   await member.getByRole('button', { name: 'Create the profile' }).click();
   const [download] = await Promise.all([member.waitForEvent('download'), member.getByRole('link', { name: 'Download' }).click()]);
   assert.match(download.suggestedFilename(), /^[\w-]{1,15}\.conf$/);
-  assert.match(fs.readFileSync(await download.path(), 'utf8'), /^\[Interface\]\nPrivateKey = \S{44}\n/);
+  assert.match(await text(await download.createReadStream()), /^\[Interface\]\nPrivateKey = \S{44}\n/);
   await inspect(member, 'vpn-profile');
   await member.getByRole('link', { name: 'Done' }).click();
   await member.getByRole('button', { name: 'Allow Cinema' }).click();

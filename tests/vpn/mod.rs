@@ -36,6 +36,16 @@ fn all_steps(lab: &Lab) {
     others_are_refused(lab);
     networks_are_admitted(lab);
     withdrawals_end_flows(lab, &id);
+    gateways_can_be_changed(lab);
+}
+
+fn gateways_can_be_changed(lab: &Lab) {
+    for port in [53, 443, 51820] {
+        assert!(lab.try_ctl(&format!("vpn enable --port {port}")).stderr.contains("invalid port"), "{port}");
+    }
+    lab.ctl("vpn enable --node n2");
+    lab.ctl("vpn disable --yes");
+    assert_eq!(lab.json("vpn enable")["gateways"].as_array().map(Vec::len), Some(1));
 }
 
 #[track_caller]

@@ -103,6 +103,10 @@ fn choose_nodes<'a>(
         let (id, _) = state.vpn().setup.as_ref()?.gateways[index].node.as_ref()?;
         Some(free.remove(free.iter().position(|node| node.id == *id)?))
     });
+    // A VPN that was disabled returns with the same gateways.
+    if named.is_empty() && !state.vpn().is_enabled && kept.iter().any(Option::is_some) {
+        return Ok(kept);
+    }
     Ok(kept.map(|node| node.or_else(|| free.pop())))
 }
 
@@ -127,11 +131,15 @@ async fn enable(call: CallTo<PutVpn>) -> Reply<PutVpn> {
         }
     };
     let port = port.or(current.map(|setup| setup.port)).unwrap_or(VPN_PORT);
-    let is_for_sites =
-        state.nodes().values().any(|node| node.spec.tunnel_endpoint.ends_with(&format!(":{port}")));
-    if port == 0 || is_for_sites || state.open_ports().any(|(_, open, _)| open == PortKind::Udp(port)) {
+    let is_used = |node: &Node| {
+        node.spec.https_port == port || node.spec.tunnel_endpoint.ends_with(&format!(":{port}"))
+    };
+    if [0, 53].contains(&port)
+        || state.nodes().values().any(is_used)
+        || state.open_ports().any(|(_, open, _)| open == PortKind::Udp(port))
+    {
         return Err(ApiFailure::invalid(format!(
-            "invalid port {port}: use one from 1 to 65535 that sites and resources don't use"
+            "invalid port {port}: use one from 1 to 65535 that DNS, HTTP/3, sites and resources don't use"
         ))
         .field("port"));
     }
