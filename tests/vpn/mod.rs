@@ -100,7 +100,7 @@ fn applications_accept_profiles(lab: &Lab) {
     expect_status("401", || lab.outside(WEB));
     for (options, status) in [
         ("-d a=b", "200"),
-        ("-d a=b -H origin:https://other.test", "403"),
+        ("-X POST -H origin:https://other.test", "403"),
         ("-H sec-fetch-site:cross-site -H sec-fetch-dest:iframe -H sec-fetch-mode:navigate", "403"),
         ("-H sec-fetch-site:cross-site -H sec-fetch-dest:document -H sec-fetch-mode:navigate", "200"),
     ] {

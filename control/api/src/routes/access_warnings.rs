@@ -163,7 +163,6 @@ pub(super) fn is_named(named: &SetAccess, kind: &OpeningKind) -> bool {
         OpeningKind::Public => named.access == Some(AccessMode::Public),
         OpeningKind::Rule(rule) => matches!(named.rules.get(&rule.priority), Some(None)),
         OpeningKind::Device => named.device.is_some(),
-        OpeningKind::VpnOnly => named.vpn.is_some(),
         OpeningKind::Rate(_) => named.requests_per_minute.is_some(),
         OpeningKind::ClusterRate(_) => named.cluster_requests_per_minute.is_some(),
         OpeningKind::Grace(_) => named.isolated_grace_seconds.is_some(),
