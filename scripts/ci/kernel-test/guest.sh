@@ -71,10 +71,12 @@ eventually page
 has_filter > /dev/null
 
 step "the kernel's WireGuard reaches a private port by name, until its profile is removed"
-pangolinctl vpn enable > vpn.log 2>&1
-pangolinctl publish nas.lab.test --to tcp://127.0.0.1:8080 --private >> vpn.log 2>&1
-pangolinctl user invite ada@example.com >> vpn.log 2>&1
-pangolinctl vpn add ada@example.com --name laptop --out lab.conf >> vpn.log 2>&1
+{
+    pangolinctl vpn enable
+    pangolinctl publish nas.lab.test --to tcp://127.0.0.1:8080 --private
+    pangolinctl user invite ada@example.com
+    pangolinctl vpn add ada@example.com --name laptop --out lab.conf
+} > vpn.log 2>&1
 ln -s /proc/self/fd /dev/fd
 printf '#!/bin/sh\ncat > /etc/resolv.conf\n' > /device/resolvconf
 chmod +x /device/resolvconf
