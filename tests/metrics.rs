@@ -131,6 +131,9 @@ async fn the_metrics_match_their_documentation() {
             "{name} is documented, but not exported"
         );
     }
+    for (name, kind) in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
+        assert!(TABLE.contains(&format!("| `{name}` | {kind} |")), "{name} is not documented as a {kind}");
+    }
     check_with_promtool(&text);
 }
 

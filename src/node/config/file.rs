@@ -1,4 +1,4 @@
-//! The keys of the configuration file, and the same file with all defaults.
+//! The keys of the configuration file, and the same file with all defaults. Their comments become docs/configuration.md.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -44,13 +44,20 @@ pub(super) struct V1 {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NodeSection {
+    /// Short name of the node, and its name in the zone of the cluster. You can't change it after the node has joined.
     pub(super) name: String,
+    /// Directory of the permanent data.
     #[serde(default = "default_state_dir")]
     pub(super) state_dir: PathBuf,
+    /// Directory of the local socket.
     #[serde(default = "default_runtime_dir")]
     pub(super) runtime_dir: PathBuf,
+    /// Addresses at which others reach this host, also if a router translates them.
     pub(super) public_addresses: Vec<IpAddr>,
+    /// Location of the node. Sites in the same region [use it first](tunnels.md), and [DNS](dns.md) can prefer it for clients
+    /// there.
     pub(super) region: Option<Slug>,
+    /// Whether the other nodes [test its public ports](problems.md#blocked-ports).
     pub(super) check_ports: Option<bool>,
 }
 
@@ -65,33 +72,56 @@ fn default_runtime_dir() -> PathBuf {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PeerSection {
+    /// Where the node listens for other nodes.
     pub(super) listen: Option<SocketAddr>,
+    /// Where other nodes connect to. The default follows `peer.listen` if you set that.
     pub(super) advertise: Option<SocketAddr>,
+    /// `lan` for round trips up to 50 ms between nodes, `wan` for up to 400 ms. It must be the same on every node.
     #[serde(default)]
     pub(super) timing: TimingChoice,
+    /// Whether a leader that had contact to a majority in the last 200 ms answers reads without asking again. Default: `false` in
+    /// virtual machines, else `true`.
     pub(super) lease_reads: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct EdgeSection {
+    /// Where the node serves HTTPS.
     pub(super) https: Option<Vec<SocketAddr>>,
+    /// Where the node redirects to HTTPS.
     pub(super) http: Option<Vec<SocketAddr>>,
+    /// Whether the node also serves HTTP/3, on the UDP ports of `edge.https`. `init` and `join` write `true`. Not together with
+    /// `edge.public_port`.
     pub(super) http3: Option<bool>,
+    /// The HTTPS port for visitors, if [a web server](web-server.md) forwards it. Default: port of `edge.https`.
     pub(super) public_port: Option<NonZeroU16>,
+    /// Seconds that a client can pause within a request, before it gets 408. HTTP/2 requests of unknown length, such as gRPC
+    /// streams, use `edge.stream_timeout`.
     pub(super) request_timeout: Option<u32>,
+    /// Seconds that a target can take to read more of a request or to begin its response, before the client gets 504.
     pub(super) response_timeout: Option<u32>,
+    /// Seconds without data in either direction after which a response is cut off.
     pub(super) stream_timeout: Option<u32>,
+    /// Requests to one target that a client address (IPv6: /64) can stall. More are closed, but only while others wait for that
+    /// target.
     pub(super) stalled_per_address: Option<usize>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DnsSection {
+    /// Where the node answers DNS. `0.0.0.0` and `::` are not allowed.
     pub(super) listen: Option<Vec<SocketAddr>>,
+    /// Path or list of paths of location databases, for the regions of [DNS](dns.md) clients and for `country` and `asn` rules.
+    /// If a file can't be used, the node starts without it, and `pangolind config` warns but exits with 0.
     pub(super) regions: Option<Paths>,
+    /// Up to three resolvers that find the name servers of parent zones, such as `["192.0.2.53:53"]`. You can also name an
+    /// authoritative server of the parent zone. Default: those in `/etc/resolv.conf`.
     #[serde(default)]
     pub(super) resolvers: Vec<SocketAddr>,
+    /// Whether this node watches the delegations while it leads. The default is `false` if all its public addresses are loopback
+    /// addresses and `dns.resolvers` is not set.
     pub(super) watch_delegation: Option<bool>,
 }
 
@@ -126,11 +156,16 @@ impl From<Paths> for Vec<PathBuf> {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TunnelSection {
+    /// Where the node listens for tunnels: one address, or a list with the same port.
     pub(super) listen: Option<Addresses>,
+    /// Where connectors send their packets first, as `HOST:PORT`. The default follows `tunnel.listen` if you set that.
     pub(super) endpoint: Option<String>,
+    /// [Implementation of WireGuard](tunnels.md): `kernel`, `tun` or `in-process`. `auto` uses `tun`.
     #[serde(default)]
     pub(super) backend: BackendName,
+    /// Name of the network interface.
     pub(super) interface: Option<String>,
+    /// Largest packet in the tunnels, 576 to 1420 bytes.
     pub(super) mtu: Option<u16>,
 }
 
@@ -159,8 +194,10 @@ impl From<BackendName> for BackendChoice {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LocalTargetsSection {
+    /// Networks that the node can reach for sites without a connector, even if they are refused by default.
     #[serde(default)]
     pub(super) allow: Vec<IpNet>,
+    /// Networks that it must not reach for them. The smallest matching network of both lists counts.
     #[serde(default)]
     pub(super) deny: Vec<IpNet>,
 }
@@ -168,12 +205,18 @@ pub(super) struct LocalTargetsSection {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BackupSection {
+    /// Whether the node creates hourly [backups](backups.md), and archives the log.
     pub(super) enabled: Option<bool>,
+    /// Directory of the backups. Default: `backups` in `node.state_dir`.
     pub(super) dir: Option<PathBuf>,
+    /// Second directory for copies, for example a mounted share.
     pub(super) second_dir: Option<PathBuf>,
     pub(super) s3: Option<S3Section>,
+    /// Number of hours for which hourly backups are kept.
     pub(super) hourly: Option<u16>,
+    /// Number of days for which daily backups are kept.
     pub(super) daily: Option<u16>,
+    /// Interval for archiving new log entries, 1 to 3600.
     pub(super) archive_seconds: Option<u16>,
 }
 
@@ -181,29 +224,42 @@ pub(super) struct BackupSection {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct S3Section {
+    /// URL of an S3-compatible store for copies.
     pub(super) endpoint: String,
+    /// Name of the bucket.
     pub(super) bucket: String,
+    /// Whether the store expects the bucket in the host name: `https://BUCKET.HOST`.
     #[serde(default)]
     pub(super) virtual_hosted: bool,
+    /// Region of the bucket.
     pub(super) region: Option<String>,
+    /// Prefix of the objects.
     pub(super) prefix: Option<String>,
+    /// ID of the access key.
     pub(super) key_id: String,
+    /// File with the secret of the key. Only the user `pangolin` must be able to read it.
     pub(super) secret_file: PathBuf,
+    /// Certificate authorities to trust.
     pub(super) ca_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LogSection {
+    /// `text` or `json`. `init` and `join` write `text`. Default: `text` in a terminal, else `json`.
     pub(super) format: Option<LogFormat>,
+    /// Messages to log, in the syntax of `tracing`, such as `info,pangolin_tunnel=debug`.
     pub(super) filter: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MetricsSection {
+    /// Where the node exports [metrics](prometheus.md), such as `["127.0.0.1:9465"]`.
     pub(super) listen: Option<Vec<SocketAddr>>,
+    /// File with the token that clients must send. It is required on public addresses.
     pub(super) token_file: Option<PathBuf>,
+    /// Whether the node exports [metrics for each resource](metrics.md#metrics-per-resource).
     pub(super) per_resource: Option<bool>,
 }
 
@@ -211,8 +267,11 @@ pub(super) struct MetricsSection {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ServiceSection {
+    /// Address of the service, without the password. It connects only this node, not [the cluster](services.md).
     pub(super) url: String,
+    /// File with the password. Only the user `pangolin` must be able to read it.
     pub(super) password_file: Option<PathBuf>,
+    /// Certificate authorities to trust.
     pub(super) ca_file: Option<PathBuf>,
 }
 

@@ -1,3 +1,5 @@
+mod reference;
+
 use std::time::Duration;
 
 use pangolin_core::values::SLUG_MAX;

@@ -19,11 +19,18 @@ const HOSTS_MAX: usize = 1000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TraefikSection {
+    /// Absolute path of the directory that the file provider of [Traefik](traefik.md) on this host watches.
     directory: PathBuf,
+    /// Where Traefik connects to the node, with mutual TLS.
     listen: Option<SocketAddr>,
+    /// Name of Traefik's entry point for HTTPS.
     entry_point: Option<String>,
+    /// Name of its entry point for plain HTTP. With `traefik.address`, there is no default.
     http_entry_point: Option<String>,
+    /// Address of Traefik's entry point for HTTPS, to which the node passes connections. Set it if the node has port 443, or
+    /// `edge.public_port` if Traefik has it.
     address: Option<SocketAddr>,
+    /// Up to 1,000 names or wildcards that the node passes to Traefik, in addition to resources with middlewares.
     #[serde(default)]
     hosts: Vec<HostName>,
 }

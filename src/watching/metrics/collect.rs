@@ -1,6 +1,6 @@
 //! The content of the metrics, and all values from the state and from Raft.
 //!
-//! A test compares the names with docs/metrics.md.
+//! scripts/manual/metrics.py writes docs/metrics.md from the declarations in this directory.
 
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ fn node(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error> {
     }
     page.gauges(
         "pangolin_service_up",
-        "Whether the last request to this external service succeeded.",
+        "Whether the last request of this node to Postgres or Valkey succeeded.",
         &["service"],
         snapshot.services.iter().map(|(service, up)| (vec![*service], flag(*up))).collect(),
     )
@@ -135,7 +135,7 @@ fn cluster(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error
     let count = |verdict| state.nodes().values().filter(|node| node.verdict == verdict).count() as f64;
     page.gauges(
         "pangolin_cluster_nodes",
-        "Number of nodes by state.",
+        "Number of nodes that the cluster has marked as `up` or `down`.",
         &["verdict"],
         vec![(vec!["up"], count(NodeHealth::Up)), (vec!["down"], count(NodeHealth::Down))],
     )?;
@@ -150,7 +150,12 @@ fn cluster(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error
             (vec![kind.as_str(), label], found.count() as f64 + flag(is_lost))
         })
     });
-    page.gauges("pangolin_problems", "Number of problems.", &["kind", "severity"], problems.collect())?;
+    page.gauges(
+        "pangolin_problems",
+        "Problems whose start is recorded, and `quorum` if this node has no leader.",
+        &["kind", "severity"],
+        problems.collect(),
+    )?;
     let up = |id: &NodeId| {
         let name = state.nodes().get(id).map(|node| node.spec.name.as_str());
         *id == snapshot.node || snapshot.peers.iter().any(|peer| peer.up && Some(peer.name.as_str()) == name)
@@ -248,7 +253,7 @@ fn certificates(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::
     let orders = orders(renewals().filter_map(|renewal| Some(renewal.order.as_ref()?.phase)));
     page.gauges(
         "pangolin_certificate_orders",
-        "Number of certificate orders at public issuers by phase.",
+        "Number of open certificate orders at public issuers by phase.",
         &["phase"],
         orders.map(|(name, count)| (vec![name], f64::from(count))).to_vec(),
     )?;

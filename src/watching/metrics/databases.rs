@@ -17,20 +17,26 @@ pub(super) fn add_to(page: &Page, databases: &[DatabaseStatus]) -> Result<(), pr
         page.gauges(name, help, &["database", "member"], values.collect())
     };
     of_database("pangolin_database_epoch", "Grows with each choice of a primary.", |it| it.epoch as f64)?;
-    of_database("pangolin_database_serving", "Whether the chosen primary is promoted.", |it| {
-        flag(it.phase == Some(DatabasePhase::Serving))
-    })?;
+    of_database(
+        "pangolin_database_serving",
+        "1 if the chosen primary is promoted; 0 during a switchover or failover. Without a leader, the last known value.",
+        |it| flag(it.phase == Some(DatabasePhase::Serving)),
+    )?;
     of_database("pangolin_database_paused", "Whether failovers are paused.", |it| flag(it.paused))?;
     of_member("pangolin_database_primary", "Whether a node is the primary of this epoch.", |it| {
         Some(flag(it.role == DatabaseRole::Primary))
     })?;
-    of_member("pangolin_database_promotable", "Whether a failover can choose a node.", |it| {
+    of_member("pangolin_database_promotable", "Whether an automatic failover can choose a node.", |it| {
         Some(flag(it.can_be_promoted))
     })?;
-    of_member("pangolin_database_lag_bytes", "How far a streaming standby is behind.", |it| {
-        it.lag_bytes.map(|bytes| bytes as f64)
-    })?;
-    of_member("pangolin_database_slot_bytes", "WAL that the primary keeps for a standby.", |it| {
-        it.slot_bytes.map(|bytes| bytes as f64)
-    })
+    of_member(
+        "pangolin_database_lag_bytes",
+        "How far a streaming standby is behind. Only on the leader.",
+        |it| it.lag_bytes.map(|bytes| bytes as f64),
+    )?;
+    of_member(
+        "pangolin_database_slot_bytes",
+        "WAL that the primary keeps for a standby. Only on the leader.",
+        |it| it.slot_bytes.map(|bytes| bytes as f64),
+    )
 }

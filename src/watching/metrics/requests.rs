@@ -12,7 +12,7 @@ pub(super) fn add_to(
 ) -> Result<(), prometheus::Error> {
     page.counters(
         "pangolin_requests_dropped_total",
-        "Entries of the request log that were dropped: in the queue of an overloaded node, or before Postgres had them.",
+        "Entries of the request log that were dropped: by an overloaded node (`queue`), or before Postgres had them (`postgres`).",
         &["place"],
         vec![(vec!["queue"], counters.dropped), (vec!["postgres"], counters.not_stored)],
     )?;

@@ -42,13 +42,13 @@ impl Traffic {
         if let Some(count) = self.incomplete_datagrams {
             page.counter(
                 "pangolin_tunnel_incomplete_datagrams_total",
-                "Datagrams from sites that were discarded because fragments were missing or invalid.",
+                "Datagrams from sites with missing or invalid fragments. Not with the backend `kernel`.",
                 count,
             )?;
         }
         page.gauge(
             "pangolin_keyring_active_key",
-            "Number of the key-encryption key that this node uses.",
+            "Number of the key-encryption key that this node encrypts with.",
             f64::from(self.keyring_active),
         )
     }
@@ -79,14 +79,14 @@ fn dns(page: &Page, dns: &DnsCounters) -> Result<(), prometheus::Error> {
     )?;
     page.counters(
         "pangolin_dns_limited_total",
-        "DNS answers that were dropped or truncated because of the rate limit.",
+        "DNS answers above the rate limit: `dropped`, or `slipped` (sent empty and truncated).",
         &["action"],
         vec![(vec!["dropped"], dns.limited), (vec!["slipped"], dns.slipped)],
     )?;
     for (name, help, count) in [
         (
             "pangolin_dns_dropped_total",
-            "DNS messages that were ignored because they are invalid.",
+            "DNS messages without an answer: too short, too long, or replies.",
             dns.dropped,
         ),
         (
@@ -94,7 +94,11 @@ fn dns(page: &Page, dns: &DnsCounters) -> Result<(), prometheus::Error> {
             "DNS answers that were truncated because they were too large for UDP.",
             dns.truncated,
         ),
-        ("pangolin_dns_send_failures_total", "DNS answers that could not be sent.", dns.send_failures),
+        (
+            "pangolin_dns_send_failures_total",
+            "DNS answers that the system refused to send.",
+            dns.send_failures,
+        ),
         (
             "pangolin_dns_tcp_connections_total",
             "DNS connections over TCP that were accepted.",
@@ -135,7 +139,7 @@ fn edge(page: &Page, state: &ClusterState, edge: &EdgeCounters) -> Result<(), pr
     }
     page.counters(
         "pangolin_edge_forwarded_total",
-        "Requests sent to sites, by path: through this node's own tunnel, or another node's.",
+        "Requests sent to a site, through a tunnel of this node (`local`) or of another node (`relay`).",
         &["site", "way"],
         ways.iter().map(|((site, way), count)| (vec![&**site, *way], *count)).collect(),
     )?;
@@ -157,14 +161,14 @@ fn edge(page: &Page, state: &ClusterState, edge: &EdgeCounters) -> Result<(), pr
         ),
         (
             "pangolin_edge_failed_handshakes_total",
-            "Failed TLS handshakes, including those for unknown server names.",
+            "Failed TLS handshakes, also for unknown names. Connections without any data don't count.",
             edge.failed_handshakes,
         ),
         ("pangolin_edge_http3_requests_total", "Requests that arrived over HTTP/3.", edge.http3_requests),
     ] {
         page.counter(name, help, count)?;
     }
-    page.gauge("pangolin_edge_http3", "1 if the node accepts HTTP/3.", f64::from(u8::from(edge.has_http3)))?;
+    page.gauge("pangolin_edge_http3", "1 if the node offers HTTP/3.", f64::from(u8::from(edge.has_http3)))?;
     page.gauge("pangolin_edge_connections", "Open client connections.", edge.active_connections as f64)
 }
 
@@ -176,7 +180,7 @@ fn tunnels(
     if let Some(count) = refused_packets {
         page.counter(
             "pangolin_tunnel_refused_packets_total",
-            "Packets from sites that were dropped because they are unexpected or not for this node.",
+            "Rejected packets from sites: unsolicited, or not for this node. Only with the backend `tun`.",
             count,
         )?;
     }
