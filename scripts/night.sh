@@ -9,7 +9,7 @@
 #
 #     --quick        a tenth of each, to test this script
 #     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, data, fuzz, api, sign-in, programs, dashboard, kernel,
-#                    vpn, packages, databases, downloads, benchmarks
+#                    vpn, packages, databases, downloads, repository, benchmarks
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
 # A part that can't run here prints a line `skipped: REASON`. The last line is one JSON object with the result of each part.
@@ -146,6 +146,7 @@ if wanted kernel; then part kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_D
 if wanted packages; then part packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation,moves,dynamic,networks,provider,labels; fi
 if wanted databases; then part databases ./scripts/ci/install-test.sh --release --stories databases; fi
 if wanted downloads; then part downloads ./scripts/ci/install-test.sh --release --stories downloads; fi
+if wanted repository; then part repository ./scripts/ci/install-test.sh --release --stories repository; fi
 if wanted benchmarks; then part benchmarks ./scripts/bench/all.sh --programs "${CARGO_TARGET_DIR:-target}/release" --out "$out/benchmarks"; fi
 if [[ ${#results[@]} -eq 0 ]]; then
     echo "error: unknown part $only; see --help" >&2

@@ -8,7 +8,7 @@
 #     --release        build and test the release packages (default: packages of the programs in target/debug)
 #     --packages DIR   test the packages in this folder
 #     --stories LIST   run these files of install-test/stories (default: addresses,delegation). The others: nginx, caddy, downloads,
-#                      databases, moves, dynamic, networks, provider, labels
+#                      databases, moves, dynamic, networks, provider, labels, repository
 #     --verbose        print the output of each command
 #
 # A story fails if a command fails, if README.md needs more commands than allowed, or if a certificate or a page takes too long.
@@ -42,6 +42,7 @@ unshare --mount --net --pid --fork true 2> /dev/null || skip "the installation t
 export PATH="$PATH:/usr/sbin:/sbin"
 tools=(mmdebstrap ip nft nsd unbound pebble openssl python3 curl pgrep)
 [[ ! $stories =~ moves|dynamic|networks|provider ]] || tools+=(jq tinyproxy knotd)
+[[ ! $stories =~ repository ]] || tools+=(jq gpg gpg-agent gpgv nginx)
 ./scripts/ci/install-tools.sh "${tools[@]}"
 for tool in "${tools[@]}"; do
     command -v "$tool" > /dev/null || skip "$tool is not installed"
@@ -52,14 +53,14 @@ BASE_WITH_UFW="$(./scripts/ci/install-test/base-root.sh ufw,procps)"
 if [[ $stories =~ nginx|caddy ]]; then
     BASE_WITH_WEB_SERVERS="$(./scripts/ci/install-test/base-root.sh nginx,libnginx-mod-stream,python3-certbot-nginx,caddy)"
 fi
-if [[ $stories =~ downloads|labels ]]; then
+if [[ $stories =~ downloads|labels|repository ]]; then
     BASE_WITH_CONTAINERS="$(./scripts/ci/install-test/base-root.sh \
-        docker.io,docker-cli,docker-buildx,docker-compose,podman,podman-compose,crun,nftables trixie)"
+        docker.io,docker-cli,docker-buildx,docker-compose,podman,podman-compose,crun,nftables,gpgv trixie)"
 fi
 if [[ $stories =~ databases ]]; then
     BASE_WITH_DATABASES="$(./scripts/ci/install-test/base-root.sh postgresql,redis-server,ufw,procps)"
 fi
-if [[ $stories =~ downloads|databases ]]; then
+if [[ $stories =~ downloads|databases|repository ]]; then
     build+=(--all)
 else
     build+=(--minimal)

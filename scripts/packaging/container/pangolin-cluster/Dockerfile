@@ -7,6 +7,8 @@ FROM scratch
 COPY image/ /
 COPY usr/share/doc/ /usr/share/doc/
 COPY usr/bin/ /usr/bin/
+# The connector that sites download from the node.
+COPY usr/lib/pangolin/ /usr/lib/pangolin/
 ENV PATH=/usr/bin
 # Here and not in compose.yaml, because podman-compose would run the check with a shell.
 HEALTHCHECK --interval=10s --start-period=90s CMD ["/usr/bin/pangolinctl", "status", "--timeout", "3s"]
