@@ -143,7 +143,7 @@ if wanted sign-in; then part sign-in ./scripts/ci/sign-in-test.sh "${CARGO_TARGE
 if wanted programs; then part programs ./scripts/ci/programs-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted dashboard; then part dashboard ./scripts/ci/dashboard-test.sh --all-views --programs "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted kernel; then part kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
-if wanted packages; then part packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation,moves,dynamic,networks,provider,labels; fi
+if wanted packages; then part packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation,moves,dynamic,networks,provider,labels,paste; fi
 if wanted databases; then part databases ./scripts/ci/install-test.sh --release --stories databases; fi
 if wanted downloads; then part downloads ./scripts/ci/install-test.sh --release --stories downloads; fi
 if wanted repository; then part repository ./scripts/ci/install-test.sh --release --stories repository; fi

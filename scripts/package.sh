@@ -89,9 +89,11 @@ mapfile -t libraries <<< "$libraries"
 
 version="$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)"
 case "$target" in x86_64-*) architecture=amd64 ;; aarch64-*) architecture=arm64 ;; *) architecture="$(dpkg --print-architecture)" ;; esac
-for package in pangolin-cluster pangolin-connector "${others[@]}"; do
+# The node's package contains the connector.
+for package in pangolin-connector pangolin-cluster "${others[@]}"; do
     path="$(./scripts/packaging/deb.sh "${package#pangolin-}" "$version" "$architecture" "$files" "$out" "${compression[@]}")"
     echo "$path"
+    [[ $package != pangolin-connector ]] || ./scripts/packaging/offered-connector.sh "$path" "$cc" "$files/packages"
     $is_minimal || [[ $package == pangolin-chaos ]] || ./scripts/packaging/archive.sh "$path" "$cc"
 done
 

@@ -249,6 +249,12 @@ fn all_commands() -> Vec<Command> {
         list.push(command(at, Body::ControlHost(Box::new(change))));
     }
     list.extend(vpn().map(|change| command(at, Body::Vpn(Box::new(change)))));
+    let spare = TunnelsChange::SpareAdded {
+        site: SiteId(2),
+        secret: Digest([4; 32]),
+        connector_secret: Digest([7; 32]),
+    };
+    list.push(command(at, Body::Tunnels(Box::new(spare))));
     list
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the benchmarks for the figures in docs/development/benchmarks.md and docs/requirements.md, and continues after a failure.
+# Runs the benchmarks for the figures in docs/development/benchmarks.md, and continues after a failure.
 # Needs root and a machine without other load. This takes about 50 minutes on two cores. The runs are shorter than the defaults
 # of each script.
 #

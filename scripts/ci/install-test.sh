@@ -8,7 +8,7 @@
 #     --release        build and test the release packages (default: packages of the programs in target/debug)
 #     --packages DIR   test the packages in this folder
 #     --stories LIST   run these files of install-test/stories (default: addresses,delegation). The others: nginx, caddy, downloads,
-#                      databases, moves, dynamic, networks, provider, labels, repository
+#                      databases, moves, dynamic, networks, provider, labels, repository, paste
 #     --verbose        print the output of each command
 #
 # A story fails if a command fails, if README.md needs more commands than allowed, or if a certificate or a page takes too long.
@@ -53,7 +53,7 @@ BASE_WITH_UFW="$(./scripts/ci/install-test/base-root.sh ufw,procps)"
 if [[ $stories =~ nginx|caddy ]]; then
     BASE_WITH_WEB_SERVERS="$(./scripts/ci/install-test/base-root.sh nginx,libnginx-mod-stream,python3-certbot-nginx,caddy)"
 fi
-if [[ $stories =~ downloads|labels|repository ]]; then
+if [[ $stories =~ downloads|labels|repository|paste ]]; then
     BASE_WITH_CONTAINERS="$(./scripts/ci/install-test/base-root.sh \
         docker.io,docker-cli,docker-buildx,docker-compose,podman,podman-compose,crun,nftables,gpgv trixie)"
 fi

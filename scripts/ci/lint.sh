@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints the scripts listed here, and checks the types of those in Python and JavaScript. Add each new script.
+# Lints the scripts listed here, and checks the types of those in Python and JavaScript. Add each new script. Also checks the manual.
 #
 #     lint.sh CACHE     the folder into which the linters are installed. As root, it installs missing Debian packages
 set -euo pipefail
@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 
 SHELL_SCRIPTS=(scripts/ci/lint.sh scripts/ci/api-test.sh scripts/ci/sign-in-test.sh scripts/ci/kernel-test.sh scripts/ci/kernel-test/guest.sh
     .ci/run scripts/ci/browser-tools.sh scripts/ci/{dashboard,programs}-test.sh scripts/bench/*.sh scripts/screenshots.sh scripts/bench/host-loss/setup.sh scripts/ci/install-test/network.sh
-    scripts/test.sh scripts/ci/{clippy-rustc,run-once,conda-tools}.sh scripts/{package,release}.sh scripts/packaging/{archive,archive/install,deb,static/rustc}.sh scripts/ci/install-test/web-server.sh scripts/ci/install-test/stories/*.sh)
+    scripts/test.sh scripts/ci/{clippy-rustc,run-once,conda-tools}.sh scripts/{package,release}.sh scripts/packaging/{archive,archive/install,deb,image-files,installer,offer,offered-connector,static/rustc}.sh scripts/ci/install-test/web-server.sh scripts/ci/install-test/stories/*.sh)
 PYTHON_SCRIPTS=(scripts/packaging/release/*.py scripts/manual/*.py scripts/ci/release-data/{options,people}.py scripts/bench/host-loss/clients.py)
 BROWSER_SCRIPTS=(control/web/src/templates/{controls,fragment,reload}.js control/dashboard/src/assets/page.js)
 WORKER_SCRIPT=layers/edge/src/access/service_worker.js
@@ -40,3 +40,7 @@ PYTHONPATH="$tools/python" python3 -m mypy --strict --cache-dir /dev/null "${PYT
 "$tools/node_modules/.bin/oxlint" --deny-warnings "${BROWSER_SCRIPTS[@]}" scripts/ci/sign-in-test/provider.js "$WORKER_SCRIPT" tests/dashboard tests/programs
 "$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 --lib es2020,dom,dom.iterable "${BROWSER_SCRIPTS[@]}"
 "$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 --lib es2020,webworker "$WORKER_SCRIPT"
+
+./scripts/manual/limits.py --check
+./scripts/manual/metrics.py --check
+./scripts/manual/check.py

@@ -46,6 +46,13 @@ Maintainer: Pangolin Cluster contributors
 Installed-Size: $(du --summarize --apparent-size -k "$root/usr" | cut -f 1)
 END
 
+# With these, offer.sh packs the installed files for further nodes.
+if [[ $name == pangolin-cluster ]]; then
+    cp -R "$root/DEBIAN" "$root/usr/lib/pangolin"
+    touch "$root/usr/lib/pangolin/files"
+    (cd "$root" && find usr -type f | LC_ALL=C sort > usr/lib/pangolin/files)
+fi
+
 package="$out/${name}_${version}_$architecture.deb"
 chmod -R g-s "$root"
 dpkg-deb --root-owner-group "${@:6}" --build "$root" "$package" > /dev/null

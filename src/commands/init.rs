@@ -229,6 +229,8 @@ fn contact(options: &Init) -> anyhow::Result<Option<String>> {
 struct Prepared {
     /// A join token for each of the next hosts.
     tokens: Vec<String>,
+    /// The lines that also install the package, if the node has it.
+    install_commands: Vec<String>,
     /// The link for the first administrator.
     administrator: String,
 }
@@ -236,17 +238,18 @@ struct Prepared {
 /// Creates join tokens and the link for the first administrator.
 async fn prepare(client: &Client) -> anyhow::Result<Prepared> {
     let wanted = CreateToken { role: None, lifetime_seconds: Some(TOKEN_SECONDS) };
-    let mut tokens = Vec::new();
+    let (mut tokens, mut install_commands) = (Vec::new(), Vec::new());
     for _ in 0..MORE_HOSTS {
         let created: CreatedToken =
             client.put("/cluster/token", &wanted).await.context("cannot create a join token")?;
+        install_commands.extend(created.install_command);
         tokens.push(created.token.context("the response with a join token was lost")?);
     }
     let link: CreatedAccountLink = client
         .put("/administrator-link", &json!({}))
         .await
         .context("cannot create the link for an administrator")?;
-    Ok(Prepared { tokens, administrator: link.url })
+    Ok(Prepared { tokens, install_commands, administrator: link.url })
 }
 
 /// Returns what to do if the node was not started, or not everything is prepared.
@@ -283,7 +286,7 @@ fn records_step(zone: &HostName, config: &Config) -> String {
 
 /// Returns what to do when the node is running.
 fn welcome(zone: &HostName, config: &Config, is_public: bool, prepared: &Prepared) -> String {
-    let Prepared { tokens, administrator } = prepared;
+    let Prepared { tokens, install_commands, administrator } = prepared;
     let address = config.public_addresses[0];
     let forwarded = if config.forwarded_addresses.is_empty() {
         String::new()
@@ -298,6 +301,14 @@ fn welcome(zone: &HostName, config: &Config, is_public: bool, prepared: &Prepare
     let http3 = if config.http3 { "443 and " } else { "" };
     let records = records_step(zone, config);
     let joins: Vec<String> = tokens.iter().map(|token| format!("sudo pangolinctl join {token}")).collect();
+    let with_package = match install_commands.is_empty() {
+        true => String::new(),
+        false => format!(
+            "\n\n{}\n\n   On a host that already has the package, the end of its line is enough:",
+            install_commands.join("\n\n")
+        ),
+    };
+    let how = if install_commands.is_empty() { "Install the package there, and run" } else { "Run" };
     format!(
         "The node runs. Next:
 
@@ -317,9 +328,8 @@ fn welcome(zone: &HostName, config: &Config, is_public: bool, prepared: &Prepare
 
 sudo pangolinctl publish wiki.{zone} --site home --to http://10.0.0.5:8080
 
-5. Add two more hosts, so that the loss of any one does not interrupt your services. Install the
-   package there, and run one of these commands on each within 24 hours. Each one prints more
-   records for your DNS provider:
+5. Add two more hosts, so that the loss of any one does not interrupt your services. {how} one of these commands on each within 24 hours. Each one prints more
+   records for your DNS provider:{with_package}
 
 {}",
         joins.join("\n\n"),

@@ -91,6 +91,7 @@ use crate::{
     serving::{
         ControlHost,
         connectors::{control::ConnectorBackend, endpoints::EndpointsFile, moves::TunnelMoves},
+        packages::Packages,
         reconcile::{
             keyring::KeyringSync,
             layers::{Layers, LiveUpdates, SESSION_TOKENS},
@@ -378,6 +379,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     let stopping = CancellationToken::new();
     let zones = Zones::new(&ctx, keyring.clone(), config.dns_resolvers.clone());
     let backend = ApiBackend {
+        packages: Packages::new(ctx.clone(), keyring.clone(), &config.state_dir),
         ctx: ctx.clone(),
         keyring: keyring.clone(),
         leader_tasks: leader_tasks.clone(),
@@ -413,6 +415,8 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     peers.serve(Service::Traffic, Arc::new(backend.traffic.clone()));
     peers.serve(Service::Checks, Arc::new(Exchange(ctx.clone())));
     if role == NodeRole::Data {
+        peers.serve(Service::Packages, Arc::new(backend.packages.clone()));
+        tasks.spawn_traffic("packages", backend.packages.clone().keep_copies(shutdown.clone()));
         tasks.spawn_traffic("uptime", Exchange(ctx.clone()).run(shutdown.clone()));
     }
     peers.serve(Service::Txt, Arc::new(own_proofs));
@@ -523,7 +527,14 @@ async fn start_layers(
     let (cluster, health) = (core.ctx.cluster.clone(), core.ctx.sign_in_health.clone());
     let gate = Arc::new(NodeGate::new(cluster, keyring.watch(), contact, note, locate, health)?);
     tasks.spawn("gate", gate.clone().run(shutdown.clone()));
-    let host = ControlHost::new(control.clone(), &gate, api, &core.ctx, shutdown.clone());
+    let host = ControlHost::new(
+        control.clone(),
+        &gate,
+        api,
+        core.backend.packages.clone(),
+        &core.ctx,
+        shutdown.clone(),
+    );
     certify_addresses(&mut edge, core, &keyring.now(), first);
     if core.config.http3 {
         edge.enable_http3(keyring.now().derive_one(QUIC_RESETS).as_slice());

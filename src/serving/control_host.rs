@@ -20,6 +20,7 @@ use pangolin_web::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::packages::{DOWNLOAD_PATH, Packages};
 use crate::node::NodeContext;
 
 /// Browsers then use only HTTPS for the control host, for a year. Names below it are not affected.
@@ -33,6 +34,7 @@ pub(crate) struct ControlHost {
     dashboard: Arc<Dashboard>,
     api: Api,
     cluster: Cluster,
+    packages: Packages,
 }
 
 impl ControlHost {
@@ -40,6 +42,7 @@ impl ControlHost {
         control: Arc<ControlService>,
         gate: &NodeGate,
         api: Api,
+        packages: Packages,
         ctx: &NodeContext,
         shutdown: CancellationToken,
     ) -> Self {
@@ -51,7 +54,7 @@ impl ControlHost {
             accounts.clone(),
             shutdown,
         ));
-        Self { control, accounts, dashboard, api, cluster: ctx.cluster.clone() }
+        Self { control, accounts, dashboard, api, packages, cluster: ctx.cluster.clone() }
     }
 
     /// Returns the name in a request, if it is an additional name of the control host, and the same page at the control host.
@@ -68,6 +71,9 @@ impl ControlHost {
     }
 
     async fn respond(&self, request: Request<RequestBody>, peer: SocketAddr) -> Response<EdgeBody> {
+        if let Some(path) = request.uri().path().strip_prefix(DOWNLOAD_PATH) {
+            return self.packages.download(path).await;
+        }
         let has_key = request.headers().contains_key(header::AUTHORIZATION);
         // Cookies and passkeys belong to one name, so browsers must use the control host itself.
         if !has_key && let Some((alias, location)) = self.alias_of(&request) {

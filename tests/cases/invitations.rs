@@ -101,6 +101,52 @@ async fn an_invitation_connects_one_host_in_place_of_the_former_one() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
+    let cluster = shared().await;
+    let ctl = |line: &str| pangolinctl(cluster, 0, &line.split(' ').collect::<Vec<_>>());
+    let site = Site::publish(cluster, "chalet", "chalet", None).await.expect("a site");
+    wait_until_served(cluster, &site.host).await;
+    let invited = ctl(&format!("site invite {}", site.id));
+    assert!(invited.stderr.contains("replaces the current one"), "{invited:?}");
+    let [first_host, spare_host] = [(); 2].map(|()| SiteHost::new(cluster));
+    let mut first = first_host.start(&["run", invited.stdout.trim()]);
+    first_host.wait_until_connected(&first).await;
+
+    let invite_spare = || ctl(&format!("site invite {} --spare", site.id));
+    let invitations =
+        [(); 4].map(|()| invite_spare().ok("site invite").expect("invited").stdout.trim().to_owned());
+    let spare = spare_host.start(&["run", &invitations[0]]);
+    wait_for("the spare waits", || async {
+        spare_host.run(&["status"]).stdout.contains("waiting: ").then_some(())
+    })
+    .await;
+    assert!(first_host.run(&["status"]).stdout.contains("alive for"));
+    // A used invitation, a new one, a repeated request, the third spare, and a fourth one.
+    for (invitation, secret, status) in
+        [(0, "a", 401), (1, "a", 201), (1, "a", 201), (2, "b", 201), (3, "c", 401)]
+    {
+        assert_eq!(
+            exchange(cluster, &invitations[invitation], &secret.repeat(40)).await,
+            format!("HTTP/1.1 {status}")
+        );
+    }
+    assert!(invite_spare().stderr.contains("limit of 3 spare connectors"));
+
+    first.terminate(TIMEOUT).expect("it ends");
+    spare_host.wait_until_connected(&spare).await;
+    wait_until_served(cluster, &site.host).await;
+    assert!(ctl(&format!("site test {} {}", site.id, cluster.nodes[0].https())).success);
+    assert!(ctl(&format!("site containers {}", site.id)).stderr.contains("--list-containers"));
+
+    assert!(ctl(&format!("site secret {} --yes", site.id)).success);
+    wait_for("the spare is refused", || async {
+        spare_host.run(&["status"]).stdout.contains("secret is incorrect").then_some(())
+    })
+    .await;
+    assert!(invite_spare().stderr.contains("no connector yet"));
+}
+
 /// Exchanges an invitation without a connector. Returns the status line of the answer.
 async fn exchange(cluster: &Cluster, invitation: &str, secret: &str) -> String {
     let host = format!("control.{}", cluster.options.zone);

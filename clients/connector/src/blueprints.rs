@@ -39,6 +39,8 @@ pub struct Sources {
     pub file: Option<PathBuf>,
     /// Docker's socket: a path, `unix://PATH` or `tcp://HOST:PORT`.
     pub docker: Option<String>,
+    /// The socket whose containers the cluster can list for people.
+    pub list_containers: Option<String>,
 }
 
 /// The latest message from one source.
@@ -46,7 +48,7 @@ pub(crate) type Latest = watch::Sender<Option<FromConnector>>;
 
 /// Keeps the messages up to date. Never returns.
 pub(crate) async fn run(
-    Sources { file, docker }: Sources,
+    Sources { file, docker, .. }: Sources,
     blueprint: Latest,
     containers: Latest,
     status: watch::Sender<Status>,

@@ -20,6 +20,7 @@ use pangolin_tunnel::{
 };
 use tokio::{
     sync::{Notify, watch},
+    task::JoinSet,
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout},
 };
 use tokio_tungstenite::tungstenite::{Error as WsError, Message};
@@ -31,7 +32,7 @@ use crate::{
     desired::DesiredState,
     distances::{Distances, has_changed, ping_results},
     endpoint::{ControlServer, retry_delay},
-    now,
+    inquiries, now,
     sign_in::{SignedIn, Socket},
     status::{ClockOffset, ConnectorStatus, ControlStatus, Status},
 };
@@ -102,6 +103,8 @@ pub(crate) struct Control {
     pub(crate) blueprint: watch::Receiver<Option<FromConnector>>,
     /// The latest message with the containers.
     pub(crate) containers: watch::Receiver<Option<FromConnector>>,
+    /// The socket for inquiries about containers.
+    pub(crate) list_containers: Option<String>,
     pub(crate) status: watch::Sender<Status>,
     /// Notified when a tunnel has failed, because its node might also have the control socket.
     pub(crate) tunnel_lost: Arc<Notify>,
@@ -228,6 +231,8 @@ struct ControlSession<'a> {
     reported: Distances,
     /// When to check them again.
     distances_check: Instant,
+    /// Each returns its result.
+    inquiries: JoinSet<FromConnector>,
 }
 
 impl<'a> ControlSession<'a> {
@@ -243,6 +248,7 @@ impl<'a> ControlSession<'a> {
             last_received: Instant::now(),
             tunnel_lost_at: None,
             reported: Distances::new(),
+            inquiries: JoinSet::new(),
             distances_check: Instant::now() + timing.check_distances,
         }
     }
@@ -286,6 +292,7 @@ impl<'a> ControlSession<'a> {
             let tunnel_lost = Arc::clone(&self.control.tunnel_lost);
             let result = tokio::select! {
                 frame = self.socket.next() => self.receive(frame).await,
+                Some(result) = self.inquiries.join_next() => self.send_if_any(result.ok()).await,
                 _ = ping.tick() => {
                     // Before the response to the registration, a version would only request the whole configuration
                     // again.
@@ -403,6 +410,11 @@ impl<'a> ControlSession<'a> {
             FromNode::BlueprintResult(result) => {
                 tracing::warn!(reason = result.message, "the cluster did not apply the whole blueprint");
             }
+            FromNode::Inquiry(number, inquiry) if self.inquiries.len() < inquiries::OPEN_MAX => {
+                let (number, running) =
+                    (*number, inquiries::run(inquiry.clone(), self.control.list_containers.clone()));
+                self.inquiries.spawn(async move { FromConnector::InquiryResult(number, running.await) });
+            }
             FromNode::HealthRequest(_) => return self.send_health().await,
             _ => {}
         }
@@ -442,6 +454,7 @@ impl<'a> ControlSession<'a> {
             backwards_compatible: self.connected,
             multi_homed: self.control.multi_homed,
             of_cluster: !self.control.plain,
+            inquiries: !self.control.plain,
             without_tunnels: !self.control.plain && !self.control.has_tunnels(),
             chain_id: self.chain_id.clone(),
             ping_results: (!self.reported.is_empty()).then(|| ping_results(&self.reported)),

@@ -77,6 +77,7 @@ impl DesiredState {
             | FromNode::FetchContainers(_)
             | FromNode::Refused(_)
             | FromNode::Addresses(_)
+            | FromNode::Inquiry(..)
             | FromNode::Connectors(_) => {}
         }
         errors

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, time::Duration};
 use pangolin_core::edit::blueprint::{Container, ContainerPort, own_labels};
 use pangolin_http::BoxConnection;
 use pangolin_tunnel::control::messages::{ContainerList, FromConnector};
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpStream, UnixStream},
@@ -32,8 +32,7 @@ pub(crate) struct Docker<'a> {
 impl<'a> Docker<'a> {
     /// Subscribes to the events, if that is possible.
     pub(crate) async fn open(socket: &'a str) -> Self {
-        let ping = timeout(OPEN_TIMEOUT, async { read_all(get(socket, "/_ping").await?).await }).await;
-        let version = ping.ok().and_then(|response| parse_version(&response.ok()?)).unwrap_or_default();
+        let version = version(socket).await;
         let subscribing = async {
             let filter = serde_json::json!({ "type": ["container"], "event": EVENTS }).to_string();
             let filter: String = filter.bytes().map(|byte| format!("%{byte:02X}")).collect();
@@ -53,17 +52,30 @@ impl<'a> Docker<'a> {
     }
 
     pub(crate) fn containers(&self) -> impl Future<Output = Result<FromConnector, String>> + use<'a> {
-        let (socket, path) = (self.socket, format!("{}/containers/json", self.version));
+        let (socket, version) = (self.socket, self.version.clone());
         async move {
-            let response = async { read_all(get(socket, &path).await?).await }.await.map_err(|error| match error.kind() {
-                io::ErrorKind::PermissionDenied => {
-                    format!("{error}; the connector needs the group of the socket: SupplementaryGroups=docker in systemd, or group_add in Compose")
-                }
-                _ => error.to_string(),
-            })?;
-            Ok(FromConnector::Containers(ContainerList { containers: Some(parse_containers(&response)?) }))
+            let containers = Some(parse_containers(&list(socket, &version).await?)?);
+            Ok(FromConnector::Containers(ContainerList { containers }))
         }
     }
+}
+
+/// Returns the start of paths.
+pub(crate) async fn version(socket: &str) -> String {
+    let ping = timeout(OPEN_TIMEOUT, async { read_all(get(socket, "/_ping").await?).await }).await;
+    ping.ok().and_then(|response| parse_version(&response.ok()?)).unwrap_or_default()
+}
+
+/// Returns the response with the running containers.
+pub(crate) async fn list(socket: &str, version: &str) -> Result<Vec<u8>, String> {
+    let response = async { read_all(get(socket, &format!("{version}/containers/json")).await?).await };
+    response.await.map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => format!(
+            "{error}; the connector needs the group of the socket: SupplementaryGroups=docker in systemd, \
+             or group_add in Compose"
+        ),
+        _ => error.to_string(),
+    })
 }
 
 /// With HTTP/1.0, the body is not chunked, and ends with the connection.
@@ -94,18 +106,26 @@ struct Listed {
     labels: Option<BTreeMap<String, String>>,
 }
 
-/// Returns the containers that have labels for the cluster, with only these labels. They are sorted, unlike Docker's list.
-pub(crate) fn parse_containers(response: &[u8]) -> Result<Vec<Container>, String> {
+pub(crate) fn parse_list<T: DeserializeOwned>(response: &[u8]) -> Result<Vec<T>, String> {
     let text = String::from_utf8_lossy(response);
     let (head, body) = text.split_once("\r\n\r\n").ok_or("this is not a response of Docker")?;
     if let Some(status) = head.split(' ').nth(1).filter(|status| *status != "200") {
         return Err(format!("the response to GET /containers/json has the status {status:.3}"));
     }
     // The text of the error could contain the value of a label.
-    let listed: Vec<Listed> = serde_json::from_str(body).map_err(|_| "the list of containers is invalid")?;
+    serde_json::from_str(body).map_err(|_| "the list of containers is invalid".to_owned())
+}
+
+/// Links add names such as `/other/alias`.
+pub(crate) fn own_name(names: &[String]) -> Option<&str> {
+    names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/'))
+}
+
+/// Returns the containers that have labels for the cluster, with only these labels. They are sorted, unlike Docker's list.
+pub(crate) fn parse_containers(response: &[u8]) -> Result<Vec<Container>, String> {
+    let listed = parse_list(response)?;
     let convert = |Listed { names, state, mut ports, labels }: Listed| {
-        // Links add names such as `/other/alias`.
-        let name = names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/'))?;
+        let name = own_name(&names)?;
         if let Some(ports) = &mut ports {
             ports.sort_unstable();
         }

@@ -13,6 +13,7 @@ pub fn from_nodes(bytes: &[u8]) {
 /// Configuration, credentials and status files, blueprints, Docker's responses, and endpoints.
 pub fn files(bytes: &[u8]) {
     provision::fuzz(bytes);
+    let _ = docker::parse_list::<crate::inquiries::RunningContainer>(bytes);
     let _ = serde_json::from_slice::<crate::learned::Stored>(bytes);
     let _ = (blueprints::parse_file(bytes), docker::parse_containers(bytes), docker::parse_version(bytes));
     let Ok(text) = std::str::from_utf8(bytes) else { return };

@@ -38,8 +38,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Exchanges the invitation for credentials, installs and starts the service, and waits for its tunnels. Returns the
-/// nodes with a tunnel; none after a timeout. A repeated call only completes the missing steps.
-pub(crate) async fn install(invitation: &str, mut arguments: Arguments) -> anyhow::Result<Vec<String>> {
+/// state in words; none after a timeout. A repeated call only completes the missing steps.
+pub(crate) async fn install(invitation: &str, mut arguments: Arguments) -> anyhow::Result<Option<String>> {
     let invitation: InvitationText = invitation.parse()?;
     let alternative = "without it, use `pangolin-connector run INVITATION`";
     // The owner of this directory is the user of this process.
@@ -69,14 +69,14 @@ pub(crate) async fn install(invitation: &str, mut arguments: Arguments) -> anyho
     let settings = fs::read(CONFIG_FILE).ok();
     store_proxy(&arguments.proxy).context(CONFIG_FILE)?;
     systemctl(&["enable", UNIT])?;
-    if new.is_some() || fs::read(CONFIG_FILE).ok() != settings || connected_nodes().is_empty() {
+    if new.is_some() || fs::read(CONFIG_FILE).ok() != settings || connection().is_none() {
         systemctl(&["restart", UNIT])?;
     }
     let end = Instant::now() + TIMEOUT;
-    while connected_nodes().is_empty() && Instant::now() < end {
+    while connection().is_none() && Instant::now() < end {
         sleep(POLL_INTERVAL).await;
     }
-    Ok(connected_nodes())
+    Ok(connection())
 }
 
 /// Installs the unit if there is none.
@@ -149,13 +149,19 @@ fn fits_invitation(settings: &str) -> bool {
     table.is_ok_and(|table| !OTHER_CREDENTIALS.iter().any(|name| table.contains_key(*name)))
 }
 
-/// Returns the nodes to which the running service has a tunnel.
-fn connected_nodes() -> Vec<String> {
-    let tunnels = status::read(STATUS_FILE.as_ref()).map(|status| status.tunnels).unwrap_or_default();
-    let alive = tunnels.into_iter().filter(|tunnel| tunnel.alive);
-    let mut nodes: Vec<String> = alive.map(|tunnel| tunnel.node).collect();
+/// Describes the running service if it has tunnels, or waits as a spare.
+fn connection() -> Option<String> {
+    let status = status::read(STATUS_FILE.as_ref()).ok()?;
+    if let Some(active) = status.connectors.iter().find(|other| other.active && status.refused.is_some()) {
+        return Some(format!(
+            "Connected as a spare: it takes over if the connector at {} fails.",
+            active.address
+        ));
+    }
+    let mut nodes: Vec<String> =
+        status.tunnels.into_iter().filter(|tunnel| tunnel.alive).map(|tunnel| tunnel.node).collect();
     nodes.sort_unstable();
-    nodes
+    (!nodes.is_empty()).then(|| format!("Connected to {}.", nodes.join(", ")))
 }
 
 /// Runs systemctl and returns its output.

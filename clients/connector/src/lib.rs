@@ -26,6 +26,7 @@ pub mod endpoint;
 mod forward;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+mod inquiries;
 pub mod key;
 mod learned;
 pub mod options;
@@ -96,6 +97,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         distances: distances_receiver,
         blueprint: blueprint.subscribe(),
         containers: containers.subscribe(),
+        list_containers: options.blueprints.list_containers.clone(),
         status: status.clone(),
         tunnel_lost: Arc::clone(&tunnel_lost),
     };

@@ -138,9 +138,8 @@ fn print_status(arguments: &Arguments, json: bool) -> anyhow::Result<()> {
 fn install(invitation: &str, arguments: Arguments) -> anyhow::Result<()> {
     init_logging("warn", LogFormat::Text)?;
     tokio::runtime::Runtime::new()?.block_on(async {
-        let nodes = install::install(invitation, arguments).await?;
-        if !nodes.is_empty() {
-            print_line(&format!("Connected to {}. The service starts with this host.", nodes.join(", ")));
+        if let Some(connection) = install::install(invitation, arguments).await? {
+            print_line(&format!("{connection} The service starts with this host."));
             return Ok(());
         }
         let installed = ["pangolin-connector", "--config-file", service::CONFIG_FILE, "doctor"];

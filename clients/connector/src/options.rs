@@ -53,6 +53,9 @@ pub struct Arguments {
     /// Publish containers by their labels: a path, unix://PATH or tcp://HOST:PORT. The site needs a permission
     #[arg(long, env = "DOCKER_SOCKET", value_name = "SOCKET")]
     docker_socket: Option<String>,
+    /// Offer the names and ports of all containers at this socket of Docker or Podman in the form that publishes applications
+    #[arg(long, env = "PANGOLIN_LIST_CONTAINERS", value_name = "SOCKET")]
+    list_containers: Option<String>,
     #[command(flatten)]
     newt: NewtArguments,
     /// The subcommand.
@@ -463,6 +466,7 @@ impl Arguments {
                     .map(PathBuf::from)
                     .or(file.blueprint_file),
                 docker: self.docker_socket.filter(|socket| newt::is_set(socket)).or(file.docker_socket),
+                list_containers: self.list_containers.or(file.list_containers),
             },
         })
     }

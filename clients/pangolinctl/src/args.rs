@@ -14,8 +14,9 @@ use crate::{
     database::{PostgresVerb, ValkeyVerb},
     device, dns, domain, events,
     failure::Failure,
-    journal, key, keyring, leader, mail, manifest, node, org, port, provider, provisioning_key, proxy,
-    publish, resource, revert, role, service, settings, site, status, target, token, upgrade, user, vpn, why,
+    journal, key, keyring, leader, mail, manifest, node, org, package, port, provider, provisioning_key,
+    proxy, publish, resource, revert, role, service, settings, site, status, target, token, upgrade, user,
+    vpn, why,
 };
 
 #[derive(Debug, Parser)]
@@ -132,6 +133,9 @@ pub(crate) enum Command {
     /// Manage join tokens
     #[command(subcommand)]
     Token(token::Verb),
+    /// Manage the packages that new hosts download from the nodes
+    #[command(subcommand)]
+    Package(package::Verb),
     /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(backup::Verb),

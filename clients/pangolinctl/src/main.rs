@@ -34,6 +34,7 @@ mod manifest;
 mod names;
 mod node;
 mod org;
+mod package;
 mod pagination;
 mod port;
 mod print;
@@ -135,6 +136,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Visits(args) => history::visits(session, args).await,
         Command::Uptime(args) => history::uptime(session, args).await,
         Command::Usage(args) => usage::run(session, args).await,
+        Command::Package(verb) => package::run(session, verb).await,
         Command::Token(verb) => token::run(session, verb).await,
         Command::Backup(verb) => backup::run(session, verb).await,
         Command::Undo(args) => revert::undo(session, args).await,

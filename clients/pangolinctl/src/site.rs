@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use pangolin_core::{NodeId, SiteId, Slug, model::Kind};
+use pangolin_core::{
+    NodeId, SiteId, Slug,
+    model::{Kind, record::Method},
+};
 use pangolin_wire::{
-    ChangeSiteSecret, ClientResponse, CreateInvitation, CreateSite, CreatedInvitation, CreatedSite, SetLocal,
-    SetSiteRegion, Site, SiteList, UpdateSite,
+    Address, AddressTest, ChangeSiteSecret, ClientResponse, CreateInvitation, CreateSite, CreatedInvitation,
+    CreatedSite, SetLocal, SetSiteRegion, Site, SiteContainers, SiteList, TestAddress, UpdateSite,
     endpoints::{
-        DeleteSite, GetSite, GetSites, PostSite, PostSiteLocal, PostSiteRegion, PostSiteSecret,
-        PutInvitation, PutSite, SiteSecretQuery,
+        DeleteSite, GetSite, GetSiteContainers, GetSites, PostSite, PostSiteLocal, PostSiteRegion,
+        PostSiteSecret, PostSiteTest, PutInvitation, PutSite, SiteSecretQuery,
     },
     random_id, random_secret,
 };
@@ -89,14 +92,30 @@ pub(crate) enum Verb {
     /// Let a site manage existing resources with its blueprint or labels, for example after an import. They stay published,
     /// and keep their protection
     HandOver(site_blueprints::HandOverArgs),
-    /// Print an invitation for `pangolin-connector install`. It works once. When it is used, the site's previous connector is
-    /// disconnected
+    /// List the containers next to the connector of a site, with their addresses for `publish --to`
+    Containers {
+        /// Id, short name or ORG/SHORT-NAME
+        site: String,
+    },
+    /// Test whether the connector of a site can connect to an address. Fails if it can't, or if there was no test
+    Test {
+        /// Id, short name or ORG/SHORT-NAME
+        site: String,
+        /// Address, as for `publish --to`
+        #[arg(value_parser = Address::with_any_method)]
+        address: Address,
+    },
+    /// Print an invitation, and the line that installs a connector with it. It works once. The new connector replaces all
+    /// others of the site, unless it is a spare
     Invite {
         /// Id, short name or ORG/SHORT-NAME
         site: String,
         /// Lifetime of the invitation
         #[arg(long, default_value = "1d", value_parser = duration, value_name = "TIME")]
         ttl: Duration,
+        /// Add a connector that waits, and takes over if the current one fails
+        #[arg(long)]
+        spare: bool,
     },
     /// Replace the secret of a site's connector. The previous secret and all invitations stop working when the new one
     /// has been printed
@@ -127,6 +146,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let invitation = invite(session, created.site.site_id).await;
             if let Some(invitation) = &invitation {
                 answer.data["invitation"] = invitation.invitation.as_str().into();
+                answer.data["installCommand"] = invitation.install_command.clone().into();
             }
             credentials(session, &answer, invitation.as_ref())
         }
@@ -174,15 +194,14 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Blueprints(args) => site_blueprints::run(session, args).await,
         Verb::HandOver(args) => site_blueprints::hand_over(session, args).await,
-        Verb::Invite { site, ttl } => {
-            let id = names::site(session, &site).await?;
-            let request = CreateInvitation { lifetime_seconds: Some(ttl.as_secs()) };
-            let answer = session.send(PutInvitation(id), &request).await?;
-            session.show(&answer, |created: CreatedInvitation| created.invitation)?;
-            if !session.is_json() {
-                print::remark("Run this in the site's network: sudo pangolin-connector install INVITATION");
-            }
-            Ok(())
+        Verb::Containers { site } => list_containers(session, names::site(session, &site).await?).await,
+        Verb::Test { site, address } => {
+            test_address(session, names::site(session, &site).await?, address).await
+        }
+        Verb::Invite { site, ttl, spare } => {
+            let request =
+                CreateInvitation { lifetime_seconds: Some(ttl.as_secs()), spare: spare.then_some(true) };
+            print_invitation(session, names::site(session, &site).await?, &request).await
         }
         Verb::Secret { site, confirmation } => {
             let id = names::site(session, &site).await?;
@@ -250,9 +269,73 @@ fn show(
     settings::show(Kind::Site, response, facts, &[]) + &site_blueprints::warnings(site)
 }
 
+async fn list_containers(session: &Session, site: SiteId) -> Result<(), Failure> {
+    let answer = session.call(GetSiteContainers(site)).await?;
+    if let SiteContainers { unavailable: Some(reason), .. } = session.parse(&answer)? {
+        return Err(Failure::new(reason));
+    }
+    session.show(&answer, |list: SiteContainers| {
+        let rows = list.ports.iter().map(|port| {
+            [
+                cell(&port.container),
+                cell(port.port),
+                cell(port.address.as_deref().unwrap_or("none: publish the port, or share a network")),
+            ]
+        });
+        print::table(["CONTAINER", "PORT", "ADDRESS"], rows)
+    })
+}
+
+async fn test_address(session: &Session, site: SiteId, address: Address) -> Result<(), Failure> {
+    if address.method == Method::Udp {
+        return Err(Failure::new("UDP has no connections, so only TCP addresses can be tested"));
+    }
+    let answer =
+        session.send(PostSiteTest(site), &TestAddress { ip: address.host, port: address.port }).await?;
+    match session.parse(&answer)? {
+        AddressTest { reachable: Some(true), .. } => session.show(&answer, |test: AddressTest| test.text),
+        AddressTest { text, .. } => Err(Failure::new(text)),
+    }
+}
+
+/// Only the invitation is written to stdout, for scripts.
+async fn print_invitation(session: &Session, id: SiteId, request: &CreateInvitation) -> Result<(), Failure> {
+    let site: Site = session.parse(&session.call(GetSite(id)).await?)?;
+    let answer = session.send(PutInvitation(id), request).await?;
+    session.show(&answer, |created: CreatedInvitation| created.invitation)?;
+    let effect = match (request.spare, site.connector) {
+        (Some(true), _) => "\nThe new connector waits, and takes over if the current one fails.",
+        (_, Some(_)) => {
+            "\nThe new connector replaces the current one and its spares. To keep them, use --spare."
+        }
+        (_, None) => "",
+    };
+    if !session.is_json() {
+        print::remark(&format!("\n{}{effect}", instructions(&session.parse(&answer)?)));
+    }
+    Ok(())
+}
+
+/// Returns how to use an invitation.
+pub(crate) fn instructions(
+    CreatedInvitation { invitation, install_command, expires_at }: &CreatedInvitation,
+) -> String {
+    let start = match install_command {
+        Some(line) => format!(
+            "Run this on a Linux host in the private network:\n\n{line}\n\n\
+             For Docker or Podman, add --container or --compose. If the host already has the connector:"
+        ),
+        None => "Run this in the private network, on a host with the package pangolin-connector:".to_owned(),
+    };
+    format!(
+        "{start}\n\n  sudo pangolin-connector install {invitation}\n\nIt works once, until {}.",
+        print::moment(*expires_at)
+    )
+}
+
 /// Creates an invitation for a site. Returns none if this fails, for example during an upgrade.
 async fn invite(session: &Session, site: SiteId) -> Option<CreatedInvitation> {
-    let request = CreateInvitation { lifetime_seconds: None };
+    let request = CreateInvitation { lifetime_seconds: None, spare: None };
     let answer = session.send(PutInvitation(site), &request).await.ok()?;
     session.parse(&answer).ok()
 }
@@ -270,13 +353,11 @@ fn credentials(
             true => ["SSL_CERT_FILE=ca.pem ", " --ca-file ca.pem", CA_FILE],
             false => [""; 3],
         };
-        let commands = invitation.map(|CreatedInvitation { invitation, expires_at }| {
+        let commands = invitation.map(|invitation| {
             format!(
-                "Run this in the private network, on a host with the package pangolin-connector:\n\n  \
-                 sudo pangolin-connector install {invitation}\n\n\
-                 It works once, until {}. Or connect a Newt:\n\n  \
+                "{} Or connect a Newt:\n\n  \
                  {newt_ca}newt --endpoint {endpoint} --id {id} --secret {secret} --disable-clients\n\n",
-                print::moment(*expires_at)
+                instructions(invitation)
             )
         });
         let facts = print::pairs([

@@ -55,8 +55,13 @@ pub(crate) fn print(session: &Session, answer: &ClientResponse, note: &str) -> R
         // Only the token is written to stdout, so that it can be piped into a file or `join`.
         Some(token) if !session.is_json() => {
             print::line(token)?;
+            let with_package = created
+                .install_command
+                .as_ref()
+                .map(|line| format!("{line}\n\nIf the host already has the package:\n\n"))
+                .unwrap_or_default();
             print::remark(&format!(
-                "Valid until {expires}, for one host. {note} Run this there:\n\n    sudo pangolinctl join {token}"
+                "Valid until {expires}, for one host. {note} Run this there:\n\n{with_package}    sudo pangolinctl join {token}"
             ));
             Ok(())
         }

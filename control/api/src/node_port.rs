@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{
-    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, Timestamp, UserId,
+    Cause, ClusterState, InvitationText, NodeId, RequestId, ResourceId, SiteId, Slug, Timestamp, UserId,
     decide::{
         database::{Reports, operation::Operation},
         dns_provider::{ProviderError, ProviderRecords},
@@ -19,14 +19,16 @@ use pangolin_core::{
         AlertChannelSpec, Connection,
         database::Kind,
         observation::ConnectorSeen,
-        record::{NodeRole, Resource, Target},
+        record::{Digest, NodeRole, Resource, Target},
         traffic::PortKind,
         uptime::Recording,
     },
     values::SessionId,
 };
 use pangolin_storage::postgres::Postgres;
-use pangolin_wire::{ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, SessionUse, TargetState};
+use pangolin_wire::{
+    ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, Package, SessionUse, TargetState,
+};
 
 use crate::{
     backups::BackupPort,
@@ -151,6 +153,20 @@ pub trait NodePort: Send + Sync + 'static {
 
     /// Finishes the current rolling upgrade, and raises the feature level to the highest that all nodes support.
     fn finish_upgrade(&self, cause: Cause) -> BoxFuture<'_, Result<(), ApiFailure>>;
+
+    /// Returns the packages that this node offers to new hosts.
+    fn packages(&self) -> BoxFuture<'_, Vec<Package>> {
+        Box::pin(async { Vec::new() })
+    }
+
+    /// Returns the line that downloads the connector and uses an invitation, which is `stored` as this digest.
+    fn install_command<'a>(
+        &'a self,
+        _invitation: &'a InvitationText,
+        _stored: Digest,
+    ) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async { None })
+    }
 
     /// Backups of this node.
     fn backups(&self) -> &dyn BackupPort;

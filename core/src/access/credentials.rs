@@ -97,6 +97,8 @@ pub(super) fn check(policy: &AccessPolicy, request: &RequestFacts<'_>) -> Access
             .network
             .admitted_until
             .filter(|until| policy.admits_networks && *until > request.now)
+            // A device can forge the source of its WireGuard packets.
+            .filter(|_| request.network.profile.is_none())
             .map(|_| ("admitted network", not_embedded(policy, request).map(|()| None))),
     ];
     let mut problem = None;

@@ -6,14 +6,14 @@ use subtle::ConstantTimeEq;
 use crate::{
     model::{
         Actor,
-        cluster::{invitation::InvitationText, tunnels::ProvisioningKey},
+        cluster::tunnels::ProvisioningKey,
         record::{Digest, Site},
     },
     state::{
         ClusterState,
         rights::{Right, Rights},
     },
-    values::Slug,
+    values::{SiteId, Slug},
 };
 
 /// Returns the SHA-256 of a generated secret. Such secrets are long and random, so a fast hash is sufficient.
@@ -84,11 +84,10 @@ pub fn provisioning_key<'a>(state: &'a ClusterState, key: &str) -> Option<&'a Pr
     matches(secret, known.secret).then_some(known)
 }
 
-/// Returns whether the cluster has created this invitation, even if it is expired or used.
+/// Returns whether the cluster has created the invitation with this digest, even if it is expired or used.
 #[must_use]
-pub fn knows_invitation(state: &ClusterState, invitation: &InvitationText) -> bool {
-    let secret = invitation.secret_digest();
-    let known = state.invitations().get(&invitation.site);
+pub fn knows_invitation(state: &ClusterState, site: SiteId, secret: Digest) -> bool {
+    let known = state.invitations().get(&site);
     known.is_some_and(|known| known.iter().any(|known| known.secret.0.ct_eq(&secret.0).into()))
 }
 
@@ -100,5 +99,6 @@ pub fn site_of_credentials<'a>(
     secret: &str,
 ) -> Option<&'a Site> {
     let site = state.site_of_connector(connector_id)?;
-    (matches(secret, site.connector_secret) && site.enabled).then_some(site)
+    let is_known = matches(secret, site.connector_secret) || state.is_spare_secret(site.id, digest(secret));
+    (is_known && site.enabled).then_some(site)
 }

@@ -52,6 +52,12 @@ fn find_in(
         if result == MatchResult::No {
             continue;
         }
+        // A device can forge the source of its WireGuard packets, so that address does not replace the person's access.
+        let is_unproved = request.network.profile.is_some()
+            && rule.uses(|values| {
+                matches!(values, Values::Networks(_) | Values::Countries(_) | Values::AsNumbers(_))
+            });
+        let action = if is_unproved { action.min(Action::Pass) } else { action };
         let found = Match { priority: rule.priority, action, ambiguous: result == MatchResult::Maybe };
         // For the same action, an unambiguous match is the better reason.
         if strictest.is_none_or(|known| (found.action, found.ambiguous) < (known.action, known.ambiguous)) {

@@ -89,6 +89,7 @@ impl ClusterState {
             databases: _,
             restrictions: _,
             replaced_secrets: _,
+            spare_secrets: _,
             recovery_proofs: _,
         } = self;
         if *settings != after.settings

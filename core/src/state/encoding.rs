@@ -98,4 +98,5 @@ sections! {
     84 second_name
     85 removed_control_hosts
     86 vpn
+    87 spare_secrets
 }

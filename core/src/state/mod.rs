@@ -172,12 +172,13 @@ pub struct ClusterState {
     pub(crate) databases: OrdMap<Kind, Database>,
     /// The restrictions of feature level 4.
     pub(crate) restrictions: OrdMap<Slug, Restrictions>,
-    pub(crate) replaced_secrets: site_secrets::ReplacedSecrets,
+    pub(crate) replaced_secrets: site_secrets::SiteSecrets,
     pub(crate) recovery_proofs: recovery_proofs::RecoveryProofs,
     pub(crate) dns_providers: OrdMap<HostName, ProviderProgress>,
     pub(crate) second_name: Option<crate::model::cluster::control_host::SecondName>,
     pub(crate) removed_control_hosts: imbl::OrdSet<HostName>,
     pub(crate) vpn: Vpn,
+    pub(crate) spare_secrets: site_secrets::SiteSecrets,
     /// Derived from the tables and `named_fields`.
     pub(crate) specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -250,6 +251,8 @@ impl ClusterState {
         devices: Devices;
         /// Gateways, VPN profiles and admitted networks.
         vpn: Vpn;
+        /// The digests of the secrets of spare connectors, by site.
+        spare_secrets: OrdMap<SiteId, Vec<crate::model::record::Digest>>;
         /// Problems that the leader has recorded.
         problems: RecordedProblems;
         /// The progress of each alert channel.

@@ -13,11 +13,12 @@ use crate::{
 /// Number of replaced secrets that are remembered for each site. A file can be many replacements behind.
 const REPLACED_MAX: usize = 32;
 
-/// The digests of the replaced secrets of each site, the oldest first.
-pub(super) type ReplacedSecrets = OrdMap<SiteId, Vec<Digest>>;
+/// Digests of secrets of each site, the oldest first.
+pub(super) type SiteSecrets = OrdMap<SiteId, Vec<Digest>>;
 
 impl ClusterState {
-    /// Remembers replaced secrets, and ends the invitations of a site whose secret an operator has replaced.
+    /// Remembers replaced secrets, and ends those of the spare connectors with them. Also ends the
+    /// invitations of a site whose secret an operator has replaced.
     ///
     /// # Errors
     /// A site would get a secret that was replaced.
@@ -36,11 +37,13 @@ impl ClusterState {
             let (Key::Site(id), Some(Spec::Site(old))) = (change.key, change.before) else { continue };
             let Some(Spec::Site(new)) = change.after else {
                 self.replaced_secrets.remove(id);
+                self.spare_secrets.remove(id);
                 continue;
             };
             if old.connector_secret == new.connector_secret {
                 continue;
             }
+            self.spare_secrets.remove(id);
             let mut replaced = self.replaced_secrets.get(id).cloned().unwrap_or_default();
             if new.connector_secret.as_ref().is_some_and(|secret| replaced.contains(&secret.0)) {
                 return Err(Refusal::Invalid(format!(

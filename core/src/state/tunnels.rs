@@ -8,7 +8,7 @@ use crate::{
         Object, Refusal,
         cluster::tunnels::{
             INVITATION_LIFETIME_MAX, INVITATIONS_MAX, Invitation, PROVISIONING_KEYS_MAX,
-            PROVISIONING_LIFETIME_MAX, ProvisioningKey, TunnelsChange,
+            PROVISIONING_LIFETIME_MAX, ProvisioningKey, SPARES_MAX, TunnelsChange,
         },
         record::Digest,
     },
@@ -62,6 +62,9 @@ impl ClusterState {
                 self.use_invitation(*site, *secret, *connector_secret)
             }
             TunnelsChange::RestrictionLifted { org, host } => self.lift_restriction(org, host),
+            TunnelsChange::SpareAdded { site, secret, connector_secret } => {
+                self.add_spare(*site, *secret, *connector_secret)
+            }
         }
     }
 
@@ -145,12 +148,57 @@ impl ClusterState {
     /// credentials later. A connector that did not receive the response sends the same secret again, and succeeds.
     fn use_invitation(&mut self, site: SiteId, secret: Digest, connector_secret: Digest) -> Applied {
         let former = self.sites.get(&site).ok_or(Refusal::NotFound(Object::Site(site)))?.connector_secret;
-        let invitations = self.invitations.get(&site).cloned().unwrap_or_default();
-        let invitation = invitations.into_iter().find(|invitation| invitation.secret == secret);
+        if let Some(invitation) = self.usable_invitation(site, secret, former == connector_secret)? {
+            self.change_site_secret(site, connector_secret)?;
+            self.forget_connector(site);
+            self.invitations.insert(site, vec![Invitation { used: true, ..invitation }]);
+        }
+        Ok(Some(Object::Site(site)))
+    }
+
+    fn add_spare(&mut self, site: SiteId, secret: Digest, connector_secret: Digest) -> Applied {
+        if self.usable_invitation(site, secret, self.is_spare_secret(site, connector_secret))?.is_some() {
+            self.check_new_spare(site)?;
+            self.spare_secrets.entry(site).or_default().push(connector_secret);
+            for invitation in self.invitations.get_mut(&site).into_iter().flatten() {
+                invitation.used |= invitation.secret == secret;
+            }
+        }
+        Ok(Some(Object::Site(site)))
+    }
+
+    /// Checks that a site can get another spare connector.
+    ///
+    /// # Errors
+    /// It has too many.
+    pub fn check_new_spare(&self, site: SiteId) -> Result<(), Refusal> {
+        if self.spare_secrets.get(&site).is_some_and(|spares| spares.len() >= SPARES_MAX) {
+            return Err(Refusal::Invalid(format!(
+                "the site has reached the limit of {SPARES_MAX} spare connectors: an invitation without --spare replaces all of them"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns whether a spare connector of the site has the secret with this digest.
+    #[must_use]
+    pub fn is_spare_secret(&self, site: SiteId, digest: Digest) -> bool {
+        self.spare_secrets.get(&site).is_some_and(|spares| spares.contains(&digest))
+    }
+
+    /// Returns none if a connector repeats its request.
+    fn usable_invitation(
+        &self,
+        site: SiteId,
+        secret: Digest,
+        is_repeated: bool,
+    ) -> Result<Option<Invitation>, Refusal> {
+        let invitation =
+            self.invitations.get(&site).into_iter().flatten().find(|invitation| invitation.secret == secret);
         let invalid = |why: &str| Refusal::Invalid(format!("this invitation {why}"));
         let invitation = invitation.ok_or_else(|| invalid("is not valid"))?;
-        if former == connector_secret {
-            return Ok(Some(Object::Site(site)));
+        if is_repeated {
+            return Ok(None);
         }
         if invitation.used {
             return Err(invalid("has been used by another connector"));
@@ -158,10 +206,7 @@ impl ClusterState {
         if invitation.expires_at < self.time {
             return Err(invalid(&format!("expired at {}", invitation.expires_at)));
         }
-        self.change_site_secret(site, connector_secret)?;
-        self.forget_connector(site);
-        self.invitations.insert(site, vec![Invitation { used: true, ..invitation }]);
-        Ok(Some(Object::Site(site)))
+        Ok(Some(invitation.clone()))
     }
 
     /// Removes the WireGuard key of a site with a new secret, because its connector could ignore the end of its control socket.

@@ -168,6 +168,17 @@ fn only_the_profile_of_a_listed_person_opens_a_private_port() {
         let result = check_access(&policy.for_ports(true), &request(person(user), None));
         assert_eq!(matches!(result.access, Access::Allow(_)), expected, "{user}: {policy:?}");
     }
+    // The outer address of a tunnel gives no access.
+    let trusting = AccessPolicy { admits_networks: true, ..with(&["1 allow net 192.0.2.0/24"]) };
+    for (profile, expected) in [(None, true), (person("eve"), false)] {
+        let mut request = request(profile, None);
+        request.network.admitted_until = Some(Timestamp(9));
+        assert_eq!(matches!(check_access(&trusting, &request).access, Access::Allow(_)), expected);
+    }
+    assert!(matches!(
+        check_access(&with(&["1 allow net 192.0.2.0/24", "2 deny"]), &request(person("ada"), None)).access,
+        Access::Allow(_)
+    ));
     // At a web application, the cookie of another person overrides the profile.
     assert_eq!(
         check_access(&usual, &request(person("ada"), person("bob"))).access,

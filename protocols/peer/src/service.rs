@@ -48,11 +48,13 @@ pub enum Service {
     DnsProvider = 18,
     /// Results of checks of targets, and the record of outages.
     Checks = 19,
+    /// Packages for new hosts.
+    Packages = 20,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -72,6 +74,7 @@ impl Service {
         Self::Presence,
         Self::DnsProvider,
         Self::Checks,
+        Self::Packages,
     ];
 
     /// The service with this number.
@@ -108,13 +111,17 @@ impl Service {
             | Self::Traffic
             | Self::DnsProvider
             | Self::Checks
+            | Self::Packages
             | Self::Bus => false,
         }
     }
 
     /// Whether its requests are large and not urgent. They use the bulk lane.
     pub(crate) fn is_bulk(self) -> bool {
-        matches!(self, Self::Snapshot | Self::Relay | Self::Datagrams | Self::Traffic | Self::Checks)
+        matches!(
+            self,
+            Self::Snapshot | Self::Relay | Self::Datagrams | Self::Traffic | Self::Checks | Self::Packages
+        )
     }
 }
 

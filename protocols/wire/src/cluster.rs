@@ -420,6 +420,9 @@ pub struct CreatedToken {
     /// The whole token, for `pangolinctl join`. Shown only once: none if a node that no longer knows it responds to a
     /// repeated request.
     pub token: Option<String>,
+    /// A line for a shell that downloads the package from a node, installs it and joins. None: the node has no package.
+    #[serde(default)]
+    pub install_command: Option<String>,
     /// When it expires.
     pub expires_at: Moment,
 }

@@ -1,6 +1,6 @@
 //! Capacities of nodes, regions of sites, and keys with which connectors create sites.
 
-use pangolin_core::Slug;
+use pangolin_core::{Slug, model::cluster::inquiry::ListedPort};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -46,8 +46,27 @@ response! {
     CreatedInvitation {
         /// The text for `pangolin-connector install` and `run` at the site. It works only once.
         invitation: String,
+        /// A line for a shell that downloads the connector from a node, installs it and uses the invitation. None: the node has no package.
+        #[serde(default)]
+        install_command: Option<String>,
         /// When it expires.
         expires_at: Moment,
+    }
+
+    /// Response to `GET /site/{siteId}/containers`.
+    SiteContainers {
+        /// The TCP ports of the running containers, by name.
+        ports: Vec<ListedPort>,
+        /// Why there is no list.
+        unavailable: Option<String>,
+    }
+
+    /// Response to `POST /site/{siteId}/test`.
+    AddressTest {
+        /// Whether the address accepts TCP connections from the connector. None: it was not tested.
+        reachable: Option<bool>,
+        /// The result in words.
+        text: String,
     }
 
     /// Response to `GET /org/{orgId}/provisioning-keys`.
@@ -77,8 +96,19 @@ request! {
         region: Option<Slug>,
     }
 
+    /// Request body of `POST /site/{siteId}/test`.
+    TestAddress {
+        /// Host name or IP address, as in a target.
+        ip: String,
+        /// TCP port.
+        port: u16,
+    }
+
     /// Request body of `PUT /site/{siteId}/invitation`.
     CreateInvitation {
+        /// Add a spare connector, which waits until the current one fails. By default, the new connector replaces all others.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        spare: Option<bool>,
         /// Lifetime in seconds: a day by default, 30 days at most.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lifetime_seconds: Option<u64>,

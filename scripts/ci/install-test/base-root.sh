@@ -5,7 +5,7 @@
 #     base-root.sh [PACKAGE,... [SUITE]]     a root directory that also has these packages, and is of this Debian release
 set -euo pipefail
 
-PACKAGES=systemd-sysv,dbus,ca-certificates,sudo${1:+,$1}
+PACKAGES=systemd-sysv,dbus,ca-certificates,curl,sudo${1:+,$1}
 
 # The programs that the test installs are built on this host, and need its C library or a newer one.
 suite="$(. /etc/os-release && [[ $ID == debian ]] && echo "${VERSION_CODENAME:-}")" || true

@@ -6,7 +6,7 @@ declare -A SYSTEMD
 # Time limit of a command. The longest one, `publish`, waits for at most 10 minutes.
 COMMAND_SECONDS=660
 
-# boot HOST [ROOT]: starts it in its network namespace, with the packages in root's home directory.
+# boot HOST [ROOT]: starts it in its network namespace, with the packages in root's home directory if its name matches $WITH_PACKAGES.
 boot() {
     local host="$1" dir="$WORK/$1" starter
     local files="$dir/upper" cgroup="$WORK/cgroup/$CGROUP/$1"
@@ -17,7 +17,7 @@ boot() {
     tr -d - < /proc/sys/kernel/random/uuid > "$files/etc/machine-id"
     cp "$WORK/resolv.conf" "$files/etc/resolv.conf"
     cp "$WORK/authorities.pem" "$files/etc/ssl/certs/ca-certificates.crt"
-    cp "$PACKAGES"/*.deb "$files/root"
+    [[ ! $host =~ ${WITH_PACKAGES:-.} ]] || cp "$PACKAGES"/*.deb "$files/root"
     # Only the host's first process enters the cgroup, before the namespace of the cgroup is created.
     ip netns exec "$host" unshare --mount --uts --ipc --pid --fork --kill-child \
         bash -c 'echo 0 > "$1/cgroup.procs"; exec unshare --cgroup "${@:2}"' enter "$cgroup" \

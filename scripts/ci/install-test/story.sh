@@ -6,7 +6,7 @@ export LC_ALL=C
 NAME=wiki.lab.example.com
 FIRST_PAGE_SECONDS=300
 # Maximum number of commands at each place.
-declare -A ALLOWED=(["first host"]=2 ["each further host"]=2 ["the site"]=2 ["any node"]=1)
+declare -A ALLOWED=(["first host"]=2 ["any node"]=1)
 declare -A ADDRESSES=([n1]=192.0.2.10 [n2]=198.51.100.10 [n3]=203.0.113.10)
 
 . ./scripts/ci/install-test/network.sh
@@ -44,7 +44,20 @@ commands() {
 
 # printed COMMAND: finds this command in the output of earlier commands, and prints its arguments, one per line.
 printed() {
-    grep -hoE "$1 [^- ][^ ]*" "$WORK"/output.* | awk '!seen[$0]++ { print $NF }'
+    grep -hoE "$1 [^- ][^ ]*" "$WORK"/output.* | tr -d "'" | awk '!seen[$0]++ { print $NF }'
+}
+
+# printed_line VALUE: the line that installs a host with this token or invitation, from the output of earlier commands.
+printed_line() {
+    grep -h '^sh -fc ' "$WORK"/output.* | grep -F -- "$1" || fail "no command has printed a line for $1" >&2
+}
+
+# paste_on HOST VALUE [OPTIONS]: runs this line.
+paste_on() {
+    local line
+    line="$(printed_line "$2")"
+    echo "$line ${3:-}" > "/proc/${SYSTEMD[$1]}/root/root/pasted-line"
+    run "$1" ". ./pasted-line"
 }
 
 # run HOST COMMAND [VALUE]: replaces TOKEN or INVITATION by VALUE, and the packages by those of this test.
@@ -135,7 +148,7 @@ start_newt() {
 # publish_through_site: `publish` on n1 prints the invitation for the site, and waits until the page answers.
 publish_through_site() {
     local publish invitation
-    run_all "any node" n1 &
+    run n1 "$(commands "any node") --public" &
     publish=$!
     until invitation="$(printed "pangolin-connector install")" && [[ -n $invitation ]]; do
         if ! kill -0 "$publish" 2> /dev/null; then
@@ -144,7 +157,7 @@ publish_through_site() {
         fi
         sleep 0.1
     done
-    run_all "the site" site "$invitation"
+    paste_on site "$invitation"
     wait "$publish" || exit 1
 }
 

@@ -49,6 +49,7 @@ if [ "$*" = --remove ]; then
     [ ! -e "/usr/lib/systemd/system/$unit.service" ] || systemctl disable --now --quiet "$unit"
     xargs rm -f < "$list"
     rm -rf "/usr/share/doc/$name" "$list"
+    [ "$name" != pangolin-cluster ] || rm -rf /usr/lib/pangolin
     systemctl daemon-reload
     echo "Removed $name.${data:+ To delete its configuration and data: sudo rm -rf $data}"
     exit 0
@@ -62,7 +63,7 @@ the libraries named above, and a directory that is not mounted with noexec"
 files="$(find usr -type f | sed 's|^|/|')"
 for file in $files; do
     case "$file" in
-        /usr/bin/*) mode=755 ;;
+        /usr/bin/* | */DEBIAN/p*) mode=755 ;;
         *) mode=644 ;;
     esac
     # The rename leaves no partial file, and does not disturb a running program.
@@ -76,6 +77,7 @@ echo "$files" > "$list"
 if [ "$name" = pangolin-cluster ]; then
     systemd-sysusers pangolin.conf
     install -d -m 755 /etc/pangolin
+    sh /usr/lib/pangolin/offer.sh own || echo "warning: further nodes can't download their package from this host" >&2
 fi
 systemctl daemon-reload
 if [ "$name" = pangolin-agent ]; then

@@ -7,6 +7,10 @@ use std::{
     time::Duration,
 };
 
+use crate::serving::{
+    connectors::notes::{older_connectors, waiting_connectors},
+    packages::Packages,
+};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pangolin_api::{
@@ -82,6 +86,8 @@ const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The parts of this node that the API uses.
 #[derive(Clone)]
 pub struct ApiBackend {
+    /// The packages that it offers to new hosts.
+    pub packages: Packages,
     /// This node and its connections to the cluster.
     pub ctx: NodeContext,
     /// Encrypts secrets. None on a witness.
@@ -148,7 +154,8 @@ impl ApiBackend {
         if situation.reports().any(|(_, report)| report.traefik.is_some()) {
             notes.extend(crate::serving::traefik::withheld_certificates(&state));
         }
-        notes.extend(crate::serving::connectors::waiting::waiting_connectors(&situation));
+        notes.extend(waiting_connectors(&situation));
+        notes.extend(older_connectors(&state));
         notes.extend(dropped::warnings(&state, seen, now).into_values());
         notes.extend(location_remarks(&state, seen, now));
         // Without a delegation, a database of places would have no effect.
@@ -206,6 +213,18 @@ impl ApiBackend {
 }
 
 impl NodePort for ApiBackend {
+    fn packages(&self) -> BoxFuture<'_, Vec<pangolin_wire::Package>> {
+        Box::pin(self.packages.list())
+    }
+
+    fn install_command<'a>(
+        &'a self,
+        invitation: &'a pangolin_core::InvitationText,
+        stored: pangolin_core::model::record::Digest,
+    ) -> BoxFuture<'a, Option<String>> {
+        Box::pin(self.packages.connector_command(invitation, stored))
+    }
+
     fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, ApiFailure>> {
         Box::pin(async move {
             match self.status_from_leader().await {

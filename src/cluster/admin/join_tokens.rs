@@ -68,7 +68,8 @@ impl ApiBackend {
             .map(|token| Moment(token.expires_at))
             .ok_or_else(|| ApiFailure::not_found(&Object::Token(id)))?;
         let text = JoinTokenText { authority_pin: pin, id, secret };
-        let token = Some(Invitation::to_text(&text, &state));
-        Ok(CreatedToken { id, token, expires_at })
+        let token = Invitation::to_text(&text, &state);
+        let install_command = self.packages.node_command(&text, &token).await;
+        Ok(CreatedToken { id, token: Some(token), install_command, expires_at })
     }
 }

@@ -75,10 +75,17 @@ impl ConnectorBackend {
         invitation: &InvitationText,
         connector_secret: Digest,
     ) -> Option<(TunnelsChange, String)> {
-        let (site, secret) = (invitation.site, invitation.secret_digest());
-        let used = TunnelsChange::InvitationUsed { site, secret, connector_secret };
-        principal::knows_invitation(&self.ctx.cluster.state(), invitation)
-            .then(|| (used, "an invitation".to_owned()))
+        let (site, state) = (invitation.site, self.ctx.cluster.state());
+        let known = |secret| principal::knows_invitation(&state, site, secret).then_some(secret);
+        let change = match known(invitation.spare_digest()) {
+            Some(secret) => TunnelsChange::SpareAdded { site, secret, connector_secret },
+            None => TunnelsChange::InvitationUsed {
+                site,
+                secret: known(invitation.secret_digest())?,
+                connector_secret,
+            },
+        };
+        Some((change, "an invitation".to_owned()))
     }
 }
 
@@ -160,7 +167,9 @@ impl SiteControl for ConnectorBackend {
                 _ => None,
             };
             // Another connector with the same key might have been faster.
-            let site = site.filter(|site| site.connector_secret == connector_secret);
+            let site = site.filter(|site| {
+                site.connector_secret == connector_secret || state.is_spare_secret(site.id, connector_secret)
+            });
             let site = site.ok_or_else(|| failed("it was changed at the same moment".to_owned(), true))?;
             let issuer = state.cluster().filter(|_| invitation.is_some());
             let issuer = issuer.map(|cluster| Issuer::new(&cluster.issuer.certificate).pem);

@@ -5,4 +5,4 @@ pub mod control;
 pub mod endpoints;
 mod imported;
 pub mod moves;
-pub(crate) mod waiting;
+pub(crate) mod notes;

@@ -291,6 +291,10 @@ impl Traffic {
                 let gateway = self.0.ctx.gateway.load_full().ok_or("its gateway does not run")?;
                 Ok(TrafficReply::VpnUse(gateway.last_use(&addresses).await))
             }
+            TrafficQuery::Inquiry(site, inquiry) => {
+                let (_, control) = self.0.layers.get().ok_or("it is starting")?;
+                Ok(TrafficReply::Inquiry(control.inquire(site, inquiry).await))
+            }
             TrafficQuery::Backups => self.0.backups.summary().await.map(TrafficReply::Backups),
             TrafficQuery::JoinCheck(token) => Ok(TrafficReply::JoinCheck(self.0.ctx.join_checks.get(token))),
         }

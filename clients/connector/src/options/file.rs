@@ -30,6 +30,7 @@ pub(super) struct File {
     pub(super) status_file: Option<PathBuf>,
     pub(super) blueprint_file: Option<PathBuf>,
     pub(super) docker_socket: Option<String>,
+    pub(super) list_containers: Option<String>,
     pub(super) https_proxy: Option<Secret>,
     pub(super) no_proxy: Option<String>,
     pub(super) log_level: Option<String>,
@@ -45,7 +46,7 @@ pub(super) struct File {
 }
 
 /// The field names above, for JSON.
-const NAMES: [&str; 22] = [
+const NAMES: [&str; 23] = [
     "id",
     "secret",
     "secret_file",
@@ -63,6 +64,7 @@ const NAMES: [&str; 22] = [
     "status_file",
     "blueprint_file",
     "docker_socket",
+    "list_containers",
     "https_proxy",
     "no_proxy",
     "log_level",

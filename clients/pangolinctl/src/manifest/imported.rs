@@ -51,6 +51,7 @@ impl ImportedManifest {
 
 /// Copies the protection that an operator has added to a resource, unless the file names it. The cluster keeps middlewares.
 fn keep_protection(resource: &mut Value, current: &Value) {
+    keep_private_access(resource, current);
     for name in RESTRICTIONS {
         let Some(value) = current["access"].get(name) else { continue };
         add_missing(resource, "access", &json!({}));
@@ -77,6 +78,25 @@ fn keep_protection(resource: &mut Value, current: &Value) {
     }
 }
 
+/// An application in the VPN keeps its access and its private ports, because Pangolin's settings would open it to the internet.
+fn keep_private_access(resource: &mut Value, current: &Value) {
+    let Some(fields) = resource.as_object_mut() else { return };
+    let private = current["private_ports"].as_object();
+    let is_named = fields.contains_key("private_ports")
+        || fields.get("access").is_some_and(|access| access.get("vpn").is_some());
+    if is_named || (private.is_none() && current["access"]["vpn"] != "only") {
+        return;
+    }
+    if let Some(ports) = fields.get_mut("ports").and_then(Value::as_object_mut) {
+        ports.retain(|name, _| private.is_none_or(|private| !private.contains_key(name)));
+    }
+    fields.extend(
+        ["access", "private_ports"]
+            .into_iter()
+            .filter_map(|name| Some((name.to_owned(), current.get(name)?.clone()))),
+    );
+}
+
 fn add_missing(object: &mut Value, name: &str, value: &Value) {
     if let Value::Object(fields) = object {
         fields.entry(name).or_insert_with(|| value.clone());
@@ -86,6 +106,17 @@ fn add_missing(object: &mut Value, name: &str, value: &Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_private_application_stays_private() {
+        let access = json!({ "sign_in": { "members": true }, "vpn": "only" });
+        let mut resource = json!({ "access": "public", "ports": { "22/tcp": {}, "25/tcp": {} } });
+        keep_protection(&mut resource, &json!({ "access": access, "private_ports": { "22/tcp": {} } }));
+        assert_eq!(
+            resource,
+            json!({ "access": access, "ports": { "25/tcp": {} }, "private_ports": { "22/tcp": {} } })
+        );
+    }
 
     #[test]
     fn added_protection_stays_unless_the_file_names_it() {

@@ -46,8 +46,6 @@ const CONNECTOR_PATIENCE: Duration = Duration::from_secs(600);
 const APPLICATION_PATIENCE: Duration = Duration::from_secs(120);
 /// How long to wait for a public certificate after that. It usually takes seconds.
 const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(60);
-/// The architecture in the names of Debian packages.
-const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -283,17 +281,14 @@ async fn this_node(session: &Session) -> Result<Node, Failure> {
 
 /// Creates an invitation for the connector of a site, and prints how to use it.
 async fn invite(session: &Session, site: &Site) -> Result<CreatedInvitation, Failure> {
-    let request = CreateInvitation { lifetime_seconds: None };
+    let request = CreateInvitation { lifetime_seconds: None, spare: None };
     let answer = session.send(PutInvitation(site.site_id), &request).await?;
     let invitation: CreatedInvitation = session.parse(&answer)?;
     if !session.is_json() {
-        let (text, until) = (&invitation.invitation, print::moment(invitation.expires_at));
-        let package = concat!("pangolin-connector_", env!("CARGO_PKG_VERSION"));
         print::remark(&format!(
-            "\nThe site {} has no connector yet. On a Linux host in its network, run:\n\n  \
-             sudo apt install ./{package}_{ARCHITECTURE}.deb\n  sudo pangolin-connector install {text}\n\n\
-             The invitation works once, until {until}.\n",
-            site.nice_id
+            "\nThe site {} has no connector yet. {}\n",
+            site.nice_id,
+            crate::site::instructions(&invitation)
         ));
     }
     Ok(invitation)

@@ -21,6 +21,7 @@ mod dns_providers;
 mod domain;
 mod identity;
 mod import;
+mod inquiries;
 mod key;
 mod keyring;
 pub(crate) mod manifest;
@@ -115,6 +116,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         uptime::routes,
         visits::routes,
         tunnels::routes,
+        inquiries::routes,
         routing::routes,
         access::routes,
         access_explain::routes,

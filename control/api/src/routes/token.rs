@@ -1,4 +1,4 @@
-//! Join tokens.
+//! Join tokens, and the packages for new hosts.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -7,8 +7,9 @@ use pangolin_core::{
     model::record::{self, NodeRole},
 };
 use pangolin_wire::{
-    CreateToken, CreatedToken, LastJoinCheck, TOKEN_LIFETIME_DEFAULT, TOKEN_LIFETIME_MAX, Token, TokenList,
-    endpoints::{DeleteToken, GetJoinCheck, GetTokens, PutToken},
+    CreateToken, CreatedToken, LastJoinCheck, PackageList, TOKEN_LIFETIME_DEFAULT, TOKEN_LIFETIME_MAX, Token,
+    TokenList,
+    endpoints::{DeleteToken, GetJoinCheck, GetPackages, GetTokens, PutToken},
 };
 
 use crate::{
@@ -32,6 +33,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(list);
     routes.add(last_check);
     routes.add(revoke);
+    routes.add(list_packages);
 }
 
 async fn create(call: CallTo<PutToken>) -> Reply<PutToken> {
@@ -85,6 +87,11 @@ async fn last_check(call: CallTo<GetJoinCheck>) -> Reply<GetJoinCheck> {
         format!("last check with join token {id}"),
         LastJoinCheck { check },
     ))
+}
+
+async fn list_packages(call: CallTo<GetPackages>) -> Reply<GetPackages> {
+    let packages = call.app.node.packages().await;
+    Ok(ApiResponse::new(call.state.revision(), "packages for new hosts", PackageList { packages }))
 }
 
 async fn revoke(call: CallTo<DeleteToken>) -> Reply<DeleteToken> {

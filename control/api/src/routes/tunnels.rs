@@ -10,7 +10,7 @@ use pangolin_core::{
         },
         record::Digest,
     },
-    values::ClientId,
+    values::{ClientId, feature},
 };
 use pangolin_wire::{
     Code, CreateInvitation, CreateProvisioningKey, CreatedInvitation, CreatedProvisioningKey,
@@ -94,9 +94,14 @@ async fn set_region(call: CallTo<PostSiteRegion>) -> Reply<PostSiteRegion> {
 /// browsers repeat a form when the user reloads its result.
 async fn invite(call: CallTo<PutInvitation>) -> Reply<PutInvitation> {
     let PutInvitation(site) = call.path();
-    let CreateInvitation { lifetime_seconds } = call.body()?;
+    let CreateInvitation { lifetime_seconds, spare } = call.body()?;
     let invitation = invitation(&call.state, site)?;
-    let secret = invitation.secret_digest();
+    let secret = if spare == Some(true) {
+        check_spare(&call.state, site)?;
+        invitation.spare_digest()
+    } else {
+        invitation.secret_digest()
+    };
     let lifetime_s = lifetime_seconds.unwrap_or(LIFETIME_DEFAULT);
     let invited = TunnelsChange::ConnectorInvited { site, secret, lifetime_s };
     let request = match call.request.caller.credentials {
@@ -113,9 +118,23 @@ async fn invite(call: CallTo<PutInvitation>) -> Reply<PutInvitation> {
         }
         false => ApiFailure::not_found(&Object::Site(site)),
     })?;
-    let response =
-        CreatedInvitation { invitation: invitation.to_string(), expires_at: known.expires_at.into() };
+    let response = CreatedInvitation {
+        invitation: invitation.to_string(),
+        install_command: call.app.node.install_command(&invitation, secret).await,
+        expires_at: known.expires_at.into(),
+    };
     Ok(ApiResponse::new(changed.revision, format!("invitation for site {site} created"), response))
+}
+
+fn check_spare(state: &ClusterState, site: SiteId) -> Result<(), ApiFailure> {
+    let refuse = |reason| Err(ApiFailure::new(Code::Conflict, reason).field("spare"));
+    if state.feature_level() < feature::FIFTH {
+        return refuse("spare connectors need version 0.5 on all nodes: finish the upgrade first");
+    }
+    if !state.connectors().contains_key(&site) {
+        return refuse("the site has no connector yet: invite the first one without --spare");
+    }
+    Ok(state.check_new_spare(site)?)
 }
 
 /// Creates an invitation with the control host of the cluster, and nodes in service.

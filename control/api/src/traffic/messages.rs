@@ -7,6 +7,7 @@ use std::{
     ops::Range,
 };
 
+use pangolin_core::model::cluster::inquiry::{Inquiry, InquiryResult};
 use pangolin_core::{
     ResourceId, SiteId, Timestamp, TokenId,
     access::preview::{AccessChange, Tally},
@@ -43,6 +44,8 @@ pub enum TrafficQuery {
     Preview(Vec<AccessChange>, Timestamp),
     /// Return the last use of the VPN profiles with these addresses.
     VpnUse(Vec<Ipv4Addr>),
+    /// Ask the connector of a site.
+    Inquiry(SiteId, Inquiry),
 }
 
 /// The response to the [`TrafficQuery`] with the same name.
@@ -66,6 +69,8 @@ pub enum TrafficReply {
     Preview(BTreeMap<ResourceId, Tally>, Timestamp),
     /// When each profile was used since the start of the gateway, and from where.
     VpnUse(BTreeMap<Ipv4Addr, (Timestamp, SocketAddr)>),
+    /// None: the connector has no control socket at this node.
+    Inquiry(Option<InquiryResult>),
 }
 
 /// Conditions for visits. All of them must hold.

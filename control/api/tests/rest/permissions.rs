@@ -38,7 +38,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, 403, OK, 403, 404, 404, 404, 401],
         "PutSite PostSite DeleteSite PostSiteSecret PostSiteRegion PutInvitation PutProvisioningKey DeleteProvisioningKey
         PutDomain DeleteDomain PutResource PostResource PostResourceRename DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
-        PostMaintenance PostAccessPreview PutMember DeleteMember
+        PostMaintenance PostAccessPreview GetSiteContainers PostSiteTest PutMember DeleteMember
         PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
         PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
         PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
@@ -60,7 +60,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetUser GetUserSessions GetIdentityProviders GetMailServer GetRegions GetTransferKeys GetIssuers GetPostgres
         GetUpgradeNotes GetDnsProviders GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
         GetValkey GetWhatIf GetAlertChannels GetAccountLinks GetDevices GetVpn GetVpnProfiles GetUserDevices GetRequestRetention
-        GetControlAliases GetControlHost
+        GetControlAliases GetControlHost GetPackages
         GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover",
     ),
     (

@@ -323,7 +323,12 @@ impl NodePort for OneNode {
             let body = Body::TokenCreated(Box::new(token));
             let proposal = Proposal { request: Some(request), cause, fence: Fence::None, body };
             self.cluster.propose(proposal).await?.outcome.into_result()?;
-            Ok(CreatedToken { id, token: Some(format!("token-{id}")), expires_at: expires_at.into() })
+            Ok(CreatedToken {
+                id,
+                install_command: None,
+                token: Some(format!("token-{id}")),
+                expires_at: expires_at.into(),
+            })
         })
     }
 

@@ -103,7 +103,10 @@ async fn invitations_contain_the_address_of_the_cluster() {
     assert!(last.is_issuer(issuer) && last.site == site && last.port == 8443, "{last:?}");
     assert_eq!(last.control_host.as_str(), "control.lab.example.com");
     // Only the newest invitations are valid.
-    let known: Vec<bool> = invitations.iter().map(|one| principal::knows_invitation(&state, one)).collect();
+    let known: Vec<bool> = invitations
+        .iter()
+        .map(|one| principal::knows_invitation(&state, one.site, one.secret_digest()))
+        .collect();
     assert!(!known[0] && known[1..].iter().all(|known| *known), "{known:?}");
     for (path, body, code, text) in [
         (&*path, r#"{"lifetimeSeconds":0}"#, Code::Invalid, "1 to 2592000 seconds"),

@@ -18,7 +18,7 @@ pub(super) use field::Field;
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
 use pangolin_wire::{
-    AccessPreview, Failure,
+    AccessPreview, AddressTest, Failure,
     endpoints::{Declaration, Endpoint},
 };
 use serde::Serialize;
@@ -63,6 +63,7 @@ pub(super) struct ChangeForm {
     notice: String,
     action: Option<Action>,
     question: Option<Question>,
+    test: Option<FromValues<AddressTest>>,
     effects: Option<FromValues<AccessPreview>>,
     command: Option<Box<dyn Fn(CommandLine) -> CommandLine + Send + Sync>>,
     file: Option<FromValues<String>>,
@@ -93,6 +94,7 @@ impl ChangeForm {
             notice: "Saved".to_owned(),
             action: None,
             question: None,
+            test: None,
             effects: None,
             command: None,
             file: None,
@@ -164,6 +166,14 @@ impl ChangeForm {
     /// Asks before the change if the function returns a warning for the values of the fields.
     pub(super) fn question(self, ask: impl Fn(&Value) -> Option<String> + Send + Sync + 'static) -> Self {
         Self { question: Some(Box::new(ask)), ..self }
+    }
+
+    /// Tests an address on request, and before the change. After a failed test, the user can still make the change.
+    pub(super) fn test<F: Future<Output = Result<AddressTest, Failure>> + Send + 'static>(
+        self,
+        test: impl Fn(PageContext, Value) -> F + Send + Sync + 'static,
+    ) -> Self {
+        Self { test: Some(Box::new(move |ctx, body| Box::pin(test(ctx, body)))), ..self }
     }
 
     /// Shows whom the change would have refused or admitted: on request, and before it is saved if there is anyone.

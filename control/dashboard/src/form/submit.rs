@@ -46,6 +46,8 @@ pub(super) const ANSWERED: &str = "_answered";
 pub(super) const EFFECTS: &str = "_effects";
 /// Hidden field: a digest of the values whose effects the user has seen.
 pub(super) const EFFECTS_SEEN: &str = "_effects_seen";
+/// The button that tests an address instead of making the change.
+pub(super) const TEST: &str = "_test";
 pub(super) const CONFIRMATION: &str = "_confirmation";
 
 /// What follows a change.
@@ -132,6 +134,14 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
     let mut attempt =
         Attempt { values: Some(&values), status: StatusCode::BAD_REQUEST, ..Attempt::default() };
     let (body, errors) = form.read(&values);
+    if let Some(test) = form.test.as_ref().filter(|_| !values.bytes(TEST).is_empty()) {
+        return Ok(match test(ctx.clone(), body).await {
+            Ok(test) => {
+                form.show_attempt(ctx, &Attempt { test: Some(test), status: StatusCode::OK, ..attempt })
+            }
+            Err(failure) => form.show_failure(ctx, attempt, failure),
+        });
+    }
     let is_preview = !values.bytes(PREVIEW).is_empty();
     attempt.errors = errors;
     if is_preview {
@@ -152,7 +162,10 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
     if values.text(SEEN) != form.seen() {
         return Ok(form.show_conflict(ctx, &values));
     }
-    let question = form.question.as_ref().and_then(|ask| ask(&body));
+    let question = match form.question.as_ref().and_then(|ask| ask(&body)) {
+        None => form.failed_test(ctx, &values, &body).await,
+        question => question,
+    };
     let effects = match form.unseen_effects(ctx, &values, &body).await {
         Ok(effects) => effects,
         Err(failure) => return Ok(form.show_failure(ctx, attempt, failure)),
@@ -202,6 +215,20 @@ impl ChangeForm {
         self.show_attempt(ctx, &attempt)
     }
 
+    /// A page never contains a secret, so the user would have to type it again after a question.
+    fn has_secret(&self, values: &Values) -> bool {
+        self.fields.iter().any(|field| field.is_confidential() && field.differs(values))
+    }
+
+    /// Returns the question after a failed test. It is asked only once.
+    async fn failed_test(&self, ctx: &PageContext, values: &Values, body: &Value) -> Option<String> {
+        let test =
+            self.test.as_ref().filter(|_| values.bytes(ANSWERED).is_empty() && !self.has_secret(values))?;
+        let failed =
+            test(ctx.clone(), body.clone()).await.ok().filter(|test| test.reachable == Some(false))?;
+        Some(format!("{} Start the application, or correct its address.", text::sentence(&failed.text)))
+    }
+
     /// Returns the effects that the user must see now, and the digest of the values.
     async fn unseen_effects(
         &self,
@@ -210,8 +237,7 @@ impl ChangeForm {
         body: &Value,
     ) -> Result<Option<(AccessPreview, String)>, Failure> {
         let Some(find) = &self.effects else { return Ok(None) };
-        // A page never contains a secret, so the user would have to type it again.
-        let has_secret = self.fields.iter().any(|field| field.is_confidential() && field.differs(values));
+        let has_secret = self.has_secret(values);
         let digest = if has_secret { String::new() } else { digest(body) };
         if !values.bytes(EFFECTS).is_empty() {
             return Ok(Some((find(ctx.clone(), body.clone()).await?, digest)));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use http::StatusCode;
 use maud::{Markup, html};
 use pangolin_web::accounts::Factors;
-use pangolin_wire::{AccessPreview, Code, Failure, endpoints::Permission};
+use pangolin_wire::{AccessPreview, AddressTest, Code, Failure, endpoints::Permission};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -13,7 +13,7 @@ use super::{
     ChangeForm, Field, Values,
     field::{Input, text_of},
     second_factor,
-    submit::{AGAIN, ANSWERED, CONFIRMATION, EFFECTS, EFFECTS_SEEN, PREVIEW, REQUEST, SEEN},
+    submit::{AGAIN, ANSWERED, CONFIRMATION, EFFECTS, EFFECTS_SEEN, PREVIEW, REQUEST, SEEN, TEST},
 };
 use crate::{
     components::{access_preview, copy, crumbs, section, with_code},
@@ -38,6 +38,7 @@ pub(super) struct Attempt<'a> {
     pub(super) equivalents: Option<Equivalents>,
     /// A consequence that the user must accept.
     pub(super) question: Option<String>,
+    pub(super) test: Option<AddressTest>,
     /// The effects on visitors, and the digest of the values that have them.
     pub(super) effects: Option<(AccessPreview, String)>,
 }
@@ -149,6 +150,9 @@ impl ChangeForm {
                     p.note.bad role="alert" tabindex="-1" autofocus { b { "Nothing was saved yet. " } (with_code(question)) }
                     input type="hidden" name=(ANSWERED) value=(question);
                 }
+                @if let Some(test) = &attempt.test {
+                    p.note.bad[test.reachable == Some(false)] role="status" tabindex="-1" autofocus { (text::sentence(&test.text)) }
+                }
                 @if let Some((effects, digest)) = &attempt.effects {
                     #effects role="status" tabindex="-1" autofocus[attempt.question.is_none()] { (access_preview(effects)) }
                     input type="hidden" name=(EFFECTS_SEEN) value=(digest);
@@ -160,6 +164,7 @@ impl ChangeForm {
                     button.primary[!is_embedded].danger[self.is_dangerous || attempt.question.is_some()] disabled[!self.is_allowed(ctx)] {
                         (self.button) @if attempt.question.is_some() { " anyway" }
                     }
+                    @if self.test.is_some() { button name=(TEST) value="1" formnovalidate { "Test the address" } }
                     @if self.effects.is_some() { button name=(EFFECTS) value="1" { "Preview" } }
                     @if !is_embedded { a.button href=(self.back()) { "Cancel" } }
                     button.plain name=(PREVIEW) value="1" formnovalidate { "Show as command" @if self.file.is_some() { " and file" } }

@@ -61,6 +61,12 @@ impl InvitationText {
         sha256(&self.secret)
     }
 
+    /// Returns what the cluster stores instead if the invitation is for a spare connector. So its holder can't choose its kind.
+    #[must_use]
+    pub fn spare_digest(&self) -> Digest {
+        sha256(&[b"spare".as_slice(), &self.secret].concat())
+    }
+
     /// Returns whether this is the certificate of the internal issuer in the invitation.
     #[must_use]
     pub fn is_issuer(&self, certificate: &[u8]) -> bool {

@@ -2,6 +2,7 @@
 
 pub mod agreement;
 pub mod control_host;
+pub mod inquiry;
 pub mod invitation;
 pub mod keyring;
 pub mod node_authority;

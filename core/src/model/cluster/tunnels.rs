@@ -21,6 +21,8 @@ pub const PROVISIONING_KEYS_MAX: usize = 1000;
 pub const PROVISIONING_LIFETIME_MAX: u64 = 10 * 365 * 86_400;
 /// Maximum number of invitations per site. A new one replaces the oldest.
 pub const INVITATIONS_MAX: usize = 8;
+/// Maximum number of spare connectors per site. A node accepts four control sockets of a site.
+pub const SPARES_MAX: usize = 3;
 /// Maximum lifetime of an invitation, in seconds: 30 days.
 pub const INVITATION_LIFETIME_MAX: u64 = 30 * 86_400;
 
@@ -81,7 +83,7 @@ pub struct ProvisioningKey {
     pub created_at: Timestamp,
 }
 
-/// Allows one connector to get credentials for a site. They replace the previous ones.
+/// Allows one connector to get credentials for a site. They replace the previous ones, unless it is a spare.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     /// SHA-256 of the secret in the invitation.
@@ -183,6 +185,15 @@ pub enum TunnelsChange {
         /// The name.
         host: crate::values::HostName,
     },
+    /// A spare connector has used its invitation. The other connectors of the site keep their secrets.
+    SpareAdded {
+        /// The site.
+        site: SiteId,
+        /// The invitation's [`spare_digest`](super::invitation::InvitationText::spare_digest).
+        secret: Digest,
+        /// SHA-256 of the connector's secret.
+        connector_secret: Digest,
+    },
 }
 
 impl TunnelsChange {
@@ -198,6 +209,7 @@ impl TunnelsChange {
             Self::ConnectorInvited { .. } => "ConnectorInvited",
             Self::InvitationUsed { .. } => "InvitationUsed",
             Self::RestrictionLifted { .. } => "RestrictionLifted",
+            Self::SpareAdded { .. } => "SpareAdded",
         }
     }
 
@@ -207,6 +219,7 @@ impl TunnelsChange {
         match self {
             Self::ConnectorInvited { .. } | Self::InvitationUsed { .. } => feature::SECOND,
             Self::RestrictionLifted { .. } => feature::FOURTH,
+            Self::SpareAdded { .. } => feature::FIFTH,
             _ => feature::FIRST,
         }
     }

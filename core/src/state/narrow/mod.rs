@@ -192,7 +192,7 @@ fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId)
         // Everyone has access, so any list of people is narrower.
         return;
     }
-    if now.vpn != VpnAccess::Also {
+    if access.vpn != VpnAccess::Only && now.vpn != VpnAccess::Also {
         access.vpn = now.vpn;
     }
     access.admit_seconds = access.admit_seconds.min(now.admit_seconds);

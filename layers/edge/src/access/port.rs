@@ -23,6 +23,8 @@ use crate::{SessionState, context::EdgeContext, request_log::Trace, snapshot::Po
 /// Without any change, flows are checked at multiples of this time, for rules about times and for the grace time.
 const RECHECK_MS: u64 = 5000;
 const TOO_MANY: &str = "too many connections";
+const UNPROVED_ADDRESS: Reason =
+    Reason::Because("the port allows only some addresses, and the VPN proves none");
 const OTHER_ADDRESS: Reason = Reason::Because("the port does not allow this address");
 
 /// A client that has access to a port, and counts for its limits.
@@ -45,6 +47,10 @@ fn check(
     let is_allowed = rules.admits(client) && !(port.admits_networks && rules.allow.is_empty());
     let mut network = NetworkFacts::default();
     let until = match (is_allowed, port.is_private) {
+        // A device can forge the source of its WireGuard packets.
+        (_, false) if profile.is_some() && (port.admits_networks || !rules.allow.is_empty()) => {
+            return Err(UNPROVED_ADDRESS);
+        }
         (true, false) => return Ok(Timestamp(u64::MAX)),
         (true, true) => {
             network.profile = profile.map(SessionState::to_fact);

@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pangolin_core::model::cluster::inquiry::{Inquiry, InquiryResult};
 use pangolin_core::{
     NodeId, SiteId, TargetId,
     model::observation::{Attachment, ConnectorSeen, TargetHealth},
@@ -27,8 +28,10 @@ const COMMANDS_MAX: usize = 8;
 pub const STOPPED_LIFETIME: Duration = Duration::from_secs(10);
 
 /// A command to a socket from outside its loop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) enum SocketCommand {
+    /// Ask the connector, if it has the tunnels, and send the result here.
+    Inquire(Inquiry, mpsc::Sender<InquiryResult>),
     /// Close the socket for this reason.
     Close(CloseReason),
     /// Move the tunnel to this node.
@@ -170,11 +173,17 @@ impl AttachedSockets {
     }
 
     /// Sends a command to all sockets of a site. Returns whether any socket accepted it.
-    pub(super) fn send_command(&self, site: SiteId, command: SocketCommand) -> bool {
+    pub(super) fn send_command(&self, site: SiteId, command: &SocketCommand) -> bool {
         let sockets = self.sockets.lock();
-        let accepted =
-            sockets.of(site).filter(|(_, entry)| entry.open && entry.commands.try_send(command).is_ok());
+        let accepted = sockets
+            .of(site)
+            .filter(|(_, entry)| entry.open && entry.commands.try_send(command.clone()).is_ok());
         accepted.count() > 0
+    }
+
+    /// Whether the queues of a site's sockets are less than half full, so that an inquiry displaces no other command.
+    pub(super) fn has_room(&self, site: SiteId) -> bool {
+        self.sockets.lock().of(site).all(|(_, entry)| entry.commands.capacity() > COMMANDS_MAX / 2)
     }
 
     /// Rejects new sockets and closes the existing ones.
@@ -356,7 +365,7 @@ mod tests {
         let attached = AttachedSockets::new();
         let mut guards: Vec<_> = (0..SITE_SOCKETS_MAX).map(|_| attached.admit(SITE, HERE).unwrap()).collect();
         let _newest = attached.admit(SITE, HERE).unwrap();
-        assert_eq!(guards[0].1.try_recv(), Ok(SocketCommand::Close(CloseReason::Superseded)));
+        assert!(matches!(guards[0].1.try_recv(), Ok(SocketCommand::Close(CloseReason::Superseded))));
         assert!(guards[1].1.try_recv().is_err());
     }
 
@@ -375,7 +384,7 @@ mod tests {
         assert_eq!(connectors.borrow()[&SITE], [seen(true), seen(false)]);
         let _more: Vec<_> = (2..=SITE_SOCKETS_MAX).map(|_| attached.admit(SITE, HERE).unwrap()).collect();
         assert!(commands.try_recv().is_err());
-        assert_eq!(second_commands.try_recv(), Ok(SocketCommand::Close(CloseReason::Superseded)));
+        assert!(matches!(second_commands.try_recv(), Ok(SocketCommand::Close(CloseReason::Superseded))));
         first.connector_stopped();
         assert!(sites.borrow().is_empty() && attached.stopped_connectors().borrow().contains_key(&SITE));
         assert_eq!(connectors.borrow()[&SITE], [seen(false)]);
@@ -386,7 +395,7 @@ mod tests {
         let attached = AttachedSockets::new();
         let (_guard, mut commands) = attached.admit(SITE, HERE).unwrap();
         attached.drain();
-        assert_eq!(commands.try_recv(), Ok(SocketCommand::Close(CloseReason::Draining)));
+        assert!(matches!(commands.try_recv(), Ok(SocketCommand::Close(CloseReason::Draining))));
         assert_eq!(attached.admit(SITE, HERE).err(), Some(NotAdmitted::Draining));
     }
 }

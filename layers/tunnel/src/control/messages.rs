@@ -8,6 +8,7 @@
 use std::{collections::BTreeMap, io::Read};
 
 use flate2::read::GzDecoder;
+use pangolin_core::model::cluster::inquiry::{Inquiry, InquiryResult};
 use pangolin_core::{edit::blueprint::Container, model::record::TunnelKey};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -87,6 +88,9 @@ pub enum FromConnector {
     /// Reports changed latencies to the nodes.
     #[serde(rename = "pangolin/distances")]
     Distances(Distances),
+    /// The result of the inquiry with this number.
+    #[serde(rename = "pangolin/inquiry/result")]
+    InquiryResult(u64, InquiryResult),
 }
 
 /// A message from a node.
@@ -148,6 +152,9 @@ pub enum FromNode {
     /// The name and all addresses of the cluster. Only for `pangolin-connector`.
     #[serde(rename = "pangolin/addresses")]
     Addresses(super::ClusterAddresses),
+    /// An inquiry and its number. Only for `pangolin-connector`.
+    #[serde(rename = "pangolin/inquiry")]
+    Inquiry(u64, Inquiry),
 }
 
 /// `newt/ping/request`.
@@ -175,6 +182,9 @@ pub struct Register {
     /// The connector is `pangolin-connector`. It applies every `sync` and supports TCP health checks.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub of_cluster: bool,
+    /// The connector responds to inquiries.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub inquiries: bool,
     /// The connector has no tunnels. If the site has live ones, they belong to another connector.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub without_tunnels: bool,
@@ -511,6 +521,7 @@ impl ProtocolMessage for FromConnector {
         "pangolin/unreadable",
         "newt/disconnecting",
         "pangolin/distances",
+        "pangolin/inquiry/result",
     ];
 }
 
@@ -535,6 +546,7 @@ impl ProtocolMessage for FromNode {
         "pangolin/refused",
         "pangolin/connectors",
         "pangolin/addresses",
+        "pangolin/inquiry",
     ];
 }
 
@@ -723,6 +735,7 @@ mod tests {
             FromNode::Refused(Refused::default()),
             FromNode::Connectors(ConnectorList { connectors: vec![ConnectorAddress::default()] }),
             FromNode::Addresses(crate::control::ClusterAddresses::default()),
+            FromNode::Inquiry(1, Inquiry::Connect("wiki".to_owned(), 80)),
         ];
         assert_eq!(all.len(), FromNode::TYPES.len());
         for message in all {

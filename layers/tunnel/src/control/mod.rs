@@ -15,6 +15,7 @@ mod attached;
 mod blueprints;
 mod config;
 mod history;
+mod inquiries;
 pub mod messages;
 mod over_tls;
 mod plan_wakers;

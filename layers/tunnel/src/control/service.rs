@@ -14,6 +14,7 @@ use http_body::Body;
 use http_body_util::{BodyExt as _, Empty, Full, Limited, combinators::BoxBody};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use pangolin_core::model::cluster::inquiry::{Inquiry, InquiryResult};
 use pangolin_core::{
     NodeId, SiteId, TargetId,
     model::{
@@ -61,6 +62,8 @@ const BODY_MAX: usize = 4 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between the response and the start of the WebSocket.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for the result of an inquiry. The connector tries for 2 s, and other nodes wait for 3 s.
+const INQUIRY_TIMEOUT: Duration = Duration::from_millis(2600);
 /// Time for closing the sockets when the node drains.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -280,7 +283,19 @@ impl ControlService {
     /// must already have the WireGuard peer. Multi-homed connectors are not affected, nor is one that already has its
     /// tunnel there. Returns whether the site has a control socket here.
     pub fn move_to(&self, site: SiteId, node: NodeId) -> bool {
-        self.attached.send_command(site, SocketCommand::MoveTo(node))
+        self.attached.send_command(site, &SocketCommand::MoveTo(node))
+    }
+
+    /// Asks the connector that has the tunnels of a site. None: it has no control socket here.
+    pub async fn inquire(&self, site: SiteId, inquiry: Inquiry) -> Option<InquiryResult> {
+        let (sender, mut results) = tokio::sync::mpsc::channel(1);
+        let busy =
+            || Some(InquiryResult::Unavailable("the connector is busy, or does not respond".to_owned()));
+        if !self.attached.has_room(site) {
+            return busy();
+        }
+        self.attached.send_command(site, &SocketCommand::Inquire(inquiry, sender));
+        timeout(INQUIRY_TIMEOUT, results.recv()).await.unwrap_or_else(|_| busy())
     }
 
     /// Rejects new sockets and closes the existing ones, so that the connectors use another node. Their tunnels stay

@@ -268,7 +268,10 @@ impl Session {
             Event::Received(FromConnector::HealthStatus(status), _) => self.update_health(site, &status),
             // `socket` passes them to the node.
             Event::Received(
-                FromConnector::Blueprint(_) | FromConnector::Containers(_) | FromConnector::Unreadable(_),
+                FromConnector::Blueprint(_)
+                | FromConnector::Containers(_)
+                | FromConnector::Unreadable(_)
+                | FromConnector::InquiryResult(..),
                 _,
             ) => Vec::new(),
             // The message has the current version, so the changes of this version must arrive first.

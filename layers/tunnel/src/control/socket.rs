@@ -24,6 +24,7 @@ use super::{
     attached::{CloseReason, SocketCommand, SocketGuard},
     blueprints::{Blueprints, NOT_ALLOWED},
     history::History,
+    inquiries::Inquiries,
     messages::{
         BlueprintResult, CONNECTOR_FRAME_MAX, FromConnector, FromNode, MessageError, NODE_MESSAGE_MAX,
         Nothing, Received, decode, decode_gzip, encode,
@@ -83,6 +84,7 @@ pub(super) struct Socket<S> {
     /// The addresses that were last sent to the connector.
     addresses: Option<ClusterAddresses>,
     blueprints: Blueprints,
+    inquiries: Inquiries,
     commit: Option<Commit>,
     last_received: Instant,
     rate_window: (Instant, u32),
@@ -143,6 +145,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             newt_endpoint: NewtEndpoint::new(remote),
             addresses: None,
             blueprints: Blueprints::new(),
+            inquiries: Inquiries::default(),
             commit: None,
             last_received: start,
             rate_window: (start, 0),
@@ -202,6 +205,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                     CloseCode::Policy,
                     "the site has too many control sockets; the oldest one is closed",
                 )),
+                Wake::SocketCommand(Some(SocketCommand::Inquire(inquiry, results))) => {
+                    match self
+                        .session
+                        .is_active()
+                        .then(|| self.inquiries.start(inquiry, results, Instant::now()))
+                        .flatten()
+                    {
+                        Some(message) => self.step(Event::Send(Box::new(message))).await,
+                        None => Ok(()),
+                    }
+                }
                 Wake::SocketCommand(None) => Err(End::new(CloseCode::Away, "the node stops")),
                 Wake::Published(result) => {
                     self.step(Event::Send(Box::new(FromNode::BlueprintResult(result)))).await
@@ -299,7 +313,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 self.blueprints.set_containers(list.containers.unwrap_or_default());
                 Ok(())
             }
-            Ok(Received::Known(message, version)) => self.step(Event::Received(message, version)).await,
+            Ok(Received::Known(FromConnector::InquiryResult(number, result), _)) => {
+                self.inquiries.finish(number, result, Instant::now());
+                Ok(())
+            }
+            Ok(Received::Known(message, version)) => {
+                if let FromConnector::Register(register) = &message {
+                    self.inquiries.is_supported = register.inquiries;
+                }
+                self.step(Event::Received(message, version)).await
+            }
             Ok(Received::Unknown(kind)) => {
                 tracing::trace!(site = %self.site, kind, "message ignored");
                 Ok(())

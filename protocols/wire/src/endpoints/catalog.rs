@@ -4,12 +4,13 @@ use pangolin_core::{DomainId, ResourceId, SiteId, Slug, TargetId};
 
 use super::{PageQuery, SiteSecretQuery, declaration::endpoints};
 use crate::{
-    ChangeSiteSecret, ClosePort, CreateDomain, CreateInvitation, CreateOrg, CreateProvisioningKey,
-    CreateResource, CreateSite, CreateTarget, CreatedInvitation, CreatedProvisioningKey, CreatedSite, Domain,
-    DomainList, OpenPort, Org, OrgLimits, OrgList, Port, PortList, ProvisioningKey, ProvisioningKeyList,
-    RemoveRedirect, Resource, ResourceList, SetAnswers, SetBalancing, SetHeaders, SetLocal, SetOrgLimits,
-    SetRedirect, SetShare, SetSiteRegion, Site, SiteList, Target, TargetList, UpdateOrg, UpdatePort,
-    UpdateResource, UpdateSite, UpdateTarget,
+    AddressTest, ChangeSiteSecret, ClosePort, CreateDomain, CreateInvitation, CreateOrg,
+    CreateProvisioningKey, CreateResource, CreateSite, CreateTarget, CreatedInvitation,
+    CreatedProvisioningKey, CreatedSite, Domain, DomainList, OpenPort, Org, OrgLimits, OrgList, Port,
+    PortList, ProvisioningKey, ProvisioningKeyList, RemoveRedirect, Resource, ResourceList, SetAnswers,
+    SetBalancing, SetHeaders, SetLocal, SetOrgLimits, SetRedirect, SetShare, SetSiteRegion, Site,
+    SiteContainers, SiteList, Target, TargetList, TestAddress, UpdateOrg, UpdatePort, UpdateResource,
+    UpdateSite, UpdateTarget,
 };
 
 endpoints! {
@@ -58,6 +59,12 @@ endpoints! {
         permission: Owner, body: CreateInvitation, response: 201 CreatedInvitation, optional_body: true,
         recent_sign_in: true
     }
+    /// List the containers next to the connector of a site, if its owner allows that.
+    GetSiteContainers(site: SiteId) = GET "/site/{siteId}/containers"
+        { permission: Owner, response: 200 SiteContainers, confidential_response: true }
+    /// Test whether the connector of a site can open a TCP connection to an address.
+    PostSiteTest(site: SiteId) = POST "/site/{siteId}/test"
+        { permission: Owner, body: TestAddress, response: 200 AddressTest, waits_for_postgres: false }
     /// Create a key with which connectors create their own sites.
     PutProvisioningKey(org: Slug) = PUT "/org/{orgId}/provisioning-key"
         { permission: Owner, body: CreateProvisioningKey, response: 201 CreatedProvisioningKey, recent_sign_in: true }

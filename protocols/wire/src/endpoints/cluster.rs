@@ -7,10 +7,10 @@ use crate::{
     Autopilot, Backup, BackupList, BackupSummaryList, ChangeRecoveryKey, ChangedRecoveryKey, ClusterStatus,
     ControlHostEffects, ControlHostNames, CreateToken, CreatedToken, Disband, EventPage, Explanation, Health,
     Issuer, JournalPage, KeyringEscrow, KeyringStatus, LastJoinCheck, Leave, Node, NodeConditionList,
-    NodeList, ProxyList, PublishService, PublishedService, RemoveControlHost, RemoveProxy, ReplaceNode,
-    RestoreCatalog, RestoredCatalog, RevertedChanges, SetCapacity, SetControlHost, Settings, TokenList,
-    TransferLeader, TransferredLeader, TrustProxy, UndoChange, UpdateAutopilot, UpdateNode, UpgradeAction,
-    UpgradeNotes, VerifiedBackups,
+    NodeList, PackageList, ProxyList, PublishService, PublishedService, RemoveControlHost, RemoveProxy,
+    ReplaceNode, RestoreCatalog, RestoredCatalog, RevertedChanges, SetCapacity, SetControlHost, Settings,
+    TokenList, TransferLeader, TransferredLeader, TrustProxy, UndoChange, UpdateAutopilot, UpdateNode,
+    UpgradeAction, UpgradeNotes, VerifiedBackups,
 };
 
 endpoints! {
@@ -69,6 +69,8 @@ endpoints! {
     /// Get what the nodes have found when a host with this join token checked its ports.
     GetJoinCheck(token: TokenId) = GET "/cluster/token/{tokenId}/check"
         { permission: Administrator, response: 200 LastJoinCheck }
+    /// List the packages that this node offers to new hosts. Only root on a node can add one.
+    GetPackages = GET "/cluster/packages" { permission: Administrator, response: 200 PackageList }
     /// Revoke a join token.
     DeleteToken(token: TokenId) = DELETE "/cluster/token/{tokenId}"
         { permission: Administrator, response: 200 (), waits_for_postgres: false }

@@ -4,10 +4,11 @@
 
 # Time from `publish` to a page that browsers trust.
 FIRST_PAGE_SECONDS=60
+export WITH_PACKAGES=n1
 
 # publish HOST: publishes the application as $NAME.
 publish() {
-    run "$1" "$(commands "any node" | sed "s/wiki.lab.example.com/$NAME/")"
+    run "$1" "$(commands "any node" | sed "s/wiki.lab.example.com/$NAME/") --public"
 }
 
 # finalised: the number of orders for $NAME that the authority has finalised.
@@ -36,8 +37,8 @@ one_node="$(seconds_since "$BEGAN")"
 echo "One node: the visitor gets a trusted page $one_node s after publish."
 
 mapfile -t tokens < <(printed "pangolinctl join")
-run_all "each further host" n2 "${tokens[0]}"
-run_all "each further host" n3 "${tokens[1]}"
+paste_on n2 "${tokens[0]}"
+paste_on n3 "${tokens[1]}"
 ! printed_records | grep -E ' IN NS n[23]' || fail "join printed a delegation, although A records are in use"
 enter_records < <(printed_records | grep -E '^(\*\.)?lab\.example\.com\. [0-9]+ IN A ')
 wait_on n2 "pangolinctl dns check lab.example.com 2>&1 | grep -q 'The records are correct'"

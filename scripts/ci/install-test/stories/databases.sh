@@ -57,8 +57,8 @@ run n1 "apt-get install --yes ./pangolin-agent_0.deb"
 refused n1 "pangolin-agent enable postgres" "this host has no node"
 run_all "first host" n1
 mapfile -t tokens < <(printed "pangolinctl join")
-run_all "each further host" n2 "${tokens[0]}"
-run_all "each further host" n3 "${tokens[1]}"
+paste_on n2 "${tokens[0]}"
+paste_on n3 "${tokens[1]}"
 wait_on n2 "pangolinctl status --details | grep -q '3 of 3 voters up'"
 
 MANUAL=docs/database-failover.md

@@ -34,8 +34,8 @@ wait_on site 'pangolin-connector status | grep -Eq "tunnel: n1 .* over UDP: aliv
 
 mapfile -t tokens < <(printed "pangolinctl join")
 [[ ${#tokens[@]} -eq 2 ]] || fail "init printed ${#tokens[@]} join tokens"
-run_all "each further host" n2 "${tokens[0]}"
-run_all "each further host" n3 "${tokens[1]}"
+paste_on n2 "${tokens[0]}"
+paste_on n3 "${tokens[1]}"
 wait_on n2 "pangolinctl status | grep -q 'the parent zone of lab.example.com differs'"
 delegate
 for address in "${ADDRESSES[@]}"; do wait_for_page "$address"; done
@@ -103,7 +103,7 @@ boot n4
 lost="$EPOCHREALTIME"
 mv "$WORK/backups" "/proc/${SYSTEMD[n4]}/root/root/backups"
 grep -ohE -m 1 "pgr1[^ ]+" "$WORK"/output.* > "/proc/${SYSTEMD[n4]}/root/root/recovery.key"
-run n4 "$(commands "each further host" | head -n 1)"
+run n4 "$(commands "first host" | head -n 1)"
 run n4 "sudo pangolinctl init --restore backups/*/node-* --recovery-key-file recovery.key"
 delegate n4
 forget_answers

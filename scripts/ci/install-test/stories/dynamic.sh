@@ -38,7 +38,7 @@ run n1 "pangolinctl backup create"
 cp -r "/proc/${SYSTEMD[n1]}/root/var/lib/pangolin/backups" "/proc/${SYSTEMD[n3]}/root/root/backups"
 grep -ohE -m 1 "pgr1[^ ]+" "$WORK"/output.* > "/proc/${SYSTEMD[n3]}/root/root/recovery.key"
 run n1 "systemctl stop pangolin"
-run n3 "$(commands "each further host" | head -n 1)"
+run n3 "$(commands "first host" | head -n 1)"
 run n3 "sudo pangolinctl init --restore backups --recovery-key-file recovery.key --address 203.0.113.10"
 update_dns 203.0.113.10
 pages_within 60 203.0.113.10

@@ -29,8 +29,8 @@ for host in n1 n2 n3 site; do boot "$host"; done
 run_all "first host" n1
 publish_through_site
 mapfile -t tokens < <(printed "pangolinctl join")
-run_all "each further host" n2 "${tokens[0]}"
-run_all "each further host" n3 "${tokens[1]}"
+paste_on n2 "${tokens[0]}"
+paste_on n3 "${tokens[1]}"
 enter_zones lab.example.com
 expect n2 "pangolinctl status --details" "3 of 3 voters up"
 run n1 "pangolinctl user create ada@example.com --administrator"

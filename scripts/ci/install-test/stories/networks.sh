@@ -5,7 +5,7 @@
 connect() {
     ip netns exec "$1" python3 -m http.server --directory "$WORK/pages" 8080 > "$WORK/$1.log" 2>&1 &
     run n1 "pangolinctl site create $1"
-    run "$1" "$(commands "the site" | head -n 1)"
+    run "$1" "sudo apt install ./pangolin-connector_VERSION.deb"
     run "$1" "${2:-} sudo --preserve-env=HTTPS_PROXY,NO_PROXY pangolin-connector install INVITATION" \
         "$(on n1 "pangolinctl site invite $1 -o json" | jq -r .invitation)"
     run n1 "pangolinctl publish $1.lab.example.com --site $1 --to http://127.0.0.1:8080 --public"

@@ -32,8 +32,8 @@ run_all "first host" n1
 publish_through_site
 expect n1 "pangolinctl status" "^All is well"
 mapfile -t tokens < <(printed "pangolinctl join")
-run_all "each further host" n2 "${tokens[0]}"
-run_all "each further host" n3 "${tokens[1]}"
+paste_on n2 "${tokens[0]}"
+paste_on n3 "${tokens[1]}"
 expect n2 "pangolinctl status --details" "3 of 3 voters up"
 expect n2 "pangolinctl status" "failover needs a person"
 

@@ -151,7 +151,7 @@ pub(super) const OPEN_NOTHING: &str = "
     DeleteAccessKey DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
     DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest
     PutDnsProvider PostDnsProviderResume DeleteDnsProvider PostControlHost PostControlHostRemove
-    PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PutPostgres DeletePostgres PutValkey DeleteValkey
+    PutAlertChannel DeleteAlertChannel PostAlertTest PostSiteTest PostRequestRetention PutPostgres DeletePostgres PutValkey DeleteValkey
     PutCertificate DeleteCertificate PostCertificateRenew PostCertificateRevoke PutIssuer DeleteIssuer PostIssuerAccountKey
     PutRecord PostRecord PostRecordRemove PostZoneImport PutSigning DeleteSigning PutRollover PostRollover PostRegion
     PostNearestNode PostAutopilot PostLeave PostDisband PostLeaderTransfer PostUpgrade PostNode DeleteNode PostNodePromote

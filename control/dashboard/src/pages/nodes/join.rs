@@ -17,7 +17,7 @@ use crate::{
     text,
 };
 
-pub(super) const REQUIREMENTS: &str = "You need a Linux host with the package pangolin-cluster, a public address, and these \
+pub(super) const REQUIREMENTS: &str = "You need a Linux host with a public address, and these \
     open ports: TCP 53, 80, 443 and 7420, and UDP 53 and 51820.";
 
 /// Time between updates. A check and the start of a node don't change the state.
@@ -37,6 +37,8 @@ pub(super) struct JoinProgress {
 /// What only the response to the creation of a token can show.
 pub(super) struct NewToken {
     pub(super) secret: String,
+    /// The line that also installs the package.
+    pub(super) install_command: Option<String>,
     /// The records of the node that the new one replaces.
     pub(super) old_records: Option<String>,
 }
@@ -71,9 +73,17 @@ fn instructions(progress: Option<&JoinProgress>, new: Option<&NewToken>) -> Mark
         }
     };
     html! {
-        (step("Copy the join token", validity, token))
-        (step("Test the connection", html! { "on the new host; asks for the token" }, test))
-        (step("Join the cluster", html! { "asks for the token" }, join))
+        @if let Some(line) = new.and_then(|new| new.install_command.as_ref()) {
+            (step("Run this on the new host", validity, html! {
+                (copy(line))
+                p.small.soft { (with_code("Installs the package, tests all ports, and starts the node. You can add `--name`, `--address` or `--region`.")) }
+                details { summary { "Only the token, for a host with the package" } (token) }
+            }))
+        } @else {
+            (step("Copy the join token", validity, token))
+            (step("Test the connection", html! { "on a host with the package; asks for the token" }, test))
+            (step("Join the cluster", html! { "asks for the token" }, join))
+        }
         (step("Change the DNS records", html! { "at your DNS provider" }, dns))
     }
 }
@@ -120,7 +130,7 @@ impl JoinProgress {
             @if let Some(one) = self.node() { a.node href=(super::path(&one.node)) { (one.node.name) } " has joined the cluster." }
             @else if self.token.used_by.is_some() { "The node that joined with this token has left the cluster." }
             @else if !is_open(&self.token) { "This token has expired. " a href="/nodes/add" { "Create a new one" } "." }
-            @else if self.token.role == NodeRole::Witness { "You need a Linux host with the package pangolin-cluster, and open TCP port 7420." }
+            @else if self.token.role == NodeRole::Witness { "You need a Linux host with open TCP port 7420." }
             @else { (REQUIREMENTS) }
         }
     }

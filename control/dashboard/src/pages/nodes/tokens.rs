@@ -111,14 +111,14 @@ pub(super) async fn replace(ctx: PageContext) -> Prepared {
 
 /// Creates a token, and shows it. `old_records` are those of the node that it replaces.
 async fn send(submission: Arc<Submission>, old_records: Option<String>) -> Result<Done, Failure> {
-    let CreatedToken { id, token, .. } = submission.send().await?;
+    let CreatedToken { id, token, install_command, .. } = submission.send().await?;
     let lost = || {
         failure(
             Code::Conflict,
             format!("token {id} was created, but the response was lost. Revoke it, and create a new one"),
         )
     };
-    let new = join::NewToken { secret: token.ok_or_else(lost)?, old_records };
+    let new = join::NewToken { secret: token.ok_or_else(lost)?, install_command, old_records };
     // The secret exists only in this response, so it must also be shown if the progress can't be read.
     let progress = Box::pin(join::JoinProgress::read(&submission.ctx, id)).await.ok().flatten();
     Ok(Done::Show(

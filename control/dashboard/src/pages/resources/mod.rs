@@ -2,6 +2,7 @@
 
 mod choices;
 mod editing;
+mod inquiries;
 mod list;
 mod maintenance;
 mod manifests;

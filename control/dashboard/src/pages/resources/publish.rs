@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{
     choices::{chosen_site, host_field, own_orgs, site_field, split_site},
-    path,
+    inquiries, path,
 };
 use crate::{
     api::{failure, invalid},
@@ -43,6 +43,8 @@ fn missing(what: &str, list: &str) -> Markup {
 pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
     let (orgs, first) = orgs_with_first(&ctx).await?;
     let (host, site) = (host_field(&ctx, &orgs).await?, site_field(&ctx, &orgs).await?);
+    let containers = inquiries::containers(&ctx, &orgs).await;
+    let label = ctx.filter("name").and_then(|name| Slug::from_title(&name));
     let is_setup = ctx.filter("setup").is_some() || ctx.path().starts_with("/setup");
     let introduction = html! {
         p.soft {
@@ -51,6 +53,7 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
         }
         @if host.is_none() { (missing("domain", "/dns")) }
         @if site.is_none() { (missing("site", "/sites/new")) }
+        (containers)
     };
     let access = [
         ("members", "Members of the organisation, after they sign in"),
@@ -61,13 +64,17 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
         .giving_access()
         .introduction(introduction)
         .fields([
-            Field::text("name", "Name").placeholder("Wiki").hint("What people see. Empty: the host name."),
-            host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required()),
+            Field::text("name", "Name")
+                .value(ctx.filter("name"))
+                .placeholder("Wiki")
+                .hint("What people see. Empty: the host name."),
+            host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required()).value(label),
             site.unwrap_or_else(|| Field::select("site", "Site", [("", "No site yet")]).required()),
             Field::text("address", "Address of the application")
                 .placeholder("http://10.0.0.5:8080")
                 .hint("As the connector of the site reaches it. `localhost` is the host of the connector.")
                 .errors_of("ip")
+                .value(ctx.filter("address"))
                 .required()
                 .parsed(|text| text.parse::<Address>().map(|address| address.to_string())),
             Field::radios("access", "Who has access?", access).value("members").required(),
@@ -78,6 +85,7 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
         .button("Publish the application")
         .notice("Application published")
         .action(move |submission| publish(submission, is_setup))
+        .test(inquiries::test_address)
         .command(publish_command)
         .file(publish_file);
     Ok(if is_setup { form } else { form.below("Applications", "/resources") })
@@ -129,9 +137,10 @@ fn publish_command(command: CommandLine) -> CommandLine {
     let command = command.option("--to", "address").flag("--public", "access", "public");
     let command =
         if command.value("access") == "pin" { command.with("--pin-file", "pin.txt") } else { command };
-    command.if_changed(&["name"], |command| {
-        command.run("resource update").argument("fullDomain").option("--name", "name")
-    })
+    if command.value("name").is_null() {
+        return command;
+    }
+    command.run("resource update").argument("fullDomain").option("--name", "name")
 }
 
 async fn publish_file(ctx: PageContext, body: Value) -> Result<String, Failure> {

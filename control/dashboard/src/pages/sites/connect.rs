@@ -93,7 +93,7 @@ async fn create(submission: Arc<Submission>) -> Result<Done, Failure> {
             _ => failure,
         })?;
     // The site exists now, so its secret is shown even if there is no invitation.
-    let invitation = CreateInvitation { lifetime_seconds: None };
+    let invitation = CreateInvitation { lifetime_seconds: None, spare: None };
     let invitation = submission.send_to(PutInvitation(created.site.site_id), (), &invitation).await.ok();
     if invitation.is_none() && created.secret.is_none() {
         // The form was sent before, for example because its result was reloaded.
@@ -117,9 +117,11 @@ pub(crate) async fn invite(ctx: PageContext) -> Prepared {
             .consequence("The next page shows a command with the invitation. It works once.")
             .button("Create the invitation");
     if site.connector.is_some() {
-        form = form.warning(
-            "When the invitation is used, the current connector is disconnected, \
-            and its secret stops working.",
+        let spare = Field::check("spare", "Add it as a spare")
+            .hint("It waits, and takes over if the current connector fails.");
+        form = form.fields([spare]).warning(
+            "Unless it is a spare, the current connectors are disconnected when the invitation is used, \
+             and their secrets stop working.",
         );
     }
     if site.local.is_some() {
@@ -134,7 +136,7 @@ pub(crate) async fn invite(ctx: PageContext) -> Prepared {
         .command(move |command| {
             let command =
                 command.run("site invite").word(&status.site.nice_id).with("--org", &status.site.org_id);
-            command.option("--ttl", "lifetimeSeconds")
+            command.option("--ttl", "lifetimeSeconds").flag("--spare", "spare", true)
         })
         .action(move |submission| {
             let site = site.clone();
@@ -156,7 +158,7 @@ async fn replace_secret(ctx: PageContext) -> Prepared {
     let site = status.site.clone();
     let mut form =
         ChangeForm::new(format!("Replace the secret of {}", site.name), &PostSiteSecret(site.site_id))
-            .warning("The current secret stops working immediately.")
+            .warning("The current secret stops working immediately, and so do those of spare connectors.")
             .consequence("The next page shows the new secret, once.")
             .button("Replace the secret")
             .dangerous();
@@ -166,7 +168,7 @@ async fn replace_secret(ctx: PageContext) -> Prepared {
             form.warning(format!("Until the connector has the new secret, this site can't serve {names}."));
     }
     if status.invited {
-        form = form.consequence("The site has an unused invitation. It remains valid.");
+        form = form.consequence("The unused invitations of the site stop working too.");
     }
     Ok(below_site(form, &site)
         .command(move |command| command.run("site secret").word(&site.nice_id).with("--org", &site.org_id))

@@ -44,9 +44,27 @@ pub(in crate::pages) fn trust(is_internal: bool) -> (&'static str, &'static str,
     ("SSL_CERT_FILE=ca.pem ", " --ca-file ca.pem", note)
 }
 
-pub(super) fn with_invitation(CreatedInvitation { invitation, expires_at }: &CreatedInvitation) -> Markup {
+pub(super) fn with_invitation(
+    CreatedInvitation { invitation, install_command, expires_at }: &CreatedInvitation,
+) -> Markup {
     let expiry = html! { p.soft { "The invitation works once, and expires in " (text::duration(expires_at.0.since(pangolin_host::clock::now()))) "." } };
     let invitation = quote(invitation);
+    let without_root = choice(
+        "Linux without root",
+        false,
+        "With the program on the host, this command runs in the foreground. \
+         It keeps its credentials in `~/.local/state/pangolin-connector`, so you can repeat it:",
+        &format!("pangolin-connector run {invitation}"),
+        &expiry,
+    );
+    if let Some(line) = install_command {
+        return html! {
+            (choice("Linux with systemd", true, "This line gets the connector from a node, verifies it, and starts it as a service:", line, &expiry))
+            (choice("Docker or Podman", false, "This line starts it in a container, in the network of the host:", &format!("{line} --container"), &expiry))
+            (choice("Compose", false, "This line loads the image, and prints the block for your `compose.yaml`:", &format!("{line} --compose"), &expiry))
+            (without_root)
+        };
+    }
     let volume = "--volume site:/var/lib/pangolin-connector";
     html! {
         (choice(
@@ -56,13 +74,7 @@ pub(super) fn with_invitation(CreatedInvitation { invitation, expires_at }: &Cre
             &format!("sudo pangolin-connector install {invitation}"),
             &expiry,
         ))
-        (choice(
-            "Linux without root",
-            false,
-            "This command runs in the foreground. It keeps its credentials in `~/.local/state/pangolin-connector`, so you can repeat it:",
-            &format!("pangolin-connector run {invitation}"),
-            &expiry,
-        ))
+        (without_root)
         (choice(
             "Docker or Podman",
             false,

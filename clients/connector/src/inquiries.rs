@@ -1,0 +1,168 @@
+//! Lists the ports of containers, and tests addresses, on request of the cluster.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    path::Path,
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use pangolin_core::model::cluster::inquiry::{Inquiry, InquiryResult, LISTED_PORTS_MAX, ListedPort};
+use serde::Deserialize;
+use tokio::{net::lookup_host, time::timeout};
+
+use crate::{dial::tcp, docker};
+
+/// Most inquiries at the same time. Others get no result.
+pub(crate) const OPEN_MAX: usize = 16;
+/// Time for an inquiry. A person waits for it.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const NOT_ALLOWED: &str =
+    "the connector lists no containers: its owner can allow that with --list-containers SOCKET";
+
+/// A container in Docker's list.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RunningContainer {
+    names: Vec<String>,
+    ports: Option<Vec<PortMapping>>,
+    network_settings: Option<NetworkSettings>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct PortMapping {
+    private_port: u16,
+    public_port: Option<u16>,
+    #[serde(rename = "IP", default)]
+    ip: String,
+    #[serde(rename = "Type")]
+    protocol: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct NetworkSettings {
+    networks: Option<BTreeMap<String, ContainerNetwork>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct ContainerNetwork {
+    #[serde(rename = "IPAddress")]
+    address: String,
+    gateway: String,
+}
+
+/// How the connector reaches a container. Its own address is never used, because it changes with a restart.
+#[derive(Clone, Copy)]
+enum ContainerRoute {
+    /// By its name, in a shared network.
+    Name,
+    /// By the published ports of its host, which has this address.
+    Host(IpAddr),
+}
+
+/// `socket`: where containers can be listed, if that is allowed.
+pub(crate) async fn run(inquiry: Inquiry, socket: Option<String>) -> InquiryResult {
+    let late = format!("no response within {} s", TIMEOUT.as_secs());
+    match (inquiry, socket) {
+        (Inquiry::Connect(host, port), _) => match timeout(TIMEOUT, tcp(&host, port)).await {
+            Ok(Ok(_)) => InquiryResult::Connected,
+            Ok(Err(error)) => InquiryResult::Failed(error.to_string()),
+            Err(_) => InquiryResult::Failed(late),
+        },
+        (Inquiry::Containers, None) => InquiryResult::Unavailable(NOT_ALLOWED.to_owned()),
+        (Inquiry::Containers, Some(socket)) => {
+            match timeout(TIMEOUT, list_ports(&socket)).await.unwrap_or(Err(late)) {
+                Ok(ports) => InquiryResult::Containers(ports),
+                Err(error) => {
+                    InquiryResult::Unavailable(format!("the connector can't list the containers: {error}"))
+                }
+            }
+        }
+    }
+}
+
+async fn list_ports(socket: &str) -> Result<Vec<ListedPort>, String> {
+    let response = docker::list(socket, &docker::version(socket).await).await?;
+    let mut containers: Vec<RunningContainer> = docker::parse_list(&response)?;
+    containers.retain(|container| container.ports.iter().flatten().next().is_some());
+    containers.sort_by(|one, other| one.name().cmp(other.name()));
+    containers.truncate(LISTED_PORTS_MAX);
+    let routes = join_all(containers.iter().map(RunningContainer::route)).await;
+    Ok(containers
+        .iter()
+        .zip(routes)
+        .flat_map(|(container, route)| container.ports(route))
+        .take(LISTED_PORTS_MAX)
+        .collect())
+}
+
+impl RunningContainer {
+    fn name(&self) -> &str {
+        docker::own_name(&self.names).unwrap_or_default()
+    }
+
+    async fn route(&self) -> ContainerRoute {
+        let networks: Vec<&ContainerNetwork> =
+            self.network_settings.iter().flat_map(|all| &all.networks).flat_map(BTreeMap::values).collect();
+        let gateway: Option<IpAddr> = networks.iter().find_map(|network| network.gateway.parse().ok());
+        let is_in_container =
+            ["/.dockerenv", "/run/.containerenv"].iter().any(|path| Path::new(path).exists());
+        let loopback = Ipv4Addr::LOCALHOST.into();
+        // The gateway is an address of the host.
+        if !is_in_container || gateway.is_some_and(|gateway| UdpSocket::bind((gateway, 0)).is_ok()) {
+            return ContainerRoute::Host(loopback);
+        }
+        let mut found =
+            timeout(TIMEOUT / 4, lookup_host((self.name(), 0))).await.into_iter().flatten().flatten();
+        match found.any(|found| networks.iter().any(|network| network.address.parse() == Ok(found.ip()))) {
+            true => ContainerRoute::Name,
+            false => ContainerRoute::Host(gateway.unwrap_or(loopback)),
+        }
+    }
+
+    fn ports(&self, route: ContainerRoute) -> Vec<ListedPort> {
+        let address = |port: &PortMapping| {
+            let ContainerRoute::Host(host) = route else {
+                return Some(format!("{}:{}", self.name(), port.private_port));
+            };
+            let bound = port.ip.parse().ok().filter(|ip: &IpAddr| !ip.is_unspecified()).unwrap_or(host);
+            let published =
+                port.public_port.filter(|port| *port != 0 && (host.is_loopback() || !bound.is_loopback()))?;
+            Some(SocketAddr::new(bound, published).to_string())
+        };
+        let listed = |port| ListedPort {
+            container: self.name().to_owned(),
+            address: address(port),
+            port: port.private_port,
+        };
+        let mut ports: Vec<ListedPort> =
+            self.ports.iter().flatten().filter(|port| port.protocol == "tcp").map(listed).collect();
+        // Docker lists a port once for each address of the host.
+        ports.sort_by_key(|port| (port.port, port.address.is_none()));
+        ports.dedup_by_key(|port| port.port);
+        ports
+    }
+}
+
+#[test]
+fn the_address_of_a_port_depends_on_the_route() {
+    let text = r#"{"Names": ["/wiki"], "Ports": [
+        {"IP": "127.0.0.1", "PrivatePort": 81, "PublicPort": 8081, "Type": "tcp"},
+        {"IP": "0.0.0.0", "PrivatePort": 80, "PublicPort": 8080, "Type": "tcp"},
+        {"IP": "::", "PrivatePort": 80, "PublicPort": 8080, "Type": "tcp"},
+        {"PrivatePort": 82, "Type": "tcp"}, {"PrivatePort": 53, "Type": "udp"}]}"#;
+    let container: RunningContainer = serde_json::from_str(text).expect("a container");
+    for (route, expected) in [
+        (ContainerRoute::Name, ["wiki:80", "wiki:81", "wiki:82"]),
+        (ContainerRoute::Host([127, 0, 0, 1].into()), ["127.0.0.1:8080", "127.0.0.1:8081", ""]),
+        (ContainerRoute::Host([192, 0, 2, 1].into()), ["192.0.2.1:8080", "", ""]),
+    ] {
+        let found: Vec<_> =
+            container.ports(route).into_iter().map(|port| port.address.unwrap_or_default()).collect();
+        assert_eq!(found, expected);
+    }
+}

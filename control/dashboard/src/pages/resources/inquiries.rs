@@ -1,0 +1,68 @@
+//! What connectors add to the form that publishes an application: their containers, and the test of an address.
+
+use futures_util::future::join_all;
+use maud::{Markup, html};
+use pangolin_core::Slug;
+use pangolin_wire::{
+    Address, AddressTest, Failure, Site, TestAddress,
+    endpoints::{GetSite, GetSiteContainers, PostSiteTest},
+};
+use serde_json::Value;
+
+use super::choices::{chosen_site, few_sites, site_label};
+use crate::{api::invalid, context::PageContext};
+
+/// Most sites whose connectors are asked for one page. With more, `?site=` must select one.
+const SITES_MAX: usize = 8;
+
+/// Returns links that fill the form with a container.
+pub(super) async fn containers(ctx: &PageContext, orgs: &[Slug]) -> Markup {
+    let mut sites = few_sites(ctx, orgs).await.ok().flatten().unwrap_or_default();
+    sites.retain(|site| site.connector.is_some());
+    if !(1..=SITES_MAX).contains(&sites.len()) {
+        sites.clear();
+        if let Ok(id) = ctx.query.get("site").parse() {
+            sites.extend(ctx.get(GetSite(id)).await);
+        }
+    }
+    let lists: Vec<_> = sites.iter().map(|site| containers_of(ctx, site, orgs)).collect();
+    let lists = join_all(lists).await;
+    html! { @for list in lists { (list) } }
+}
+
+async fn containers_of(ctx: &PageContext, site: &Site, orgs: &[Slug]) -> Markup {
+    let ports = ctx.get(GetSiteContainers(site.site_id)).await.map(|list| list.ports).unwrap_or_default();
+    let (id, mut links, mut others) = (site.site_id.to_string(), Vec::new(), Vec::new());
+    for port in &ports {
+        let label = format!("{}, port {}", port.container, port.port);
+        let Some(address) = &port.address else {
+            others.push(label);
+            continue;
+        };
+        let scheme = if [443, 8443, 9443].contains(&port.port) { "https" } else { "http" };
+        let address = format!("{scheme}://{address}");
+        let is_chosen = ctx.query.get("site") == id && ctx.query.get("address") == address;
+        let link = ctx.address_with(&[("site", &id), ("name", &port.container), ("address", &address)]);
+        links.push(html! { a.button.primary[is_chosen] href=(link) aria-current=[is_chosen.then_some("true")] { (label) } });
+    }
+    html! {
+        @if !ports.is_empty() {
+            .section.thin.stack {
+                h2 { "Containers in " (site_label(site, orgs)) }
+                p.row { @for link in links { (link) } }
+                @if !others.is_empty() {
+                    p.small.soft { "To choose these, publish their port, or add the connector to their network: " (others.join("; ")) "." }
+                }
+            }
+        }
+    }
+}
+
+/// Tests the fields `site` and `address`.
+pub(super) async fn test_address(ctx: PageContext, body: Value) -> Result<AddressTest, Failure> {
+    let site = chosen_site(&ctx, &body["site"]).await?;
+    let address: Option<Address> = body["address"].as_str().and_then(|text| text.parse().ok());
+    let address =
+        address.ok_or_else(|| invalid("address", "enter an address such as http://10.0.0.5:8080"))?;
+    ctx.preview(PostSiteTest(site.site_id), &TestAddress { ip: address.host, port: address.port }).await
+}

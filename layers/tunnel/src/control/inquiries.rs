@@ -1,0 +1,105 @@
+//! The open inquiries of one control socket, and their limits.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use pangolin_core::{
+    model::cluster::inquiry::{Inquiry, InquiryResult, LISTED_PORTS_MAX},
+    values::cut,
+};
+use tokio::{sync::mpsc, time::Instant};
+
+use super::messages::FromNode;
+
+/// Most tests in a minute, and most lists: enough for people, but not for a scan of the network.
+const PER_MINUTE: u32 = 30;
+/// A list of containers is used again for this time, because open pages ask repeatedly.
+const LIST_LIFETIME: Duration = Duration::from_secs(5);
+/// Longest text in a result, in bytes.
+const TEXT_MAX: usize = 300;
+
+#[derive(Default)]
+pub(super) struct Inquiries {
+    pub(super) is_supported: bool,
+    last_number: u64,
+    /// Each with whether it is for the list.
+    open: BTreeMap<u64, (bool, mpsc::Sender<InquiryResult>)>,
+    minute_start: Option<Instant>,
+    tests: u32,
+    lists: u32,
+    list: Option<(Instant, InquiryResult)>,
+}
+
+impl Inquiries {
+    /// Returns the message for the connector, unless the result is already known.
+    pub(super) fn start(
+        &mut self,
+        inquiry: Inquiry,
+        results: mpsc::Sender<InquiryResult>,
+        now: Instant,
+    ) -> Option<FromNode> {
+        let is_list = inquiry == Inquiry::Containers;
+        if let Some(result) = self.known_result(is_list, now) {
+            let _ = results.try_send(result);
+            return None;
+        }
+        self.open.retain(|_, (_, results)| !results.is_closed());
+        self.last_number += 1;
+        self.open.insert(self.last_number, (is_list, results));
+        Some(FromNode::Inquiry(self.last_number, inquiry))
+    }
+
+    fn known_result(&mut self, is_list: bool, now: Instant) -> Option<InquiryResult> {
+        if !self.is_supported {
+            return Some(InquiryResult::Unavailable("this needs pangolin-connector 0.5 or later".to_owned()));
+        }
+        if let Some((_, list)) = self.list.as_ref().filter(|(at, _)| is_list && now - *at < LIST_LIFETIME) {
+            return Some(list.clone());
+        }
+        if self.minute_start.is_none_or(|start| now - start >= Duration::from_secs(60)) {
+            (self.minute_start, self.tests, self.lists) = (Some(now), 0, 0);
+        }
+        let count = if is_list { &mut self.lists } else { &mut self.tests };
+        *count += 1;
+        (*count > PER_MINUTE).then(|| {
+            InquiryResult::Unavailable(format!(
+                "the limit is {PER_MINUTE} in a minute for each site: try again later"
+            ))
+        })
+    }
+
+    pub(super) fn finish(&mut self, number: u64, mut result: InquiryResult, now: Instant) {
+        let Some((is_list, results)) = self.open.remove(&number) else { return };
+        match &mut result {
+            InquiryResult::Containers(ports) => {
+                ports.truncate(LISTED_PORTS_MAX);
+                ports.retain(|port| {
+                    port.address.iter().chain([&port.container]).all(|text| text.len() <= TEXT_MAX)
+                });
+            }
+            InquiryResult::Failed(text) | InquiryResult::Unavailable(text) => *text = cut(text, TEXT_MAX),
+            InquiryResult::Connected => {}
+        }
+        if is_list {
+            self.list = Some((now, result.clone()));
+        }
+        let _ = results.try_send(result);
+    }
+}
+
+#[test]
+fn tests_are_limited_and_lists_are_used_again() {
+    let ((sender, mut results), now) = (mpsc::channel(100), Instant::now());
+    assert_eq!(Inquiries::default().start(Inquiry::Containers, sender.clone(), now), None);
+    assert!(matches!(results.try_recv(), Ok(InquiryResult::Unavailable(_))));
+
+    let mut inquiries = Inquiries { is_supported: true, ..Inquiries::default() };
+    inquiries.start(Inquiry::Containers, sender.clone(), now).expect("a message");
+    inquiries.finish(1, InquiryResult::Containers(Vec::new()), now);
+    let mut is_sent = |inquiry, seconds| {
+        inquiries.start(inquiry, sender.clone(), now + Duration::from_secs(seconds)).is_some()
+    };
+    let test = || Inquiry::Connect("wiki".to_owned(), 80);
+    assert_eq!((0..40).filter(|_| is_sent(test(), 0)).count(), 30);
+    assert_eq!([4, 5].map(|seconds| is_sent(Inquiry::Containers, seconds)), [false, true]);
+    assert_eq!([59, 60].map(|seconds| is_sent(test(), seconds)), [false, true]);
+}

@@ -1,0 +1,149 @@
+#!/bin/sh
+# Downloads a package from a node, verifies it, installs it, and runs a command of it. The line that `site invite` or
+# `token create` prints verifies this script, and runs it with its URL as $0.
+#
+#     'SERVER...' PROCESSOR=SHA256,... pangolinctl join TOKEN [OPTION...]
+#     'SERVER...' PROCESSOR=SHA256,... pangolin-connector install INVITATION [--container | --compose | --upgrade]
+set -euf
+umask 022
+
+IMAGE=localhost/pangolin-connector
+STATE=/var/lib/pangolin-connector
+url="$0" servers="$1" checksums="$2" program="$3" invitation="$5"
+shift 3
+
+fail() {
+    echo "error: $1" >&2
+    exit 1
+}
+
+refuse() { fail "$1. Nothing was changed."; }
+
+has() { command -v "$1" > /dev/null; }
+
+as_root() {
+    if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo --preserve-env=HTTPS_PROXY,NO_PROXY,https_proxy,no_proxy "$@"; fi
+}
+
+# The cluster might have no trusted certificate yet. The checksum proves where the file comes from.
+download() {
+    for server in $servers; do
+        echo "Downloading $name from $server"
+        curl --fail --silent --show-error --insecure --connect-timeout 5 --speed-time 30 --connect-to "::$server" \
+            --output "$work/package.tar.gz" "$url/$checksum" || continue
+        [ "$(sha256sum < "$work/package.tar.gz")" != "$checksum  -" ] || return 0
+        echo "wrong checksum from $server" >&2
+    done
+    refuse "no node has sent the package with the checksum in this line. After an upgrade of the nodes, you need a new line"
+}
+
+install_files() {
+    mkdir "$work/files" "$work/deb"
+    tar -xzf "$work/package.tar.gz" -C "$work/files"
+    version="$("$work/files/usr/bin/$daemon" --version)" ||
+        refuse "$daemon does not run on this system. Use a newer one, or a container. If $work has noexec, set TMPDIR"
+    installed="$("/usr/bin/$daemon" --version 2> /dev/null || true)"
+    if [ "$(printf '%s\n' "$version" "$installed" | sort -V | tail -n 1)" = "$installed" ]; then
+        echo "$installed is already installed"
+    elif [ "$name" = pangolin-cluster ] && [ -n "$installed" ] && systemctl is-active --quiet pangolin; then
+        refuse "this host already runs a node"
+    elif has apt-get && [ "$(dpkg --print-architecture)" = "$processor" ] && [ ! -e "/usr/lib/$name.files" ]; then
+        mv "$work/files/usr" "$work/files/DEBIAN" "$work/deb"
+        dpkg-deb --root-owner-group -Znone --build "$work/deb" "$work/$name.deb" > /dev/null
+        # apt reads the file as another user.
+        chmod 755 "$work"
+        as_root apt-get install -qq -o DPkg::Lock::Timeout=300 "$work/$name.deb" < /dev/null
+    else
+        as_root sh "$work/files/install.sh"
+    fi
+}
+
+# Without root, Podman would not start the container with the host.
+engine() {
+    if [ "$tool" = docker ] && docker info > /dev/null 2>&1; then docker "$@"; else as_root "$tool" "$@"; fi
+}
+
+load_image() {
+    engine import --change 'ENTRYPOINT ["/usr/bin/pangolin-connector"]' --change 'USER 65532:65532' --change 'ENV PATH=/usr/bin' \
+        --change "ENV PANGOLIN_CREDENTIALS_FILE=$STATE/credentials" --change "ENV PANGOLIN_KEY_FILE=$STATE/key" \
+        --change "ENV PANGOLIN_STATUS_FILE=$STATE/status.json" - "$IMAGE" < "$work/package.tar.gz" > /dev/null
+}
+
+print_compose_block() {
+    echo "Loaded the image. Add this to your compose.yaml, and start it:" >&2
+    cat << END
+services:
+  connector:
+    image: $IMAGE
+    pull_policy: never
+    command: [run, "$invitation"]
+    restart: always
+    volumes: ["connector:$STATE"]
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: [no-new-privileges]
+volumes:
+  connector:
+END
+}
+
+# start_container [INVITATION]: without one, it uses the credentials in its volume.
+start_container() {
+    if "$has_container"; then engine stop "$name" > /dev/null && engine rm "$name" > /dev/null; fi
+    engine run --detach --name "$name" --label pangolin-installer=true --restart always --network host --read-only --cap-drop ALL \
+        --security-opt no-new-privileges --env HTTPS_PROXY --env NO_PROXY --env https_proxy --env no_proxy \
+        --volume "$name:$STATE" "$IMAGE" run "$@" > /dev/null
+    [ "$tool" = docker ] || as_root systemctl enable --quiet podman-restart ||
+        echo "warning: the container does not start with this host" >&2
+    for _ in $(seq 60); do
+        sleep 1
+        if engine exec "$name" "$program" status 2> /dev/null | grep -E ': alive for |^waiting: '; then
+            echo "Connected. The container has the name $name."
+            return
+        fi
+    done
+    engine logs --tail 20 "$name"
+    fail "the container has no tunnels yet: see its log above"
+}
+
+name=pangolin-cluster daemon=pangolind mode=''
+[ "$program" = pangolinctl ] || name="$program" daemon="$program" mode="${3:-}${4:+ $4}"
+[ "$(uname -s)" = Linux ] || refuse "$name needs Linux, but this is $(uname -s)"
+processor="$(uname -m | sed 's/^x86_64$/amd64/; s/^aarch64$/arm64/')"
+checksum="$(echo "$checksums" | tr , '\n' | sed -n "s/^$processor=//p")"
+[ -n "$checksum" ] || refuse "this line has no package for the processor $processor, only for $(echo "$checksums" | sed 's/=[^,]*//g'). \
+On a node, run \`sudo pangolinctl package add FILE\`, and create a new line"
+
+case "$mode" in
+    '' | --upgrade)
+        [ -d /run/systemd/system ] || refuse "this system does not run systemd: use a container (for a connector, add --container)"
+        [ -z "$mode" ] || [ -e "/usr/bin/$program" ] ||
+            refuse "/usr/bin/$program does not exist. For a container, add --container --upgrade, or --compose"
+        as_root true || refuse "the installation needs root, or sudo"
+        ;;
+    --container | --compose | '--container --upgrade' | '--upgrade --container')
+        tool=docker has_container=false
+        if ! has docker || docker --version 2>&1 | grep -qi podman; then tool=podman; fi
+        has "$tool" || refuse "this host has neither Docker nor Podman"
+        engine info > /dev/null || refuse "$tool does not work"
+        if [ "$mode" != --compose ] && labels="$(engine container inspect --format '{{.Config.Labels}}' "$name" 2> /dev/null)"; then
+            echo "$labels" | grep -q pangolin-installer || refuse "another container has the name $name: remove it, or use --compose"
+            has_container=true
+        fi
+        [ $# -eq 3 ] || "$has_container" || refuse "there is no container $name to upgrade"
+        ;;
+    *) refuse "unknown option $mode: use --container, --compose or --upgrade" ;;
+esac
+
+work="$(mktemp -d "${TMPDIR:-/var/tmp}/pangolin.XXXXXX")"
+trap 'rm -rf "$work"' EXIT
+trap 'exit 130' INT TERM HUP
+download >&2
+case "$mode" in '' | --upgrade) install_files ;; *) load_image ;; esac
+case "$mode" in
+    '') as_root "/usr/bin/$program" "$@" ;;
+    --upgrade) echo "The connector keeps its credentials. The invitation was not used." ;;
+    --compose) print_compose_block ;;
+    --container) start_container "$invitation" ;;
+    *) start_container ;;
+esac

@@ -1,0 +1,128 @@
+//! Copies the packages that root has added on other nodes of the same version.
+
+use std::{convert::Infallible, time::Duration};
+
+use anyhow::ensure;
+use bytes::Bytes;
+use pangolin_core::{NodeId, model::record::NodeRole};
+use pangolin_peer::{BoxFuture, Handler, PeerStream, Service};
+use pangolin_wire::Package;
+use tokio::{
+    fs,
+    io::{self, AsyncReadExt as _, AsyncWriteExt as _},
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Packages,
+    files::{VERSION, entries, is_valid},
+};
+
+/// Time between comparisons with the other nodes, and for the response of each.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// Time for a copy, and the pause after a failed one. With a full disk, each attempt wastes traffic.
+const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+/// Largest package, in bytes.
+const SIZE_MAX: u64 = 512 << 20;
+/// Most packages that are copied from one node.
+const PACKAGES_MAX: usize = 8;
+
+impl Packages {
+    /// Keeps the copies up to date until shutdown.
+    pub(crate) async fn keep_copies(self, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let updating = async {
+            let mut pause = INTERVAL;
+            loop {
+                pause = if self.update_copies().await { INTERVAL } else { COPY_TIMEOUT.min(pause * 2) };
+                sleep(pause).await;
+            }
+        };
+        shutdown.run_until_cancelled(Box::pin(updating)).await;
+        Ok(())
+    }
+
+    /// Returns false if a copy has failed.
+    async fn update_copies(&self) -> bool {
+        let (offers, is_complete) = self.offers().await;
+        let (mut present, mut has_succeeded) = (self.list().await, true);
+        for (node, package) in &offers {
+            if present.iter().any(|known| known.sha256 == package.sha256) {
+                continue;
+            }
+            match self.copy(*node, package).await {
+                Ok(()) => present.push(package.clone()),
+                Err(error) => {
+                    tracing::warn!(%node, package.name, %error, "failed to copy a package for new hosts, trying again later");
+                    let _ = fs::remove_file(self.files.copies.join("partial")).await;
+                    has_succeeded = false;
+                }
+            }
+        }
+        // The copies matter most while their source is down.
+        if is_complete {
+            for path in entries(&self.files.copies) {
+                if !offers.iter().any(|(_, package)| self.files.path(package) == path) {
+                    let _ = fs::remove_file(path).await;
+                }
+            }
+        }
+        has_succeeded
+    }
+
+    /// Returns the own packages of the other nodes, and whether all have responded.
+    async fn offers(&self) -> (Vec<(NodeId, Package)>, bool) {
+        let nodes = self.ctx.cluster.state().nodes().clone();
+        let (mut offers, mut is_complete) = (Vec::new(), !nodes.is_empty());
+        for node in nodes.values() {
+            if node.id == self.ctx.node || node.spec.role != NodeRole::Data || node.spec.version != VERSION {
+                continue;
+            }
+            let reply = self.ctx.peers.request(node.id, Service::Packages, VERSION.into(), INTERVAL).await;
+            let listed: Option<Vec<Package>> =
+                reply.ok().and_then(|reply| serde_json::from_slice(&reply).ok());
+            is_complete &= listed.is_some();
+            let own = listed.into_iter().flatten().filter(|package| !package.is_copy && is_valid(package));
+            offers.extend(
+                own.take(PACKAGES_MAX).map(|package| (node.id, Package { is_copy: true, ..package })),
+            );
+        }
+        (offers, is_complete)
+    }
+
+    async fn copy(&self, from: NodeId, package: &Package) -> anyhow::Result<()> {
+        let mut stream = self.ctx.peers.open(from, Service::Packages).await?;
+        stream.write_all(package.sha256.as_bytes()).await?;
+        stream.flush().await?;
+        fs::create_dir_all(&self.files.copies).await?;
+        let partial = self.files.copies.join("partial");
+        let mut file = fs::File::create(&partial).await?;
+        let size = timeout(COPY_TIMEOUT, io::copy(&mut stream.take(SIZE_MAX + 1), &mut file)).await??;
+        ensure!(size <= SIZE_MAX, "it is too large: the limit is {} MiB", SIZE_MAX >> 20);
+        fs::rename(partial, self.files.path(package)).await?;
+        ensure!(self.list().await.contains(package), "its checksum is wrong");
+        Ok(())
+    }
+}
+
+impl Handler for Packages {
+    fn request(&self, _: NodeId, version: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            let packages = if version == VERSION { self.list().await } else { Vec::new() };
+            serde_json::to_vec(&packages).map(Bytes::from).map_err(|error| error.to_string())
+        })
+    }
+
+    fn stream(&self, _: NodeId, mut stream: PeerStream) -> BoxFuture<'_, ()> {
+        let sending = async move {
+            let mut sha256 = [0; 64];
+            stream.read_exact(&mut sha256).await?;
+            let mut file =
+                self.open(&String::from_utf8_lossy(&sha256)).await.ok_or(io::ErrorKind::NotFound)?;
+            io::copy(&mut file, &mut stream).await?;
+            stream.shutdown().await
+        };
+        // The other node logs a failure.
+        Box::pin(async move { drop(timeout(COPY_TIMEOUT, sending).await) })
+    }
+}
