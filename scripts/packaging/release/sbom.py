@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import quote
 
 from .common import PROCESSORS, Package, ReleaseError, hash_bytes, run
-from .image import Entries
+from .image import Entries, read_entries
 
 Component = dict[str, Any]
 # The references of the direct dependencies of each component.
@@ -150,7 +150,12 @@ def write_sbom(package: Package, sources: list[Source], contents: Entries, archi
     components = {component["bom-ref"]: component for component in describe_debian_files(package, archive)}
     graph: Graph = {package.stem: set(components)}
     pending = []
-    for path, (member, content) in contents.items():
+    files = dict(contents)
+    # The package of a node contains the connector for new hosts.
+    for path, (_, content) in contents.items():
+        if path.match("pangolin-connector_*.tar.gz"):
+            files |= {path / inner: entry for inner, entry in read_entries(content).items()}
+    for path, (member, content) in files.items():
         if path.name not in PROGRAMS or not member.isfile() or not member.mode & 0o100:
             continue
         program, crate = f"/{path}", f"{PROGRAMS[path.name]}@{source.version}"

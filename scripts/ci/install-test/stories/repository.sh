@@ -177,6 +177,8 @@ for host in n2 site; do start_host "$host" "$BASE_WITH_CONTAINERS"; done
 with_change "$DOWNLOADS/$VERSION/SHA256SUMS" 1d refuses "BAD signature" load site docker pangolin-connector
 with_change "$DOWNLOADS/$VERSION/pangolin-connector-$VERSION-linux-$ARCHITECTURE.image.tar.gz" '$d' \
     refuses "image.tar.gz: FAILED" load site docker pangolin-connector
+# Docker sets the policy DROP, which also blocks the networks of Podman on the same host.
+step site "iptables --policy FORWARD ACCEPT"
 for tool in docker podman; do
     succeeds load site "$tool" pangolin-connector
     succeeds load n2 "$tool" pangolin-cluster
@@ -185,6 +187,7 @@ for tool in docker podman; do
     step n1 "pangolinctl site invite home; pangolinctl token create"
     invitation="$(grep -oE "pgi1[^ '\"]+" "$WORK/last" | tail -n 1)" token="$(grep -oE "pgl1[^ '\"]+" "$WORK/last" | tail -n 1)"
     compose site connector "CONNECTOR_INVITATION=$invitation $command up --detach"
+    expect site "$tool logs pangolin-connector; $tool exec pangolin-connector pangolin-connector status" ': alive for '
     compose n2 node "$command run --rm node join $token; $command up --detach"
     pages_within 120 "${ADDRESSES[n1]}" "${ADDRESSES[n2]}"
     for host in n2 site; do expect "$host" "$tool ps" '\(healthy\)'; done
