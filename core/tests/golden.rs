@@ -161,7 +161,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 149;
+const VARIANTS: usize = 150;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {

@@ -3,7 +3,7 @@
 # `token create` prints verifies this script, and runs it with its URL as $0.
 #
 #     'SERVER...' PROCESSOR=SHA256,... pangolinctl join TOKEN [OPTION...]
-#     'SERVER...' PROCESSOR=SHA256,... pangolin-connector install INVITATION [--container | --compose | --upgrade]
+#     'SERVER...' PROCESSOR=SHA256,... pangolin-connector install INVITATION [--container | --compose] [--upgrade]
 set -euf
 umask 022
 
@@ -52,9 +52,11 @@ install_files() {
         dpkg-deb --root-owner-group -Znone --build "$work/deb" "$work/$name.deb" > /dev/null
         # apt reads the file as another user.
         chmod 755 "$work"
-        as_root apt-get install -qq -o DPkg::Lock::Timeout=300 "$work/$name.deb" < /dev/null
+        as_root apt-get install -qq --no-remove -o DPkg::Lock::Timeout=300 "$work/$name.deb" < /dev/null ||
+            fail "apt has not installed $name. If it lacks other packages, run \`sudo apt update\`, and repeat this line"
     else
-        as_root sh "$work/files/install.sh"
+        result="$(as_root sh "$work/files/install.sh")"
+        echo "${result% Next: *}"
     fi
 }
 
@@ -89,7 +91,13 @@ END
 
 # start_container [INVITATION]: without one, it uses the credentials in its volume.
 start_container() {
-    if "$has_container"; then engine stop "$name" > /dev/null && engine rm "$name" > /dev/null; fi
+    if "$has_container"; then
+        echo "Replacing the container $name"
+        for variable in $(engine container inspect --format '{{join .Config.Env " "}}' "$name"); do
+            case "$variable" in *_PROXY=* | *_proxy=*) printenv "${variable%%=*}" > /dev/null || export "${variable?}" ;; esac
+        done
+        engine stop "$name" > /dev/null && engine rm "$name" > /dev/null
+    fi
     engine run --detach --name "$name" --label pangolin-installer=true --restart always --network host --read-only --cap-drop ALL \
         --security-opt no-new-privileges --env HTTPS_PROXY --env NO_PROXY --env https_proxy --env no_proxy \
         --volume "$name:$STATE" "$IMAGE" run "$@" > /dev/null
@@ -97,7 +105,7 @@ start_container() {
         echo "warning: the container does not start with this host" >&2
     for _ in $(seq 60); do
         sleep 1
-        if engine exec "$name" "$program" status 2> /dev/null | grep -E ': alive for |^waiting: '; then
+        if engine exec "$name" "$program" status 2> /dev/null | grep -E ': alive for |^waiting: another connector'; then
             echo "Connected. The container has the name $name."
             return
         fi
@@ -106,44 +114,60 @@ start_container() {
     fail "the container has no tunnels yet: see its log above"
 }
 
-name=pangolin-cluster daemon=pangolind mode=''
-[ "$program" = pangolinctl ] || name="$program" daemon="$program" mode="${3:-}${4:+ $4}"
+check_service() {
+    [ -d /run/systemd/system ] || refuse "this system does not run systemd: use a container (for a connector, add --container)"
+    unit="/etc/systemd/system/$name.service"
+    if grep -qs '^ExecStart=' "$unit" && ! grep -q '^ExecStart=/usr/bin/' "$unit"; then
+        refuse "$unit would still start a copied program: run \`sudo systemctl disable $name\`, delete the file, and repeat this line"
+    fi
+    ! "$is_upgrade" || [ -e "/etc/$name" ] || refuse "this host has no service $name: for a container, add --container or --compose"
+    as_root true || refuse "the installation needs root, or sudo"
+}
+
+check_engine() {
+    tool=docker has_container=false
+    if ! has docker || docker --version 2>&1 | grep -qi podman; then tool=podman; fi
+    has "$tool" || refuse "this host has neither Docker nor Podman"
+    engine images > /dev/null || refuse "$tool does not work"
+    [ "$mode" = container ] || return 0
+    if labels="$(engine container inspect --format '{{.Config.Labels}}' "$name" 2> /dev/null)"; then
+        echo "$labels" | grep -q pangolin-installer || refuse "another container has the name $name: remove it, or use --compose"
+        has_container=true
+    fi
+    ! "$is_upgrade" || "$has_container" || refuse "there is no container $name to upgrade"
+}
+
+name=pangolin-cluster daemon=pangolind mode=service is_upgrade=false
+if [ "$program" != pangolinctl ]; then
+    name="$program" daemon="$program"
+    for option in "$@"; do
+        case "$option" in
+            install | "$invitation") ;;
+            --container | --compose) mode="${option#--}" ;;
+            --upgrade) is_upgrade=true ;;
+            *) refuse "unknown option $option: use --container, --compose or --upgrade" ;;
+        esac
+    done
+fi
 [ "$(uname -s)" = Linux ] || refuse "$name needs Linux, but this is $(uname -s)"
 processor="$(uname -m | sed 's/^x86_64$/amd64/; s/^aarch64$/arm64/')"
 checksum="$(echo "$checksums" | tr , '\n' | sed -n "s/^$processor=//p")"
 [ -n "$checksum" ] || refuse "this line has no package for the processor $processor, only for $(echo "$checksums" | sed 's/=[^,]*//g'). \
 On a node, run \`sudo pangolinctl package add FILE\`, and create a new line"
-
-case "$mode" in
-    '' | --upgrade)
-        [ -d /run/systemd/system ] || refuse "this system does not run systemd: use a container (for a connector, add --container)"
-        [ -z "$mode" ] || [ -e "/usr/bin/$program" ] ||
-            refuse "/usr/bin/$program does not exist. For a container, add --container --upgrade, or --compose"
-        as_root true || refuse "the installation needs root, or sudo"
-        ;;
-    --container | --compose | '--container --upgrade' | '--upgrade --container')
-        tool=docker has_container=false
-        if ! has docker || docker --version 2>&1 | grep -qi podman; then tool=podman; fi
-        has "$tool" || refuse "this host has neither Docker nor Podman"
-        engine info > /dev/null || refuse "$tool does not work"
-        if [ "$mode" != --compose ] && labels="$(engine container inspect --format '{{.Config.Labels}}' "$name" 2> /dev/null)"; then
-            echo "$labels" | grep -q pangolin-installer || refuse "another container has the name $name: remove it, or use --compose"
-            has_container=true
-        fi
-        [ $# -eq 3 ] || "$has_container" || refuse "there is no container $name to upgrade"
-        ;;
-    *) refuse "unknown option $mode: use --container, --compose or --upgrade" ;;
-esac
+if [ "$mode" = service ]; then check_service; else check_engine; fi
 
 work="$(mktemp -d "${TMPDIR:-/var/tmp}/pangolin.XXXXXX")"
 trap 'rm -rf "$work"' EXIT
-trap 'exit 130' INT TERM HUP
+trap 'exit 130' INT TERM
+# The operator's own session might use the connector that restarts.
+trap '' HUP
 download >&2
-case "$mode" in '' | --upgrade) install_files ;; *) load_image ;; esac
-case "$mode" in
-    '') as_root "/usr/bin/$program" "$@" ;;
-    --upgrade) echo "The connector keeps its credentials. The invitation was not used." ;;
-    --compose) print_compose_block ;;
-    --container) start_container "$invitation" ;;
-    *) start_container ;;
+if [ "$mode" = service ]; then install_files; else load_image; fi
+case "$mode $is_upgrade" in
+    'service false') as_root "/usr/bin/$program" "$@" ;;
+    'service true') as_root systemctl restart "$name" && echo "The connector has restarted, with its credentials." ;;
+    'container false') start_container "$invitation" ;;
+    'container true') start_container ;;
+    'compose false') print_compose_block ;;
+    'compose true') echo "Loaded the image. Check that your file has \`image: $IMAGE\`, and run \`$tool compose up --detach\`." ;;
 esac

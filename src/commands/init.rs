@@ -328,8 +328,9 @@ fn welcome(zone: &HostName, config: &Config, is_public: bool, prepared: &Prepare
 
 sudo pangolinctl publish wiki.{zone} --site home --to http://10.0.0.5:8080
 
-5. Add two more hosts, so that the loss of any one does not interrupt your services. {how} one of these commands on each within 24 hours. Each one prints more
-   records for your DNS provider:{with_package}
+5. Add two more hosts, so that the loss of any one does not interrupt your services.
+   {how} one of these commands on each within 24 hours.
+   Each one prints more records for your DNS provider:{with_package}
 
 {}",
         joins.join("\n\n"),

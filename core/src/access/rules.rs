@@ -57,6 +57,9 @@ fn find_in(
             && rule.uses(|values| {
                 matches!(values, Values::Networks(_) | Values::Countries(_) | Values::AsNumbers(_))
             });
+        if is_unproved && policy.public && action != Action::Deny {
+            continue;
+        }
         let action = if is_unproved { action.min(Action::Pass) } else { action };
         let found = Match { priority: rule.priority, action, ambiguous: result == MatchResult::Maybe };
         // For the same action, an unambiguous match is the better reason.

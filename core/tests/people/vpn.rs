@@ -179,6 +179,8 @@ fn only_the_profile_of_a_listed_person_opens_a_private_port() {
         check_access(&with(&["1 allow net 192.0.2.0/24", "2 deny"]), &request(person("ada"), None)).access,
         Access::Allow(_)
     ));
+    let office = AccessPolicy { public: true, ..with(&["1 allow net 192.0.2.0/24", "2 deny"]) };
+    assert_eq!(check_access(&office, &request(person("eve"), None)).access, Access::Deny);
     // At a web application, the cookie of another person overrides the profile.
     assert_eq!(
         check_access(&usual, &request(person("ada"), person("bob"))).access,

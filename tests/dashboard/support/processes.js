@@ -26,7 +26,7 @@ async function until(what, check, timeout = TIMEOUT_MS) {
 }
 
 /** The user's variables must not direct a program to another cluster. */
-const environment = () => Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('PANGOLIN_')));
+const environment = () => Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^PANGOLIN_(?!PACKAGES)/.test(name)));
 
 /** Runs a program to its end. Returns its exit status and output. */
 function execute(program, words, { input = '', ...options } = {}) {

@@ -78,7 +78,7 @@ fn keep_protection(resource: &mut Value, current: &Value) {
     }
 }
 
-/// An application in the VPN keeps its access and its private ports, because Pangolin's settings would open it to the internet.
+/// An application in the VPN stays there, although Pangolin's settings would open it to the internet.
 fn keep_private_access(resource: &mut Value, current: &Value) {
     let Some(fields) = resource.as_object_mut() else { return };
     let private = current["private_ports"].as_object();
@@ -90,11 +90,12 @@ fn keep_private_access(resource: &mut Value, current: &Value) {
     if let Some(ports) = fields.get_mut("ports").and_then(Value::as_object_mut) {
         ports.retain(|name, _| private.is_none_or(|private| !private.contains_key(name)));
     }
-    fields.extend(
-        ["access", "private_ports"]
-            .into_iter()
-            .filter_map(|name| Some((name.to_owned(), current.get(name)?.clone()))),
-    );
+    fields.extend(private.map(|ports| ("private_ports".to_owned(), ports.clone().into())));
+    match fields.get_mut("access").filter(|access| access.is_object()) {
+        Some(access) if current["access"]["vpn"] == "only" => access["vpn"] = "only".into(),
+        Some(_) => {}
+        None => fields.extend(current.get("access").map(|access| ("access".to_owned(), access.clone()))),
+    }
 }
 
 fn add_missing(object: &mut Value, name: &str, value: &Value) {
@@ -109,6 +110,13 @@ mod tests {
 
     #[test]
     fn a_private_application_stays_private() {
+        let mut stricter = json!({ "access": { "sign_in": {} } });
+        keep_protection(
+            &mut stricter,
+            &json!({ "access": { "sign_in": { "members": true }, "vpn": "only" } }),
+        );
+        assert_eq!(stricter, json!({ "access": { "sign_in": {}, "vpn": "only" } }));
+
         let access = json!({ "sign_in": { "members": true }, "vpn": "only" });
         let mut resource = json!({ "access": "public", "ports": { "22/tcp": {}, "25/tcp": {} } });
         keep_protection(&mut resource, &json!({ "access": access, "private_ports": { "22/tcp": {} } }));

@@ -163,6 +163,11 @@ fn port_explanation(
     let is_admitted =
         network.admitted_until > Some(now) && PortRules { allow: Vec::new(), ..rules }.admits(client);
     match (is_allowed, is_private, is_admitted) {
+        (_, false, _) if network.profile.is_some() && port.is_limited() => by_address(
+            client,
+            false,
+            format!("the port {kind} allows only some addresses, and the VPN proves none"),
+        ),
         (true, false, _) => {
             by_address(client, true, format!("the port {kind} allows this address, and checks nothing else"))
         }

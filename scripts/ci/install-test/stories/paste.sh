@@ -38,7 +38,7 @@ run_all "first host" n1
 paste_on n2 "$(printed "pangolinctl join" | sed -n 1p)"
 paste_on n3 "$(on n2 "pangolinctl token create" 2> "$WORK/output.token")"
 run n2 "dpkg --status pangolin-cluster"
-run n1 'for site in home garage stack; do pangolinctl site create $site; done'
+run n1 'pangolinctl org create lab; for site in home garage stack; do pangolinctl site create $site; done'
 
 invite n1 home
 as_other="$(pretending uname '[ $1 = -m ] && echo riscv64 || echo Linux')"

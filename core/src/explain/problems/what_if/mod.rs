@@ -366,7 +366,7 @@ impl<'a> Dependencies<'a> {
                 Effect::Down,
                 Risk::new(
                     format!("site {name} has only one connector"),
-                    "Start a second connector with the same credentials on another host of the site.",
+                    "Start a second connector on another host of the site, with `pangolinctl site invite SITE --spare`.",
                 ),
             ),
             true if self.changes_stop(&Nodes::new(), false).is_some() => (
