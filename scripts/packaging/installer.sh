@@ -3,12 +3,13 @@
 # `token create` prints verifies this script, and runs it with its URL as $0.
 #
 #     'SERVER...' PROCESSOR=SHA256,... pangolinctl join TOKEN [OPTION...]
-#     'SERVER...' PROCESSOR=SHA256,... pangolin-connector install INVITATION [--container | --compose] [--upgrade]
+#     'SERVER...' PROCESSOR=SHA256,... pangolin-connector install INVITATION [--container | --compose] [--upgrade | --replace]
 set -euf
 umask 022
 
 IMAGE=localhost/pangolin-connector
 STATE=/var/lib/pangolin-connector
+AUTHORITIES=/etc/ssl/certs/ca-certificates.crt
 url="$0" servers="$1" checksums="$2" program="$3" invitation="$5"
 shift 3
 
@@ -21,8 +22,29 @@ refuse() { fail "$1. Nothing was changed."; }
 
 has() { command -v "$1" > /dev/null; }
 
+# sudo logs the variables that it passes on, and the URL of a proxy can contain a password. So they pass through a file.
 as_root() {
-    if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo --preserve-env=HTTPS_PROXY,NO_PROXY,https_proxy,no_proxy "$@"; fi
+    if [ "$(id -u)" -eq 0 ]; then
+        "$@"
+    else
+        (umask 077 && export -p | sed -nE '/^export (HTTPS_PROXY|NO_PROXY|https_proxy|no_proxy)=/p' > "$work/proxy")
+        sudo sh -c '. "$0" && exec "$@"' "$work/proxy" "$@"
+    fi
+}
+
+# Prints the tunnels of this host's connector, or that it is a spare. Otherwise, fails.
+connection() {
+    if [ "$mode" = service ]; then as_root "/usr/bin/$program" status; else engine exec "$name" "$program" status; fi 2> /dev/null |
+        grep -E ': alive for |^waiting: another connector'
+}
+
+wait_for_connection() {
+    for _ in $(seq 60); do
+        sleep 1
+        if connection; then echo "Connected." && return; fi
+    done
+    if [ "$mode" = service ]; then as_root journalctl --no-pager --lines 20 --unit "$name"; else engine logs --tail 20 "$name"; fi
+    fail "the connector has no tunnels yet: see its log above"
 }
 
 # The cluster might have no trusted certificate yet. The checksum proves where the file comes from.
@@ -66,6 +88,9 @@ engine() {
 }
 
 load_image() {
+    # The container trusts the same authorities as its host.
+    trust=''
+    [ ! -f "$AUTHORITIES" ] || trust="$AUTHORITIES:$AUTHORITIES:ro"
     engine import --change 'ENTRYPOINT ["/usr/bin/pangolin-connector"]' --change 'USER 65532:65532' --change 'ENV PATH=/usr/bin' \
         --change "ENV PANGOLIN_CREDENTIALS_FILE=$STATE/credentials" --change "ENV PANGOLIN_KEY_FILE=$STATE/key" \
         --change "ENV PANGOLIN_STATUS_FILE=$STATE/status.json" - "$IMAGE" < "$work/package.tar.gz" > /dev/null
@@ -80,7 +105,7 @@ services:
     pull_policy: never
     command: [run, "$invitation"]
     restart: always
-    volumes: ["connector:$STATE"]
+    volumes: [connector:$STATE${trust:+, $trust}]
     read_only: true
     cap_drop: [ALL]
     security_opt: [no-new-privileges]
@@ -100,18 +125,10 @@ start_container() {
     fi
     engine run --detach --name "$name" --label pangolin-installer=true --restart always --network host --read-only --cap-drop ALL \
         --security-opt no-new-privileges --env HTTPS_PROXY --env NO_PROXY --env https_proxy --env no_proxy \
-        --volume "$name:$STATE" "$IMAGE" run "$@" > /dev/null
+        --volume "$name:$STATE" ${trust:+--volume "$trust"} "$IMAGE" run "$@" > /dev/null
     [ "$tool" = docker ] || as_root systemctl enable --quiet podman-restart ||
         echo "warning: the container does not start with this host" >&2
-    for _ in $(seq 60); do
-        sleep 1
-        if engine exec "$name" "$program" status 2> /dev/null | grep -E ': alive for |^waiting: another connector'; then
-            echo "Connected. The container has the name $name."
-            return
-        fi
-    done
-    engine logs --tail 20 "$name"
-    fail "the container has no tunnels yet: see its log above"
+    wait_for_connection
 }
 
 check_service() {
@@ -137,7 +154,7 @@ check_engine() {
     ! "$is_upgrade" || "$has_container" || refuse "there is no container $name to upgrade"
 }
 
-name=pangolin-cluster daemon=pangolind mode=service is_upgrade=false
+name=pangolin-cluster daemon=pangolind mode=service is_upgrade=false replaces=false
 if [ "$program" != pangolinctl ]; then
     name="$program" daemon="$program"
     for option in "$@"; do
@@ -145,27 +162,34 @@ if [ "$program" != pangolinctl ]; then
             install | "$invitation") ;;
             --container | --compose) mode="${option#--}" ;;
             --upgrade) is_upgrade=true ;;
-            *) refuse "unknown option $option: use --container, --compose or --upgrade" ;;
+            --replace) replaces=true ;;
+            *) refuse "unknown option $option: use --container, --compose, --upgrade or --replace" ;;
         esac
     done
+else
+    case " $* " in *' --container '* | *' --compose '* | *' --upgrade '*) refuse "a line for a node has only the options of \`join\`" ;; esac
 fi
 [ "$(uname -s)" = Linux ] || refuse "$name needs Linux, but this is $(uname -s)"
 processor="$(uname -m | sed 's/^x86_64$/amd64/; s/^aarch64$/arm64/')"
 checksum="$(echo "$checksums" | tr , '\n' | sed -n "s/^$processor=//p")"
 [ -n "$checksum" ] || refuse "this line has no package for the processor $processor, only for $(echo "$checksums" | sed 's/=[^,]*//g'). \
 On a node, run \`sudo pangolinctl package add FILE\`, and create a new line"
-if [ "$mode" = service ]; then check_service; else check_engine; fi
 
 work="$(mktemp -d "${TMPDIR:-/var/tmp}/pangolin.XXXXXX")"
 trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
+if [ "$mode" = service ]; then check_service; else check_engine; fi
+if [ "$name" = pangolin-connector ] && [ "$mode" != compose ] && ! "$is_upgrade" && ! "$replaces" && connection > /dev/null; then
+    refuse "this host already has a working connector, which its site would lose. Use another host, or add --upgrade or --replace"
+fi
+
 # The operator's own session might use the connector that restarts.
 trap '' HUP
 download >&2
 if [ "$mode" = service ]; then install_files; else load_image; fi
 case "$mode $is_upgrade" in
     'service false') as_root "/usr/bin/$program" "$@" ;;
-    'service true') as_root systemctl restart "$name" && echo "The connector has restarted, with its credentials." ;;
+    'service true') as_root systemctl restart "$name" && wait_for_connection ;;
     'container false') start_container "$invitation" ;;
     'container true') start_container ;;
     'compose false') print_compose_block ;;

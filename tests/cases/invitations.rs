@@ -105,7 +105,7 @@ async fn an_invitation_connects_one_host_in_place_of_the_former_one() {
 async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
     let cluster = shared().await;
     let ctl = |line: &str| pangolinctl(cluster, 0, &line.split(' ').collect::<Vec<_>>());
-    let site = Site::publish(cluster, "chalet", "chalet", None).await.expect("a site");
+    let site = Site::publish(cluster, "twin-hosts", "twin-hosts", None).await.expect("a site");
     wait_until_served(cluster, &site.host).await;
     let invited = ctl(&format!("site invite {}", site.id));
     assert!(invited.stderr.contains("replaces the current one"), "{invited:?}");
@@ -132,6 +132,7 @@ async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
         );
     }
     assert!(invite_spare().stderr.contains("limit of 3 spare connectors"));
+    assert!(ctl("events --limit 200").stdout.contains("spare connectors"));
 
     first.terminate(TIMEOUT).expect("it ends");
     spare_host.wait_until_connected(&spare).await;

@@ -84,6 +84,20 @@ fn ports_stay_private(lab: &Lab) {
     expect_refusal(lab, (private.ip(), 22));
     lab.cluster.nodes.iter().for_each(|node| expect_refusal(lab, (node.address, 22)));
     assert!(lab.ctl("export").contains("private_ports:"));
+
+    // The outer address of a tunnel opens no public port, and a restore closes an application again.
+    let allowed = format!(r#"{{"2223/tcp":{{"allow":["{}/32"]}}}}"#, lab.network.plugs[ROUTER].address);
+    lab.ctl("publish shell.demo.test --to tcp://127.0.0.1:8 --port 2223 --public");
+    lab.ctl("access set shell.demo.test --sign-in --vpn-only");
+    let inside = lab.open("shell", 2223).peer_addr().expect("an address");
+    lab.ctl(&format!("settings resource shell.demo.test --ports {allowed}"));
+    expect_refusal(lab, (inside.ip(), 2223));
+    let revision = lab.json("status")["revision"].as_str().expect("a revision").to_owned();
+    lab.ctl("access set shell.demo.test --no-vpn");
+    lab.ctl(&format!("backup restore --at {revision} --yes"));
+    assert_eq!(lab.json("access show shell.demo.test")["vpn"], "only");
+    lab.ctl("resource delete shell.demo.test --yes");
+
     assert!(lab.ctl("why nas.demo.test").contains("100.88.0.2, 100.88.64.2, 100.88.128.2"));
     lab.wait_for_output("vpn list", &format!("at n3 from {}", lab.network.plugs[ROUTER].address));
 }

@@ -279,6 +279,7 @@ pub fn lines(status: &Status) -> Vec<String> {
     }
     match status.address {
         Some(address) => lines.push(format!("site address: {address}")),
+        None if status.refused.is_some() => {}
         None => lines.push("no tunnels yet: the cluster has not responded".to_owned()),
     }
     for tunnel in &status.tunnels {

@@ -43,7 +43,9 @@ async fn inquire(call: &Call, site: SiteId, inquiry: Inquiry) -> InquiryResult {
         .map(|(_, result)| result)
         .min_by_key(|result| matches!(result, InquiryResult::Unavailable(_)));
     best.unwrap_or_else(|| {
-        InquiryResult::Unavailable("the connector is not connected to a node that can ask it".to_owned())
+        InquiryResult::Unavailable(
+            "the connector is offline, or connected to a node before version 0.5".to_owned(),
+        )
     })
 }
 

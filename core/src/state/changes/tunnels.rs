@@ -1,4 +1,4 @@
-//! Changes of capacities, regions and provisioning keys.
+//! Changes of capacities, regions, spare connectors and provisioning keys.
 
 use super::{Changes, Edits, Record, dns::differences};
 use crate::{
@@ -8,6 +8,11 @@ use crate::{
 
 impl Changes<'_> {
     pub(super) fn tunnels(&mut self) {
+        for change in differences(&self.before.spare_secrets, &self.after.spare_secrets) {
+            let [old, new] = [change.old, change.new].map(|spares| spares.map_or(0, Vec::len));
+            let subject = self.after.sites.get(change.key).map(|site| site.subject(self.after));
+            self.edited(subject, Edits::default().text("spare connectors", &old, &new));
+        }
         let (before, after) = (&self.before.tunnels, &self.after.tunnels);
         if before == after {
             return;

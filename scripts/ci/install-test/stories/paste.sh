@@ -95,10 +95,22 @@ for site in garage home; do
     pages_within 90 "${ADDRESSES[@]}"
 done
 invite n1 home
-paste_on site "$invitation" --upgrade
+expect site "$line" "already has a working connector"
+run site "useradd ada && echo 'ada ALL=NOPASSWD: ALL' >> /etc/sudoers"
+run site "cd /; runuser -u ada -- env NO_PROXY='*' HTTPS_PROXY=http://ada:s3cret@127.0.0.1:9 $line --upgrade" > /dev/null
+on site '! journalctl | grep s3cret' || fail "the password of the proxy is in the journal"
+# The restart has made the spare the active connector.
+run spare "systemctl stop pangolin-connector"
+expect site "pangolin-connector status" "alive for"
+run spare "systemctl start pangolin-connector"
+expect spare "pangolin-connector status" "waiting: another connector"
 power_off site 10.0.0.2
 pages_within 30 "${ADDRESSES[@]}"
 echo "The spare serves the page $(seconds_since "$BEGAN") s after the loss of the first connector."
+
+# The cluster now has a certificate from the authority of this test, which only the hosts trust.
+invite n1 garage
+paste_on box "$invitation" --container
 
 wait_on n2 '! pangolinctl package list | grep -q riscv64'
 run n2 "apt-get purge --yes pangolin-cluster && test ! -e $PACKAGE_DIR"

@@ -161,5 +161,8 @@ fn admits(state: &ClusterState, route: &Route, host: &HostName, visit: &Visit, c
         access.sign_in.as_ref().zip(user).is_some_and(|(list, user)| list.allows(&user.email, &roles));
     request.network.admitted_until =
         request.session.take_if(|_| is("ada 2 tv")).filter(|_| is_listed).map(|_| Timestamp(9));
-    matches!(check_access(&policy, &request).access, Access::Allow(_))
+    let has_access =
+        |request: &RequestFacts<'_>| matches!(check_access(&policy, request).access, Access::Allow(_));
+    // An address gives no access through the VPN, but the visitor can turn the VPN off.
+    has_access(&request) || (request.network.profile.take().is_some() && has_access(&request))
 }
