@@ -56,7 +56,7 @@ page_at() {
 # is_unreachable LABEL: whether n1 reports that it can't connect to the target of this name.
 is_unreachable() {
     ip netns exec visitor curl --silent --insecure --max-time 5 --head --resolve "$1.lab.example.com:443:${ADDRESSES[n1]}" \
-        "https://$1.lab.example.com/" | grep -E '^HTTP/[0-9.]+ 503'
+        "https://$1.lab.example.com/" | grep -E '^HTTP/[0-9.]+ 502'
 }
 
 passed() {
