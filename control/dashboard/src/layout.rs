@@ -75,7 +75,7 @@ const MENU: [MenuEntry; 6] = [
     },
     MenuEntry {
         icon: "M3 10h4m6 0h4M7 10a3 3 0 1 0 6 0a3 3 0 1 0-6 0",
-        ..entry("Sites", &["/sites"], &["site"])
+        ..entry("Sites", &["/sites"], &["site", "spare"])
     },
     MenuEntry {
         icon: "M7 6a3 3 0 1 0 6 0a3 3 0 1 0-6 0M4 17c0-6 12-6 12 0",

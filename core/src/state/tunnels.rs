@@ -10,7 +10,7 @@ use crate::{
             INVITATION_LIFETIME_MAX, INVITATIONS_MAX, Invitation, PROVISIONING_KEYS_MAX,
             PROVISIONING_LIFETIME_MAX, ProvisioningKey, SPARES_MAX, TunnelsChange,
         },
-        record::Digest,
+        record::{Digest, Site},
     },
     state::tables::credential_id,
     values::{SiteId, feature},
@@ -184,6 +184,10 @@ impl ClusterState {
     #[must_use]
     pub fn is_spare_secret(&self, site: SiteId, digest: Digest) -> bool {
         self.spare_secrets.get(&site).is_some_and(|spares| spares.contains(&digest))
+    }
+
+    pub(crate) fn sites_with_spares(&self) -> impl Iterator<Item = &Site> {
+        self.spare_secrets.keys().filter_map(|id| self.sites.get(id))
     }
 
     /// Returns none if a connector repeats its request.

@@ -17,6 +17,7 @@ mod nodes;
 mod outdated;
 mod rules;
 mod services;
+mod spares;
 mod state_size;
 pub mod summary;
 pub mod tracker;
@@ -143,6 +144,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         hidden_names::at_providers,
         applications::sites_and_applications,
         applications::unused_ports,
+        spares::lost,
         blueprints::refusals,
         services::backups,
         services::databases,

@@ -112,6 +112,8 @@ kinds! {
     DnsProvider = "dns_provider",
     /// A gateway does not work, profiles are outdated, or a resource needs the VPN while it is off.
     Vpn = "vpn",
+    /// A site has spare connectors, but only one of its connectors is connected.
+    Spare = "spare",
 }
 
 impl ProblemKind {

@@ -86,6 +86,10 @@ expect n1 "pangolinctl site containers stack" "notes +3000 +notes:3000.*photos +
 expect n2 "pangolinctl site test stack notes:3000" "Connection refused"
 expect n3 "pangolinctl site test stack 10.0.0.5:8080" "the connector reaches"
 expect n1 "pangolinctl site containers home" "its owner can allow"
+invite n2 stack
+paste_on box "$invitation" "--compose --upgrade"
+run box "docker compose up --detach connector"
+expect box "docker compose exec -T connector pangolin-connector status" "alive for"
 
 enter_records < <(for address in "${ADDRESSES[@]}"; do address_records "$address"; done)
 forget_answers
@@ -107,6 +111,11 @@ expect spare "pangolin-connector status" "waiting: another connector"
 power_off site 10.0.0.2
 pages_within 30 "${ADDRESSES[@]}"
 echo "The spare serves the page $(seconds_since "$BEGAN") s after the loss of the first connector."
+expect n1 "pangolinctl status" "lab/home has lost its spare connector"
+invite n1 home
+paste_on spare "$invitation" --replace
+pages_within 30 "${ADDRESSES[@]}"
+on n1 '! pangolinctl status | grep "lost its spare"' || fail "the remedy has not ended the warning"
 
 # The cluster now has a certificate from the authority of this test, which only the hosts trust.
 invite n1 garage
