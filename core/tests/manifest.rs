@@ -523,6 +523,7 @@ fn an_export_names_what_it_leaves_out() {
     let of_org = Principal::of(&state, key);
     let all = manifest::omissions(&state, &slug("full"), None, &operator());
     let [own, of_cluster, secrets] = &all[..] else { panic!("{all:#?}") };
+    assert!(!own.contains("blueprint_"), "{own}");
     for (text, parts) in [
         (
             own,

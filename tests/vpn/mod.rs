@@ -98,6 +98,7 @@ fn ports_stay_private(lab: &Lab) {
     assert_eq!(lab.json("access show shell.demo.test")["vpn"], "only");
     lab.ctl("resource delete shell.demo.test --yes");
 
+    assert!(lab.ctl("access show nas.demo.test").contains("22/tcp"));
     assert!(lab.ctl("why nas.demo.test").contains("100.88.0.2, 100.88.64.2, 100.88.128.2"));
     lab.wait_for_output("vpn list", &format!("at n3 from {}", lab.network.plugs[ROUTER].address));
 }
@@ -144,6 +145,14 @@ fn others_are_refused(lab: &Lab) {
 
     let own = lab.device.run("cat lab.conf").expect("read").stdout;
     lab.ctl("org create other");
+    let lists_ada = |org: &str| {
+        crate::hosts::pangolinctl(&lab.cluster, 0, &["--org", org, "vpn", "list"])
+            .ok("vpn list")
+            .expect("listed")
+            .stdout
+            .contains("ada@example.com")
+    };
+    assert!(lists_ada("demo") && !lists_ada("other"));
     let invited =
         crate::hosts::pangolinctl(&lab.cluster, 0, &["--org", "other", "user", "invite", "eve@example.com"]);
     assert!(invited.success, "{invited:?}");

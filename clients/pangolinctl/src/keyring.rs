@@ -28,7 +28,8 @@ pub(crate) enum Verb {
     Rotate,
     /// Retire the old keys now, without waiting for a day
     ///
-    /// Browsers can't resume their TLS sessions afterwards and need a full handshake.
+    /// Browsers can't resume their TLS sessions afterwards and need a full handshake. Open connections end if their
+    /// cookies use an old key.
     Retire(Confirmation),
     /// Replace the authority that issues the certificates for connections between nodes
     ///

@@ -1,13 +1,14 @@
 //! `pangolinctl vpn`: gateways, and the profiles of people.
 
-use std::{fs::File, io::Write as _, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs::File, io::Write as _, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use ipnet::IpNet;
 use pangolin_wire::{
-    CreateVpnProfile, CreatedVpnProfile, EnableVpn, VpnProfile, VpnProfileList, VpnStatus,
+    CreateVpnProfile, CreatedVpnProfile, EnableVpn, User, VpnProfile, VpnProfileList, VpnStatus,
     endpoints::{
-        DeleteUserCredential, DeleteVpn, DevicesQuery, GetVpn, GetVpnProfiles, PutVpn, PutVpnProfile,
+        DeleteUserCredential, DeleteVpn, DevicesQuery, GetOrgUsers, GetVpn, GetVpnProfiles, PutVpn,
+        PutVpnProfile,
     },
 };
 use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
@@ -20,7 +21,7 @@ use crate::{
     port::port_number,
     print::{self, cell},
     secret,
-    session::Session,
+    session::{Session, json},
 };
 
 #[derive(Debug, Subcommand)]
@@ -43,7 +44,7 @@ pub(crate) enum Verb {
     Show,
     /// Create the WireGuard profile for a device of a person, and print it once
     Add(Add),
-    /// List the profiles, with their last use at each gateway
+    /// List the profiles, with their last use at each gateway. With --org, only those of its members
     List {
         /// Only those with this text in their id, name or email address
         search: Option<String>,
@@ -101,10 +102,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             }
             None => add(session, &args, None).await,
         },
-        Verb::List { search } => session.show(
-            &session.query(GetVpnProfiles, &DevicesQuery { search, ..DevicesQuery::default() }).await?,
-            profiles,
-        ),
+        Verb::List { search } => list(session, search).await,
         Verb::Remove { id, confirmation } => {
             // `user show` prints IDs with this prefix.
             let id = id.trim_start_matches("vpn-");
@@ -121,6 +119,20 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             session.done(&session.call(DeleteUserCredential(profile.user_id, format!("vpn-{id}"))).await?)
         }
     }
+}
+
+async fn list(session: &Session, search: Option<String>) -> Result<(), Failure> {
+    let mut answer =
+        session.query(GetVpnProfiles, &DevicesQuery { search, ..DevicesQuery::default() }).await?;
+    if let Some(org) = &session.org {
+        let members: Vec<User> = names::entries(session, GetOrgUsers(org.clone()), "users").await?;
+        let members: BTreeSet<_> = members.iter().map(|user| user.user_id).collect();
+        let mut list: VpnProfileList = session.parse(&answer)?;
+        list.profiles.retain(|profile| members.contains(&profile.user_id));
+        list.pagination.total = list.profiles.len();
+        answer.data = json(&list)?;
+    }
+    session.show(&answer, profiles)
 }
 
 fn gateways(VpnStatus { enabled, port, gateways, .. }: VpnStatus) -> String {

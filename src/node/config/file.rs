@@ -280,6 +280,7 @@ impl V1 {
     pub(super) fn with_defaults(mut self, config: &Config) -> Self {
         let seconds = |time: Duration| u32::try_from(time.as_secs()).ok();
         let small = |number: usize| u16::try_from(number).ok();
+        self.node.check_ports = Some(config.check_ports);
         self.peer.listen = Some(config.peer_listen);
         self.peer.advertise = Some(config.peer_advertise);
         self.edge = EdgeSection {

@@ -15,6 +15,9 @@ use crate::{
     values::Slug,
 };
 
+/// Fields that no operator has set, so none needs to set them again.
+const MAINTAINED_BY_CLUSTER: [&str; 3] = ["sentValues", "blueprintWarnings", "blueprintRefusals"];
+
 /// Returns warnings about everything that the [export](super::export) of an organisation or a manifest does not contain, as far
 /// as the caller can read it.
 #[must_use]
@@ -122,7 +125,7 @@ impl Omitted {
             .as_object()
             .into_iter()
             .flat_map(|fields| fields.keys())
-            .filter(|name| *name != "sentValues" && is_omitted(name))
+            .filter(|name| !MAINTAINED_BY_CLUSTER.contains(&name.as_str()) && is_omitted(name))
         {
             self.settings.entry(kind).or_default().insert(file_name(name, kind.shape()));
         }

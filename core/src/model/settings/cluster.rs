@@ -62,6 +62,7 @@ pub struct ClusterSpec {
     #[schemars(title = "Most requests", extend("x-group" = "retention"))]
     pub request_log_rows: u32,
     /// Each node keeps the requests and visits of 7 days on its disk, with users and addresses. Switching it off deletes them.
+    /// It is on in new clusters.
     #[schemars(title = "Keep requests on disk", extend("x-level" = 5, "x-restore" = "current"))]
     pub requests_on_disk: bool,
     /// MiB that they can use on each node. Above this, the oldest ones are deleted earlier.
@@ -69,6 +70,7 @@ pub struct ClusterSpec {
     #[schemars(title = "Disk space for requests")]
     pub request_disk_mib: u32,
     /// The leader probes HTTP targets without a health check every 30 seconds. This changes no routing.
+    /// It is on in new clusters.
     #[schemars(title = "Watch applications", extend("x-level" = 5, "x-restore" = "earlier"))]
     pub watch_targets: bool,
     /// The first page of the dashboard does not list what is not set up yet.

@@ -44,9 +44,9 @@ valkey = { url = 'valkey://cache.example.com' }
 
 fn defaults() -> Value {
     let path = Path::new("pangolin.toml");
-    let mut file = V1::parse(EXAMPLE, path).expect("valid keys");
+    let file = V1::parse(EXAMPLE, path).expect("valid keys");
     let config = file.clone().check(path, |_| IpAddr::from([10, 0, 0, 1])).expect("valid values");
-    file.node.check_ports = Some(config.check_ports);
+
     serde_json::to_value(file.with_defaults(&config)).expect("JSON")
 }
 
