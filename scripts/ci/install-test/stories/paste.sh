@@ -111,6 +111,8 @@ expect spare "pangolin-connector status" "waiting: another connector"
 power_off site 10.0.0.2
 pages_within 30 "${ADDRESSES[@]}"
 echo "The spare serves the page $(seconds_since "$BEGAN") s after the loss of the first connector."
+# Its control socket ends after about a minute.
+sleep 30
 expect n1 "pangolinctl status" "lab/home has lost its spare connector"
 invite n1 home
 paste_on spare "$invitation" --replace
