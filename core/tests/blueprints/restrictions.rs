@@ -324,6 +324,69 @@ fn the_networks_of_a_port_stay_also_under_another_name() {
     assert!(networks(&state).is_empty());
 }
 
+/// Sends a blueprint with `git`, on a TCP port or else with HTTP.
+fn declare_git(state: &mut ClusterState, port: Option<u16>) -> Vec<String> {
+    let targets = json!([{ "hostname": "git", "port": 22 }]);
+    let mut git = json!({ "full-domain": "git.apps.acme.example", "targets": targets });
+    if let Some(port) = port {
+        (git["mode"], git["proxy-port"]) = (json!("tcp"), json!(port));
+    }
+    send(state, "a", Input::Text(&json!({ "public-resources": { "git": git } }).to_string()), &[]).errors
+}
+
+fn remove_git(state: &mut ClusterState) {
+    send(state, "a", Input::Text(r#"{"public-resources": {}}"#), &[]);
+    assert_eq!(enabled(state, "git"), None);
+}
+
+#[test]
+fn a_private_name_gets_no_public_port_and_returns_as_it_was() {
+    let vpn_only = json!({ "public": false, "signIn": { "members": true }, "vpn": "only" });
+    let settings = |state: &ClusterState| {
+        let spec = state.spec(&find(state, Kind::Resource, "git")).expect("there").to_json();
+        ["enabled", "access", "ports", "privatePorts"].map(|field| spec[field].clone())
+    };
+    for (port, change) in [
+        (None, json!({ "access": vpn_only })),
+        (Some(2222), json!({ "ports": { "2222/tcp": null }, "privatePorts": { "2222/tcp": {} } })),
+        (Some(2222), json!({ "ports": { "2222/tcp": { "admitSeconds": 60 } } })),
+    ] {
+        let mut state = permissive(cluster());
+        edit(&mut state, Kind::Site, "a", &json!({ "blueprints": { "ports": ["2222/tcp", "2223/tcp"] } }));
+        declare_git(&mut state, port);
+        edit(&mut state, Kind::Resource, "git", &change);
+        let wanted = settings(&state);
+        // With the resource, and after its removal.
+        for _ in 0..2 {
+            let errors = declare_git(&mut state, Some(2223));
+            assert!(errors.concat().contains("git: port 2223/tcp would be public"), "{change}: {errors:?}");
+            assert!(state.open_ports().all(|(_, _, port)| port.admit_seconds.is_some()), "{change}");
+            remove_git(&mut state);
+        }
+        assert_eq!(declare_git(&mut state, port), [""; 0]);
+        assert_eq!(settings(&state), wanted, "{change}");
+    }
+}
+
+#[test]
+fn a_closed_private_port_returns_neither_with_its_resource_nor_with_a_restore() {
+    let mut state = permissive(cluster());
+    declare_git(&mut state, Some(2222));
+    edit(
+        &mut state,
+        Kind::Resource,
+        "git",
+        &json!({ "ports": { "2222/tcp": null }, "privatePorts": { "2222/tcp": {} } }),
+    );
+    let backup = state.clone();
+    edit(&mut state, Kind::Resource, "git", &json!({ "privatePorts": { "2222/tcp": null } }));
+    restore_to(&mut state, &backup);
+    assert_eq!(state.private_ports().count(), 0);
+    remove_git(&mut state);
+    declare_git(&mut state, Some(2222));
+    assert_eq!(state.private_ports().chain(state.open_ports()).count(), 0);
+}
+
 #[test]
 fn the_maintenance_of_an_operator_stays_until_it_is_switched_off() {
     let mut state = cluster();

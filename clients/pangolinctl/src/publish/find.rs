@@ -229,7 +229,12 @@ fn check_access(wanted: &Wanted<'_>, resource: Option<&Resource>) -> Result<(), 
     if !is_public || wanted.public || (wanted.ports.is_some() && !wanted.private) {
         return Ok(());
     }
-    let (host, method) = (wanted.host, if wanted.pin.is_some() { "--pin" } else { "--sign-in" });
+    let host = wanted.host;
+    let method = match wanted.pin {
+        Some(_) => "--pin",
+        None if wanted.private && wanted.ports.is_none() => "--sign-in --vpn-only",
+        None => "--sign-in",
+    };
     Err(Failure::new(format!("{host} exists already, and is public"))
         .code("exists")
         .hint(format!("To keep it so, use --public. To protect it: pangolinctl access set {host} {method}")))

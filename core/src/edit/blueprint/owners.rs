@@ -71,6 +71,12 @@ impl<'a> Planner<'a> {
         // Clients reach a port under any name, so another name must not free it from its restrictions.
         let ports = needs.ports.iter().filter_map(|port| PortName::try_from(port.clone()).ok());
         for port in ports.filter(|port| old.is_none_or(|(_, spec)| !spec.ports.contains_key(port))) {
+            if self.state.restriction(org, host).is_some_and(|own| own.is_private() && !own.has_port(port)) {
+                return Err(format!(
+                    "port {port} would be public, but an operator has made {host} private: {}",
+                    self.advise_lift(host)
+                ));
+            }
             let has_port =
                 |other| self.state.restriction(org, other).is_some_and(|found| found.has_port(port));
             if let Some(other) =

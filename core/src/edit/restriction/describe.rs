@@ -65,7 +65,8 @@ impl RestrictionSpec {
                 "time for isolated nodes",
             ),
             (!added.origins.is_empty(), "origins"),
-            (limits.vpn != VpnAccess::Off, "VPN"),
+            (limits.vpn == VpnAccess::Also, "VPN"),
+            (limits.vpn == VpnAccess::Only, "VPN only"),
             (added.admit_seconds.is_some(), "admitted networks"),
             (!limits.middlewares.is_empty(), "middlewares"),
             (limits.maintenance.is_set(), "maintenance"),
@@ -74,7 +75,12 @@ impl RestrictionSpec {
         texts.extend(rules.map(|rule| format!("rule {}", ListedRule::new(rule).printed)));
         texts.extend(limits.ports.keys().map(|name| format!("limits of port {name}")));
         texts.extend(words(&[(!limits.removed_rules.is_empty(), "no new rules that give access")]));
-        texts.extend(limits.closed_ports.iter().map(|name| format!("port {name} closed")));
+        texts.extend(limits.closed_ports.iter().map(|name| {
+            format!(
+                "port {name} {}",
+                if added.private_ports.contains_key(name) { "private" } else { "closed" }
+            )
+        }));
         let limit = limits.grants.iter().filter(|limit| !limit.contains(&Grant::Members)).flatten();
         let people = limit.filter(|grant| grant.key().is_some() && !added.grants.contains_key(grant));
         texts.extend(names(state, people).map(|people| format!("the site can admit only {people}")));

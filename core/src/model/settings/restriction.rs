@@ -67,6 +67,8 @@ pub struct Additions {
     pub origins: Vec<String>,
     /// Seconds for which people can admit their network.
     pub admit_seconds: Option<u32>,
+    /// Ports in the VPN.
+    pub private_ports: BTreeMap<PortName, PortSpec>,
 }
 
 /// Consecutive rules of operators.

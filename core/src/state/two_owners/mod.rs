@@ -10,7 +10,8 @@ mod rules;
 use crate::{
     model::{
         AccessSpec, Declaration, InvalidSetting, MaintenanceSpec, PortName, PortSpec, ResourceSpec,
-        RestrictionSpec, Settings as _, rules::ListedRule, traffic::PortKind, without_numbers,
+        RestrictionSpec, Settings as _, access::VpnAccess, rules::ListedRule, traffic::PortKind,
+        without_numbers,
     },
     state::ClusterState,
     values::{HostName, RoleId, Slug, UserId},
@@ -91,6 +92,7 @@ impl RestrictionSpec {
                 (name, PortSpec { proxy_protocol, ..limits.ports.get(&name).cloned().unwrap_or_default() })
             });
         served.ports = ports.collect();
+        served.private_ports.extend(added.private_ports.clone());
         if !limits.middlewares.is_empty() {
             served.middlewares.clone_from(&limits.middlewares);
         }
@@ -184,6 +186,7 @@ impl RestrictionSpec {
         } = &spec.access;
         self.added.origins.clone_from(origins);
         self.added.admit_seconds = *admit_seconds;
+        self.added.private_ports.clone_from(&spec.private_ports);
         let limits = &mut self.limits;
         limits.vpn = *vpn;
         limits.second_factor = sign_in.as_ref().is_some_and(|users| users.second_factor);
@@ -243,6 +246,13 @@ impl RestrictionSpec {
         new.keep_as_limit(without_numbers(&spec.access.rules));
         new.update_exemptions(false);
         new
+    }
+
+    /// Returns whether the application or a port is only for the VPN, or for admitted networks.
+    pub(crate) fn is_private(&self) -> bool {
+        self.limits.vpn == VpnAccess::Only
+            || !self.added.private_ports.is_empty()
+            || self.limits.ports.values().any(|port| port.admit_seconds.is_some())
     }
 
     /// Returns whether it closes or limits a port.
