@@ -166,6 +166,7 @@ if [ "$program" != pangolinctl ]; then
             *) refuse "unknown option $option: use --container, --compose, --upgrade or --replace" ;;
         esac
     done
+    set -- install "$invitation"
 else
     case " $* " in *' --container '* | *' --compose '* | *' --upgrade '*) refuse "a line for a node has only the options of \`join\`" ;; esac
 fi

@@ -72,6 +72,8 @@ on box 'mv /usr/bin/docker /root'
 paste_on box "$invitation" --container
 invite n3 garage
 paste_on box "$invitation" "--container --upgrade"
+expect box "$line --container" "already has a working connector"
+paste_on box "$invitation" "--container --replace"
 run box 'podman exec pangolin-connector pangolin-connector status && mv docker /usr/bin'
 
 invite n2 stack
