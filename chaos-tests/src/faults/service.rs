@@ -47,37 +47,39 @@ struct Outage {
 }
 
 /// A resource with a rate limit of the cluster, and two nodes.
-#[derive(Clone)]
 struct Limited {
     https: Https,
     host: String,
     nodes: [SocketAddr; 2],
 }
 
-impl Limited {
-    async fn wait_for(&self, node: SocketAddr, status: StatusCode) -> Result<()> {
-        let until = Instant::now() + STEP_TIMEOUT;
-        loop {
-            let response =
-                self.https.get(node, &self.host, "/", STEP_TIMEOUT).await.map(|response| response.status);
-            if response.as_ref().is_ok_and(|found| *found == status) {
-                return Ok(());
-            }
-            ensure!(
-                Instant::now() < until,
-                "{node} does not return {status} for {}: {response:?}",
-                self.host
-            );
-            sleep(POLL_INTERVAL).await;
+async fn wait_for_status(https: Https, node: SocketAddr, host: String, status: StatusCode) -> Result<()> {
+    let until = Instant::now() + STEP_TIMEOUT;
+    loop {
+        let response = https.get(node, &host, "/", STEP_TIMEOUT).await.map(|response| response.status);
+        if response.as_ref().is_ok_and(|found| *found == status) {
+            return Ok(());
         }
+        ensure!(Instant::now() < until, "{node} does not return {status} for {host}: {response:?}");
+        sleep(POLL_INTERVAL).await;
     }
+}
 
+/// Waits until a visitor gets this status from each node.
+async fn wait_for_nodes(bed: &TestBed, nodes: &[usize], host: &str, status: StatusCode) -> Result<()> {
+    for node in nodes.iter().map(|node| bed.cluster.nodes[*node].https()) {
+        join(as_visitor(bed, wait_for_status(bed.https.clone(), node, host.to_owned(), status))?).await?;
+    }
+    Ok(())
+}
+
+impl Limited {
     /// Uses up the limit at the first node, and returns the time until the second one refuses requests. Without the counts of the
     /// first node, that takes more than 4 s.
     async fn measure(self) -> Result<Duration> {
         self.https.get_all_over_http2(self.nodes[0], &self.host, &["/"; RATE], STEP_TIMEOUT).await?;
         let began = Instant::now();
-        self.wait_for(self.nodes[1], StatusCode::TOO_MANY_REQUESTS).await?;
+        wait_for_status(self.https, self.nodes[1], self.host, StatusCode::TOO_MANY_REQUESTS).await?;
         Ok(began.elapsed())
     }
 }
@@ -92,10 +94,7 @@ async fn create_limited(id: u64, bed: &TestBed, nodes: [usize; 2]) -> Result<(Re
     let _: Value = client.post(&format!("/resource/{resource_id}/settings"), &access).await?;
     let limited =
         Limited { https: bed.https.clone(), host, nodes: nodes.map(|node| bed.cluster.nodes[node].https()) };
-    for node in limited.nodes {
-        let limited = limited.clone();
-        join(as_visitor(bed, async move { limited.wait_for(node, StatusCode::FORBIDDEN).await })?).await?;
-    }
+    wait_for_nodes(bed, &nodes, &limited.host, StatusCode::FORBIDDEN).await?;
     Ok((resource_id, limited))
 }
 
@@ -112,6 +111,7 @@ impl Outage {
         server.wait_until_used(&bed.cluster, STEP_TIMEOUT).await?;
         // No request must fail from now on, so earlier faults must have no effect any more.
         bed.site_settled(STEP_TIMEOUT).await?;
+        wait_for_nodes(bed, &bed.running(), &bed.site.host, StatusCode::OK).await?;
         let limited = match self.kind {
             ServiceKind::Valkey => Some(create_limited(id, bed, nodes).await?),
             ServiceKind::Postgres => None,

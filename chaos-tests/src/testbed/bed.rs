@@ -13,14 +13,11 @@ use pangolin_core::{
     NodeId,
     model::{
         ServiceKind,
-        record::{KeyScope, NodeHealth, NodeRole},
+        record::{KeyScope, NodeHealth},
     },
 };
 use pangolin_wire::{ClusterStatus, CreateApiKey, CreateOrg, CreatedApiKey, Health, Leave, Org, RaftPart};
-use tokio::{
-    net::TcpStream,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 use super::{
     network::{VirtualHost, VirtualNetwork},
@@ -459,11 +456,6 @@ impl TestBed {
                 entry.name,
                 node.lag
             );
-            // A restarted node replicates before it accepts visitors.
-            if node.role == NodeRole::Data {
-                let connected = timeout(HEALTH_TIMEOUT, TcpStream::connect(entry.https)).await;
-                ensure!(matches!(connected, Ok(Ok(_))), "{} accepts no visitors", entry.name);
-            }
         }
         Ok(())
     }
