@@ -140,7 +140,7 @@ async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
     assert!(ctl(&format!("site test {} {}", site.id, cluster.nodes[0].https())).success);
     assert!(ctl(&format!("site containers {}", site.id)).stderr.contains("--list-containers"));
 
-    let warns = || ctl("status").stdout.contains("twin-hosts has lost its spare connector");
+    let warns = || ctl("problems -o json").stdout.contains("twin-hosts has lost its spare connector");
     wait_for("a warning", || async { warns().then_some(()) }).await;
     let _returned = first_host.start(&["run", invited.stdout.trim()]);
     wait_for("the end of the warning", || async { (!warns()).then_some(()) }).await;
