@@ -38,8 +38,11 @@ pub const FOURTH: FeatureLevel = FeatureLevel(4);
 /// The level of version 0.5.
 pub const FIFTH: FeatureLevel = FeatureLevel(5);
 
+/// The level of version 0.6.
+pub const SIXTH: FeatureLevel = FeatureLevel(6);
+
 /// The highest level that this version supports.
-pub const NEWEST: FeatureLevel = FIFTH;
+pub const NEWEST: FeatureLevel = SIXTH;
 
 /// The feature level is higher than this version supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
