@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    sync::{Arc, Weak, atomic::Ordering},
+    sync::{Arc, Weak},
 };
 
 use pangolin_core::{
@@ -12,7 +12,7 @@ use pangolin_core::{
 use pangolin_storage::SnapshotStore;
 use tokio::{sync::watch, time::timeout};
 
-use crate::cluster::Inner;
+use crate::{cluster::Inner, room::Measurement};
 
 /// Hashes the state at checkpoints. Skips all but the latest one, because a node that catches up passes many.
 /// Also measures the size of the state.
@@ -25,8 +25,11 @@ pub(crate) async fn hash_checkpoints(
         let Some(state) = checkpoints.borrow_and_update().clone() else { continue };
         let revision = state.revision();
         // On the thread pool for snapshots, because this takes as long as one.
-        let measured = snapshots.run_aside(move |_| state.measure().map_err(io::Error::other)).await;
-        let (digest, size) = match measured {
+        let measured = snapshots.run_aside(move |_| {
+            let (digest, encoded) = state.measure().map_err(io::Error::other)?;
+            Ok((digest, Measurement::new(&state, encoded)))
+        });
+        let (digest, measurement) = match measured.await {
             Ok(measured) => measured,
             Err(error) => {
                 tracing::warn!(%revision, %error, "failed to compute the hash of the state");
@@ -35,7 +38,7 @@ pub(crate) async fn hash_checkpoints(
         };
         match inner.upgrade() {
             Some(inner) => {
-                inner.state_size.store(size, Ordering::Relaxed);
+                inner.room.record(measurement);
                 let mut hashes = inner.hashes.lock();
                 hashes.push_back(StateHash { revision, digest });
                 while hashes.len() > HASHES_KEPT {
@@ -51,11 +54,10 @@ pub(crate) async fn hash_checkpoints(
             checkpoints.mark_changed();
         } else if let Some(state) = inner.upgrade().map(|inner| inner.state.borrow().clone())
             && state.revision() != revision
-            && let Ok(size) =
-                snapshots.run_aside(move |_| Ok(state.encode().map_err(io::Error::other)?.len())).await
+            && let Ok(Some(measurement)) = snapshots.run_aside(move |_| Ok(Measurement::of(&state))).await
             && let Some(inner) = inner.upgrade()
         {
-            inner.state_size.store(size, Ordering::Relaxed);
+            inner.room.record(measurement);
         }
     }
 }

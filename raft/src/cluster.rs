@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, atomic::AtomicUsize},
+    sync::Arc,
     time::Duration,
 };
 
@@ -36,6 +36,7 @@ use crate::{
     network::Network,
     propose::IN_FLIGHT_BYTES,
     rollback::{Evidence, compare_logs},
+    room::Room,
     serve::Endpoint,
     shared_request::SharedRequest,
     status::RaftStatus,
@@ -79,8 +80,7 @@ pub(crate) struct Inner {
     pub(crate) log: LogStore,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) hashes: Mutex<VecDeque<StateHash>>,
-    /// Size of the encoded state at the latest checkpoint, and of the proposals on this node since then.
-    pub(crate) state_size: AtomicUsize,
+    pub(crate) room: Room,
     /// Tasks that run until this value is dropped.
     tasks: Mutex<Vec<JoinHandle<()>>>,
     pub(crate) stepped_down: Mutex<Option<Instant>>,
@@ -138,7 +138,7 @@ impl Cluster {
     ) -> Result<Self, RaftError> {
         let openraft = Arc::new(config.openraft()?);
         let RaftStore { log, snapshots, snapshot, lock } = store;
-        let state_size = AtomicUsize::new(snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len()));
+        let room = Room::new(snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len()));
         if let Some(Err(CodecError::Level(too_new))) =
             snapshot.as_ref().map(|snapshot| SectionsReader::new(&snapshot.data))
         {
@@ -190,7 +190,7 @@ impl Cluster {
             log: log.0,
             snapshots: snapshots.clone(),
             hashes: Mutex::default(),
-            state_size,
+            room,
             tasks: Mutex::default(),
             stepped_down: Mutex::default(),
             lock: Mutex::new(lock),
@@ -363,7 +363,7 @@ impl Cluster {
     /// Length of the encoded state, in bytes. After a change, it is an estimate for some seconds.
     #[must_use]
     pub fn state_size(&self) -> usize {
-        self.inner.state_size.load(std::sync::atomic::Ordering::Relaxed)
+        self.inner.room.state_size()
     }
 
     /// Space on the disk with the state of this node, if known.

@@ -1,9 +1,6 @@
 //! Takes snapshots and purges the log by its bytes. openraft counts only entries, and one can be a large manifest.
 
-use std::{
-    collections::VecDeque,
-    sync::{Weak, atomic::Ordering},
-};
+use std::{collections::VecDeque, sync::Weak};
 
 use tokio::sync::watch;
 
@@ -61,7 +58,7 @@ pub(crate) async fn compact_by_bytes(inner: Weak<Inner>, mut marks: watch::Recei
     let mut snapshots = Snapshots::default();
     while marks.changed().await.is_ok() {
         let (mark, Some(inner)) = (*marks.borrow_and_update(), inner.upgrade()) else { return };
-        if snapshots.add_if_due(mark, inner.state_size.load(Ordering::Relaxed)) {
+        if snapshots.add_if_due(mark, inner.room.state_size()) {
             // These fail only if Raft has ended. It never purges entries that no snapshot contains.
             let _ = inner.raft.trigger().snapshot().await;
             if let Some(index) = snapshots.take_purgeable(mark) {

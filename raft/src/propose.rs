@@ -4,7 +4,7 @@
 //! always be repeated on another node. After an unknown result, only a request with an ID is repeated, because `apply`
 //! detects the duplicate.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 use openraft::{errors::ClientWriteError, impls::ProgressResponder};
 use pangolin_core::{
@@ -96,15 +96,6 @@ impl Proposal {
 }
 
 impl Cluster {
-    /// Checks that the state has room for a change in parts. Call this before you propose the first one.
-    ///
-    /// # Errors
-    /// [`ProposeError::StateFull`].
-    pub fn check_parts(&self, bodies: &[Body]) -> Result<(), ProposeError> {
-        let staged = tenancy::staged_limit(&self.state(), bodies);
-        staged.map_or(Ok(()), |(limit, size)| self.inner.reserve_room(size, limit))
-    }
-
     /// Proposes a change, on any node. Returns when it is committed and applied on the leader. This node might be a
     /// moment behind ([`Cluster::wait_applied`]). During an election, this waits up to [`PROPOSE_DEADLINE`].
     ///
@@ -115,7 +106,10 @@ impl Cluster {
         proposal.check_level(&inner.state.borrow())?;
         let size = proposal.size()?;
         let limit = tenancy::state_limit(&self.state(), &proposal.body);
-        limit.map_or(Ok(()), |limit| inner.reserve_room(size, limit))?;
+        let _room = match limit {
+            Some(limit) => Some(self.reserve(size, limit).await?),
+            None => None,
+        };
         let admitted = inner.check_space(&proposal.cause).and_then(|()| inner.admit(size));
         let _permit = admitted.map_err(|reason| ProposeError::NotAppended { reason })?;
         let deadline = Instant::now() + PROPOSE_DEADLINE;
@@ -146,24 +140,7 @@ impl Cluster {
     }
 }
 
-/// Whether a state of this size can grow by so many bytes.
-fn check_room(size: usize, more: usize, limit: usize) -> Result<(), ProposeError> {
-    if size.saturating_add(more) > limit {
-        return Err(ProposeError::StateFull { size, limit });
-    }
-    Ok(())
-}
-
 impl Inner {
-    /// Rejects a change if the state would become too large, and adds its size to the estimate.
-    fn reserve_room(&self, more: usize, limit: usize) -> Result<(), ProposeError> {
-        let size = self.state_size.load(Ordering::Relaxed);
-        check_room(size, more, limit)?;
-        // This estimate applies until the state is measured again.
-        self.state_size.fetch_add(more, Ordering::Relaxed);
-        Ok(())
-    }
-
     /// Rejects changes of operators if the disk is full. Decisions of the cluster are few, and the log reserves space
     /// for them.
     fn check_space(&self, cause: &Cause) -> Result<(), String> {
@@ -366,27 +343,6 @@ mod tests {
         ] {
             assert_eq!(check_proposer(&state, witness, &body).is_ok(), is_allowed, "{body:?}");
             assert_eq!(check_proposer(&state, data, &body), Ok(()));
-        }
-    }
-
-    #[test]
-    fn the_state_grows_up_to_96_mib() {
-        const LIMIT: usize = 96 << 20;
-        for (size, more, fits) in [
-            (0, LIMIT, true),
-            (LIMIT - 1, 1, true),
-            (LIMIT, 0, true),
-            (LIMIT, 1, false),
-            (LIMIT - 1, 2, false),
-            (1, usize::MAX, false),
-        ] {
-            match check_room(size, more, tenancy::STATE_MAX) {
-                Ok(()) => assert!(fits, "{size} + {more}"),
-                Err(error) => {
-                    assert!(!fits, "{size} + {more}: {error}");
-                    assert!(matches!(error, ProposeError::StateFull { limit: LIMIT, .. }), "{error}");
-                }
-            }
         }
     }
 }

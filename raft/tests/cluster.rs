@@ -403,3 +403,22 @@ async fn a_program_with_a_lower_feature_level_stops_without_data_loss() {
     let reason = group.try_restart(stopped).await.expect_err("this version is too old").to_string();
     assert!(reason.contains("feature level") && reason.contains("install"), "{reason}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_change_in_parts_leaves_room_for_its_repetition() {
+    let group = Group::with_one_node().await;
+    let (node, catalog) = (group.node(1), pangolin_core::model::record::Digest([1; 32]));
+    let part = |part| Body::CatalogStaged { catalog, part, bytes: vec![7; 128 << 10] };
+    // The state has room for 96 MiB, so for only one such change.
+    let mut bodies: Vec<Body> = (0..480).map(part).collect();
+    bodies.push(Body::CatalogReplaced { catalog, parts: 480, from: Revision::default() });
+    let first = node.reserve_parts(&bodies).await.expect("room");
+    let second = node.reserve_parts(&bodies).await;
+    assert!(matches!(second, Err(ProposeError::StateFull { .. })), "{second:?}");
+
+    commit(node, proposal(part(0))).await;
+    drop(first);
+    let repeated = node.reserve_parts(&bodies).await.expect("room");
+    drop(repeated);
+    assert!(node.state_size() < 64 << 10, "the stored part counts: {} bytes", node.state_size());
+}

@@ -31,6 +31,12 @@ fn invalid(reason: impl Into<String>) -> Refusal {
 }
 
 impl ClusterState {
+    /// Returns the bytes of the stored parts of a change that was not completed.
+    #[must_use]
+    pub fn staged_size(&self) -> usize {
+        self.staged.as_ref().map_or(0, |staged| staged.size)
+    }
+
     pub(super) fn stage_catalog(&mut self, catalog: Digest, part: u32, bytes: &[u8]) -> Applied {
         if bytes.is_empty() || bytes.len() > STAGED_PART_MAX {
             return Err(invalid(format!("a part of a catalog has 1 to {STAGED_PART_MAX} bytes")));

@@ -115,10 +115,8 @@ impl Backups {
         cause: &Cause,
         request: RequestId,
     ) -> Result<Revision, BackupError> {
-        self.inner
-            .cluster
-            .check_parts(&bodies)
-            .map_err(|error| BackupError::NotReplaced(error.to_string()))?;
+        let reserved = self.inner.cluster.reserve_parts(&bodies).await;
+        let _room = reserved.map_err(|error| BackupError::NotReplaced(error.to_string()))?;
         let mut revision = Revision::default();
         for body in bodies {
             let named = match &body {

@@ -1,14 +1,18 @@
 //! Limits for the size of requests, of organisations and of the state.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::{Method, StatusCode};
 use pangolin_core::{state::tenancy::STATE_MAX, values::feature};
 use pangolin_wire::{Code, REQUEST_BODY_MAX};
 use serde_json::json;
 use tokio::{io::AsyncWriteExt as _, net::UnixStream};
+use uuid::Uuid;
 
-use crate::{Server, catalog::create_objects};
+use crate::{Server, catalog::create_objects, server::TestResponse};
+
+/// Time limit for a change of 8 MB on a very busy machine. Only a test that fails waits this long.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 fn site_with_role(name: &str, bytes: usize) -> String {
     let site = json!({ "blueprints": { "roles": ["r".repeat(bytes)] } });
@@ -84,55 +88,65 @@ async fn a_manifest_with_a_repeated_key_is_refused() {
         .assert_error(Code::Invalid, "appears twice");
 }
 
+/// Sends a change as a client does: with an ID, and again while the node is too slow to report the outcome.
+async fn send_until_known(server: &Server, method: Method, path: &str, body: String) -> TestResponse {
+    let id = Uuid::new_v4().to_string();
+    let end = Instant::now() + CHANGE_TIMEOUT;
+    loop {
+        let headers = [("pangolin-request-id", id.as_str())];
+        let response = server.send_with(&headers, method.clone(), path, body.clone()).await;
+        if !matches!(response.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT) {
+            return response;
+        }
+        assert!(Instant::now() < end, "{path}: {}", response.body);
+    }
+}
+
+async fn apply_site(server: &Server, name: &str, bytes: usize) -> TestResponse {
+    let path = format!("/org/lab/manifest/{name}");
+    send_until_known(server, Method::PUT, &path, site_with_role(name, bytes)).await
+}
+
+#[track_caller]
+fn assert_done(response: &TestResponse) {
+    assert_eq!(response.status, StatusCode::OK, "{}", response.body);
+}
+
+/// Applies manifests of decreasing sizes, each size until the first one is refused.
+async fn fill_state(server: &Server) {
+    let mut count = 0;
+    for bytes in [8_000_000, 1_000_000, 100_000, 10_000, 1000, 1] {
+        let refused = loop {
+            let response = apply_site(server, &format!("m{count}"), bytes).await;
+            if response.status != StatusCode::OK {
+                break response;
+            }
+            count += 1;
+            assert!(count < 100, "a larger manifest was refused although the state had room for it");
+        };
+        refused.assert_error(Code::Conflict, "the cluster's state has");
+    }
+    let size = server.cluster.state().encode().expect("encoded").len();
+    assert!(size.abs_diff(STATE_MAX) < 10_000, "the full state has {size} bytes");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_state_accepts_protection_and_has_room_again_after_a_deletion() {
     let server = Server::start().await;
     let resource = format!("/resource/{}", create_objects(&server, "lab").await.resource.resource_id);
-    let (mut count, start) = (0, std::time::Instant::now());
-    for bytes in [8_000_000, 1_000_000, 100_000, 10_000, 1000, 100, 1] {
-        loop {
-            let (path, site) =
-                (format!("/org/lab/manifest/m{count}"), site_with_role(&format!("m{count}"), bytes));
-            if server.cluster.state_size() + bytes > STATE_MAX {
-                break;
-            }
-            match server.send(Method::PUT, &path, site).await.status {
-                StatusCode::OK => count += 1,
-                // On a busy machine. Smaller manifests would take very long to fill the state.
-                status if status.is_server_error() && start.elapsed() < Duration::from_secs(300) => {}
-                _ => break,
-            }
-            assert!(count < 1000, "the state has only {} bytes", server.cluster.state_size());
-        }
-    }
-    let create =
-        async || server.send(Method::PUT, "/org/lab/manifest/new", site_with_role("new", 100_000)).await;
-    create().await.assert_error(Code::Conflict, "the cluster's state has");
+    fill_state(&server).await;
+    apply_site(&server, "new", 100_000).await.assert_error(Code::Conflict, "the cluster's state has");
     let origins: Vec<String> = (0..20).map(|n| format!("https://{}.{n}.example", "a".repeat(60))).collect();
     let access = json!({ "pin": "123456", "signIn": { "members": true }, "rules": { "10": "deny path /a/*" }, "origins": origins });
-    server.ok(&format!("POST {resource}/access"), access).await;
-    server.ok(&format!("POST {resource}/settings"), json!({ "enabled": false })).await;
+    for (part, body) in [("access", access), ("settings", json!({ "enabled": false }))] {
+        let path = format!("{resource}/{part}");
+        assert_done(&send_until_known(&server, Method::POST, &path, body.to_string()).await);
+    }
 
     // These changes are stored in parts.
-    let large = async |name, bytes| {
-        server.send(Method::PUT, &format!("/org/lab/manifest/{name}"), site_with_role(name, bytes)).await
-    };
-    large("new", 300_000).await.assert_error(Code::Conflict, "the cluster's state has");
-    let mut status = large("m1", 7_999_000).await.status;
-    // On a busy machine, the commit can take longer than the request waits.
-    for _ in 0..3 {
-        if status == StatusCode::GATEWAY_TIMEOUT {
-            status = large("m1", 7_999_000).await.status;
-        }
-    }
-    assert_eq!(status, StatusCode::OK);
+    apply_site(&server, "new", 300_000).await.assert_error(Code::Conflict, "the cluster's state has");
+    assert_done(&apply_site(&server, "m1", 7_999_000).await);
 
-    let status = server.send(Method::DELETE, "/org/lab/manifest/m0", String::new()).await.status;
-    assert!(matches!(status, StatusCode::OK | StatusCode::GATEWAY_TIMEOUT), "{status}");
-    let has_room = async {
-        while create().await.status != StatusCode::OK {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(50), has_room).await.expect("the state is measured again");
+    assert_done(&send_until_known(&server, Method::DELETE, "/org/lab/manifest/m0", String::new()).await);
+    assert_done(&apply_site(&server, "new", 100_000).await);
 }
