@@ -12,8 +12,8 @@
 #                    vpn, packages, databases, downloads, repository, benchmarks
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
-# A part that can't run here prints a line `skipped: REASON`. The last line is one JSON object with the result of each part.
-# The exit status is 0 only if none failed.
+# After its downloads, each part runs in a network namespace from which no packet can leave. A part that can't run here prints
+# a line `skipped: REASON`. The last line is one JSON object with the result of each part. The exit status is 0 only if none failed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -31,13 +31,21 @@ done
 mkdir -p "$out"
 ./scripts/ci/install-tools.sh
 echo "--- building (profile release)"
+cargo fetch --locked
 cargo build --locked --release --workspace --bins
+isolated=./scripts/ci/isolated.sh
 chaos="${CARGO_TARGET_DIR:-target}/release/pangolin-chaos"
 
 results=()
 failed=0
-# part NAME COMMAND...: runs it, and records its output and result. Exit status 0 is true, 2 unknown, others false.
+# part NAME PROGRAM...: runs it without a route to other hosts, and records its output and result.
 part() {
+    part_with_downloads "$1" "$isolated" "${@:2}"
+}
+
+# part_with_downloads NAME COMMAND...: the same for a command that first downloads something, and then isolates its tests itself.
+# Exit status 0 is true, 2 unknown, others false.
+part_with_downloads() {
     local name="$1" status=0 began=$SECONDS verdict=false last
     shift
     echo "--- $name: $*"
@@ -65,24 +73,28 @@ wanted() {
 # Tests are marked `#[ignore]` if they wait for minutes, or need a release or the next version. They start programs that were
 # built with the same profile. The property tests of the libraries get random cases; the printed seed repeats them.
 long_tests() {
-    local seed=$RANDOM third fourth
+    local seed=$RANDOM third fourth fifth release
     third="$(./scripts/ci/build-old-version.sh a3e98aa9)" || return
     fourth="$(./scripts/ci/build-old-version.sh 1c580657)" || return
+    fifth="$(./scripts/ci/build-old-version.sh 7502c8c6)" || return
     cargo build --locked --workspace --bins --tests
     ./scripts/ci/next.sh || return
     echo "PROPTEST_RNG_SEED=$seed"
-    PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --test logic --test rest || return
-    PANGOLIN_RELEASE="$fourth" cargo test --locked --workspace --test black_box --test serving -- --ignored --test-threads 8 --skip for_100000_requests --skip vpn:: || return
+    PROPTEST_RNG_SEED=$seed "$isolated" cargo test --locked --workspace --lib --test logic --test rest || return
+    PANGOLIN_RELEASE="$fifth" "$isolated" cargo test --locked --workspace --test black_box --test serving -- \
+        --ignored --test-threads 8 --skip for_100000_requests --skip vpn:: || return
     # Without optimisation, the preview reaches its time limit.
-    cargo test --locked --release --workspace --test black_box -- --ignored for_100000_requests || return
-    PANGOLIN_RELEASE="$third" cargo test --locked --workspace --test black_box -- --ignored mixed_versions:: releases::
+    "$isolated" cargo test --locked --release --workspace --test black_box -- --ignored for_100000_requests || return
+    for release in "$fourth" "$third"; do
+        PANGOLIN_RELEASE="$release" "$isolated" cargo test --locked --workspace --test black_box -- --ignored mixed_versions:: releases:: || return
+    done
 }
 
 # These tests check times, so they run alone.
 vpn_tests() {
     ./scripts/ci/install-tools.sh sshd
     cargo build --locked --workspace --bins --tests || return
-    cargo test --locked --workspace --test black_box -- --ignored --test-threads 1 --nocapture vpn::
+    "$isolated" cargo test --locked --workspace --test black_box -- --ignored --test-threads 1 --nocapture vpn::
 }
 
 # with_postgres VERSION COMMAND...: runs it with Debian's package of this version, or else with that of conda-forge.
@@ -98,12 +110,12 @@ with_postgres() {
         rm -rf "$prefix"
         micromamba create -q -y -p "$prefix" -c conda-forge "postgresql=$1" || return
     fi
-    PATH="$prefix/bin:$PATH" "${@:2}"
+    PATH="$prefix/bin:$PATH" "$isolated" "${@:2}"
 }
 
 if wanted simulator; then part simulator "$chaos" sim --json --seeds "$seeds"; fi
-if wanted tests; then part tests long_tests; fi
-if wanted vpn; then part vpn vpn_tests; fi
+if wanted tests; then part_with_downloads tests long_tests; fi
+if wanted vpn; then part_with_downloads vpn vpn_tests; fi
 if wanted planted-bugs; then part planted-bugs ./scripts/ci/planted-bugs.sh --seeds "$planted"; fi
 if wanted kills; then part kills "$chaos" kills --count "$kills" --out "$out/kills.json"; fi
 if wanted night; then
@@ -123,7 +135,7 @@ fi
 if wanted data; then
     if [[ $EUID -eq 0 ]]; then
         for version in 15 18; do
-            part "data-$version" with_postgres "$version" \
+            part_with_downloads "data-$version" with_postgres "$version" \
                 "$chaos" run --profile data --failovers "$((failovers / 2))" --out "$out/data-$version"
         done
         part data-witness "$chaos" run --profile data --witness --failovers "$((failovers / 4))" --out "$out/data-witness"
@@ -133,21 +145,21 @@ if wanted data; then
 fi
 if wanted fuzz; then
     if command -v cargo-fuzz > /dev/null; then
-        part fuzz ./scripts/ci/fuzz.sh "$fuzz"
+        part_with_downloads fuzz ./scripts/ci/fuzz.sh "$fuzz"
     else
         skip fuzz "cargo-fuzz is not installed"
     fi
 fi
-if wanted api; then part api ./scripts/ci/api-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
-if wanted sign-in; then part sign-in ./scripts/ci/sign-in-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
-if wanted programs; then part programs ./scripts/ci/programs-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
-if wanted dashboard; then part dashboard ./scripts/ci/dashboard-test.sh --all-views --programs "${CARGO_TARGET_DIR:-target}/release"; fi
-if wanted kernel; then part kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
-if wanted packages; then part packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation,moves,dynamic,networks,provider,labels,paste; fi
-if wanted databases; then part databases ./scripts/ci/install-test.sh --release --stories databases; fi
-if wanted downloads; then part downloads ./scripts/ci/install-test.sh --release --stories downloads; fi
-if wanted repository; then part repository ./scripts/ci/install-test.sh --release --stories repository; fi
-if wanted benchmarks; then part benchmarks ./scripts/bench/all.sh --programs "${CARGO_TARGET_DIR:-target}/release" --out "$out/benchmarks"; fi
+if wanted api; then part_with_downloads api ./scripts/ci/api-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted sign-in; then part_with_downloads sign-in ./scripts/ci/sign-in-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted programs; then part_with_downloads programs ./scripts/ci/programs-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted dashboard; then part_with_downloads dashboard ./scripts/ci/dashboard-test.sh --all-views --programs "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted kernel; then part_with_downloads kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted packages; then part_with_downloads packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation,moves,dynamic,networks,provider,labels,paste; fi
+if wanted databases; then part_with_downloads databases ./scripts/ci/install-test.sh --release --stories databases; fi
+if wanted downloads; then part_with_downloads downloads ./scripts/ci/install-test.sh --release --stories downloads; fi
+if wanted repository; then part_with_downloads repository ./scripts/ci/install-test.sh --release --stories repository; fi
+if wanted benchmarks; then part_with_downloads benchmarks ./scripts/bench/all.sh --programs "${CARGO_TARGET_DIR:-target}/release" --out "$out/benchmarks"; fi
 if [[ ${#results[@]} -eq 0 ]]; then
     echo "error: unknown part $only; see --help" >&2
     exit 2

@@ -14,4 +14,4 @@ if [[ ${1:-} == -h || ${1:-} == --help ]]; then
 fi
 # shellcheck source=scripts/ci/browser-tools.sh
 source "$root/scripts/ci/browser-tools.sh"
-exec node "$root/tests/dashboard/support/screenshots.js" --programs "${CARGO_TARGET_DIR:-$root/target}/debug" --out "$root/docs/images" "$@"
+exec "$root/scripts/ci/isolated.sh" node "$root/tests/dashboard/support/screenshots.js" --programs "${CARGO_TARGET_DIR:-$root/target}/debug" --out "$root/docs/images" "$@"

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs all tests: those of each crate, and the black-box tests with real processes on loopback addresses.
+# After the build, they run in a network namespace from which no packet can leave (ci/isolated.sh).
 # The last line is `tests: N passed, N failed, N skipped`; the exit status is 0 only if none failed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -8,6 +9,26 @@ if ! command -v cargo > /dev/null; then
     echo "error: cargo is not installed; see https://rustup.rs" >&2
     exit 1
 fi
+
+# check_space: says what the run needs, and stops if the disk is too full. README.md states the same figures.
+check_space() {
+    local target="${CARGO_TARGET_DIR:-target}" needed=2 free
+    mkdir -p "$target"
+    if compgen -G "$target/debug/deps/black_box-*.d" > /dev/null; then
+        echo "--- on two cores, the tests take 10 to 25 minutes. Building changed crates can need $needed GB more in $target"
+    else
+        needed=16
+        echo "--- on two cores, the first build takes 25 to 35 minutes, and the tests 10 to 25 more. They need $needed GB in $target"
+    fi
+    free="$(df --output=avail --block-size=1MB "$target" | tail -n 1)"
+    if [[ $free -lt $((needed * 1000)) ]]; then
+        echo "error: $target has only $((free / 1000)).$((free % 1000 / 100)) GB free, but needs $needed GB:" \
+            "free some space, or set CARGO_TARGET_DIR to a directory on another disk" >&2
+        exit 1
+    fi
+}
+
+check_space
 ./scripts/ci/install-tools.sh
 PATH="$PATH:$(./scripts/ci/conda-tools.sh "${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}")"
 
@@ -22,12 +43,14 @@ logs="$(mktemp -d)"
 trap 'find "$logs" -name "*.running" -exec tail -v -n 30 {} +; rm -rf "$logs"' EXIT
 # Most tests wait for real processes, so each processor can run several.
 export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$((2 * $(nproc)))}"
+# For tests/isolation.rs, which checks this.
+if ./scripts/ci/isolated.sh --possible; then export PANGOLIN_TESTS_ARE_ISOLATED=1; fi
 
 # run_tests [TARGET...]: runs those of these programs that no other call has started.
 # --no-fail-fast: also run the other crates after a failure. --show-output: a test that can't run here prints a line
 # `skipped: REASON`, which is counted below.
 run_tests() {
-    cargo test --workspace --locked --quiet --no-fail-fast "$@" \
+    ./scripts/ci/isolated.sh cargo test --workspace --locked --quiet --no-fail-fast "$@" \
         --config "target.'cfg(unix)'.runner = ['scripts/ci/run-once.sh', '$logs']" -- --show-output
 }
 

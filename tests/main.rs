@@ -17,6 +17,7 @@ mod dns_providers;
 mod hosts;
 mod http3;
 mod import;
+mod isolation;
 mod issuance;
 mod keyring;
 mod limits;

@@ -1,7 +1,5 @@
 //! `pangolinctl export` and `apply` on a cluster of three nodes.
 
-use std::process::Command;
-
 use http::Method;
 use pangolin_chaos::{cluster::Cluster, process::run};
 use serde_json::{Value, json};
@@ -11,12 +9,8 @@ use crate::hosts::{TIMEOUT, pangolinctl, stable_leader_options};
 
 /// Runs `pangolinctl` on the second node, checks its exit code, and returns all of its output.
 fn expect(cluster: &Cluster, code: i32, arguments: &str, input: &str) -> String {
-    let mut command = Command::new(&cluster.programs.pangolinctl);
-    command
-        .arg("--socket")
-        .arg(cluster.nodes[1].socket())
-        .args(arguments.split(' '))
-        .current_dir(cluster.dir());
+    let mut command = cluster.pangolinctl(1);
+    command.args(arguments.split(' ')).current_dir(cluster.dir());
     command.envs([
         ("BERLIN_ID", "berlinberlin123"),
         ("BERLIN_SECRET", &"s".repeat(48)),
@@ -40,6 +34,9 @@ async fn the_example_of_the_manual_is_applied_reviewed_and_exported() {
     let manual = include_str!("../docs/configuration-files.md");
     let example =
         manual.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("an example");
+    // A node checks the health of this target, because its site is local.
+    assert!(example.contains("10.3.0.5:3000"));
+    let example = &example.replace("10.3.0.5:3000", &format!("{}:3000", cluster.nodes[0].address));
     std::fs::create_dir_all(cluster.dir().join("acme/apps")).expect("a folder");
     std::fs::write(cluster.dir().join("acme/apps/all.yaml"), example).expect("a file");
     let ctl = |code, arguments: &str| expect(&cluster, code, arguments, "");

@@ -403,8 +403,8 @@ async fn all_nodes_report_the_same_status_and_a_node_can_leave() {
     .await;
 
     // A node leaves the cluster permanently: its process exits, its state is moved away, and the others continue.
-    let mut leave = std::process::Command::new(&cluster.programs.pangolinctl);
-    leave.arg("--socket").arg(cluster.nodes[2].socket()).arg("leave");
+    let mut leave = cluster.pangolinctl(2);
+    leave.arg("leave");
     pangolin_chaos::process::run(leave, "", START_TIMEOUT).expect("pangolinctl").ok("leave").expect("left");
     wait_for("the node is gone from the status", || async {
         let status: ClusterStatus = cluster.nodes[0].client().get("/cluster/status").await.ok()?;

@@ -435,6 +435,18 @@ impl Cluster {
         self.dir.path()
     }
 
+    /// Returns a command of `pangolinctl` for the local socket of a node. It runs in the network of this node, because some
+    /// commands connect to the public addresses of the nodes.
+    #[must_use]
+    pub fn pangolinctl(&self, node: usize) -> Command {
+        let mut command = Command::new(&self.programs.pangolinctl);
+        command.arg("--socket").arg(self.nodes[node].socket());
+        if let Some(network) = &self.nodes[node].host.network {
+            network.enter(&mut command);
+        }
+        command
+    }
+
     /// Returns a running node.
     ///
     /// # Errors

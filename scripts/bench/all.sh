@@ -47,7 +47,7 @@ trap '[[ ${#pids[@]} -eq 0 ]] || kill "${pids[@]}" 2> /dev/null || true' EXIT
 # start NAME SECONDS COMMAND...: starts a script of this directory or a command of pangolin-bench in the background. It is stopped
 # after three times its usual duration.
 start() {
-    local name="$1" seconds="$2" command=("$programs/pangolin-bench" "${@:3}")
+    local name="$1" seconds="$2" command=("$isolated" "$programs/pangolin-bench" "${@:3}")
     [[ $3 != *.sh ]] || command=("$bench/$3" "${@:4}" --programs "$programs")
     echo "--- $name, about $seconds s: ${*:3}"
     [[ ${#pids[@]} -gt 0 ]] || began=$SECONDS

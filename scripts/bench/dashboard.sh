@@ -19,4 +19,4 @@ fi
 source "$root/scripts/ci/browser-tools.sh"
 # shellcheck source=scripts/bench/programs.sh
 source "$root/scripts/bench/programs.sh"
-exec node "$root/tests/dashboard/support/bench.js" --programs "$programs" "$@"
+exec "$isolated" node "$root/tests/dashboard/support/bench.js" --programs "$programs" "$@"

@@ -25,4 +25,4 @@ if [[ " $* " != *" --systems"* ]]; then
     fi
 fi
 
-exec taskset -c 1 "$programs/pangolin-bench" dns "$@"
+exec "$isolated" taskset -c 1 "$programs/pangolin-bench" dns "$@"

@@ -18,4 +18,4 @@ if [[ ${#missing[@]} -gt 0 ]]; then
     apt-get install -y --no-install-recommends "${missing[@]}"
 fi
 
-exec "$programs/pangolin-bench" edge "$@"
+exec "$isolated" "$programs/pangolin-bench" edge "$@"

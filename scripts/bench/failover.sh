@@ -8,4 +8,4 @@ set -euo pipefail
 # shellcheck source=scripts/bench/programs.sh
 source "$(dirname "$0")/programs.sh"
 
-exec "$programs/pangolin-bench" failover "$@"
+exec "$isolated" "$programs/pangolin-bench" failover "$@"

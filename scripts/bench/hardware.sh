@@ -18,4 +18,4 @@ if [[ ${1:-} == -h || ${1:-} == --help ]]; then
 fi
 # shellcheck source=scripts/bench/programs.sh
 source "$root/scripts/bench/programs.sh"
-exec node "$root/tests/dashboard/support/hardware.js" --programs "$programs" "$@"
+exec "$isolated" node "$root/tests/dashboard/support/hardware.js" --programs "$programs" "$@"

@@ -23,7 +23,7 @@ cleanup() {
 }
 trap cleanup EXIT
 
-"$programs/pangolin-chaos" demo --no-dashboard --log warn < "$fifo" > "$log" 2>&1 &
+"$isolated" "$programs/pangolin-chaos" demo --no-dashboard --log warn < "$fifo" > "$log" 2>&1 &
 demo=$!
 # Keeps the standard input of the demo open.
 exec 9> "$fifo"
@@ -67,7 +67,7 @@ kill -TERM "$demo"
 wait "$demo" 2> /dev/null || true
 demo=
 # The exit status also shows whether a witness needs too much, but this is checked below.
-witness="$("$programs/pangolin-bench" witness --seconds "$SECONDS_IDLE" | tail -n 1)" || true
+witness="$("$isolated" "$programs/pangolin-bench" witness --seconds "$SECONDS_IDLE" | tail -n 1)" || true
 witness_rss="$(sed -n 's/.*"rss_mb":\([0-9.]*\).*/\1/p' <<< "$witness")"
 witness_max="$(sed -n 's/.*"rss_mb_max":\([0-9.]*\).*/\1/p' <<< "$witness")"
 if [[ -z $witness_rss || -z $witness_max ]]; then

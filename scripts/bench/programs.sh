@@ -1,8 +1,11 @@
 # shellcheck shell=bash
-# For `source`: sets `programs` to the directory with the programs of the cluster and `pangolin-bench`.
+# For `source`: sets `programs` to the directory with the programs of the cluster and `pangolin-bench`, and `isolated` to the
+# script that runs a command without a route to other hosts.
 # It removes `--programs DIR` from the arguments of the script. Without this option, it builds the programs with the profile in
 # $PANGOLIN_PROFILE (default: release).
 
+# shellcheck disable=SC2034 # The calling script uses it.
+isolated="$(realpath "$(dirname "${BASH_SOURCE[0]}")/../ci/isolated.sh")"
 programs=""
 others=()
 while [[ $# -gt 0 ]]; do

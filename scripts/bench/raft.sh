@@ -20,4 +20,4 @@ if [[ $wanted == true ]] && ! command -v etcd > /dev/null; then
     apt-get install -y --no-install-recommends etcd-server
 fi
 
-exec "$(dirname "$0")/journaled.sh" "$programs/pangolin-bench" raft "$@"
+exec "$isolated" "$(dirname "$0")/journaled.sh" "$programs/pangolin-bench" raft "$@"

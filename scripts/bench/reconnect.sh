@@ -15,4 +15,4 @@ if [[ "${1:-}" == storm ]]; then
     VERB=storm
     shift
 fi
-exec "$programs/pangolin-bench" "$VERB" "$@"
+exec "$isolated" "$programs/pangolin-bench" "$VERB" "$@"

@@ -7,4 +7,4 @@ set -euo pipefail
 # shellcheck source=scripts/bench/programs.sh
 source "$(dirname "$0")/programs.sh"
 
-exec "$programs/pangolin-bench" tunnel "$@"
+exec "$isolated" "$programs/pangolin-bench" tunnel "$@"

@@ -26,4 +26,4 @@ if [[ -z ${NEWT_BIN:-} ]]; then
 fi
 [[ -z ${NEWT_BIN:-} ]] || echo "Newt: $NEWT_BIN"
 [[ ${1:-} == line || ${1:-} == vpn ]] || set -- visitor "$@"
-exec "$programs/pangolin-bench" "$@"
+exec "$isolated" "$programs/pangolin-bench" "$@"

@@ -8,4 +8,4 @@ root="$(cd "$(dirname "$0")/../.." && pwd)"
 source "$root/scripts/ci/browser-tools.sh"
 # shellcheck source=scripts/bench/programs.sh
 source "$root/scripts/bench/programs.sh"
-exec node "$root/tests/dashboard/support/watching.js" --programs "$programs" "$@"
+exec "$isolated" node "$root/tests/dashboard/support/watching.js" --programs "$programs" "$@"

@@ -10,15 +10,21 @@
 #     --attach RUN     use the cluster and the browser of --serve
 #     --install        only install what the tests need
 #
+# Everything runs in a network namespace from which no packet can leave.
 # With SCREENSHOTS=DIR, tests save their screenshots there, and one after each failure. The last line is one JSON object.
 set -euo pipefail
 root="$(cd "$(dirname "$0")/../.." && pwd)"
 
 if [[ ${1:-} == -h || ${1:-} == --help ]]; then
-    sed -n '2,13s/^# \{0,1\}//p' "$0"
+    sed -n '2,14s/^# \{0,1\}//p' "$0"
     exit 0
 fi
 # shellcheck source=scripts/ci/browser-tools.sh
 source "$root/scripts/ci/browser-tools.sh"
 [[ ${1:-} != --install ]] || exit 0
-exec node "$root/tests/dashboard/support/run.js" --programs "${CARGO_TARGET_DIR:-$root/target}/debug" "$@"
+isolated=("$root/scripts/ci/isolated.sh") previous=
+for argument in "$@"; do
+    [[ $previous != --attach ]] || isolated+=(--join "$(< "$argument/pid")")
+    previous="$argument"
+done
+exec "${isolated[@]}" node "$root/tests/dashboard/support/run.js" --programs "${CARGO_TARGET_DIR:-$root/target}/debug" "$@"

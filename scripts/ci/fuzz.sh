@@ -15,11 +15,12 @@ if ! command -v cargo-fuzz > /dev/null; then
     exit 1
 fi
 
+cargo +nightly fetch
 failed=()
 for target in "${targets[@]}"; do
     echo "=== $target"
-    cargo +nightly fuzz run --fuzz-dir . --release --codegen-units 16 "$target" -- -max_total_time="$seconds" -max_len=8192 -timeout=10 \
-        -rss_limit_mb=2048 -print_final_stats=1 2>&1 | tail -n 12 || failed+=("$target")
+    ../../scripts/ci/isolated.sh cargo +nightly fuzz run --fuzz-dir . --release --codegen-units 16 "$target" -- -max_total_time="$seconds" \
+        -max_len=8192 -timeout=10 -rss_limit_mb=2048 -print_final_stats=1 2>&1 | tail -n 12 || failed+=("$target")
 done
 ok=true
 [[ ${#failed[@]} -gt 0 ]] && ok=false

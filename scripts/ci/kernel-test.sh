@@ -57,8 +57,8 @@ done < <(modprobe --dirname "$kernel" --set-version "$version" --show-depends --
 cp scripts/ci/kernel-test/guest.sh "$root/init"
 (cd "$root" && find . | busybox cpio -o -H newc 2> /dev/null) > "$work/initrd"
 
-timeout --foreground "$GUEST_SECONDS" qemu-system-x86_64 -accel tcg -cpu max -m 1536 -nodefaults -display none -no-reboot \
-    -serial stdio -kernel "$kernel/boot/vmlinuz-$version" -initrd "$work/initrd" \
+./scripts/ci/isolated.sh timeout --foreground "$GUEST_SECONDS" qemu-system-x86_64 -accel tcg -cpu max -m 1536 -nodefaults -display none \
+    -no-reboot -serial stdio -kernel "$kernel/boot/vmlinuz-$version" -initrd "$work/initrd" \
     -append 'console=ttyS0 loglevel=1 panic=-1 mitigations=off' < /dev/null | tee "$work/console" || true
 ok=false
 grep -q '^all steps passed' "$work/console" && ok=true

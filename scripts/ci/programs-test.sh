@@ -18,4 +18,5 @@ if [[ ! -e $PYTHONPATH/installed ]]; then
     npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$PYTHONPATH" "${NODE_PACKAGES[@]}"
     touch "$PYTHONPATH/installed"
 fi
-PROGRAMS="$(realpath "${1:-${CARGO_TARGET_DIR:-$root/target}/debug}")" exec node --test --test-reporter spec "${@:2}" "$root"/tests/programs/*.test.js
+PROGRAMS="$(realpath "${1:-${CARGO_TARGET_DIR:-$root/target}/debug}")" \
+    exec "$root/scripts/ci/isolated.sh" node --test --test-reporter spec "${@:2}" "$root"/tests/programs/*.test.js

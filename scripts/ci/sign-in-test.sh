@@ -37,6 +37,9 @@ fi
 export NODE_PATH="$cache/node_modules"
 [[ -x $cache/mailpit ]] || CGO_ENABLED=0 GOBIN="$cache" go install "github.com/axllent/mailpit@$MAILPIT_VERSION"
 
+# Everything is installed, so the rest needs no network.
+[[ ${2:-} == --isolated ]] || exec ./scripts/ci/isolated.sh ./scripts/ci/sign-in-test.sh "$programs" --isolated
+
 work="$(mktemp -d)"
 clean_up() {
     # Each program has a process group of its own.

@@ -2,7 +2,7 @@
 
 pub(crate) mod receiver;
 
-use std::{process::Command, time::Instant};
+use std::time::Instant;
 
 use pangolin_chaos::{
     cluster::Cluster,
@@ -22,8 +22,8 @@ const TOKEN: &str = "tk_s3cr3t-token";
 
 /// Runs `pangolinctl` on a node, checks its exit code and that it shows no secret, and returns all of its output.
 fn ctl(cluster: &Cluster, node: usize, code: i32, line: &str, input: &str) -> String {
-    let mut command = Command::new(&cluster.programs.pangolinctl);
-    command.arg("--socket").arg(cluster.nodes[node].socket()).args(["--timeout", "60s"]);
+    let mut command = cluster.pangolinctl(node);
+    command.args(["--timeout", "60s"]);
     command.args(line.split(' ')).current_dir(cluster.dir());
     let output = run(command, input, TIMEOUT).expect("it runs and ends");
     let text = output.stdout + &output.stderr;

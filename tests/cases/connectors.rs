@@ -226,8 +226,7 @@ async fn a_connector_whose_clock_was_set_back_connects() {
 async fn a_secret_that_could_not_be_printed_replaces_nothing() {
     let setup = Setup::publish("barn").await;
     let replace = |shown: Stdio| {
-        let mut command = Command::new(&setup.cluster.programs.pangolinctl);
-        command.arg("--socket").arg(setup.cluster.nodes[0].socket());
+        let mut command = setup.cluster.pangolinctl(0);
         command.args(["-o", "json", "site", "secret", &setup.site.id.to_string()]);
         command.stdin(Stdio::null()).stdout(shown).output().expect("it runs and ends")
     };

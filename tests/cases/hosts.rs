@@ -1,7 +1,5 @@
 //! Hosts that change their cluster, or replace another one.
 
-use std::process::Command;
-
 use pangolin_chaos::{
     cluster::{COMMAND_TIMEOUT, Cluster},
     process::{Output, run},
@@ -13,14 +11,8 @@ use crate::hosts::{TIMEOUT, pangolinctl, pangolind, stable_leader_options, wait_
 /// Runs `pangolinctl leave` for a node that does not run, as the message of `join` says.
 fn leave_stopped(cluster: &Cluster, node: usize, more: &[&str]) -> Output {
     let config = cluster.nodes[node].config();
-    let mut command = Command::new(&cluster.programs.pangolinctl);
-    command
-        .arg("--socket")
-        .arg(cluster.nodes[node].socket())
-        .arg("leave")
-        .arg("--config")
-        .arg(config)
-        .args(more);
+    let mut command = cluster.pangolinctl(node);
+    command.arg("leave").arg("--config").arg(config).args(more);
     run(command, "", COMMAND_TIMEOUT).expect("it runs and ends")
 }
 

@@ -6,7 +6,7 @@ use std::{
     io::{ErrorKind, Write},
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Stdio,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -125,8 +125,8 @@ async fn a_recovery_key_is_active_only_after_it_was_shown() {
     };
     let first = wait_for("a recovery key", active).await;
     for format in ["table", "json"] {
-        let mut command = Command::new(&cluster.programs.pangolinctl);
-        command.arg("--socket").arg(cluster.nodes[0].socket()).args(["-o", format, "backup", "new-key"]);
+        let mut command = cluster.pangolinctl(0);
+        command.args(["-o", format, "backup", "new-key"]);
         let full = File::options().write(true).open("/dev/full").expect("a device without space");
         let status = command.stdout(full).stderr(Stdio::null()).status().expect("it runs");
         assert!(!status.success(), "{format}");

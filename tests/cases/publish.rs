@@ -1,9 +1,6 @@
 //! Publishing an application with one command.
 
-use std::{
-    net::SocketAddr,
-    process::{Command, Stdio},
-};
+use std::{net::SocketAddr, process::Stdio};
 
 use nix::{
     sys::signal::{Signal, kill},
@@ -119,8 +116,8 @@ async fn a_new_site_gets_an_invitation() {
     assert!(waited.stderr.contains("has no connector yet"), "{waited:?}");
 
     // Ctrl-C ends the waiting, and not what was created.
-    let mut command = Command::new(&cluster.programs.pangolinctl);
-    command.arg("--socket").arg(cluster.nodes[0].socket()).args(words).args(["--wait", "5m"]);
+    let mut command = cluster.pangolinctl(0);
+    command.args(words).args(["--wait", "5m"]);
     let waiting = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts");
     let id = waiting.id();
     wait_for("it handles SIGINT", || async {

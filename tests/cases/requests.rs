@@ -2,7 +2,7 @@
 
 use std::{
     io::{BufRead as _, BufReader},
-    process::{Command, Stdio},
+    process::Stdio,
     time::Duration,
 };
 
@@ -169,8 +169,8 @@ async fn requests_at_all_nodes_are_listed_counted_and_followed() {
     assert!(client.get::<RequestPage>(&path).await.expect("requests").requests.is_empty());
 
     // A follower ends when its resource is deleted.
-    let mut command = Command::new(&cluster.programs.pangolinctl);
-    command.arg("--socket").arg(cluster.nodes[2].socket()).args(["requests", "-f", "--resource", &host]);
+    let mut command = cluster.pangolinctl(2);
+    command.args(["requests", "-f", "--resource", &host]);
     let mut follower = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it runs");
     let mut lines = BufReader::new(follower.stdout.take().expect("its output")).lines();
     assert!(lines.next().is_some_and(|line| line.is_ok_and(|line| line.starts_with("TIME"))));

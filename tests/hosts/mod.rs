@@ -9,7 +9,6 @@ mod shared;
 
 use std::{
     path::Path,
-    process::Command,
     time::{Duration, Instant},
 };
 
@@ -92,8 +91,8 @@ pub(crate) fn pangolind(
 }
 
 pub(crate) fn pangolinctl(cluster: &Cluster, node: usize, arguments: &[&str]) -> Output {
-    let mut command = Command::new(&cluster.programs.pangolinctl);
-    command.arg("--socket").arg(cluster.nodes[node].socket()).args(arguments);
+    let mut command = cluster.pangolinctl(node);
+    command.args(arguments);
     run(command, "", COMMAND_TIMEOUT).expect("it runs and ends")
 }
 

@@ -1,9 +1,6 @@
 //! Clusters and helper functions for the tests of members.
 
-use std::{
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use http::Method;
 use pangolin_chaos::{cluster::Cluster, process};
@@ -64,8 +61,8 @@ pub(crate) async fn wait_for_raft_part(cluster: &Cluster, node: NodeId, part: Ra
 
 /// Runs `pangolinctl` on the host of the node at `position`.
 pub(crate) fn ctl(cluster: &Cluster, position: usize, arguments: &[&str]) -> process::Output {
-    let mut command = Command::new(&cluster.programs.pangolinctl);
-    command.arg("--socket").arg(cluster.nodes[position].socket()).args(arguments);
+    let mut command = cluster.pangolinctl(position);
+    command.args(arguments);
     process::run(command, "", Duration::from_secs(90)).expect("pangolinctl runs")
 }
 
@@ -78,8 +75,8 @@ pub(crate) fn ctl_in_background(
     position: usize,
     arguments: &[&str],
 ) -> tokio::task::JoinHandle<process::Output> {
-    let mut command = Command::new(&cluster.programs.pangolinctl);
-    command.arg("--socket").arg(cluster.nodes[position].socket()).args(arguments);
+    let mut command = cluster.pangolinctl(position);
+    command.args(arguments);
     tokio::task::spawn_blocking(move || {
         process::run(command, "", Duration::from_secs(90)).expect("pangolinctl runs")
     })

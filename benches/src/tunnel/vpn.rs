@@ -1,6 +1,6 @@
 //! Compares a download from a private port with one from a plain WireGuard server, and measures the memory of idle profiles.
 
-use std::{net::SocketAddr, process::Command, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Context as _, Result};
 use pangolin_chaos::{
@@ -44,8 +44,8 @@ pub(crate) async fn run() -> Result<bool> {
     load::serve(&lab.site_network()?)?;
     let peer = RunningSystem::start(System::WireguardGo, &hosts, VPN_MTU)?;
     let ctl = |line: &str| {
-        let mut command = Command::new(&lab.cluster.programs.pangolinctl);
-        command.arg("--socket").arg(lab.cluster.nodes[0].socket()).args(line.split(' '));
+        let mut command = lab.cluster.pangolinctl(0);
+        command.args(line.split(' '));
         process::run(command, "", COMMAND_TIMEOUT)?.ok(line)
     };
     let (device, name) =

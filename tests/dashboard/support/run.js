@@ -49,6 +49,8 @@ async function main() {
     fs.writeFileSync(path.join(run, 'browser'), browser.wsEndpoint(), { mode: 0o600 });
     console.log(`--- started 3 nodes and Chromium in ${Math.round(process.uptime())} s`);
     if (!options.serve) return await runFiles(run, files, options);
+    // With --attach, the script joins the network namespace of this process.
+    fs.writeFileSync(path.join(run, 'pid'), String(process.pid));
     console.log(`Run tests with: scripts/ci/dashboard-test.sh --attach ${run} FILE\nTo stop, press Ctrl-C, or run: kill ${process.pid}`);
     return await new Promise(resolve => process.once('SIGTERM', () => resolve(true)));
   } finally {

@@ -2,7 +2,6 @@
 
 use std::{
     path::PathBuf,
-    process::Command,
     time::{Duration, Instant},
 };
 
@@ -124,9 +123,8 @@ impl DataBed {
 
     /// Starts `pangolinctl` on n1.
     pub(super) fn start_command(&self, kind: Kind, args: &[&str]) -> Result<Process> {
-        let mut command = Command::new(&self.bed.cluster.programs.pangolinctl);
-        command.arg("--socket").arg(self.bed.cluster.nodes[0].socket()).arg(kind.command()).args(args);
-        self.hosts[0].network.enter(&mut command);
+        let mut command = self.bed.cluster.pangolinctl(0);
+        command.arg(kind.command()).args(args);
         Process::spawn("pangolinctl", command, &self.logs.join(format!("pangolinctl-{}.log", kind.command())))
     }
 
