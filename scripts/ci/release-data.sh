@@ -2,10 +2,10 @@
 # Writes the data of a release for tests/releases.rs: the state directory, backups and Postgres tables of a small cluster,
 # its objects as that release shows them, its OpenAPI document and the options of its programs. Run it once for each release.
 #
-#     release-data.sh VERSION COMMIT     for example: release-data.sh 0.4.0 1c580657
+#     release-data.sh VERSION COMMIT     for example: release-data.sh 0.5.0 7502c8c6
 #
 # If PANGOLIN_RELEASE names a folder with the programs of the release, they are not built. Before you run it for a new release, add
-# the objects and settings that are new. Needs Postgres, Valkey or Redis, NSD and Pebble.
+# the objects and settings that are new. Needs Postgres, Valkey or Redis, NSD, Knot and Pebble.
 #
 # All keys and secrets in these files belong to a cluster that no longer exists.
 set -euo pipefail
@@ -88,7 +88,9 @@ get() { curl -sSf --unix-socket run/pangolin.sock "http://localhost/api/v1$1" | 
 # has PATH FILTER: whether the response of the API meets a condition.
 has() { get "$1" | jq -e "$2"; }
 resource_id() { has /org/demo/resources ".resources[] | select(.fullDomain | startswith(\"$1.\")) | .resourceId"; }
+first_target() { has "/resource/$(resource_id "$1")/targets" '.targets[0].targetId'; }
 first_rule() { get "/resource/$(resource_id "$1")/access" | jq -r '.rules | keys[0]'; }
+post() { curl -sSf --unix-socket run/pangolin.sock "http://localhost/api/v1$1" --json "$2" "${@:3}"; }
 wait_until() {
     for _ in $(seq 300); do "$@" > waited.txt 2>&1 && return; sleep 0.2; done
     echo "timed out: $*" >&2
@@ -152,6 +154,14 @@ create_tenants() {
     demo provisioning-key create devices --uses 5
 }
 
+# The cluster ends with its first name again, and remembers a former one and a removed one.
+move_control_host() {
+    local name
+    for name in removed control; do ctl --timeout 60s control-host set "$name.demo.test" --skip-dns-check --yes; done
+    ctl control-host remove removed.demo.test --force --yes
+    for name in former control; do ctl --timeout 60s control-host set "$name.demo.test" --skip-dns-check --yes; done
+}
+
 create_traffic() {
     demo domain create demo.test
     demo domain create shop.test
@@ -183,6 +193,8 @@ create_traffic() {
     demo resource update wiki --request-log false --compression true
     demo resource update apps --middleware crowdsec@file
     demo resource maintenance wiki --start 2100-01-01T02:00:00Z --end 2100-01-01T03:00:00Z --automatic true --text "Back soon"
+    demo settings resource wiki --icon code --status-page true --hide-from-search true
+    demo settings target "$(first_target wiki)" --health-method HEAD --health-status 204 --health-port 8090 --watch never
     demo resource create tls.demo.test
     demo port open tls --resource tls --proxy-protocol v1
     ctl proxy trust 203.0.113.0/25 --source x-forwarded-for
@@ -204,6 +216,15 @@ resources:
   docs: {host: docs.files.test, access: public, targets: [{site: depot, url: "http://10.0.2.1:80"}]}
 END
     ctl apply -f files.yaml
+}
+
+# Clients of Pangolin's API get these values back, although they have no effect.
+send_pangolin_values() {
+    post /org '{"orgId": "third", "name": "Third", "subnet": "100.90.128.0/24"}' -X PUT
+    post "/role/$(has /org/demo/roles '.roles[] | select(.name == "auditors") | .roleId')" '{"description": "They read"}'
+    post "/site/$(has /org/demo/sites '.sites[] | select(.niceId == "shed") | .siteId')" '{"dockerSocketEnabled": true}'
+    post "/resource/$(resource_id tls)" '{"ssl": true}'
+    post "/target/$(first_target wiki)" '{"hcUnhealthyInterval": 9}'
 }
 
 # declare_resource KEY [FIELDS]: adds a resource to the blueprint. Its target has no health check, so the connector does not contact it.
@@ -251,6 +272,16 @@ END
     pids+=($!)
     wait_until has /cluster/status 'any(.sites[]; .tunnels != [])'
     restrict_site
+    kill $!
+    wait_until has /cluster/status 'all(.sites[]; .tunnels == [])'
+}
+
+add_spare_connector() {
+    local invitation
+    invitation=$(demo -o json site invite office --spare | jq -r .invitation)
+    "$programs/pangolin-connector" --key-file spare.key --status-file spare.status run --credentials-file spare.json "$invitation" > spare.log 2>&1 &
+    pids+=($!)
+    wait_until test -s spare.json
     kill $!
     wait_until has /cluster/status 'all(.sites[]; .tunnels == [])'
 }
@@ -307,7 +338,7 @@ create_access() {
         --rule '30 pass asn 64496' --rule '40 deny path /admin/* and time mon-fri 08:00-18:00 Europe/Berlin' \
         --rule '50 off method POST'
     # The rule keeps its ID.
-    curl -sSf --unix-socket run/pangolin.sock "http://localhost/api/v1/resource/$(resource_id wiki)/rule/50" --json '{"priority": 60}'
+    post "/resource/$(resource_id wiki)/rule/50" '{"priority": 60}'
     demo access set apps --sign-in --device --cluster-rate 900 --rule '10 deny path not /a/*,/b/*'
 
     demo resource create git.demo.test
@@ -317,6 +348,17 @@ create_access() {
     demo device authority set ca.pem
     certificate lost email:ann@demo.test
     demo device revoke --certificate lost.pem
+}
+
+# The gateway is disabled again, so that the nodes of tests don't use its port.
+create_private_access() {
+    ctl vpn enable --port "$(free_port)"
+    ctl vpn add ann@demo.test --name laptop --out laptop.conf
+    demo resource create nas.demo.test
+    demo access set nas --user ann@demo.test --vpn --admit 12h
+    demo port open 445/tcp --resource nas --private
+    demo port open 25566/tcp --resource nas --admit 2h
+    ctl vpn disable
 }
 
 create_certificates() {
@@ -364,6 +406,36 @@ END
     ctl --org other domain create direct.test
     ctl --org other resource create app.direct.test
     wait_until has /certificates 'any(.certificates[]; .names == ["app.direct.test"] and .state == "valid")'
+}
+
+connect_dns_provider() {
+    local port secret
+    port=$(free_port) secret=$(openssl rand -base64 32)
+    mkdir knot
+    printf '%s\n' '@ SOA ns.test. ops.test. 1 60 60 60 60' '@ NS ns.test.' > knot/files.test.zone
+    cat > knot.conf << END
+server:
+  listen: $services@$port
+  rundir: $work/knot
+database:
+  storage: $work/knot
+key:
+  - id: cluster
+    algorithm: hmac-sha256
+    secret: $secret
+acl:
+  - id: update
+    key: cluster
+    action: [update, transfer]
+zone:
+  - domain: files.test
+    storage: $work/knot
+    acl: update
+END
+    knotd -c knot.conf > knot.log 2>&1 &
+    pids+=($!)
+    echo "hmac-sha256:cluster:$secret" > knot.token
+    wait_until ctl dns provider connect files.test rfc2136 --server "$services:$port" --ttl 45 --token-file knot.token --yes
 }
 
 # start_valkey FOLDER ADDRESS PORT: starts Valkey and its agent beside the node whose configuration is in this folder.
@@ -425,11 +497,20 @@ change_cluster() {
         -H "Authorization: Bearer $(ctl -o json key create joiner --cluster --user admin@demo.test | jq -r .key)"
     ctl autopilot set --stable 5s --exchange-after 2m --remove-after 1d
     ctl node capacity n1 --weight 3 --sites 200
+    ctl settings cluster --request-disk-mib 64 --hide-checklist true --org-invitations true --idle-limit 30d
+    # Late, because the sign-in page of the steps before must show all choices.
+    demo settings resource nas --sign-in-provider company
+    ctl settings org demo --status-note "All is well"
+    ctl user create guest@demo.test
+    ctl --org other role create guests
+    ctl --org other user assign guest@demo.test --role guests
+    ctl settings user guest@demo.test --only-org other
     ctl keyring rotate
 }
 
-for step in create_tenants create_traffic apply_manifest connect_site create_dns create_access create_certificates \
-    create_direct_name supervise_valkey connect_services change_cluster; do
+for step in move_control_host create_tenants create_traffic apply_manifest send_pangolin_values connect_site add_spare_connector \
+    create_dns create_access create_private_access create_certificates create_direct_name connect_dns_provider supervise_valkey \
+    connect_services change_cluster; do
     "$step" >> created.txt
 done
 wait_until has /problems 'any(.problems[]; .kind == "alert")'

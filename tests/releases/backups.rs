@@ -75,12 +75,12 @@ fn the_data_of_the_second_release_contains_every_kind_of_object() {
 }
 
 /// Asserts that a state has every kind of object and every named field of its level, which is 3 or higher.
-fn assert_has_all_settings(state: &ClusterState) {
+fn assert_has_all_settings(state: &ClusterState, kinds: usize) {
     let level = Some(state.feature_level());
     // Kinds of later versions have their level.
     let is_released = |kind: &Kind| kind.shape().level <= level;
     let released: BTreeSet<Kind> = Kind::ALL.iter().copied().filter(is_released).collect();
-    assert_eq!(released.len(), 18);
+    assert_eq!(released.len(), kinds);
     assert_eq!(state.specs().keys().map(|key| key.kind()).collect::<BTreeSet<_>>(), released);
     let (people, devices) = (state.people(), state.devices());
     for (what, count) in [
@@ -113,7 +113,7 @@ fn the_data_of_the_third_release_contains_every_kind_of_object() {
     let [state, _] = stored_and_replayed(&release("0.3.0"));
     assert_eq!(state.feature_level(), feature::THIRD);
     assert_complete(&state, &[65, 66, 67, 68, 69, 70, 71]);
-    assert_has_all_settings(&state);
+    assert_has_all_settings(&state, 18);
     assert!(state.users().values().any(|user| user.name == "Ann\u{202e}"));
 }
 
@@ -122,5 +122,14 @@ fn the_data_of_the_fourth_release_contains_every_kind_of_object() {
     let [state, _] = stored_and_replayed(&release("0.4.0"));
     assert_eq!(state.feature_level(), feature::FOURTH);
     assert_complete(&state, &[65, 66, 67, 68, 69, 70, 71, 80, 81]);
-    assert_has_all_settings(&state);
+    assert_has_all_settings(&state, 18);
+}
+
+#[test]
+fn the_data_of_the_fifth_release_contains_every_kind_of_object() {
+    let [state, _] = stored_and_replayed(&release("0.5.0"));
+    assert_eq!(state.feature_level(), feature::FIFTH);
+    // Restrictions are objects from this level on, so section 80 is empty.
+    assert_complete(&state, &[65, 66, 67, 68, 69, 70, 71, 81, 82, 83, 84, 85, 86, 87]);
+    assert_has_all_settings(&state, 20);
 }

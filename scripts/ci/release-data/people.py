@@ -121,7 +121,7 @@ def main() -> None:
             server.socket = context.wrap_socket(server.socket, server_side=True)
             server.serve_forever()
         case ["account", link, password]:
-            find("Sessions", browse(link, {"password": password}))
+            find("Sign out", browse(link, {"password": password}))
             print(add_totp(origin(link)))
             add_passkey(origin(link))
         case ["sign-in", address]:
