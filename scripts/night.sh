@@ -9,7 +9,7 @@
 #
 #     --quick        a tenth of each, to test this script
 #     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, data, fuzz, api, sign-in, programs, dashboard, kernel,
-#                    vpn, packages, databases, downloads, repository, benchmarks
+#                    vpn, comparison, packages, databases, downloads, repository, benchmarks
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
 # After its downloads, each part runs in a network namespace from which no packet can leave. A part that can't run here prints
@@ -82,7 +82,7 @@ long_tests() {
     echo "PROPTEST_RNG_SEED=$seed"
     PROPTEST_RNG_SEED=$seed "$isolated" cargo test --locked --workspace --lib --test logic --test rest || return
     PANGOLIN_RELEASE="$fifth" "$isolated" cargo test --locked --workspace --test black_box --test serving -- \
-        --ignored --test-threads 8 --skip for_100000_requests --skip vpn:: || return
+        --ignored --test-threads 8 --skip for_100000_requests --skip vpn:: --skip comparison:: || return
     # Without optimisation, the preview reaches its time limit.
     "$isolated" cargo test --locked --release --workspace --test black_box -- --ignored for_100000_requests || return
     for release in "$fourth" "$third"; do
@@ -95,6 +95,12 @@ vpn_tests() {
     ./scripts/ci/install-tools.sh sshd
     cargo build --locked --workspace --bins --tests || return
     "$isolated" cargo test --locked --workspace --test black_box -- --ignored --test-threads 1 --nocapture vpn::
+}
+
+# Connections through the cluster, compared with direct ones. They move many gigabytes, which needs optimised programs.
+comparison_tests() {
+    cargo build --locked --release --workspace --bins --test black_box || return
+    "$isolated" cargo test --locked --release --workspace --test black_box -- --ignored --test-threads 1 comparison::
 }
 
 # with_postgres VERSION COMMAND...: runs it with Debian's package of this version, or else with that of conda-forge.
@@ -116,6 +122,7 @@ with_postgres() {
 if wanted simulator; then part simulator "$chaos" sim --json --seeds "$seeds"; fi
 if wanted tests; then part_with_downloads tests long_tests; fi
 if wanted vpn; then part_with_downloads vpn vpn_tests; fi
+if wanted comparison; then part_with_downloads comparison comparison_tests; fi
 if wanted planted-bugs; then part planted-bugs ./scripts/ci/planted-bugs.sh --seeds "$planted"; fi
 if wanted kills; then part kills "$chaos" kills --count "$kills" --out "$out/kills.json"; fi
 if wanted night; then
@@ -155,7 +162,7 @@ if wanted sign-in; then part_with_downloads sign-in ./scripts/ci/sign-in-test.sh
 if wanted programs; then part_with_downloads programs ./scripts/ci/programs-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted dashboard; then part_with_downloads dashboard ./scripts/ci/dashboard-test.sh --all-views --programs "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted kernel; then part_with_downloads kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
-if wanted packages; then part_with_downloads packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation,moves,dynamic,networks,provider,labels,paste; fi
+if wanted packages; then part_with_downloads packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation,moves,dynamic,networks,provider,labels,paste,capacity; fi
 if wanted databases; then part_with_downloads databases ./scripts/ci/install-test.sh --release --stories databases; fi
 if wanted downloads; then part_with_downloads downloads ./scripts/ci/install-test.sh --release --stories downloads; fi
 if wanted repository; then part_with_downloads repository ./scripts/ci/install-test.sh --release --stories repository; fi

@@ -120,6 +120,7 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Run(file) => {
             let config = Config::load(&file.config)?;
             start_log(&config)?;
+            pangolin_host::descriptors::raise_limit();
             if !config.forwarded_addresses.is_empty() {
                 info!(
                     public = ?config.forwarded_addresses, listen = %config.peer_listen.ip(),
@@ -139,7 +140,7 @@ fn run(verb: Verb) -> anyhow::Result<()> {
             // A thread that is reading a long log can't be cancelled, and its result is no longer necessary.
             control.shutdown_timeout(BLOCKING_TIMEOUT);
             match ended? {
-                Err(error) if error.is::<node::AddressChanged>() => {
+                Err(error) if node::must_start_again(&error) => {
                     info!(reason = %error, "starting again");
                     let failure =
                         Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).exec();

@@ -308,6 +308,22 @@ fn faults_of_nodes_are_found() {
             Works,
         ),
         (
+            "a firewall that drops more than probes",
+            |lab| lab.report(2).dropped_connections = Some("wg7".to_owned()),
+            &[
+                "warning: the firewall of n2 drops the responses of sites: no connection through their tunnels to it works",
+            ],
+            Works,
+        ),
+        (
+            "no descriptors",
+            |lab| lab.report(2).reached_file_limit = Some(256),
+            &[
+                "critical: n2 refuses connections: it has reached its limit of 256 open files. Raise the hard limit",
+            ],
+            Works,
+        ),
+        (
             "a firewall in the tunnel",
             |lab| lab.report(2).dropped_probes = Some("wg7".to_owned()),
             &[

@@ -1,7 +1,11 @@
-//! What all programs need from their host: clocks, atomic files and limits of connections.
+//! What all programs need from their host: clocks, atomic files, byte streams, and limits of connections and open files.
 
 mod atomic_file;
 pub mod clock;
 pub mod connections;
+pub mod descriptors;
+pub mod memory;
+pub mod stalls;
+pub mod stream;
 
 pub use atomic_file::{AtomicFile, Durability};

@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// The node must start again, because all its sockets are bound to the old address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this host now has the address {new} instead of {old}")]
-pub struct AddressChanged {
+pub(super) struct AddressChanged {
     old: IpAddr,
     new: IpAddr,
 }

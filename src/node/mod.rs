@@ -28,7 +28,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use copies::{check_old_address, refused_as_copy};
-pub use host_addresses::AddressChanged;
+use host_addresses::AddressChanged;
 use old_lineage::detect_new_lineage;
 use pangolin_api::Api;
 use pangolin_core::{
@@ -41,7 +41,7 @@ use pangolin_dns::{DnsServer, GeoFiles};
 use pangolin_edge::{BoundEdge, ClientPlace, PlaceQuery};
 use pangolin_peer::{BoundPeers, Service};
 use pangolin_raft::{Cluster, RaftConfig, RaftError, Timing};
-use pangolin_tunnel::{TunnelLayer, control::ControlService};
+use pangolin_tunnel::{NetworkDropped, TunnelLayer, control::ControlService};
 use pangolin_web::gate::NodeGate;
 use pangolin_wire::JournalEvent;
 use registration::{InitialRecords, register_node};
@@ -214,7 +214,10 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
                 None => start_witness(&core, &mut tasks),
             }
             notify_ready();
-            Err::<(), anyhow::Error>(tasks.first_end().await.into())
+            tokio::select! {
+                ended = tasks.first_end() => Err::<(), anyhow::Error>(ended.into()),
+                Some(dropped) = needs_other_backend(&core) => Err(dropped.into()),
+            }
         } => outcome,
         error = cluster.failed() => Err(error.into()),
         error = refused_as_copy(&core) => Err(error.into()),
@@ -244,7 +247,7 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
         Ok(()) if *core.left.borrow() => "it has left the cluster".to_owned(),
         Ok(()) => "shutdown requested".to_owned(),
     };
-    let starts_again = outcome.as_ref().is_err_and(anyhow::Error::is::<AddressChanged>);
+    let starts_again = outcome.as_ref().is_err_and(must_start_again);
     if outcome.is_ok() || starts_again {
         crate::node::logging::begin_normal_stop();
     }
@@ -270,6 +273,17 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
         info!(aside = %aside.display(), "the state of the node that left has been put aside");
     }
     outcome
+}
+
+/// Returns whether the node has ended because its host has changed, and works again after a new start.
+#[must_use]
+pub fn must_start_again(error: &anyhow::Error) -> bool {
+    error.is::<AddressChanged>() || error.is::<NetworkDropped>()
+}
+
+/// Waits until the backend of the tunnels no longer works. Returns `None` on a witness.
+async fn needs_other_backend(core: &Core) -> Option<NetworkDropped> {
+    Some(core.layers.get()?.tunnel.needs_other_backend().await)
 }
 
 /// Starts connections to the other nodes, Raft, and the tasks of the leader.
@@ -599,6 +613,8 @@ async fn start_layers(
         sources: ReportSources {
             tunnels: tunnel.seen(),
             dropped_probes: tunnel.dropped_probes(),
+            dropped_connections: tunnel.dropped_connections(),
+            full_connectors: tunnel.full_connectors(),
             sockets: control.attached(),
             targets: control.target_health(),
             checked: results.health(),

@@ -24,24 +24,26 @@ use crate::{
 };
 
 /// Positions of hosts, after the nodes.
-pub(super) const SITE: usize = 3;
-pub(super) const ROUTER: usize = 4;
-pub(super) const SECOND: Duration = Duration::from_secs(1);
-pub(super) const DEVICES: &str = "https://control.demo.test/account/devices";
+pub(crate) const SITE: usize = 3;
+pub(crate) const ROUTER: usize = 4;
+/// A host on which nothing runs yet.
+pub(crate) const SECOND_SITE: usize = 5;
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const DEVICES: &str = "https://control.demo.test/account/devices";
 
-pub(super) struct Lab {
-    pub(super) device: VpnDevice,
-    pub(super) site: Site,
-    pub(super) cluster: Cluster,
-    pub(super) network: VirtualNetwork,
-    pub(super) recovery_key: String,
+pub(crate) struct Lab {
+    pub(crate) device: VpnDevice,
+    pub(crate) site: Site,
+    pub(crate) cluster: Cluster,
+    pub(crate) network: VirtualNetwork,
+    pub(crate) recovery_key: String,
     /// The node that gets the commands.
-    pub(super) node: usize,
+    pub(crate) node: usize,
     /// Whether the promised times are checked, which needs a quiet machine.
     is_timed: bool,
 }
 
-pub(super) fn nft(network: &Network, rules: &str) {
+pub(crate) fn nft(network: &Network, rules: &str) {
     let mut command = tool("nft");
     command.args(["-f", "-"]);
     network.enter(&mut command);
@@ -67,28 +69,28 @@ fn serve_echo(site: &Network) {
     });
 }
 
-pub(super) fn connect(from: &Network, to: (IpAddr, u16)) -> io::Result<TcpStream> {
+pub(crate) fn connect(from: &Network, to: (IpAddr, u16)) -> io::Result<TcpStream> {
     let stream =
         from.within(move || Ok(TcpStream::connect_timeout(&to.into(), 3 * SECOND))).expect("the network")?;
     stream.set_read_timeout(Some(20 * SECOND)).map(|()| stream)
 }
 
-pub(super) fn echoes(mut stream: &TcpStream) -> bool {
+pub(crate) fn echoes(mut stream: &TcpStream) -> bool {
     let mut answer = [0; 5];
     stream.write_all(b"hello").and_then(|()| stream.read_exact(&mut answer)).is_ok() && answer == *b"hello"
 }
 
-pub(super) fn is_reset(mut stream: &TcpStream) -> bool {
+pub(crate) fn is_reset(mut stream: &TcpStream) -> bool {
     stream.read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset)
 }
 
-pub(super) fn echoes_datagram(socket: &UdpSocket) -> bool {
+pub(crate) fn echoes_datagram(socket: &UdpSocket) -> bool {
     let (sent, mut received) = (Vec::from_iter((0..4000).map(|at| at as u8)), [0; 5000]);
     socket.send(&sent).and_then(|_| socket.recv(&mut received)).is_ok_and(|length| received[..length] == sent)
 }
 
 #[track_caller]
-pub(super) fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + TIMEOUT / 2;
     loop {
         if let Some(found) = check() {
@@ -101,13 +103,22 @@ pub(super) fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
 
 impl Lab {
     /// Publishes `nas` with the private ports 22/tcp and 7/udp, and the public application `web`. Ada is a member.
-    pub(super) async fn start(connector: &Connector, is_timed: bool) -> Option<Self> {
+    pub(crate) async fn start(connector: &Connector, is_timed: bool) -> Option<Self> {
+        Self::start_with(connector, is_timed, |_| {}).await
+    }
+
+    /// Does the same, but lets `configure` change the files of the nodes first.
+    pub(crate) async fn start_with(
+        connector: &Connector,
+        is_timed: bool,
+        configure: impl FnOnce(&Cluster),
+    ) -> Option<Self> {
         if let Some(reason) = VpnDevice::missing() {
             println!("skipped: {reason}");
             return None;
         }
-        let network =
-            VirtualNetwork::new(&["n1", "n2", "n3", "site", "router"].map(str::to_owned)).expect("a network");
+        let network = VirtualNetwork::new(&["n1", "n2", "n3", "site", "router", "site2"].map(str::to_owned))
+            .expect("a network");
         let host = |position: usize| Host {
             network: Some(network.plugs[position].network.clone()),
             ..Host::default()
@@ -118,6 +129,7 @@ impl Lab {
             Cluster::prepare(Options { addresses, ports, ..stable_leader_options(3) }).expect("files");
         (0..SITE).for_each(|position| cluster.nodes[position].host = host(position));
         use_resolver(&cluster, cluster.nodes[0].dns());
+        configure(&cluster);
         let output = pangolind(&cluster, 0, "init", &["--cluster", "demo", "--zone", "demo.test"], "").stdout;
         let recovery_key =
             output.split_whitespace().find(|word| word.starts_with("pgr1.")).expect("a key").to_owned();
@@ -161,7 +173,7 @@ impl Lab {
         Some(lab)
     }
 
-    pub(super) fn try_ctl(&self, line: &str) -> Output {
+    pub(crate) fn try_ctl(&self, line: &str) -> Output {
         let words = line
             .split('\'')
             .enumerate()
@@ -174,24 +186,24 @@ impl Lab {
     }
 
     #[track_caller]
-    pub(super) fn ctl(&self, line: &str) -> String {
+    pub(crate) fn ctl(&self, line: &str) -> String {
         self.try_ctl(line).ok(line).expect("it succeeds").stdout
     }
 
     #[track_caller]
-    pub(super) fn json(&self, line: &str) -> Value {
+    pub(crate) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.ctl(&format!("-o json {line}"))).expect("JSON")
     }
 
     #[track_caller]
-    pub(super) fn wait_for_output(&self, line: &str, expected: &str) {
+    pub(crate) fn wait_for_output(&self, line: &str, expected: &str) {
         until(&format!("{expected} in {line}"), || {
             self.try_ctl(line).stdout.contains(expected).then_some(())
         });
     }
 
     /// Connects the device with a new profile of Ada. Returns its ID and its text.
-    pub(super) fn add_profile(&self, name: &str) -> (String, String) {
+    pub(crate) fn add_profile(&self, name: &str) -> (String, String) {
         let created = self.json(&format!("vpn add ada@example.com --name {name}"));
         let [id, profile] =
             ["profileId", "configuration"].map(|field| created[field].as_str().expect("a text").to_owned());
@@ -199,14 +211,14 @@ impl Lab {
         (id, profile)
     }
 
-    pub(super) fn use_profile(&self, profile: &str) {
+    pub(crate) fn use_profile(&self, profile: &str) {
         // After a handshake that comes too early, WireGuard waits five seconds.
         std::thread::sleep(SECOND / 3);
         self.device.connect(profile).expect("a tunnel");
     }
 
     /// Runs curl on the device. Returns the body, followed by the status.
-    pub(super) fn curl(&self, arguments: &str) -> String {
+    pub(crate) fn curl(&self, arguments: &str) -> String {
         let script = format!(
             "curl -s -m 20 --cacert {} -w ' %{{http_code}}' {arguments}",
             self.cluster.ca_file().display()
@@ -215,14 +227,14 @@ impl Lab {
     }
 
     /// The same at the public address of a node, with the origin of the account pages.
-    pub(super) fn outside(&self, arguments: &str) -> String {
+    pub(crate) fn outside(&self, arguments: &str) -> String {
         self.curl(&format!(
             "--connect-to ::{}: -H sec-fetch-site:same-origin {arguments}",
             self.cluster.nodes[self.node].address
         ))
     }
 
-    pub(super) fn sign_in(&self) {
+    pub(crate) fn sign_in(&self) {
         let response = self.outside(
             "-c cookies -d 'email=ada@example.com&password=correct-horse' https://control.demo.test/sign-in",
         );
@@ -231,14 +243,14 @@ impl Lab {
 
     /// Sends a form of the page for devices and networks as Ada.
     #[track_caller]
-    pub(super) fn submit(&self, form: &str) -> String {
+    pub(crate) fn submit(&self, form: &str) -> String {
         let page = self.outside(&format!("-b cookies -d '{form}' {DEVICES}"));
         assert!(page.ends_with("200"), "{:?}", page.split_once("<main>"));
         page
     }
 
     /// Looks up a name with the C library of the device.
-    pub(super) fn resolve(&self, label: &str) -> Option<IpAddr> {
+    pub(crate) fn resolve(&self, label: &str) -> Option<IpAddr> {
         self.device
             .run(&format!("getent ahostsv4 {label}.demo.test"))
             .ok()?
@@ -251,13 +263,13 @@ impl Lab {
 
     /// Returns a connection by name, as soon as one works.
     #[track_caller]
-    pub(super) fn open(&self, label: &str, port: u16) -> TcpStream {
+    pub(crate) fn open(&self, label: &str, port: u16) -> TcpStream {
         until(label, || connect(&self.device.network, (self.resolve(label)?, port)).ok().filter(echoes))
     }
 
     /// Returns a working connection and UDP flow to `nas` through each gateway.
     #[track_caller]
-    pub(super) fn flows(&self) -> [(TcpStream, UdpSocket); 3] {
+    pub(crate) fn flows(&self) -> [(TcpStream, UdpSocket); 3] {
         [0, 64, 128].map(|range| {
             let address = IpAddr::from([100, 88, range, 2]);
             let stream =
@@ -274,7 +286,7 @@ impl Lab {
 
     /// Runs a step, and checks its promised time.
     #[track_caller]
-    pub(super) fn within<T>(&self, seconds: u32, what: &str, step: impl FnOnce() -> T) -> T {
+    pub(crate) fn within<T>(&self, seconds: u32, what: &str, step: impl FnOnce() -> T) -> T {
         let (start, result) = (Instant::now(), step());
         println!("{what}: {:.2?}", start.elapsed());
         assert!(!self.is_timed || start.elapsed() <= seconds * SECOND, "{what} took more than {seconds} s");

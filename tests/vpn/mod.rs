@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout, reason = "a test that is skipped says so, and the others print their times")]
 
 mod failures;
-mod lab;
+pub(crate) mod lab;
 
 use std::{io::ErrorKind, net::IpAddr};
 

@@ -87,6 +87,7 @@ fn main() -> ExitCode {
         .with_ansi(false)
         .with_target(false)
         .init();
+    pangolin_host::descriptors::raise_limit();
     match act(Action::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -2,22 +2,25 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use pangolin_host::{
+    descriptors, memory,
+    stream::{ByteStream as _, CarryLimits, End, KernelStream, carry},
+};
 use pangolin_tunnel::{
-    TunnelDatagrams, TunnelStream, carry,
+    TunnelDatagrams, TunnelStream,
     connect::{self, TargetDatagrams},
     reason::{REASON_PORT, Reasons, describe},
-    site::{FlowKind, SiteFlow},
+    site::{FlowKind, SiteFlow, SiteTunnels},
 };
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::time::timeout;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     desired::{DesiredState, Target},
     dial::resolve,
+    flow_limit::FlowLimit,
 };
 
-/// Maximum number of flows. Each needs the buffers of two sockets, so all of them stay within about 600 MB.
-const FLOWS_MAX: usize = 4096;
 /// Timeout for connecting to a target.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a node that requests the reason of a failed connection.
@@ -26,20 +29,34 @@ const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 /// The open flows.
 pub(crate) struct Flows {
     tasks: TaskTracker,
-    free: Arc<Semaphore>,
+    tunnels: SiteTunnels,
+    limit: Arc<FlowLimit>,
     stop: CancellationToken,
     reasons: Arc<Reasons>,
 }
 
 impl Flows {
     /// Creates an empty set. `stop` closes all flows.
-    pub(crate) fn new(stop: CancellationToken) -> Self {
-        Self {
-            tasks: TaskTracker::new(),
-            free: Arc::new(Semaphore::new(FLOWS_MAX)),
-            stop,
-            reasons: Arc::default(),
+    pub(crate) fn new(tunnels: SiteTunnels, stop: CancellationToken) -> Self {
+        let limit = FlowLimit::new(descriptors::usable(), tunnels.backend());
+        Self { tasks: TaskTracker::new(), tunnels, limit, stop, reasons: Arc::default() }
+    }
+
+    /// Returns free memory to the system after many flows have ended.
+    pub(crate) fn release_memory(&self) {
+        if self.limit.has_passed_peak() {
+            tokio::task::spawn_blocking(memory::release_free_pages);
         }
+    }
+
+    /// Records why a flow is refused at the limit, for the nodes and in the log.
+    fn report_shortage(&self, port: u16) {
+        self.tunnels.report_shortage(self.limit.shortage());
+        let reason = self.limit.to_string();
+        if self.limit.is_warning_due() {
+            tracing::warn!(port, open_files = descriptors::limit(), "refusing connections: {reason}");
+        }
+        self.reasons.keep(port, reason);
     }
 
     /// Forwards a flow to the target of its port. The flow continues even if the target is removed later.
@@ -60,13 +77,14 @@ impl Flows {
             FlowKind::Udp(_) => &desired.udp,
         };
         let target = targets.get(&port).cloned();
-        let permit = Arc::clone(&self.free).try_acquire_owned();
+        let permit = target.as_ref().and_then(|_| self.limit.admit(port));
         let (target, permit) = match (target, permit) {
-            (Some(target), Ok(permit)) => (target, permit),
+            (Some(target), Some(permit)) => (target, permit),
             (target, _) => {
-                // The target was just removed, or there are too many flows.
-                let full = target.is_some();
-                tracing::warn!(%from, port, full, "flow rejected");
+                match target {
+                    Some(_) => self.report_shortage(port),
+                    None => tracing::warn!(%from, port, "refused a flow to a target that was just removed"),
+                }
                 if let FlowKind::Tcp(stream) = kind {
                     stream.reset();
                 }
@@ -108,7 +126,7 @@ async fn forward_stream(
     let connecting = timeout(CONNECT_TIMEOUT, connecting);
     let connected = stop.run_until_cancelled(connecting).await.unwrap_or_else(|| Ok(Err(stopped())));
     let mut connection = match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-        Ok(connection) => connection,
+        Ok(connection) => KernelStream::new(connection),
         Err(error) => {
             reasons.keep(port, describe(&target.host, target.port, &error));
             // The node detects the failure immediately and can try another target.
@@ -117,14 +135,11 @@ async fn forward_stream(
         }
     };
     reasons.forget(port);
-    let carried = stop.run_until_cancelled(carry(&mut stream, &mut connection)).await;
-    let result = carried.unwrap_or_else(|| Err(stopped()));
-    if result.is_err() {
-        // Both sides detect the failure immediately, also if the tunnels are about to close.
-        stream.reset();
-        let _ = connection.set_zero_linger();
+    let carried = stop.run_until_cancelled(carry(&mut stream, &mut connection, CarryLimits::default())).await;
+    match carried.ok_or_else(stopped)?.end {
+        End::Complete => Ok(()),
+        end => Err(io::Error::other(end)),
     }
-    result
 }
 
 fn stopped() -> io::Error {

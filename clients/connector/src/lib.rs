@@ -23,6 +23,7 @@ pub mod distances;
 mod docker;
 pub mod doctor;
 pub mod endpoint;
+mod flow_limit;
 mod forward;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;

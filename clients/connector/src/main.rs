@@ -80,6 +80,7 @@ fn run_command() -> anyhow::Result<()> {
     if !ignored_newt_options.is_empty() {
         tracing::warn!("ignored Newt options: {}", ignored_newt_options.join(", "));
     }
+    pangolin_host::descriptors::raise_limit();
     let runtime = tokio::runtime::Runtime::new()?;
     runtime.block_on(run(arguments))
 }

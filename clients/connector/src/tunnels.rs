@@ -89,7 +89,7 @@ impl Tunnels {
             tracing::info!(%address, backend = %tunnels.backend(), "tunnels opened");
             let stop = shutdown.child_token();
             let mut task = pin!(task.run(stop.clone()));
-            let flows = Flows::new(stop.clone());
+            let flows = Flows::new(tunnels.clone(), stop.clone());
             let ended = tokio::select! {
                 ended = &mut task => Some(ended),
                 () = self.keep_tunnels(&tunnels, &flows, (address, connects)) => None,
@@ -218,7 +218,7 @@ impl Tunnels {
                 }
                 () = endpoints.names.resolved() => {}
                 Ok(()) = learned.changed() => {}
-                _ = tick.tick() => {}
+                _ = tick.tick() => flows.release_memory(),
             }
         }
     }

@@ -59,6 +59,7 @@ const CLUSTER_PROBLEMS: &[&str] = &[
     "traefik",
     "clock",
     "disk",
+    "capacity",
     "certificate",
     "delegation",
     "backup",

@@ -84,6 +84,15 @@ pub enum DiskWarning {
     Full,
 }
 
+/// The limit at which a connector refuses connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Shortage {
+    /// The limit of open files on its host.
+    OpenFiles,
+    /// Its own limit of connections.
+    Connections,
+}
+
 /// A connector with an open control socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ConnectorSeen {
@@ -200,6 +209,12 @@ pub struct Report {
     pub authority_error: Option<String>,
     /// If it is a gateway: the UDP addresses that other nodes can test, or why it can't start.
     pub gateway: Option<Result<BTreeSet<SocketAddr>, String>>,
+    /// Name of the tunnel interface, if the host drops the responses to connections through it.
+    pub dropped_connections: Option<String>,
+    /// Its limit of open files, if it has recently refused connections because of it.
+    pub reached_file_limit: Option<u64>,
+    /// Sites whose connectors have recently refused connections, according to their probes.
+    pub full_connectors: BTreeMap<SiteId, Shortage>,
 }
 
 /// An address of an interface of a node's host.
@@ -298,6 +313,8 @@ impl Report {
             udp_checks: BTreeMap::new(),
             authority_error: None,
             gateway: None,
+            dropped_connections: None,
+            full_connectors: BTreeMap::new(),
             public_ports: BTreeMap::new(),
             delegations: BTreeMap::new(),
             traefik: None,

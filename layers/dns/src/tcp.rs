@@ -52,6 +52,7 @@ pub(crate) async fn serve(
             accepted = listener.accept() => accepted,
         };
         match accepted {
+            Ok((stream, _)) if pangolin_host::descriptors::admit(&stream).is_err() => {}
             Ok((stream, client)) => {
                 logged = false;
                 accept(stream, client, &shared, &shutdown, &connections);

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use pangolin_host::connections::Permit;
+use pangolin_host::{connections::Permit, descriptors};
 use socket2::Socket;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -72,6 +72,9 @@ pub(crate) fn admit_client(context: &EdgeContext, client: IpAddr) -> Option<Perm
 }
 
 fn admit(context: &Arc<EdgeContext>, stream: TcpStream, peer: SocketAddr, scheme: Scheme) {
+    if descriptors::admit(&stream).is_err() {
+        return bump(&context.counters.refused_connections);
+    }
     let permit = match scheme {
         Scheme::Traefik => context.limiter.admit_proxy(peer.ip()),
         Scheme::Https | Scheme::Http { .. } => admit_client(context, peer.ip()),
@@ -100,7 +103,7 @@ async fn serve(
         Scheme::Https => Box::pin(service::serve_tls(context, stream, peer, permit)).await,
         Scheme::Traefik => Box::pin(traefik::serve(context, stream, peer, permit)).await,
         Scheme::Http { https_port } => {
-            service::serve_plain(context, Transport::Tcp(stream), https_port, permit).await
+            service::serve_plain(context, Transport::tcp(stream), https_port, permit).await
         }
     }
 }

@@ -28,6 +28,8 @@ pub struct EdgeBody {
     open: Option<Arc<OpenRequest>>,
     /// Counts the bytes of the body.
     trace: Option<Arc<Trace>>,
+    /// Number of frames that it has returned.
+    frames: u64,
 }
 
 enum Kind {
@@ -40,7 +42,7 @@ impl EdgeBody {
     /// Returns an empty body.
     #[must_use]
     pub fn empty() -> Self {
-        Self { kind: Kind::Full(None), running: None, open: None, trace: None }
+        Self { kind: Kind::Full(None), running: None, open: None, trace: None, frames: 0 }
     }
 
     /// Returns a body with these bytes.
@@ -51,6 +53,7 @@ impl EdgeBody {
             running: None,
             open: None,
             trace: None,
+            frames: 0,
         }
     }
 
@@ -65,13 +68,14 @@ impl EdgeBody {
             running: None,
             open: None,
             trace: None,
+            frames: 0,
         }
     }
 
     pub(crate) fn proxied(lease: Lease, progress: Arc<Progress>) -> Self {
         let (lease, timer) = (Some(lease), SilenceTimer::default());
         let proxied = ProxiedBody { lease, error: None, ended: false, has_trailers: false, progress, timer };
-        Self { kind: Kind::Proxied(Box::new(proxied)), running: None, open: None, trace: None }
+        Self { kind: Kind::Proxied(Box::new(proxied)), running: None, open: None, trace: None, frames: 0 }
     }
 
     pub(crate) fn until_withdrawn(mut self, open: Arc<OpenRequest>) -> Self {
@@ -98,6 +102,7 @@ impl Default for EdgeBody {
 
 impl Drop for EdgeBody {
     fn drop(&mut self) {
+        self.open.iter().for_each(|open| open.set_waiting_part(0));
         if let (Some(trace), Kind::Proxied(body)) = (&self.trace, &self.kind)
             && !body.is_complete()
         {
@@ -117,11 +122,16 @@ impl Body for EdgeBody {
         if self.open.as_ref().is_some_and(|open| open.poll_withdrawn(cx).is_ready()) {
             return Poll::Ready(Some(Err("the access was withdrawn".into())));
         }
+        self.open.iter().for_each(|open| open.set_waiting_part(0));
         let frame = match &mut self.kind {
             Kind::Full(bytes) => bytes.take().map(|bytes| Ok(Frame::data(bytes))),
             Kind::Boxed(body) => ready!(Pin::new(body).poll_frame(cx)),
             Kind::Proxied(body) => ready!(Pin::new(&mut **body).poll_frame(cx)),
         };
+        if let Some(Ok(_)) = frame {
+            self.frames += 1;
+            self.open.iter().for_each(|open| open.set_waiting_part(self.frames));
+        }
         match (&self.trace, &frame) {
             (Some(trace), Some(Ok(frame))) => trace.sent(frame.data_ref().map_or(0, Bytes::len)),
             (Some(trace), Some(Err(error))) => trace.failed(&format!("the response broke: {error}")),

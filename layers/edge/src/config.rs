@@ -6,8 +6,9 @@ use crate::page::RenderPage;
 
 /// Interval between pings to HTTP/2 and HTTP/3 clients.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(20);
-/// How long to wait for the response to a ping. On a slow connection, a ping waits behind a download.
-pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the host of a client can acknowledge nothing, such as a ping. The client itself can answer a ping much later,
+/// because it waits behind a paused download.
+pub(crate) const RESPONSE_WAIT: Duration = Duration::from_secs(120);
 /// Flow control windows of HTTP/2 and HTTP/3, in bytes. One stream can upload with 100 Mbit/s over 20 ms, and the
 /// connection's window limits its memory.
 pub(crate) const STREAM_WINDOW: u32 = 256 * 1024;
@@ -63,6 +64,11 @@ pub struct Limits {
     /// How many requests to one target an IPv4 address or IPv6 /64 can stall, by neither sending the rest of the
     /// request nor reading the response. More are closed, but only while others wait for the same target. Default 8.
     pub stalled_per_address: usize,
+    /// Maximum number of responses and connections whose receiver has read nothing for `stalled_after`. Each has full buffers
+    /// of about half a megabyte. One resource can have half of them, and one address an eighth. Default 1024.
+    pub stalled_connections: usize,
+    /// Default 10 s.
+    pub stalled_after: Duration,
     /// How long requests can continue when the edge shuts down. Default 10 s.
     pub shutdown_grace: Duration,
 }
@@ -91,6 +97,8 @@ impl Default for Limits {
             response_timeout: Duration::from_secs(600),
             stream_timeout: Duration::from_secs(3600),
             stalled_per_address: 8,
+            stalled_connections: 1024,
+            stalled_after: Duration::from_secs(10),
             shutdown_grace: Duration::from_secs(10),
         }
     }

@@ -5,14 +5,15 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use http::{Request, header};
+use http::{Request, Version, header};
+use pangolin_host::stream::ByteStream;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -21,10 +22,13 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{loose_query::QueryEscaper, transport::Transport};
+use crate::{config::RESPONSE_WAIT, loose_query::QueryEscaper, transport::Transport};
 
 /// Value of `head_since` while no byte of the next request has arrived.
 const NEVER: u64 = u64::MAX;
+
+/// A client accepts this many bytes without reading them, with the default windows of TCP and HTTP/2.
+const BUFFERED_BY_CLIENT: u64 = 65_535;
 
 /// Activity on one client connection. Times are milliseconds since it was accepted.
 pub(crate) struct Activity {
@@ -35,6 +39,10 @@ pub(crate) struct Activity {
     head_since: AtomicU64,
     /// The length of the body of the current request, for the [`QueryEscaper`].
     body_length: Mutex<BodyLength>,
+    /// Number of bytes that were written.
+    written: AtomicU64,
+    /// Whether it has had a request of HTTP/1.0, whose response can end with the connection.
+    has_http10: AtomicBool,
     aborted: CancellationToken,
     retired: Notify,
 }
@@ -67,6 +75,8 @@ impl Activity {
             idle_since: AtomicU64::new(now),
             head_since: AtomicU64::new(NEVER),
             body_length: Mutex::new(BodyLength::Expected),
+            written: AtomicU64::new(0),
+            has_http10: AtomicBool::new(false),
             aborted: CancellationToken::new(),
             retired: Notify::new(),
         }
@@ -79,6 +89,27 @@ impl Activity {
 
     pub(crate) async fn aborted(&self) {
         self.aborted.cancelled().await;
+    }
+
+    /// Resets a connection that has failed if its client could take an orderly end for the end of a response.
+    pub(crate) fn note_failure(&self) {
+        if self.has_http10.load(Relaxed) {
+            self.abort();
+        }
+    }
+
+    /// Returns whether the end of a response might still wait for a client that has paused for less than `limit`. A request
+    /// ends as soon as the buffers of the connection contain its response.
+    pub(crate) fn might_have_unread(&self, limit: Duration) -> bool {
+        let idle = Duration::from_millis(self.now().saturating_sub(self.idle_since.load(Relaxed)));
+        self.written.load(Relaxed) > BUFFERED_BY_CLIENT && idle < limit
+    }
+
+    fn wrote(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(length)) = written {
+            self.written.fetch_add(length as u64, Relaxed);
+        }
+        written
     }
 
     /// Closes the connection after its open requests.
@@ -111,6 +142,9 @@ impl Activity {
 
     /// Records where an HTTP/1 request ends.
     pub(crate) fn note_length(&self, request: &Request<impl http_body::Body>) {
+        if request.version() == Version::HTTP_10 {
+            self.has_http10.store(true, Relaxed);
+        }
         let mut known = self.body_length.lock();
         let is_usual = *known == BodyLength::Expected && !request.headers().contains_key(header::UPGRADE);
         *known = request
@@ -166,12 +200,19 @@ impl Activity {
 pub(crate) const LINGER: Duration = Duration::from_secs(1);
 pub(crate) const LINGER_MAX: Duration = Duration::from_secs(30);
 
-/// A client stream that records received bytes in its [`Activity`], and lingers on close.
+/// Shortest and longest pause between two checks whether the last response is delivered.
+const DELIVERY_PAUSE_MIN: Duration = Duration::from_millis(5);
+const DELIVERY_PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// A client stream that records its bytes in its [`Activity`]. On close, it lingers, and waits until everything is delivered:
+/// the kernel soon gives up on a closed socket whose peer does not read.
 pub(crate) struct ClientStream<T> {
     io: T,
     transport: fn(&T) -> &Transport,
     activity: Arc<Activity>,
     linger: Option<Linger>,
+    /// Whether it no longer carries HTTP, so that each direction ends separately.
+    is_upgraded: bool,
     escaper: QueryEscaper,
     /// Its output that was not read yet.
     escaped: Bytes,
@@ -181,6 +222,8 @@ pub(crate) struct ClientStream<T> {
 struct Linger {
     since: tokio::time::Instant,
     until: Pin<Box<Sleep>>,
+    /// Whether it only waits for the delivery.
+    has_ended: bool,
 }
 
 impl<T> ClientStream<T> {
@@ -191,7 +234,58 @@ impl<T> ClientStream<T> {
         is_http1: bool,
     ) -> Self {
         let escaper = if is_http1 { QueryEscaper::Start } else { QueryEscaper::Off };
-        Self { io, transport, activity, linger: None, escaper, escaped: Bytes::new() }
+        Self { io, transport, activity, linger: None, is_upgraded: false, escaper, escaped: Bytes::new() }
+    }
+
+    /// Returns the stream for another protocol than HTTP.
+    pub(crate) fn upgraded(mut self) -> Self {
+        self.is_upgraded = true;
+        self
+    }
+
+    /// Returns whether the host of the client has stopped acknowledging.
+    pub(crate) fn is_unresponsive(&self) -> bool {
+        (self.transport)(&self.io).is_unresponsive(RESPONSE_WAIT)
+    }
+}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for ClientStream<T> {
+    fn reset(&self) {
+        (self.transport)(&self.io).reset();
+    }
+
+    fn undelivered(&self) -> io::Result<usize> {
+        (self.transport)(&self.io).undelivered()
+    }
+}
+
+impl Linger {
+    /// Discards what the client still sends.
+    fn poll_discard(&mut self, io: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>) -> Poll<()> {
+        let mut buffer = [0; 16 * 1024];
+        while self.since.elapsed() < LINGER_MAX {
+            let mut buffer = ReadBuf::new(&mut buffer);
+            match Pin::new(&mut *io).poll_read(cx, &mut buffer) {
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
+                    self.until.as_mut().reset(tokio::time::Instant::now() + LINGER);
+                }
+                Poll::Ready(_) => break,
+                Poll::Pending => return self.until.as_mut().poll(cx),
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Waits until the client has received everything, or is gone.
+    fn poll_delivery(&mut self, transport: &Transport, cx: &mut Context<'_>) -> Poll<()> {
+        while transport.undelivered().is_ok_and(|bytes| bytes > 0)
+            && !transport.is_unresponsive(RESPONSE_WAIT)
+        {
+            let pause = (self.since.elapsed() / 2).clamp(DELIVERY_PAUSE_MIN, DELIVERY_PAUSE_MAX);
+            self.until.as_mut().reset(tokio::time::Instant::now() + pause);
+            ready!(self.until.as_mut().poll(cx));
+        }
+        Poll::Ready(())
     }
 }
 
@@ -228,7 +322,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for ClientStream<T> {
 
 impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(cx, buf)
+        let written = Pin::new(&mut self.io).poll_write(cx, buf);
+        self.activity.wrote(written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -240,20 +335,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
         if this.linger.is_none() {
             ready!(Pin::new(&mut this.io).poll_shutdown(cx))?;
         }
+        if this.is_upgraded {
+            return Poll::Ready(Ok(()));
+        }
         let linger = this.linger.get_or_insert_with(|| Linger {
             since: tokio::time::Instant::now(),
             until: Box::pin(sleep(LINGER)),
+            has_ended: false,
         });
-        let mut buffer = [0; 16 * 1024];
-        while linger.since.elapsed() < LINGER_MAX {
-            let mut buffer = ReadBuf::new(&mut buffer);
-            match Pin::new(&mut this.io).poll_read(cx, &mut buffer) {
-                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
-                    linger.until.as_mut().reset(tokio::time::Instant::now() + LINGER);
-                }
-                Poll::Ready(_) => return Poll::Ready(Ok(())),
-                Poll::Pending => return linger.until.as_mut().poll(cx).map(Ok),
-            }
+        if !linger.has_ended {
+            ready!(linger.poll_discard(&mut this.io, cx));
+            linger.has_ended = true;
+        }
+        if this.activity.written.load(Relaxed) > BUFFERED_BY_CLIENT {
+            ready!(linger.poll_delivery((this.transport)(&this.io), cx));
         }
         Poll::Ready(Ok(()))
     }
@@ -263,7 +358,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(cx, bufs)
+        let written = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
+        self.activity.wrote(written)
     }
 
     fn is_write_vectored(&self) -> bool {

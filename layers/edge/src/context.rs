@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body::Body as _;
-use pangolin_host::connections::ConnectionLimiter;
+use pangolin_host::{connections::ConnectionLimiter, stalls::StallLimiter};
 use rustls::ServerConfig;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -44,6 +44,7 @@ pub(crate) struct EdgeContext {
     pub(crate) counters: Arc<Counters>,
     pub(crate) requests: Arc<RequestQueue>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
+    pub(crate) stalls: Arc<StallLimiter>,
     pub(crate) limits: Limits,
     pub(crate) render_page: RenderPage,
     pub(crate) node_name: String,

@@ -4,15 +4,10 @@ use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{NodeId, plan::RouteTarget};
-use tokio::io::{AsyncRead, AsyncWrite};
+use pangolin_host::stream::ByteStream;
 
-/// A bidirectional byte stream.
-pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
-
-/// Any [`Io`].
-pub type BoxedIo = Box<dyn Io>;
+/// Any [`ByteStream`].
+pub type BoxedIo = Box<dyn ByteStream>;
 
 /// A bidirectional datagram session. Dropping it ends the session.
 pub trait Datagrams: Send + Sync + 'static {

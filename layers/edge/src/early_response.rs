@@ -14,7 +14,7 @@ const DISCARD: Duration = Duration::from_secs(30);
 
 /// A connection that can still be read after a write has failed.
 ///
-/// Servers often send a last message and close immediately. The next write then fails, and an HTTP/2 or upgraded
+/// Servers often send a last message and close immediately. The next write then fails, and an HTTP/2
 /// connection would end before it reads this message. Here, these writes succeed and their data is discarded.
 pub(crate) struct ReadToEnd<S> {
     inner: S,

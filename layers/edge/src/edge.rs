@@ -15,7 +15,7 @@ use pangolin_core::{
     model::{observation::TargetHealth, traffic::PortKind},
     plan::{EdgePlan, Verification},
 };
-use pangolin_host::{clock::next_beat, connections::ConnectionLimiter};
+use pangolin_host::{clock::next_beat, connections::ConnectionLimiter, stalls::StallLimiter};
 use pangolin_peer::keys::IssuedCertificate;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, server::NoServerSessionStorage};
@@ -191,6 +191,7 @@ impl BoundEdge {
             counters: Arc::default(),
             requests: Arc::default(),
             limiter: ConnectionLimiter::new(limits.connections, limits.connections_per_address),
+            stalls: StallLimiter::new(limits.stalled_connections, limits.stalled_after),
             limits,
             render_page: self.config.render_page,
             node_name: self.config.node_name,
@@ -388,6 +389,12 @@ impl Edge {
     #[must_use]
     pub fn served_at(&self, target: TargetId) -> Option<Instant> {
         self.0.pools.lock().get(target)?.served_at()
+    }
+
+    /// Returns the count of responses and connections whose receiver does not read.
+    #[must_use]
+    pub fn stalls(&self) -> &StallLimiter {
+        &self.0.context.stalls
     }
 
     /// Opens TLS to a target in the same way as for requests. Used by health checks.

@@ -6,6 +6,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use pangolin_host::stream::ByteStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Number of bytes up to the version in a ServerHello: record header, message type and length, version (RFC 5246
@@ -28,6 +29,16 @@ impl<S> FirstBytes<S> {
     /// Returns the old version that the server uses. None if it responded with TLS 1.2 or later, or not at all.
     pub(crate) fn old_version(&self) -> Option<&'static str> {
         old_version(&self.head)
+    }
+}
+
+impl<S: ByteStream> ByteStream for FirstBytes<S> {
+    fn reset(&self) {
+        self.inner.reset();
+    }
+
+    fn undelivered(&self) -> io::Result<usize> {
+        self.inner.undelivered()
     }
 }
 

@@ -18,6 +18,7 @@ use tokio::{
 
 use crate::{
     dial::{Cause, Dialed},
+    http1,
     pool::TargetPool,
     upstream::{Connector, NO_COMMON_VERSION, Protocol},
 };
@@ -32,8 +33,12 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(2500);
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// The fields that request a WebSocket (RFC 6455 §1.3).
 const UPGRADE_FIELDS: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
+const USER_AGENT: &str = concat!("pangolin-node/", env!("CARGO_PKG_VERSION"));
 /// Most bytes of a response that a probe needs.
 const START_MAX: usize = 64;
+
+/// Size of its first read, which usually contains the whole header section.
+const READ_MAX: usize = 8 << 10;
 
 /// How a probe begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +115,15 @@ pub(crate) async fn probe_pool(
     ProbeHistory { has_failed, serves_elsewhere }: ProbeHistory,
 ) -> ProbeResult {
     let began = Instant::now();
-    let found = probe(connector, &pool.target, request).await;
+    let mut found = probe(connector, &pool.target, request).await;
+    // Servers of gRPC log requests for pages as errors, so only other targets get one.
+    if matches!(found, Ok(Greeting::Http2))
+        && pool.has_pages.load(Relaxed)
+        && let Ok(Some(reason)) =
+            timeout(RESPONSE_TIMEOUT, Box::pin(judge_page(connector, &pool.target, request))).await
+    {
+        found = Err(Failure::Certain(reason));
+    }
     if !matches!(found, Err(Failure::Offline)) {
         for (flag, greeting) in
             [(&pool.needs_http2, Greeting::Http2), (&pool.needs_upgrade, Greeting::WebSocket)]
@@ -180,6 +193,33 @@ async fn probe(
     first
 }
 
+/// Requests a page over HTTP/2, and returns the error that its status shows.
+async fn judge_page(
+    connector: &Connector,
+    target: &RouteTarget,
+    (host, path): (&str, &str),
+) -> Option<String> {
+    let scheme = if target.method == Method::Https { "https" } else { "http" };
+    let request = http::Request::head(format!("{scheme}://{host}{path}"))
+        .header("user-agent", USER_AGENT)
+        .body(())
+        .ok()?;
+    let Dialed { io, .. } = connector.open(target, Protocol::Http2, &[]).await.ok()?;
+    let (mut sender, connection) = h2::client::handshake(io).await.ok()?;
+    let (response, _) = sender.send_request(request, true).ok()?;
+    tokio::select! {
+        biased;
+        response = response => gateway_error(response.ok()?.status().as_u16()),
+        _ = connection => None,
+    }
+}
+
+/// A proxy in front of the application responds like this if the application is down.
+fn gateway_error(status: u16) -> Option<String> {
+    let status = StatusCode::from_u16(status).ok().filter(|_| (502..=504).contains(&status))?;
+    Some(format!("the target answered {status}"))
+}
+
 /// Opens one connection.
 async fn greet(
     connector: &Connector,
@@ -200,7 +240,7 @@ async fn greet(
             });
         }
     };
-    let (is_tcp, mut start) = (greeting == Greeting::Nothing, Vec::new());
+    let (is_tcp, mut start) = (greeting == Greeting::Nothing, Vec::with_capacity(READ_MAX));
     let exchange = async {
         io.write_all(&greeting.bytes(request)).await?;
         io.flush().await?;
@@ -247,8 +287,7 @@ impl Greeting {
         let is_plain = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         let path = if is_plain(path) && path.starts_with('/') { path } else { "/" };
         let host = if is_plain(host) { host } else { "localhost" };
-        let agent = concat!("pangolin-node/", env!("CARGO_PKG_VERSION"));
-        format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {agent}\r\n{fields}\r\n\r\n")
+        format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\n{fields}\r\n\r\n")
             .into_bytes()
     }
 
@@ -275,11 +314,9 @@ fn judge(greeting: Greeting, start: &[u8]) -> Option<String> {
         (Greeting::Nothing, _) => return None,
         (Greeting::Http2, _) if is_http2(start) => return None,
         (Greeting::Http2, _) => "the target does not support HTTP/2 without TLS: use the method http",
-        // A proxy in front of the application responds like this if the application is down.
-        (_, Some(status @ 502..=504)) => {
-            &format!("the target answered {}", StatusCode::from_u16(status).ok()?)
+        (_, Some(status)) => {
+            &gateway_error(status).or_else(|| Some(http1::length_error(start)?.to_string()))?
         }
-        (_, Some(_)) => return None,
         // An alert of TLS.
         _ if start.starts_with(&[0x15, 3]) => "the target expects TLS: use the method https",
         _ if is_http2(start) => "the target expects HTTP/2: use the method h2c",
@@ -296,11 +333,16 @@ mod tests {
 
     #[test]
     fn only_errors_of_gateways_and_other_protocols_are_failures() {
-        let cases: [(Method, &[u8], Option<&str>); 9] = [
+        let cases: [(Method, &[u8], Option<&str>); 10] = [
             (Method::Http, b"HTTP/1.1 200", None),
             (Method::Https, b"HTTP/1.0 501", None),
             (Method::Http, b"http/1.1  401", None),
             (Method::Http, b"HTTP/1.1 503", Some("answered 503")),
+            (
+                Method::Http,
+                b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n",
+                Some("Content-Length"),
+            ),
             (Method::Http, b"SSH-2.0-Open", Some("not HTTP")),
             (Method::Http, b"\x15\x03\x01\0\x02\x02\x32", Some("expects TLS")),
             (Method::H2c, b"\0\0\x12\x04\0\0\0\0\0", None),

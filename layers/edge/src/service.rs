@@ -34,7 +34,7 @@ use crate::{
     answer::{Accepted, ClientConnection, TlsSession, request_id},
     body::RunningRequest,
     client_address,
-    config::{CONNECTION_WINDOW, PING_INTERVAL, PING_TIMEOUT, STREAM_WINDOW},
+    config::{CONNECTION_WINDOW, PING_INTERVAL, STREAM_WINDOW},
     connection::{Activity, ClientStream, TimeoutStatus},
     connection_auth::Http1Required,
     context::EdgeContext,
@@ -53,6 +53,10 @@ use crate::{
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
 /// Buffer size of an HTTP/1 connection, in bytes.
 const BUFFER: usize = 64 * 1024;
+
+/// Most requests that an HTTP/2 client can cancel before the edge has started them. Only more than that is a flood: a client of
+/// gRPC cancels all its calls at once, also those that have waited for a stream.
+const CANCELLED_MAX: usize = 1024;
 
 /// Serves one connection to an HTTPS address.
 pub(crate) async fn serve_tls(
@@ -77,7 +81,7 @@ pub(crate) async fn serve_tls(
             (peer, permit) = (client, own);
         }
     }
-    Box::pin(serve_transport(context, Transport::Tcp(stream), peer, permit)).await;
+    Box::pin(serve_transport(context, Transport::tcp(stream), peer, permit)).await;
 }
 
 /// Serves the TLS connection of a client, or passes it on.
@@ -139,7 +143,9 @@ pub(crate) async fn serve_http(
     };
     let activity = Arc::new(Activity::new(Instant::now()));
     let (is_direct, profile) = match stream.get_ref().0.inner() {
-        Transport::Tcp(socket) => (origin == Origin::Direct && http3::is_direct(&context, socket), None),
+        Transport::Tcp(stream) => {
+            (origin == Origin::Direct && http3::is_direct(&context, stream.socket()), None)
+        }
         Transport::Traefik(_) => (false, None),
         Transport::Vpn(stream) => (false, Some((Arc::clone(&stream.client.profile), stream.client.resource))),
     };
@@ -169,13 +175,13 @@ pub(crate) async fn serve_http(
         builder
             .timer(TokioTimer::new())
             .max_concurrent_streams(context.limits.streams_per_connection)
-            // A client can cancel all its requests at once. Only more than that is a flood.
-            .max_pending_accept_reset_streams(2 * context.limits.streams_per_connection as usize)
+            .max_pending_accept_reset_streams(CANCELLED_MAX)
             .max_header_list_size(context.limits.header_list_size())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_TIMEOUT);
+            // `run` detects a client that is gone much earlier.
+            .keep_alive_timeout(context.limits.stream_timeout);
         let (io, batch) = WriteBatch::pair(io);
         let connection = builder.serve_connection(TokioIo::new(io), service);
         run(&context, connection, http2::Connection::graceful_shutdown, &activity, Some(batch)).await;
@@ -251,8 +257,8 @@ enum HandshakeOutcome {
 /// Completes the TLS handshake, unless the server name belongs to a port with TLS passthrough, or to Traefik.
 async fn accept_tls(context: &EdgeContext, mut stream: Transport, peer: SocketAddr) -> HandshakeOutcome {
     let deadline = tokio::time::Instant::now() + context.limits.handshake_timeout;
-    if let Transport::Tcp(socket) = &stream
-        && matches!(timeout_at(deadline, socket.peek(&mut [0])).await, Ok(Ok(0)))
+    if let Transport::Tcp(tcp) = &stream
+        && matches!(timeout_at(deadline, tcp.socket().peek(&mut [0])).await, Ok(Ok(0)))
     {
         return HandshakeOutcome::Empty;
     }
@@ -324,7 +330,7 @@ async fn handshake(
 }
 
 /// Runs a connection until it ends, a timeout expires, or the edge closes.
-async fn run<C: Future>(
+async fn run<C: Future<Output = hyper::Result<()>>>(
     context: &EdgeContext,
     connection: C,
     shut_down: impl Fn(Pin<&mut C>),
@@ -335,9 +341,15 @@ async fn run<C: Future>(
     let head = http2.is_none().then_some(context.limits.header_timeout);
     let (mut stopping, mut has_yielded) = (false, false);
     loop {
+        if http2.as_ref().is_some_and(|batch| batch.inspect(ClientStream::is_unresponsive)) {
+            return;
+        }
         let wait = match activity.check_timeouts(context.limits.idle_timeout, head) {
             TimeoutStatus::Wait(wait) => wait,
             TimeoutStatus::SlowHead => return,
+            TimeoutStatus::Idle if stopping && activity.might_have_unread(context.limits.stream_timeout) => {
+                context.limits.header_timeout
+            }
             TimeoutStatus::Idle if stopping => return,
             TimeoutStatus::Idle => {
                 stopping = true;
@@ -345,6 +357,7 @@ async fn run<C: Future>(
                 context.limits.header_timeout
             }
         };
+        let wait = if http2.is_some() { wait.min(PING_INTERVAL) } else { wait };
         let event = seldom(async {
             tokio::select! {
                 biased;
@@ -356,7 +369,12 @@ async fn run<C: Future>(
             }
         });
         let serving = poll_fn(|cx| {
-            let Some(batch) = &http2 else { return connection.as_mut().poll(cx).map(drop) };
+            let Some(batch) = &http2 else {
+                return connection
+                    .as_mut()
+                    .poll(cx)
+                    .map(|ended| ended.unwrap_or_else(|_| activity.note_failure()));
+            };
             // The tasks of other streams run first, so that their responses are in the same batch.
             has_yielded = !has_yielded && activity.running() > 1;
             if has_yielded {

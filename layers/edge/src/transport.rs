@@ -5,8 +5,10 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     task::{Context, Poll},
+    time::Duration,
 };
 
+use pangolin_host::stream::{ByteStream, KernelStream};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
@@ -19,27 +21,36 @@ use crate::{ports::PrefixedStream, vpn::VpnStream};
 pub(crate) type ClientTls = TlsStream<PrefixedStream<Transport>>;
 
 pub(crate) enum Transport {
-    Tcp(TcpStream),
+    Tcp(KernelStream),
     /// Traefik passes the connection of a client through its own TLS connection.
     Traefik(Box<ClientTls>),
     Vpn(Box<VpnStream>),
 }
 
 impl Transport {
+    pub(crate) fn tcp(socket: TcpStream) -> Self {
+        Self::Tcp(KernelStream::new(socket))
+    }
+
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
-            Self::Tcp(socket) => socket.local_addr(),
+            Self::Tcp(stream) => stream.socket().local_addr(),
             Self::Traefik(tls) => tls.get_ref().0.inner().local_addr(),
             Self::Vpn(stream) => Ok(stream.client.server.into()),
         }
     }
 
-    /// Resets the connection, at the latest when it is dropped. If this fails, it is closed normally.
-    pub(crate) fn reset(&self) {
+    /// Returns whether the client has acknowledged nothing for this time, although it should have. Traefik and the gateway of
+    /// the VPN have their own timers.
+    pub(crate) fn is_unresponsive(&self, timeout: Duration) -> bool {
+        matches!(self, Self::Tcp(stream) if stream.is_unresponsive(timeout))
+    }
+
+    fn stream(&self) -> &dyn ByteStream {
         match self {
-            Self::Tcp(socket) => drop(socket.set_zero_linger()),
-            Self::Traefik(tls) => tls.get_ref().0.inner().reset(),
-            Self::Vpn(stream) => (stream.reset)(),
+            Self::Tcp(stream) => stream,
+            Self::Traefik(tls) => tls,
+            Self::Vpn(stream) => &stream.io,
         }
     }
 
@@ -50,6 +61,16 @@ impl Transport {
             Self::Vpn(stream) => &mut stream.io,
         };
         Pin::new(writer)
+    }
+}
+
+impl ByteStream for Transport {
+    fn reset(&self) {
+        self.stream().reset();
+    }
+
+    fn undelivered(&self) -> io::Result<usize> {
+        self.stream().undelivered()
     }
 }
 

@@ -1,15 +1,17 @@
-//! Upgraded connections, such as WebSockets: copies bytes in both directions until one side or the access ends.
+//! Upgraded connections, such as WebSockets: copies bytes in both directions until both sides or the access end.
 
 use std::sync::Arc;
 
-use hyper::upgrade::OnUpgrade;
+use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use pangolin_host::connections::Permit;
-use tokio::io::copy_bidirectional;
+use pangolin_host::{
+    connections::Permit,
+    stream::{ByteStream as _, CarryLimits, End, carry},
+};
 
 use crate::{
-    access::open::OpenRequest, context::EdgeContext, early_response::ReadToEnd, pool::Lease,
-    request_log::CountedStream,
+    access::open::OpenRequest, connection::ClientStream, context::EdgeContext, pool::Lease,
+    ports::PrefixedStream, request_log::CountedStream, transport::ClientTls,
 };
 
 /// Connects both sides after the upgrade. The client's permit and the target's connection stay in use until the end.
@@ -19,21 +21,29 @@ pub(crate) fn join(
     open: Arc<OpenRequest>,
     permit: Arc<Permit>,
 ) {
-    let close = context.close.clone();
+    let (close, stalls) = (context.close.clone(), Arc::clone(&context.stalls));
     let held = (permit, Arc::clone(&lease.upstream), lease.pool.begin());
     context.background.spawn(async move {
         let _held = held;
-        let (Ok(client), Some(target)) = tokio::join!(client, lease.into_upgraded()) else { return };
-        let mut client = CountedStream { inner: TokioIo::new(client), trace: &open.trace };
-        let mut target = ReadToEnd::new(target);
+        let (client, Some(mut target)) = tokio::join!(client, lease.into_upgraded()) else { return };
+        let Some(client) = client.ok().and_then(into_stream) else { return target.reset() };
+        let mut client = CountedStream { inner: client, trace: &open.trace };
+        let limits = CarryLimits { idle: None, stalls: Some(open.stall_account(&stalls)) };
         tokio::select! {
-            result = copy_bidirectional(&mut client, &mut target) => {
-                if let Err(error) = result {
-                    tracing::debug!(%error, "upgraded connection broke");
-                }
-            }
+            carried = carry(&mut client, &mut target, limits) => match carried.end {
+                End::Complete => {}
+                end @ End::Stalled => open.trace.failed(&end.to_string()),
+                end => tracing::debug!(%end, "an upgraded connection was reset"),
+            },
             () = close.cancelled() => {}
             () = open.withdrawn() => {}
         }
     });
+}
+
+/// Returns the stream of the client. Only HTTP/1.1 over TLS has upgrades.
+fn into_stream(upgraded: Upgraded) -> Option<PrefixedStream<ClientStream<Box<ClientTls>>>> {
+    let parts = upgraded.downcast::<TokioIo<ClientStream<Box<ClientTls>>>>().ok()?;
+    // A copy, because the original keeps the whole buffer of the connection.
+    Some(PrefixedStream::new(parts.read_buf.to_vec().into(), parts.io.into_inner().upgraded()))
 }

@@ -10,11 +10,11 @@ use pangolin_core::{
     ResourceId,
     model::{record::Resource, traffic::PortKind},
 };
-use pangolin_host::connections::Permit;
+use pangolin_host::{connections::Permit, stream::ByteStream};
 use tokio::sync::mpsc;
 
 use crate::{
-    Edge, Io,
+    Edge,
     access::port::PortClient,
     context::EdgeContext,
     counters::bump,
@@ -40,8 +40,8 @@ pub struct VpnClient {
 
 pub(crate) struct VpnStream {
     pub(crate) client: VpnClient,
-    pub(crate) io: Box<dyn Io + Sync>,
-    pub(crate) reset: Box<dyn Fn() + Send + Sync>,
+    pub(crate) io: Box<dyn ByteStream + Sync>,
+    _permit: Permit,
 }
 
 enum Destination {
@@ -102,11 +102,11 @@ impl Edge {
 }
 
 impl VpnFlow {
-    /// Starts a task for a TCP connection. `reset` aborts it.
-    pub fn serve_connection(self, io: Box<dyn Io + Sync>, reset: Box<dyn Fn() + Send + Sync>) {
+    /// Starts a task for a TCP connection. `permit` counts it for the limits of the gateway.
+    pub fn serve_connection(self, io: Box<dyn ByteStream + Sync>, permit: Permit) {
         let Self { context, client, destination } = self;
         let (peer, connections) = (client.peer, context.connections.clone());
-        let stream = Transport::Vpn(Box::new(VpnStream { client, io, reset }));
+        let stream = Transport::Vpn(Box::new(VpnStream { client, io, _permit: permit }));
         match destination {
             Destination::Port(client) => {
                 context.background.clone().spawn(async move {

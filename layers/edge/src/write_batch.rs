@@ -32,6 +32,10 @@ impl<T: AsyncWrite + Unpin> WriteBatch<T> {
         (Self(Arc::clone(&batch)), Self(batch))
     }
 
+    pub(crate) fn inspect<R>(&self, look: impl FnOnce(&T) -> R) -> R {
+        look(&self.0.lock().io)
+    }
+
     /// Sends everything that was written.
     pub(crate) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.lock().poll_send(cx)

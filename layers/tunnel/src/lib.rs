@@ -8,10 +8,10 @@
 //! Probes inside the tunnel ([`PROBE_INTERVAL`], [`PROBE_LIFETIME`]) show whether it is alive. WireGuard's own timers
 //! need at least 90 seconds to detect that the other side has restarted, and sometimes never do.
 
-mod carry;
 pub mod checks;
 pub mod connect;
 pub mod control;
+mod counters;
 pub mod datagram;
 mod error;
 mod fragments;
@@ -30,11 +30,13 @@ mod stream;
 mod tcp;
 mod wireguard;
 
-pub use carry::carry;
+pub use counters::StackCounters;
 pub use datagram::DATAGRAM_MAX;
 pub use error::{DialError, TunnelError};
 pub use key::SecretKey;
-pub use node::{Backend, BackendChoice, SiteEndpoints, SiteStats, TunnelConfig, TunnelLayer, TunnelTask};
+pub use node::{
+    Backend, BackendChoice, NetworkDropped, SiteEndpoints, SiteStats, TunnelConfig, TunnelLayer, TunnelTask,
+};
 pub use probe::{PROBE_INTERVAL, PROBE_LIFETIME, PROBE_PORT, probe_rule};
 pub use stream::{TunnelDatagrams, TunnelStream};
 

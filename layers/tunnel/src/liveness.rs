@@ -2,7 +2,11 @@
 //!
 //! If the other side sends or answers probes, the tunnel is alive until [`PROBE_LIFETIME`] after the last one. If
 //! probes arrive slowly, this time grows to three probe intervals: an overloaded peer is not down, and new handshakes
-//! would add to its load.
+//! would add to its load. A full line can lose several probes in a row, so received data extends this time, up to
+//! [`WITHOUT_PROBES_MAX`].
+//!
+//! The firewall of a node's host can accept probes and drop other packets. So the node tries to connect through each new
+//! tunnel, and again after a connection has timed out ([`Liveness::peers_to_prove`]). While these tests fail, the tunnel is dead.
 //!
 //! A stock Newt sends no probes. Its tunnel is alive until [`DATA_LIFETIME`] after WireGuard received data or a
 //! handshake, because Newt pings its node inside the tunnel every 15 seconds. When nothing arrives, the node sends a
@@ -27,6 +31,18 @@ const REQUEST_AFTER: Duration = Duration::from_secs(2);
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The same as [`DATA_LIFETIME`] for a peer that responds to requests.
 const RESPONDING_LIFETIME: Duration = Duration::from_secs(5);
+
+/// How long data alone keeps a tunnel with probes alive. The kernel of a node that has ended can still send some.
+const WITHOUT_PROBES_MAX: Duration = Duration::from_secs(5);
+/// After this time without a probe, the counters are needed.
+const PROBE_LATE: Duration = PROBE_INTERVAL.saturating_mul(2);
+/// Length of a handshake initiation (WireGuard whitepaper §5.4.2). WireGuard counts it as received data, although it does not
+/// show that the peer has a session.
+pub(crate) const INITIATION_LENGTH: u64 = 148;
+/// Number of consecutive connection tests that must fail before the tunnel is dead. Each one has two attempts.
+const FAILED_TESTS_MAX: u32 = 4;
+/// Interval of these tests, which is longer than each one takes.
+const PROOF_INTERVAL: Duration = Duration::from_millis(2100);
 
 /// Number of consecutive probes that can be lost before the tunnel is dead.
 const LOST_PROBES_MAX: u32 = 3;
@@ -57,6 +73,14 @@ struct Entry {
     last_test: Option<Instant>,
     /// Whether the peer has responded to a connection test since its tunnel became alive.
     responds: bool,
+    /// The last reading of the counter since the last probe, and its time.
+    reading: Option<(u64, Instant)>,
+    /// Data has arrived after this time, which is later than the last probe.
+    data_after: Option<Instant>,
+    /// Whether a connection has worked since the tunnel became alive, and none has timed out since then.
+    is_proved: bool,
+    /// Number of consecutive connection tests without a response.
+    failed_tests: u32,
     seen: Reachability,
 }
 
@@ -67,21 +91,33 @@ impl Entry {
     }
 
     fn record_probe(&mut self, now: Instant) {
+        self.reading = None;
+        self.data_after = None;
         if let Some(before) = self.last_probe.replace(now) {
             let gap = now.saturating_duration_since(before).min(PROBE_LIFETIME);
             self.probe_interval = (self.probe_interval * (AVERAGE_PARTS - 1) + gap) / AVERAGE_PARTS;
         }
     }
 
+    /// Until when a tunnel with probes is alive.
+    fn expiry(&self) -> Option<Instant> {
+        let probe = self.last_probe?;
+        let by_data = self.data_after.map(|at| (at + self.lifetime()).min(probe + WITHOUT_PROBES_MAX));
+        Some(probe + self.lifetime()).max(by_data)
+    }
+
+    /// Whether packets of the peer arrive.
+    fn is_receiving(&self, now: Instant) -> bool {
+        let lifetime = if self.responds { RESPONDING_LIFETIME } else { DATA_LIFETIME };
+        self.expiry().or(self.last_data.map(|at| at + lifetime)).is_some_and(|end| now <= end)
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.failed_tests >= FAILED_TESTS_MAX
+    }
+
     fn alive(&self, now: Instant) -> bool {
-        let within = |at: Instant, lifetime| now.saturating_duration_since(at) <= lifetime;
-        match self.last_probe {
-            Some(at) => within(at, self.lifetime()),
-            None => {
-                let lifetime = if self.responds { RESPONDING_LIFETIME } else { DATA_LIFETIME };
-                self.last_data.is_some_and(|at| within(at, lifetime))
-            }
-        }
+        self.is_receiving(now) && !self.is_blocked()
     }
 }
 
@@ -105,6 +141,10 @@ impl<K: Ord + Copy> Liveness<K> {
             last_request: None,
             last_test: None,
             responds: false,
+            reading: None,
+            data_after: None,
+            is_proved: false,
+            failed_tests: 0,
             seen,
         };
         self.0.insert(id, entry);
@@ -119,7 +159,7 @@ impl<K: Ord + Copy> Liveness<K> {
     pub(crate) fn record_probe(&mut self, id: K, now: Instant, wall: Timestamp) -> bool {
         let Some(entry) = self.0.get_mut(&id) else { return false };
         entry.record_probe(now);
-        let changed = !entry.seen.alive;
+        let changed = !entry.seen.alive && !entry.is_blocked();
         if changed {
             entry.seen = Reachability { alive: true, since: wall };
         }
@@ -141,6 +181,66 @@ impl<K: Ord + Copy> Liveness<K> {
                 (entry.last_data, entry.moved_away) = (Some(now), None);
             }
         }
+    }
+
+    /// Records the same for a peer with probes. Its data keeps a live tunnel alive, but revives no dead one.
+    pub(crate) fn record_data_between_probes(&mut self, id: K, received_bytes: u64, now: Instant) {
+        let Some(entry) = self.0.get_mut(&id).filter(|entry| entry.seen.alive) else { return };
+        if let Some((before, at)) = entry.reading.replace((received_bytes, now))
+            && !received_bytes.saturating_sub(before).is_multiple_of(INITIATION_LENGTH)
+        {
+            // It might have arrived right after that reading. So a dead peer is detected as early as by its probes.
+            entry.data_after = Some(at);
+        }
+    }
+
+    /// Returns when the probe of a live tunnel is late, at the earliest. The caller must read the counters from then on.
+    pub(crate) fn first_late_probe(&self) -> Option<Instant> {
+        let alive = self.0.values().filter(|entry| entry.seen.alive);
+        alive.filter_map(|entry| entry.last_probe).min().map(|at| at + PROBE_LATE)
+    }
+
+    /// Returns at most `limit` peers whose packets arrive, but to which the caller must try to connect before it can trust that.
+    pub(crate) fn peers_to_prove(&mut self, now: Instant, limit: usize) -> Vec<K> {
+        let due = self.0.iter_mut().filter(|(_, entry)| {
+            !entry.is_proved
+                && entry.is_receiving(now)
+                && entry.last_test.is_none_or(|at| now.saturating_duration_since(at) >= PROOF_INTERVAL)
+        });
+        let ids = due.take(limit).map(|(id, entry)| {
+            entry.last_test = Some(now);
+            *id
+        });
+        ids.collect()
+    }
+
+    /// Records that a connection to a peer has timed out, so that it is tested again.
+    pub(crate) fn record_timeout(&mut self, id: K) {
+        if let Some(entry) = self.0.get_mut(&id) {
+            entry.is_proved = false;
+        }
+    }
+
+    /// Records that a connection to a peer has worked.
+    pub(crate) fn record_connection(&mut self, id: K) {
+        if let Some(entry) = self.0.get_mut(&id) {
+            entry.is_proved = true;
+            entry.failed_tests = 0;
+        }
+    }
+
+    /// Records that a peer has not responded to a connection test, although it must.
+    pub(crate) fn record_failed_test(&mut self, id: K) {
+        if let Some(entry) = self.0.get_mut(&id) {
+            entry.is_proved = false;
+            entry.failed_tests = entry.failed_tests.saturating_add(1);
+        }
+    }
+
+    /// Whether there are peers whose packets arrive, and no connection to any of them works.
+    pub(crate) fn are_all_blocked(&self, now: Instant) -> bool {
+        let mut receiving = self.0.values().filter(|entry| entry.is_receiving(now)).peekable();
+        receiving.peek().is_some() && receiving.all(Entry::is_blocked)
     }
 
     /// Returns the peers without probes that have been silent for a while. The caller must send a request to them.
@@ -178,6 +278,7 @@ impl<K: Ord + Copy> Liveness<K> {
 
     /// Records that a peer has responded to a connection test.
     pub(crate) fn record_response(&mut self, id: K, now: Instant) {
+        self.record_connection(id);
         if let Some(entry) = self.0.get_mut(&id).filter(|entry| entry.seen.alive) {
             (entry.responds, entry.last_data) = (true, Some(now));
         }
@@ -201,8 +302,13 @@ impl<K: Ord + Copy> Liveness<K> {
     }
 
     /// Whether any peer has no recent probe, so that its counters are needed.
-    pub(crate) fn needs_counters(&self) -> bool {
-        self.0.values().any(|entry| entry.last_probe.is_none() || !entry.seen.alive)
+    pub(crate) fn needs_counters(&self, now: Instant) -> bool {
+        self.0.values().any(|entry| entry.last_probe.is_none_or(|at| now >= at + PROBE_LATE))
+    }
+
+    /// Whether packets of this peer arrive. Its tunnel can still be dead, because connections through it fail.
+    pub(crate) fn is_receiving(&self, id: K, now: Instant) -> bool {
+        self.0.get(&id).is_some_and(|entry| entry.is_receiving(now))
     }
 
     /// Whether any probe has arrived from this peer.
@@ -214,6 +320,11 @@ impl<K: Ord + Copy> Liveness<K> {
     pub(crate) fn tick(&mut self, now: Instant, wall: Timestamp) -> bool {
         let mut changed = false;
         for entry in self.0.values_mut() {
+            if !entry.is_receiving(now) {
+                // Tests of a peer that is gone say nothing about this host.
+                entry.is_proved = false;
+                entry.failed_tests = 0;
+            }
             let alive = entry.alive(now);
             if alive != entry.seen.alive {
                 entry.seen = Reachability { alive, since: wall };
@@ -227,10 +338,10 @@ impl<K: Ord + Copy> Liveness<K> {
     /// tunnels that become alive after `now`.
     pub(crate) fn next_expiry(&self, now: Instant) -> Instant {
         // A tunnel is still alive at the very end of its lifetime.
-        let end = |at: Instant, lifetime| at + lifetime + Duration::from_millis(1);
+        let after = |expiry: Instant| expiry + Duration::from_millis(1);
         let alive = self.0.values().filter(|entry| entry.seen.alive);
-        let ends = alive.filter_map(|entry| entry.last_probe.map(|at| end(at, entry.lifetime())));
-        ends.filter(|end| *end > now).fold(end(now, PROBE_LIFETIME), Instant::min)
+        let ends = alive.filter_map(|entry| entry.expiry().map(after));
+        ends.filter(|end| *end > now).fold(after(now + PROBE_LIFETIME), Instant::min)
     }
 
     /// How long a probe shows that this tunnel is alive.
@@ -259,12 +370,14 @@ mod tests {
         Probe(u64),
         Leave(u64),
         Count(u64, u64),
+        Between(u64, u64),
+        Fail,
         Ask(u64),
         Test(u64, bool),
         Respond(u64),
         Tick(u64),
     }
-    use Step::{Ask, Count, Leave, Probe, Respond, Test, Tick};
+    use Step::{Ask, Between, Count, Fail, Leave, Probe, Respond, Test, Tick};
 
     fn after(steps: &[Step]) -> bool {
         let start = Instant::now();
@@ -280,6 +393,8 @@ mod tests {
                     liveness.record_move(1, at(ms).0, at(ms).1);
                 }
                 Count(ms, bytes) => liveness.record_data(1, bytes, at(ms).0),
+                Between(ms, bytes) => liveness.record_data_between_probes(1, bytes, at(ms).0),
+                Fail => liveness.record_failed_test(1),
                 Ask(ms) => assert_eq!(liveness.silent_peers(at(ms).0), [1]),
                 Test(ms, due) => assert_eq!(liveness.peers_to_test(at(ms).0, 1) == [1], due, "at {ms}"),
                 Respond(ms) => liveness.record_response(1, at(ms).0),
@@ -327,6 +442,40 @@ mod tests {
         for (name, steps, alive) in cases {
             assert_eq!(after(steps), *alive, "{name}");
         }
+    }
+
+    #[test]
+    fn data_extends_the_life_of_a_tunnel_with_probes() {
+        let busy = |until: u64| {
+            let readings = (500..until).step_by(200).flat_map(|ms| [Between(ms, ms * 32), Tick(ms)]);
+            Vec::from_iter([Probe(0)].into_iter().chain(readings))
+        };
+        let cases = [
+            ("probes are lost", busy(4000), true),
+            ("all probes are lost", busy(5400), false),
+            ("the data ends", [busy(2000), vec![Tick(2701)]].concat(), false),
+            ("no data", vec![Probe(0), Between(500, 64), Between(900, 64), Tick(1001)], false),
+            ("only handshakes", vec![Probe(0), Between(500, 64), Between(900, 212), Tick(1001)], false),
+            ("data before the probe", vec![Between(0, 32), Probe(10), Between(900, 64), Tick(1011)], false),
+            (
+                "data after the end",
+                vec![Probe(0), Tick(1001), Between(1100, 32), Between(1200, 64), Tick(1200)],
+                false,
+            ),
+        ];
+        for (what, steps, alive) in cases {
+            assert_eq!(after(&steps), alive, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_tunnel_is_dead_while_connections_through_it_fail() {
+        let blocked = [Probe(0), Fail, Fail, Fail, Fail, Tick(10)];
+        let with = |more: &[Step]| after(&[&blocked, more].concat());
+        assert!(after(&[Probe(0), Fail, Fail, Fail, Tick(10)]));
+        assert!(!with(&[Probe(250), Tick(260)]));
+        assert!(with(&[Respond(100), Probe(250)]));
+        assert!(with(&[Tick(1500), Probe(2000)]), "a new tunnel is tested again");
     }
 
     #[test]

@@ -1,12 +1,17 @@
 //! Format of probes: small UDP datagrams inside the tunnel from a site to each node, and the responses.
 //!
-//! A probe has at least twelve bytes: `PGP`, a version, the type (1 for a request, 2 for a response), three zero bytes,
-//! and the sequence number (32 bits, big-endian). Longer probes test whether packets of that size arrive. A response is
+//! A probe has at least twelve bytes: `PGP`, a version, the type (1 for a request, 2 for a response), the shortage of
+//! the connector (0 for none, 1 for open files, 2 for connections), two zero bytes, and the sequence number (32 bits,
+//! big-endian). The shortage is here because a connector without descriptors can't open a control socket. Versions before 0.6
+//! ignore it.
+//!
+//! Longer probes test whether packets of that size arrive. A response is
 //! as long as its request, so it can't be used for amplification.
 
 use std::time::Duration;
 
 pub use pangolin_core::model::cluster::tunnels::{PROBE_PORT, probe_rule};
+use pangolin_core::model::observation::Shortage;
 
 /// How often a site probes each node. Four probes are sent per lifetime, so three can be lost in a row.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -19,6 +24,8 @@ pub const PROBE_LIFETIME: Duration = Duration::from_secs(1);
 pub(crate) const KEEPALIVE: &[u8] = b"PGK";
 
 const LEN: usize = 12;
+/// Offset of the shortage.
+const SHORTAGE: usize = 5;
 const MAGIC: [u8; 4] = *b"PGP\x01";
 
 /// A datagram on [`PROBE_PORT`].
@@ -41,6 +48,26 @@ impl Probe {
         bytes[4] = kind;
         bytes[8..].copy_from_slice(&sequence.to_be_bytes());
         bytes
+    }
+
+    /// Encodes the probe of a connector that might be refusing connections.
+    pub(crate) fn encode_with(self, shortage: Option<Shortage>) -> [u8; LEN] {
+        let mut bytes = self.encode();
+        bytes[SHORTAGE] = match shortage {
+            None => 0,
+            Some(Shortage::OpenFiles) => 1,
+            Some(Shortage::Connections) => 2,
+        };
+        bytes
+    }
+
+    /// Returns the shortage in an encoded probe.
+    pub(crate) fn shortage_in(bytes: &[u8]) -> Option<Shortage> {
+        match bytes.get(SHORTAGE)? {
+            1 => Some(Shortage::OpenFiles),
+            2 => Some(Shortage::Connections),
+            _ => None,
+        }
     }
 
     /// Encodes the probe with padding up to `length` bytes.
@@ -71,6 +98,10 @@ mod tests {
         for probe in [Probe::Request(0), Probe::Request(7), Probe::Response(u32::MAX)] {
             assert_eq!(Probe::decode(&probe.encode()), Some(probe));
             assert_eq!((probe.padded(1000).len(), Probe::decode(&probe.padded(1000))), (1000, Some(probe)));
+            for shortage in [None, Some(Shortage::OpenFiles), Some(Shortage::Connections)] {
+                let bytes = probe.encode_with(shortage);
+                assert_eq!((Probe::decode(&bytes), Probe::shortage_in(&bytes)), (Some(probe), shortage));
+            }
         }
     }
 

@@ -7,9 +7,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use pangolin_host::stream::{ByteStream, KernelStream};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpStream, UdpSocket},
+    net::UdpSocket,
 };
 
 use crate::{
@@ -31,25 +32,32 @@ pub(crate) fn prefer_bbr(socket: &impl std::os::fd::AsFd) {
 pub struct TunnelStream(Backend);
 
 enum Backend {
-    Kernel(TcpStream),
+    Kernel(KernelStream),
     Stack(FlowStream),
 }
 
 impl TunnelStream {
-    pub(crate) fn kernel(stream: TcpStream) -> Self {
+    pub(crate) fn kernel(stream: KernelStream) -> Self {
         Self(Backend::Kernel(stream))
     }
 
     pub(crate) fn stack(stream: FlowStream) -> Self {
         Self(Backend::Stack(stream))
     }
+}
 
-    /// Resets the connection, so that the other side detects a failure and not an orderly end.
-    pub fn reset(self) {
-        match self.0 {
-            // If this fails, the connection is closed normally.
-            Backend::Kernel(stream) => drop(stream.set_zero_linger()),
+impl ByteStream for TunnelStream {
+    fn reset(&self) {
+        match &self.0 {
+            Backend::Kernel(stream) => stream.reset(),
             Backend::Stack(stream) => stream.reset(),
+        }
+    }
+
+    fn undelivered(&self) -> io::Result<usize> {
+        match &self.0 {
+            Backend::Kernel(stream) => stream.undelivered(),
+            Backend::Stack(stream) => stream.undelivered(),
         }
     }
 }

@@ -65,6 +65,9 @@ impl EdgeSection {
         if let Some(stalled) = self.stalled_per_address {
             limits.stalled_per_address = stalled;
         }
+        if let Some(stalled) = self.stalled_connections {
+            limits.stalled_connections = stalled;
+        }
         Ok(limits)
     }
 }

@@ -106,6 +106,9 @@ pub(super) struct EdgeSection {
     /// Requests to one target that a client address (IPv6: /64) can stall. More are closed, but only while others wait for that
     /// target.
     pub(super) stalled_per_address: Option<usize>,
+    /// Responses and connections whose receiver has read nothing for 10 seconds. Further ones are reset. One resource can have
+    /// half of them, and one client address an eighth.
+    pub(super) stalled_connections: Option<usize>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -292,6 +295,7 @@ impl V1 {
             response_timeout: seconds(config.edge_limits.response_timeout),
             stream_timeout: seconds(config.edge_limits.stream_timeout),
             stalled_per_address: Some(config.edge_limits.stalled_per_address),
+            stalled_connections: Some(config.edge_limits.stalled_connections),
         };
         self.dns.listen = Some(config.dns.clone());
         self.dns.watch_delegation = Some(config.watch_delegation);

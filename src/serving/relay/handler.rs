@@ -4,9 +4,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pangolin_core::{NodeId, TargetId, plan::is_routed};
 use pangolin_edge::{DialError, Via};
+use pangolin_host::stream::{CarryLimits, End, carry};
 use pangolin_peer::{Handler, PeerStream};
 use pangolin_raft::Cluster;
-use pangolin_tunnel::{carry, reason::REASON_PORT};
+use pangolin_tunnel::reason::REASON_PORT;
 use tracing::debug;
 
 use super::{
@@ -55,7 +56,10 @@ impl RelayHandler {
             Err(error) => return refuse(&mut stream, &error).await,
         };
         accept(&mut stream).await?;
-        carry(&mut stream, &mut target).await.map_err(|error| error.to_string())
+        match carry(&mut stream, &mut target, CarryLimits::default()).await.end {
+            End::Complete => Ok(()),
+            end => Err(end.to_string()),
+        }
     }
 }
 

@@ -12,14 +12,12 @@ use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use pangolin_core::{NodeId, SiteId, plan::EdgePlan};
 use pangolin_edge::{DialError, Via};
+use pangolin_host::{descriptors, stream::KernelStream};
 use pangolin_tunnel::{
     connect::{self, TargetDatagrams},
     reason::describe,
 };
-use tokio::{
-    net::{TcpStream, lookup_host},
-    time::timeout,
-};
+use tokio::{net::lookup_host, time::timeout};
 use tracing::warn;
 
 use super::{local_targets::LocalTargets, published_services::PublishedServices};
@@ -72,7 +70,7 @@ impl LocalSites {
     /// # Errors
     /// This node does not reach the site, or the target refuses or does not respond. If the policy refuses the address,
     /// this is logged.
-    pub async fn connect(&self, site: SiteId, port: u16) -> Result<TcpStream, DialError> {
+    pub async fn connect(&self, site: SiteId, port: u16) -> Result<KernelStream, DialError> {
         let target = self.target(site, port)?;
         let stream = self.open(&target).await;
         stream.map_err(|error| log_refusal(site, &target, &error))
@@ -83,7 +81,7 @@ impl LocalSites {
     ///
     /// # Errors
     /// This node does not reach the site, or the target refuses or does not respond.
-    pub async fn connect_to_check(&self, site: SiteId, port: u16) -> Result<TcpStream, DialError> {
+    pub async fn connect_to_check(&self, site: SiteId, port: u16) -> Result<KernelStream, DialError> {
         let (mut target, plan) = (self.target(site, port)?, self.plan.load_full());
         let planned = plan.local_sites.get(&site).and_then(|site| site.targets.get(&port));
         if let Some(own) =
@@ -95,8 +93,12 @@ impl LocalSites {
         self.open(&target).await.map_err(|error| dial_error(&target, &error))
     }
 
-    async fn open(&self, target: &LocalTarget) -> io::Result<TcpStream> {
-        let connecting = async { connect::tcp(self.addresses(target).await?, CONNECT_TIMEOUT).await };
+    async fn open(&self, target: &LocalTarget) -> io::Result<KernelStream> {
+        let connecting = async {
+            let socket = connect::tcp(self.addresses(target).await?, CONNECT_TIMEOUT).await?;
+            descriptors::admit(&socket)?;
+            Ok(KernelStream::new(socket))
+        };
         timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 

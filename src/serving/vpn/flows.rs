@@ -43,8 +43,8 @@ impl Flows {
             (None, kind) => kind.refuse(),
             (Some(admitted), FlowKind::Udp(datagrams)) => serve_datagrams(admitted, &datagrams).await,
             (Some(admitted), FlowKind::Tcp(connection)) => {
-                if let Some((stream, handle)) = connection.accept() {
-                    admitted.serve_connection(Box::new(stream), Box::new(move || handle.reset()));
+                if let Some((stream, permit)) = connection.accept() {
+                    admitted.serve_connection(Box::new(stream), permit);
                 }
             }
         }

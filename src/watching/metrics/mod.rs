@@ -344,6 +344,9 @@ impl LayerSources {
             tunnels: tunnels.collect(),
             refused_packets: self.tunnel.refused_packets(),
             incomplete_datagrams: self.tunnel.incomplete_datagrams(),
+            stacks: pangolin_tunnel::StackCounters::read(),
+            stalled: self.edge.stalls().stalled(),
+            stalled_resets: self.edge.stalls().refused(),
             keyring_active: self.keys.now().active(),
         }
     }

@@ -6,6 +6,7 @@ use pangolin_core::ClusterState;
 use pangolin_dns::DnsCounters;
 use pangolin_edge::EdgeCounters;
 use pangolin_tunnel::SiteStats;
+use pangolin_tunnel::StackCounters;
 
 use super::{collect::flag, page::Page, requests};
 use crate::watching::traffic::TrafficCounters;
@@ -29,6 +30,10 @@ pub(super) struct Traffic {
     pub(super) refused_packets: Option<u64>,
     /// Datagrams from sites with missing or invalid fragments. None if they are not counted.
     pub(super) incomplete_datagrams: Option<u64>,
+    pub(super) stacks: StackCounters,
+    pub(super) stalled: usize,
+    /// Connections that were reset at the limit for stalled ones.
+    pub(super) stalled_resets: u64,
     /// The active KEK of this node.
     pub(super) keyring_active: u32,
 }
@@ -46,6 +51,31 @@ impl Traffic {
                 count,
             )?;
         }
+        page.counter(
+            "pangolin_tunnel_tcp_retransmissions_total",
+            "TCP segments that the backend `in-process` and the VPN gateway have sent again.",
+            self.stacks.retransmissions,
+        )?;
+        page.counter(
+            "pangolin_tunnel_tcp_timeouts_total",
+            "Their connections that have failed because the site or the device did not respond.",
+            self.stacks.timeouts,
+        )?;
+        page.counter(
+            "pangolin_vpn_dropped_queries_total",
+            "DNS queries of devices that were dropped above the limit of their profile.",
+            self.stacks.dropped_queries,
+        )?;
+        page.gauge(
+            "pangolin_edge_stalled_connections",
+            "Responses and connections whose receiver does not read.",
+            self.stalled as f64,
+        )?;
+        page.counter(
+            "pangolin_edge_stalled_resets_total",
+            "Those that were reset at the limit `edge.stalled_connections`.",
+            self.stalled_resets,
+        )?;
         page.gauge(
             "pangolin_keyring_active_key",
             "Number of the key-encryption key that this node encrypts with.",

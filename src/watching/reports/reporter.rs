@@ -11,7 +11,7 @@ use pangolin_core::{
     NodeId, Report, SiteId, TargetId, Timestamp,
     model::{
         observation::{
-            Attachment, ConnectorSeen, DiskWarning, LocationDatabases, Reachability, TargetHealth,
+            Attachment, ConnectorSeen, DiskWarning, LocationDatabases, Reachability, Shortage, TargetHealth,
         },
         traffic::PortKind,
     },
@@ -62,6 +62,8 @@ impl Reporter {
         let ReportSources {
             mut tunnels,
             dropped_probes,
+            dropped_connections,
+            full_connectors,
             mut sockets,
             mut targets,
             mut checked,
@@ -91,6 +93,9 @@ impl Reporter {
                 peers: peers_seen.borrow_and_update().clone(),
                 tunnels: tunnels.borrow_and_update().clone(),
                 dropped_probes: dropped_probes.borrow().clone(),
+                dropped_connections: dropped_connections.borrow().clone(),
+                full_connectors: full_connectors.borrow().clone(),
+                reached_file_limit: pangolin_host::descriptors::shortage(),
                 sockets: sockets.borrow_and_update().clone(),
                 targets: known,
                 stopping: self.stopping.is_cancelled(),
@@ -179,6 +184,10 @@ pub struct ReportSources {
     pub tunnels: watch::Receiver<BTreeMap<SiteId, Reachability>>,
     /// Name of the tunnel interface, if the host drops the probes of sites.
     pub dropped_probes: watch::Receiver<Option<String>>,
+    /// The same if it drops the responses to connections.
+    pub dropped_connections: watch::Receiver<Option<String>>,
+    /// Sites whose connectors refuse connections at a limit.
+    pub full_connectors: watch::Receiver<BTreeMap<SiteId, Shortage>>,
     /// Sites whose control sockets are here.
     pub sockets: watch::Receiver<BTreeSet<SiteId>>,
     /// Health of targets, from these connectors.
@@ -207,6 +216,8 @@ impl ReportSources {
         Self {
             tunnels: watch::channel(BTreeMap::new()).1,
             dropped_probes: watch::channel(None).1,
+            dropped_connections: watch::channel(None).1,
+            full_connectors: watch::channel(BTreeMap::new()).1,
             sockets: watch::channel(BTreeSet::new()).1,
             targets: watch::channel(BTreeMap::new()).1,
             checked: watch::channel(BTreeMap::new()).1,

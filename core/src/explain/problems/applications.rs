@@ -84,7 +84,7 @@ pub(super) fn sites_and_applications(situation: &Situation) -> Vec<ClusterProble
             Some((Some(_), _)) => "fails on its TCP ports".to_owned(),
             Some((None, None)) => "fails for web requests without a target for their path".to_owned(),
         };
-        problems.extend(application(state, resource, &effect, &failing, needed.is_some()));
+        problems.extend(application(situation, resource, &effect, &failing, needed.is_some()));
     }
     // A site is not a problem if it is new or in maintenance, and nothing else depends on it.
     let is_in_use = |(id, problem): &(SiteId, ClusterProblem)| {
@@ -109,12 +109,13 @@ fn group(state: &ClusterState, target: &Target) -> Group {
 }
 
 fn application(
-    state: &ClusterState,
+    situation: &Situation,
     resource: &Resource,
     effect: &str,
     failing: &[(&Target, &Failure)],
     fails: bool,
 ) -> Option<ClusterProblem> {
+    let state = &situation.state;
     let (first, failure) = failing.first()?;
     let site = state.sites().get(&first.site)?;
     let mut reasons: Vec<String> = failing
@@ -125,7 +126,8 @@ fn application(
     if failing.len() > TARGETS_SHOWN {
         reasons.push(format!("{} more targets fail", failing.len() - TARGETS_SHOWN));
     }
-    let remedy = remedy(first, site, &failure.reason);
+    let remedy = super::capacity::remedy_for_target(situation, site.id)
+        .unwrap_or_else(|| remedy(first, site, &failure.reason));
     let texts = (format!("{} {effect}", resource.host), reasons.join("; "), remedy);
     let mut problem =
         ClusterProblem::warning(ProblemKind::Application, resource.id, resource.subject(state), texts);

@@ -7,6 +7,7 @@ mod addresses;
 pub mod alerts;
 mod applications;
 mod blueprints;
+mod capacity;
 mod certificates;
 mod clocks;
 mod databases;
@@ -145,6 +146,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         applications::sites_and_applications,
         applications::unused_ports,
         spares::lost,
+        capacity::shortages,
         blueprints::refusals,
         services::backups,
         services::databases,

@@ -261,6 +261,19 @@ pub(super) fn hosts(situation: &Situation) -> Vec<ClusterProblem> {
             );
             problems.push(of_node(situation, ProblemKind::TunnelFirewall, node, texts));
         }
+        if let Some(interface) =
+            report.dropped_connections.as_ref().filter(|_| report.dropped_probes.is_none())
+        {
+            let texts = (
+                format!("the firewall of {name} drops the responses of sites"),
+                "no connection through their tunnels to it works. Tailscale has such a rule for 100.64.0.0/10".to_owned(),
+                format!(
+                    "Set `tunnel.backend = \"in-process\"` in its configuration, and restart it. Or accept the packets of \
+                     established connections on the interface {interface} there, before any rule that drops them."
+                ),
+            );
+            problems.push(of_node(situation, ProblemKind::TunnelFirewall, node, texts));
+        }
         for (kind, reason) in &report.closed_ports {
             let resource = state.open_ports().find(|(_, known, _)| known == kind);
             let resource = resource.and_then(|(resource, ..)| state.resources().get(&resource));

@@ -114,6 +114,8 @@ kinds! {
     Vpn = "vpn",
     /// A site has spare connectors, but only one of its connectors is connected.
     Spare = "spare",
+    /// A node or a connector refuses connections, because it has reached a limit.
+    Capacity = "capacity",
 }
 
 impl ProblemKind {
@@ -122,6 +124,7 @@ impl ProblemKind {
         match self {
             Self::State if level < feature::FOURTH => Self::Disk,
             Self::Rule if level < feature::FOURTH => Self::Application,
+            Self::Capacity if level < feature::SIXTH => Self::Disk,
             kind => kind,
         }
     }

@@ -51,7 +51,7 @@ pub(crate) struct Claims {
     pub(super) resource: ResourceId,
     pub(super) host: Host,
     pub(super) client: IpAddr,
-    source: IpAddr,
+    pub(super) source: IpAddr,
     pub(super) method: Method,
     pub(super) method_override: Result<Option<String>, &'static str>,
     pub(super) path: PathAndQuery,

@@ -1,12 +1,16 @@
-//! Ends open requests, such as WebSockets, streams, uploads and downloads, when a new one would no longer get access.
+//! Ends open requests, such as WebSockets, streams, uploads and downloads, when a new one would no longer get access. Also
+//! ends responses that their client does not read, at the limits for them.
 
 use std::{
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::task::AtomicWaker;
@@ -14,6 +18,10 @@ use http::Version;
 use pangolin_core::{
     HostName, Timestamp,
     access::{Access, Pass, Reason, check_access, device::ClientDevice},
+};
+use pangolin_host::{
+    stalls::{StallAccount, StallLimiter, StallPermit},
+    stream::End,
 };
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
@@ -46,9 +54,19 @@ pub(crate) struct OpenRequest {
     is_withdrawn: AtomicBool,
     /// Of the task that waits for the response, or sends it.
     waker: AtomicWaker,
+    /// The number of the part of the response that the connection has got last, while it has not asked for more. Otherwise 0.
+    waiting_part: AtomicU64,
 }
 
 impl OpenRequest {
+    pub(crate) fn set_waiting_part(&self, number: u64) {
+        self.waiting_part.store(number, Relaxed);
+    }
+
+    pub(crate) fn stall_account<'a>(&self, limiter: &'a Arc<StallLimiter>) -> StallAccount<'a> {
+        limiter.account(self.claims.resource, self.claims.source)
+    }
+
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.is_withdrawn.load(SeqCst)
     }
@@ -96,6 +114,7 @@ impl OpenRequests {
             is_multiplexed: is_multiplexed(version),
             is_withdrawn: AtomicBool::new(false),
             waker: AtomicWaker::new(),
+            waiting_part: AtomicU64::new(0),
         });
         let mut new = self.new.lock();
         if new.is_empty() {
@@ -114,7 +133,7 @@ impl OpenRequests {
 
 /// Checks open requests until the future is dropped.
 pub(crate) async fn watch(context: &Arc<EdgeContext>) {
-    let mut watched: Vec<(Weak<OpenRequest>, Option<LastCheck>)> = Vec::new();
+    let mut watched: Vec<(Weak<OpenRequest>, Option<LastCheck>, Option<Pause>)> = Vec::new();
     loop {
         if watched.is_empty() {
             context.open.first_added.notified().await;
@@ -124,13 +143,16 @@ pub(crate) async fn watch(context: &Arc<EdgeContext>) {
         let context = Arc::clone(context);
         // Thousands of checks must not delay the requests of a thread.
         let round = spawn_blocking(move || {
-            watched.extend(new.into_iter().map(|request| (request, None)));
+            watched.extend(new.into_iter().map(|request| (request, None, None)));
             let (snapshot, now) = (context.snapshot.load_full(), now());
             let gate = &*context.gate;
             let round =
                 Round { gate, version: gate.version(), snapshot: &snapshot, now, isolated: gate.isolated() };
-            watched.retain_mut(|(request, last)| {
-                request.upgrade().inspect(|open| round.check(open, last)).is_some()
+            watched.retain_mut(|(request, last, pause)| {
+                let Some(open) = request.upgrade() else { return false };
+                round.check(&open, last);
+                check_pause(&context, &open, pause);
+                true
             });
             watched
         });
@@ -141,6 +163,33 @@ pub(crate) async fn watch(context: &Arc<EdgeContext>) {
             Err(_) => return std::future::pending().await,
         }
     }
+}
+
+/// A response whose client reads nothing.
+struct Pause {
+    part: u64,
+    since: Instant,
+    permit: Option<StallPermit>,
+}
+
+/// Ends a response that its client has not read for too long, or if too many others are stalled.
+fn check_pause(context: &EdgeContext, request: &OpenRequest, known: &mut Option<Pause>) {
+    let part = request.waiting_part.load(Relaxed);
+    known.take_if(|pause| pause.part != part);
+    if part == 0 || request.is_withdrawn() {
+        return;
+    }
+    let pause = known.get_or_insert_with(|| Pause { part, since: Instant::now(), permit: None });
+    let waited = pause.since.elapsed();
+    let end = if waited >= context.limits.stream_timeout {
+        End::Idle
+    } else if request.stall_account(&context.stalls).update(&mut pause.permit, waited) {
+        return;
+    } else {
+        End::Stalled
+    };
+    request.trace.failed(&end.to_string());
+    request.withdraw();
 }
 
 /// Everything that the last result for a request depends on. While it is the same, the check is not repeated.

@@ -110,15 +110,16 @@ impl PortClient {
         Some((self, permit))
     }
 
-    /// Runs a flow until it ends, or the port or the edge is closed. Returns true if the access was withdrawn before.
+    /// Runs a flow until it ends, or the port or the edge is closed, or the access is withdrawn. Returns whether it has ended
+    /// by itself.
     pub(crate) async fn run(&self, context: &EdgeContext, flow: impl Future<Output = ()>) -> bool {
         tokio::select! {
-            () = flow => false,
-            () = self.port.state.close.cancelled() => self.port.is_private,
+            () = flow => true,
+            () = self.port.state.close.cancelled() => false,
             () = context.close.cancelled() => false,
             reason = self.withdrawn(context), if self.port.is_private || self.port.admits_networks => {
                 self.trace.refused(&format!("the access was withdrawn: {reason}"), rule_of(reason));
-                true
+                false
             }
         }
     }

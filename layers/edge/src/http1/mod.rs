@@ -203,8 +203,15 @@ impl Connection {
             upload.await.ok()?;
         }
         let io = self.stream.close(ExchangeError::Closed)?;
-        Some(PrefixedStream::new(self.input.split().freeze(), io))
+        // A copy, so that the buffer is freed.
+        Some(PrefixedStream::new(Bytes::copy_from_slice(&self.input), io))
     }
+}
+
+/// Returns the error that a visitor would get for a response that begins with these bytes, if its length is invalid.
+pub(crate) fn length_error(start: &[u8]) -> Option<InvalidResponse> {
+    let decoded = HeadDecoder::default().decode(&mut BytesMut::from(start), &Method::GET);
+    decoded.err().filter(|error| *error == InvalidResponse::Length)
 }
 
 impl Drop for Connection {

@@ -7,6 +7,7 @@ use std::{
 };
 
 use pangolin_core::model::traffic::PortKind;
+use pangolin_host::descriptors;
 use socket2::Socket;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::CancellationToken;
@@ -112,13 +113,19 @@ async fn accept(
             Ok((stream, peer)) => {
                 listen::prepare(&stream);
                 let port = context.snapshot.load().ports.get(&kind).cloned();
+                if descriptors::admit(&stream).is_err() {
+                    // An orderly end would look like an empty response.
+                    let _ = stream.set_zero_linger();
+                    bump(&context.counters.refused_connections);
+                    continue;
+                }
                 let client = port.and_then(|port| PortClient::admit(context, port, peer, None));
                 let Some((client, permit)) = client.and_then(|client| client.with_permit(context, peer.ip()))
                 else {
                     bump(&context.counters.refused_connections);
                     continue;
                 };
-                let incoming = IncomingConnection::new(Transport::Tcp(stream));
+                let incoming = IncomingConnection::new(Transport::tcp(stream));
                 let context = Arc::clone(context);
                 context.background.clone().spawn(async move {
                     let _permit = permit;

@@ -6,9 +6,9 @@
 
 mod datagram;
 pub(crate) mod foreign;
-mod forward;
 mod listener;
 pub(crate) mod owner;
+mod prefixed;
 mod proxy_header;
 pub(crate) mod state;
 mod target_search;
@@ -23,10 +23,10 @@ use std::{
 };
 
 use foreign::ForeignPorts;
-pub(crate) use forward::{PrefixedStream, copy_until_idle};
 use pangolin_core::{model::traffic::PortKind, plan::EdgePlan};
 use pangolin_host::connections::Permit;
 use parking_lot::Mutex;
+pub(crate) use prefixed::PrefixedStream;
 pub(crate) use proxy_header::encode as encode_proxy_header;
 use state::{PortState, PortStates};
 pub(crate) use tcp::{IncomingConnection, proxy_connection};

@@ -3,16 +3,13 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use pangolin_host::stream::{ByteStream as _, Carried, CarryLimits, End, carry};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,
 };
 
-use super::{
-    forward::{CopyEnd, PrefixedStream, copy_until_idle},
-    proxy_header,
-    target_search::TargetSearch,
-};
+use super::{PrefixedStream, proxy_header, target_search::TargetSearch};
 use crate::{
     access::port::PortClient,
     context::EdgeContext,
@@ -50,15 +47,15 @@ impl IncomingConnection {
     }
 }
 
-/// Connects to a target of the port and copies data in both directions. Ends with the connection, after the idle
-/// timeout, when the access is withdrawn, or when the port or the edge is closed.
+/// Connects to a target of the port and copies data in both directions. The connection is reset after the idle
+/// timeout, when the access is withdrawn, and when the port or the edge is closed.
 pub(crate) async fn proxy_connection(
     context: &EdgeContext,
     client: PortClient,
     incoming: IncomingConnection,
 ) {
     let IncomingConnection { mut stream, prefix } = incoming;
-    if client.run(context, Box::pin(proxy_to_end(context, &client, &mut stream, prefix))).await {
+    if !client.run(context, Box::pin(proxy_to_end(context, &client, &mut stream, prefix))).await {
         stream.reset();
     }
 }
@@ -79,24 +76,25 @@ async fn proxy_to_end(context: &EdgeContext, client: &PortClient, stream: &mut T
     };
     let ConnectedTarget { io, greeting, pool } = reached;
     let _running = pool.begin();
-    let (end, answered) = copy_until_idle(
-        CountedStream { inner: PrefixedStream::new(prefix, stream), trace },
-        PrefixedStream::new(greeting, io),
-        port.idle_timeout(),
-    )
-    .await;
-    if let CopyEnd::Broken(error) = &end {
-        tracing::debug!(%peer, target_id = %pool.target.id, %error, "a connection broke");
+    let mut near = CountedStream { inner: PrefixedStream::new(prefix, stream), trace };
+    let mut far = PrefixedStream::new(greeting, io);
+    let stalls = Some(context.stalls.account(port.route.resource, peer.ip()));
+    let Carried { end, has_response } =
+        carry(&mut near, &mut far, CarryLimits { idle: Some(port.idle_timeout()), stalls }).await;
+    if !matches!(end, End::Complete) {
+        tracing::debug!(%peer, target_id = %pool.target.id, %end, "a connection was reset");
     }
-    match (answered, end) {
-        (true, CopyEnd::Idle) => pool.note_success(),
+    if matches!(end, End::Stalled) {
+        trace.failed(&end.to_string());
+    }
+    match (has_response, &end) {
+        (true, End::Idle) => pool.note_success(),
         (true, _) => pool.note_served(),
-        (false, CopyEnd::Broken(error)) => {
-            let reason = format!("the connection broke: {error}");
-            pool.note_failure(None, &reason);
-            trace.failed(&reason);
+        (false, End::FarFailed(_)) => {
+            pool.note_failure(None, &end.to_string());
+            trace.failed(&end.to_string());
         }
-        (false, CopyEnd::Done | CopyEnd::Idle) => {}
+        (false, _) => {}
     }
 }
 

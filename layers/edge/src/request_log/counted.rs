@@ -6,6 +6,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use pangolin_host::stream::ByteStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Trace;
@@ -14,6 +15,16 @@ use super::Trace;
 pub(crate) struct CountedStream<'a, S> {
     pub(crate) inner: S,
     pub(crate) trace: &'a Trace,
+}
+
+impl<S: ByteStream> ByteStream for CountedStream<'_, S> {
+    fn reset(&self) {
+        self.inner.reset();
+    }
+
+    fn undelivered(&self) -> io::Result<usize> {
+        self.inner.undelivered()
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<'_, S> {

@@ -13,7 +13,10 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{HostName, model::traffic::ProxyProtocol, values::error_text::error_text};
-use pangolin_host::connections::Permit;
+use pangolin_host::{
+    connections::Permit,
+    stream::{CarryLimits, KernelStream, carry},
+};
 use pangolin_peer::keys::{AuthorityKey, IssuedCertificate};
 pub use requests::{MIDDLEWARES_FIELD, PLAIN_HTTP, middlewares_value};
 pub(crate) use requests::{Origin, check_request, forwarded_client, is_plain_http};
@@ -30,7 +33,7 @@ use crate::{
     counters::bump,
     hello::ClientHello,
     listen::prepare,
-    ports::{PrefixedStream, copy_until_idle, encode_proxy_header},
+    ports::{PrefixedStream, encode_proxy_header},
     service,
     snapshot::Snapshot,
     transport::{ClientTls, Transport},
@@ -116,7 +119,7 @@ impl Traefik {
         let mut first = [0];
         stream.peek(&mut first).await.ok()?;
         let client = if first == [HANDSHAKE] { None } else { client_address::read(&mut stream).await? };
-        let stream = PrefixedStream::new(Bytes::new(), Transport::Tcp(stream));
+        let stream = PrefixedStream::new(Bytes::new(), Transport::tcp(stream));
         let stream = Box::new(TlsAcceptor::from(Arc::clone(&self.tls)).accept(stream).await.ok()?);
         // The handshake has proved that the peer has the key of this certificate.
         let is_traefik = stream.get_ref().1.peer_certificates()?.first()?[..] == self.client[..];
@@ -151,7 +154,7 @@ pub(crate) async fn serve(context: Arc<EdgeContext>, stream: TcpStream, peer: So
 /// Passes the TLS connection of a client to Traefik, after a PROXY header with the client's address.
 pub(crate) async fn pass(
     context: &EdgeContext,
-    stream: PrefixedStream<Transport>,
+    mut stream: PrefixedStream<Transport>,
     client: SocketAddr,
     traefik: SocketAddr,
 ) {
@@ -164,7 +167,10 @@ pub(crate) async fn pass(
     };
     let connected = connecting.await;
     match connected {
-        Ok(socket) => drop(copy_until_idle(stream, socket, context.limits.stream_timeout).await),
+        Ok(socket) => {
+            let limits = CarryLimits { idle: Some(context.limits.stream_timeout), stalls: None };
+            carry(&mut stream, &mut KernelStream::new(socket), limits).await;
+        }
         Err(error) => {
             tracing::debug!(%traefik, %error, "failed to pass a connection to Traefik");
             bump(&context.counters.failed_handshakes);

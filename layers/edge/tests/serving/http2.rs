@@ -93,7 +93,7 @@ async fn a_client_can_cancel_all_its_requests_at_once() {
     let (mut sender, connection) = h2::client::handshake(stream).await.expect("HTTP/2");
     let request = || Request::get(format!("https://{HOST}/")).body(()).expect("a request");
     // The connection does not run yet, so the frames arrive together.
-    for _ in 0..127 {
+    for _ in 0..800 {
         sender.clone().send_request(request(), true).expect("sent").1.send_reset(Reason::CANCEL);
     }
     let (last, _) = sender.send_request(request(), true).expect("sent");

@@ -218,6 +218,7 @@ async fn respond(
                 Response::builder().header("set-cookie", cookies[0]).header("set-cookie", cookies[1]);
             Ok(response.body(empty())?)
         }
+        "/unavailable" => Ok(Response::builder().status(StatusCode::SERVICE_UNAVAILABLE).body(empty())?),
         "/die" => Err("closing without a response".into()),
         _ => {
             let mut text = format!("{name}\n{} {}\n", request.method(), request.uri());

@@ -15,6 +15,7 @@ mod lab;
 mod lifecycle;
 mod maintenance;
 mod open_requests;
+mod pauses;
 mod personal_tokens;
 mod ports;
 mod probes;

@@ -3,7 +3,7 @@
 use pangolin_core::{TargetId, model::record::Method};
 use pangolin_edge::{ProbeHistory, ProbeResult, Via};
 
-use crate::lab::{Lab, raw_target};
+use crate::lab::{Lab, Target, TargetProtocol, raw_target};
 
 const HOST: &str = "app.test.example";
 
@@ -42,4 +42,14 @@ async fn visitors_count_more_than_an_unanswered_probe_but_not_more_than_a_refuse
     assert!(works(&lab, false).await);
     lab.dialer.set(1, &[(Via::Local, ([127, 0, 0, 1], 0).into())]);
     assert!(!works(&lab, true).await);
+}
+
+#[tokio::test]
+async fn an_error_of_a_gateway_over_http2_is_a_failure() {
+    let (mut lab, target) = (Lab::start(), Target::start("pages", TargetProtocol::H2c).await);
+    lab.publish_local(HOST, Method::H2c, 1, &target);
+    assert_eq!(lab.get(HOST, "/").await.status, 200);
+    assert!(works(&lab, false).await);
+    let history = ProbeHistory { has_failed: true, serves_elsewhere: false };
+    assert!(lab.edge.probe_target(TargetId(1), (HOST, "/unavailable"), history).await != ProbeResult::Works);
 }

@@ -144,6 +144,7 @@ fn open(address: SocketAddr, first: Option<&[u8]>) -> io::Result<UdpSocket> {
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     let socket = std::net::UdpSocket::bind(any)?;
+    pangolin_host::descriptors::admit(&socket)?;
     socket.set_nonblocking(true)?;
     socket.connect(address)?;
     if let Some(first) = first {

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     io,
     net::{Ipv4Addr, SocketAddrV4},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -30,9 +30,10 @@ use tokio::{
 
 use super::{DeviceDatagrams, FlowKind, NewConnection, NewFlow};
 use crate::{
+    counters,
     packet::{self, FlowKey},
     stack::{Accepted, Queues, SWEEP_INTERVAL, Stack},
-    tcp::Budget,
+    tcp::{Budget, DEVICE_TIMERS, Settings},
 };
 
 /// Most flows of a gateway, and of one device.
@@ -78,7 +79,9 @@ pub struct Device {
 impl Device {
     /// Counts a DNS query, and returns whether it is within the limit.
     pub fn admit_query(&self) -> bool {
-        self.queries.admit(QUERY_RATE)
+        let is_admitted = self.queries.admit(QUERY_RATE);
+        counters::DROPPED_QUERIES.fetch_add((!is_admitted).into(), Relaxed);
+        is_admitted
     }
 
     pub(super) fn last_used(&self) -> Option<Timestamp> {
@@ -103,7 +106,7 @@ struct Shared {
     out: mpsc::Sender<BytesMut>,
     flows: mpsc::UnboundedSender<NewFlow>,
     limiter: Arc<ConnectionLimiter>,
-    budget: Budget,
+    settings: Settings,
 }
 
 impl Devices {
@@ -111,8 +114,8 @@ impl Devices {
     pub(crate) fn new(range: Ipv4Net) -> (Self, mpsc::Receiver<BytesMut>, mpsc::UnboundedReceiver<NewFlow>) {
         let ((out, packets), (flows, new_flows)) = (mpsc::channel(OUT_QUEUE), mpsc::unbounded_channel());
         let limiter = ConnectionLimiter::new(FLOWS_MAX, DEVICE_FLOWS_MAX);
-        let shared =
-            Shared { range, by_address: RwLock::default(), out, flows, limiter, budget: Budget::default() };
+        let settings = Settings { mtu: VPN_MTU, budget: Budget::default(), timers: DEVICE_TIMERS };
+        let shared = Shared { range, by_address: RwLock::default(), out, flows, limiter, settings };
         (Self(Arc::new(shared)), packets, new_flows)
     }
 
@@ -160,7 +163,7 @@ impl Devices {
         let source = bytes.get(12..).and_then(<[u8]>::first_chunk::<4>).filter(|_| bytes[0] >> 4 == 4);
         let Some(device) = source.and_then(|source| self.get((*source).into())) else { return };
         let start = || {
-            let (stack, queues) = Stack::with_addresses(self.0.range, VPN_MTU, self.0.budget.clone());
+            let (stack, queues) = Stack::with_addresses(self.0.range, self.0.settings.clone());
             tokio::spawn(self.clone().run_stack(Arc::clone(&device), stack.clone(), queues));
             stack
         };

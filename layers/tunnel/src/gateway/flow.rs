@@ -8,7 +8,7 @@ use pangolin_host::connections::Permit;
 use super::Device;
 use crate::{
     TunnelStream,
-    stack::{ConnectionRequest, TcpFlow, UdpFlow},
+    stack::{ConnectionRequest, UdpFlow},
 };
 
 /// A flow that a device has started.
@@ -48,25 +48,11 @@ pub struct NewConnection {
 }
 
 impl NewConnection {
-    /// Completes the handshake. `None`: a repeated segment has already opened it, or the device is gone.
+    /// Completes the handshake. The permit counts the connection for the limits of the device. `None`: a repeated segment has
+    /// already opened it, or the device is gone.
     #[must_use]
-    pub fn accept(self) -> Option<(TunnelStream, ConnectionHandle)> {
-        let stream = self.request.accept()?;
-        let handle = ConnectionHandle { flow: stream.flow(), _permit: self.permit };
-        Some((TunnelStream::stack(stream), handle))
-    }
-}
-
-/// Counts a connection for the limits until it is dropped.
-pub struct ConnectionHandle {
-    flow: Arc<TcpFlow>,
-    _permit: Permit,
-}
-
-impl ConnectionHandle {
-    /// Resets the connection. The device does not get what was not sent yet.
-    pub fn reset(&self) {
-        self.flow.abort();
+    pub fn accept(self) -> Option<(TunnelStream, Permit)> {
+        Some((TunnelStream::stack(self.request.accept()?), self.permit))
     }
 }
 

@@ -25,7 +25,7 @@ use tokio::{
 use self::devices::Devices;
 pub use self::{
     devices::{Device, admit_with_reserve},
-    flow::{ConnectionHandle, DeviceDatagrams, FlowKind, NewConnection, NewFlow},
+    flow::{DeviceDatagrams, FlowKind, NewConnection, NewFlow},
 };
 use crate::{
     SecretKey, SiteEndpoints, TunnelError,

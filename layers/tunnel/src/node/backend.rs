@@ -4,21 +4,27 @@ use std::{
     fmt, io,
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
+    time::{Duration, Instant},
 };
 
 use ipnet::Ipv4Net;
+use tokio::time::sleep;
 
-use super::{TunnelConfig, dial::NodeNetwork, run::ProbePort};
+use super::{TunnelConfig, dial::NodeNetwork, network_test::NetworkTest, run::ProbePort};
 use crate::{
     error::TunnelError,
     stack::Stack,
     wireguard::{self, Device, FromStack, KernelDevice, PacketFilter, ToStack, Userspace},
 };
 
+/// How long a closed device can take to release its port.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The configured backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BackendChoice {
-    /// The first one that works: kernel if the node listens on all addresses, then TUN, then in-process.
+    /// The first one that works: kernel if the node listens on all addresses, then TUN, then in-process. An interface does not
+    /// work if the host drops the packets of the tunnel network.
     #[default]
     Auto,
     /// The kernel's WireGuard. It listens on all addresses of the host, whatever the configuration says.
@@ -78,11 +84,44 @@ async fn open_best(
     address: Ipv4Addr,
     network: Ipv4Net,
 ) -> Result<Opened, TunnelError> {
+    let (mut opened, mut rejected) = open_first_available(config, address, network).await?;
+    if opened.backend != Backend::InProcess
+        && let Ok(test) = NetworkTest::open(address).await
+        && test.is_dropped().await
+    {
+        rejected = format!("{}: this host drops packets from {network}, as Tailscale does", opened.backend);
+        opened.device.close().await;
+        drop(opened);
+        opened = reopen_in_process(config, address).await?;
+    }
+    log_backend(&opened, &rejected);
+    Ok(opened)
+}
+
+/// The tasks of a closed device can still have its port for a moment.
+async fn reopen_in_process(config: &TunnelConfig, address: Ipv4Addr) -> Result<Opened, TunnelError> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    loop {
+        match open_in_process(config, address).await {
+            Err(TunnelError::Listen { .. }) if Instant::now() < deadline => {
+                sleep(RELEASE_TIMEOUT / 100).await
+            }
+            opened => return opened,
+        }
+    }
+}
+
+/// Also returns why the better backends are not available.
+async fn open_first_available(
+    config: &TunnelConfig,
+    address: Ipv4Addr,
+    network: Ipv4Net,
+) -> Result<(Opened, String), TunnelError> {
     // The kernel listens on all addresses, so don't use it if a single one is configured.
     let kernel = if config.listen.ip().is_unspecified() {
         match open_kernel(config, address, network).await {
             Err(TunnelError::Kernel { reason, .. }) => reason,
-            other => return other.inspect(|opened| log_backend(opened, "")),
+            other => return other.map(|opened| (opened, String::new())),
         }
     } else {
         format!("it can't listen only on {}", config.listen.ip())
@@ -91,9 +130,9 @@ async fn open_best(
     match open_tun(config, address, network).await {
         Err(TunnelError::Interface { source, .. }) if !is_configuration_error(&source) => {
             let why = format!("{kernel_problem}; tun: {source}");
-            open_in_process(config, address).await.inspect(|opened| log_backend(opened, &why))
+            open_in_process(config, address).await.map(|opened| (opened, why))
         }
-        other => other.inspect(|opened| log_backend(opened, &kernel_problem)),
+        other => other.map(|opened| (opened, kernel_problem)),
     }
 }
 
@@ -166,7 +205,7 @@ async fn open_tun(config: &TunnelConfig, address: Ipv4Addr, network: Ipv4Net) ->
 async fn open_in_process(config: &TunnelConfig, address: Ipv4Addr) -> Result<Opened, TunnelError> {
     let (socket, listen) = bind(config)?;
     let (stack, queues) = Stack::new(address, config.mtu);
-    let from_stack = FromStack::new(queues.out, config.mtu);
+    let from_stack = FromStack::new(queues.out, config.mtu).with_probes(queues.out_probes);
     let device = Userspace::start(socket, &config.key, ToStack(stack.clone()), from_stack).await?;
     Ok(Opened {
         backend: Backend::InProcess,

@@ -8,8 +8,9 @@ use std::{
 };
 
 use pangolin_core::SiteId;
+use pangolin_host::{descriptors, stream::KernelStream};
 use socket2::{Domain, Protocol, Socket, Type};
-use tokio::net::{TcpSocket, TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, UdpSocket};
 
 use super::TunnelLayer;
 use crate::{
@@ -44,7 +45,23 @@ impl TunnelLayer {
         port: u16,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
-        let remote = SocketAddrV4::new(self.live_address(site)?, port);
+        let result = self.connect_tcp(site, (self.live_address(site)?, port), timeout).await;
+        match &result {
+            Ok(_) => self.0.state.lock().liveness.record_connection(site),
+            Err(DialError::TimedOut { .. }) => self.0.state.lock().liveness.record_timeout(site),
+            Err(_) => {}
+        }
+        result
+    }
+
+    /// Connects to the address of a site, even if its tunnel counts as dead.
+    pub(super) async fn connect_tcp(
+        &self,
+        site: SiteId,
+        (address, port): (Ipv4Addr, u16),
+        timeout: Duration,
+    ) -> Result<TunnelStream, DialError> {
+        let remote = SocketAddrV4::new(address, port);
         let connect = async {
             match &self.0.node_network {
                 NodeNetwork::Interface { name, .. } => connect(name, remote).await.map(TunnelStream::kernel),
@@ -102,16 +119,18 @@ impl TunnelLayer {
 
 /// Binds the socket to the interface of this node, because several nodes on one host have interfaces to the same
 /// network. The kernel then uses the address of the interface as the source.
-async fn connect(interface: &str, remote: SocketAddrV4) -> io::Result<TcpStream> {
+async fn connect(interface: &str, remote: SocketAddrV4) -> io::Result<KernelStream> {
     let socket = TcpSocket::new_v4()?;
+    descriptors::admit(&socket)?;
     socket.bind_device(Some(interface.as_bytes()))?;
     socket.set_nodelay(true)?;
     prefer_bbr(&socket);
-    socket.connect(SocketAddr::V4(remote)).await
+    socket.connect(SocketAddr::V4(remote)).await.map(KernelStream::new)
 }
 
 fn connect_udp(interface: &str, remote: SocketAddrV4) -> io::Result<UdpSocket> {
     let socket = udp_socket(interface)?;
+    descriptors::admit(&socket)?;
     socket.connect(&SocketAddr::V4(remote).into())?;
     UdpSocket::from_std(socket.into())
 }

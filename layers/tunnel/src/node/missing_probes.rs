@@ -11,9 +11,8 @@ use std::{
 
 use pangolin_core::SiteId;
 
-/// Length of a handshake initiation (WireGuard whitepaper §5.4.2). WireGuard counts it as received data, although it
-/// does not show that the site has a session.
-const INITIATION_LENGTH: u64 = 148;
+use crate::liveness::INITIATION_LENGTH;
+
 /// Interval for opening the flow. Linux keeps a flow without replies for 30 seconds.
 const OPEN_INTERVAL: Duration = Duration::from_secs(10);
 /// If packets but no probes arrive for this time, the host drops the probes.

@@ -6,6 +6,7 @@ mod dial;
 mod endpoints;
 mod handshakes;
 mod missing_probes;
+mod network_test;
 mod peers;
 mod run;
 
@@ -20,12 +21,16 @@ use futures_util::future::BoxFuture;
 use ipnet::Ipv4Net;
 use pangolin_core::{
     Revision, SiteId,
-    model::{observation::Reachability, record::TunnelKey},
+    model::{
+        observation::{Reachability, Shortage},
+        record::TunnelKey,
+    },
     plan::TunnelPlan,
 };
 use pangolin_host::clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
 
 pub use self::{
     backend::{Backend, BackendChoice},
@@ -71,6 +76,13 @@ pub struct SiteStats {
     pub sent: u64,
 }
 
+/// The host has begun to drop the packets of the tunnel network. After a restart, the node selects a backend that works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this host now drops packets from the tunnel network, as Tailscale does, so the tunnels need the backend in-process"
+)]
+pub struct NetworkDropped;
+
 /// The tunnels of this node. A cheap handle; [`TunnelTask`] does the work.
 #[derive(Clone)]
 pub struct TunnelLayer(Arc<Inner>);
@@ -82,6 +94,8 @@ struct Inner {
     key: TunnelKey,
     mtu: u16,
     backend: Backend,
+    /// Whether the node has selected the backend itself.
+    is_automatic: bool,
     device: Device,
     /// Endpoints of the sites at the interface that a killed process has left. The kernel continues to respond to them
     /// without a process, so they are newer than the stored ones.
@@ -93,6 +107,9 @@ struct Inner {
     seen: watch::Sender<BTreeMap<SiteId, Reachability>>,
     endpoints: watch::Sender<SiteEndpoints>,
     dropped_probes: watch::Sender<Option<String>>,
+    dropped_connections: watch::Sender<Option<String>>,
+    full_connectors: watch::Sender<BTreeMap<SiteId, Shortage>>,
+    needs_other_backend: CancellationToken,
     /// Notified when sites were added to [`State::handshake_queue`].
     handshakes_queued: Notify,
 }
@@ -105,6 +122,10 @@ struct State {
     by_address: HashMap<Ipv4Addr, SiteId>,
     liveness: Liveness<SiteId>,
     missing_probes: MissingProbes,
+    /// The result of the last [`network_test`].
+    is_network_dropped: bool,
+    /// The connectors whose probes report a shortage, with the time of the last such probe.
+    shortages: BTreeMap<SiteId, (Shortage, Instant)>,
     endpoints: Endpoints,
     /// Tunnel addresses of the sites with which this node starts a handshake.
     handshake_queue: VecDeque<Ipv4Addr>,
@@ -144,6 +165,7 @@ impl TunnelLayer {
             key: config.key.public(),
             mtu: config.mtu,
             backend: opened.backend,
+            is_automatic: config.backend == BackendChoice::Auto,
             device: opened.device,
             previous_endpoints,
             node_network: opened.node_network,
@@ -155,12 +177,17 @@ impl TunnelLayer {
                 by_address: HashMap::new(),
                 liveness: Liveness::new(),
                 missing_probes: MissingProbes::default(),
+                is_network_dropped: false,
+                shortages: BTreeMap::new(),
                 endpoints: Endpoints::default(),
                 handshake_queue: VecDeque::new(),
             }),
             seen: watch::Sender::new(BTreeMap::new()),
             endpoints: watch::Sender::new(SiteEndpoints::new()),
             dropped_probes: watch::Sender::new(None),
+            dropped_connections: watch::Sender::new(None),
+            full_connectors: watch::Sender::default(),
+            needs_other_backend: CancellationToken::new(),
             handshakes_queued: Notify::new(),
         });
         let layer = Self(inner);
@@ -252,6 +279,24 @@ impl TunnelLayer {
     #[must_use]
     pub fn dropped_probes(&self) -> watch::Receiver<Option<String>> {
         self.0.dropped_probes.subscribe()
+    }
+
+    /// The name of the interface, while the firewall of the host drops more than probes, so that no connection to a site works.
+    #[must_use]
+    pub fn dropped_connections(&self) -> watch::Receiver<Option<String>> {
+        self.0.dropped_connections.subscribe()
+    }
+
+    /// The sites whose connectors have recently refused connections at a limit.
+    #[must_use]
+    pub fn full_connectors(&self) -> watch::Receiver<BTreeMap<SiteId, Shortage>> {
+        self.0.full_connectors.subscribe()
+    }
+
+    /// Waits until the backend that [`BackendChoice::Auto`] has selected no longer works on this host.
+    pub async fn needs_other_backend(&self) -> NetworkDropped {
+        self.0.needs_other_backend.cancelled().await;
+        NetworkDropped
     }
 
     /// Call this when the connector of a site was reported to have shut down or moved its tunnel to another node.

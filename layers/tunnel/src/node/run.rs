@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_core::SiteId;
+use pangolin_core::{SiteId, model::observation::Shortage};
 use pangolin_host::clock;
 use tokio::{net::UdpSocket, sync::mpsc, task::JoinSet, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -17,13 +17,14 @@ use super::{
     State, TunnelLayer,
     dial::{NodeNetwork, udp_socket},
     missing_probes::Reading,
+    network_test::NetworkTest,
 };
 use crate::{
     error::TunnelError,
     liveness::COUNTER_INTERVAL,
     probe::{KEEPALIVE, PROBE_PORT, Probe, probe_rule},
     stack::Stack,
-    wireguard::PeerState,
+    wireguard::{PeerState, is_interface_gone},
 };
 
 /// Minimum interval for reading the counters. It grows, so that reading takes at most one fiftieth of the time.
@@ -31,6 +32,10 @@ const COUNTER_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const COUNTER_TIME_SHARE: u32 = 50;
 /// Interval for checking that the interface exists.
 const INTERFACE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval for testing whether the host drops the packets of the tunnel network.
+const NETWORK_TEST_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the shortage in a probe counts. Probes of the full size don't contain it.
+const SHORTAGE_LIFETIME: Duration = Duration::from_secs(5);
 /// Pause after an error of the probe socket, so that a permanent error does not cause a busy loop.
 const ERROR_PAUSE: Duration = Duration::from_millis(200);
 
@@ -41,6 +46,20 @@ const PROBE_MAX: usize = 1500;
 pub(super) enum ProbePort {
     Socket(Arc<UdpSocket>),
     Stack(Stack, mpsc::Receiver<(SocketAddrV4, Bytes)>),
+}
+
+/// A datagram on the probe port.
+struct Received {
+    from: SocketAddrV4,
+    length: usize,
+    probe: Option<Probe>,
+    shortage: Option<Shortage>,
+}
+
+impl Received {
+    fn new(from: SocketAddrV4, bytes: &[u8]) -> Self {
+        Self { from, length: bytes.len(), probe: Probe::decode(bytes), shortage: Probe::shortage_in(bytes) }
+    }
 }
 
 impl ProbePort {
@@ -56,20 +75,19 @@ impl ProbePort {
             .map_err(|source| TunnelError::Listen { address: listen, source })
     }
 
-    /// Returns the next probe and its length.
-    async fn next(&mut self) -> io::Result<(SocketAddrV4, usize, Option<Probe>)> {
+    async fn next(&mut self) -> io::Result<Received> {
         match self {
             Self::Socket(socket) => {
                 let mut buffer = [0; PROBE_MAX];
                 let (len, from) = socket.recv_from(&mut buffer).await?;
                 match from {
-                    SocketAddr::V4(from) => Ok((from, len, Probe::decode(&buffer[..len]))),
+                    SocketAddr::V4(from) => Ok(Received::new(from, &buffer[..len])),
                     SocketAddr::V6(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
                 }
             }
             Self::Stack(_, queue) => {
                 let (from, payload) = queue.recv().await.ok_or(io::ErrorKind::BrokenPipe)?;
-                Ok((from, payload.len(), Probe::decode(&payload)))
+                Ok(Received::new(from, &payload))
             }
         }
     }
@@ -78,7 +96,7 @@ impl ProbePort {
     fn respond(&self, to: SocketAddrV4, respond: &[u8]) {
         match self {
             Self::Socket(socket) => drop(socket.try_send_to(respond, SocketAddr::V4(to))),
-            Self::Stack(stack, _) => drop(stack.send_udp(PROBE_PORT, to, respond)),
+            Self::Stack(stack, _) => stack.send_probe(to, respond),
         }
     }
 }
@@ -112,6 +130,7 @@ impl TunnelTask {
             error = layer.0.device.keep_filter() => Err(error),
             () = layer.respond_to_probes(&mut self.probes) => Ok(()),
             () = layer.start_handshakes() => Ok(()),
+            () = layer.test_network() => Ok(()),
         };
         if let NodeNetwork::Stack(stack) = &layer.0.node_network {
             stack.close().await;
@@ -125,8 +144,8 @@ impl TunnelLayer {
     async fn respond_to_probes(&self, probes: &mut ProbePort) {
         loop {
             match probes.next().await {
-                Ok((from, length, Some(Probe::Request(sequence)))) => {
-                    if self.record_probe(*from.ip()) {
+                Ok(Received { from, length, probe: Some(Probe::Request(sequence)), shortage }) => {
+                    if self.record_probe(*from.ip(), shortage) {
                         probes.respond(from, &Probe::Response(sequence).padded(length));
                     }
                 }
@@ -140,9 +159,10 @@ impl TunnelLayer {
     }
 
     /// Records a probe. Returns false if no site has this address.
-    fn record_probe(&self, from: Ipv4Addr) -> bool {
+    fn record_probe(&self, from: Ipv4Addr, shortage: Option<Shortage>) -> bool {
         let mut state = self.0.state.lock();
         let Some(site) = state.by_address.get(&from).copied() else { return false };
+        state.shortages.extend(shortage.map(|shortage| (site, (shortage, Instant::now()))));
         if state.liveness.record_probe(site, Instant::now(), clock::now()) {
             tracing::info!(%site, "tunnel is alive");
             self.0.seen.send_replace(state.liveness.seen());
@@ -164,11 +184,43 @@ impl TunnelLayer {
                 () = tokio::time::sleep_until(next_reading.into()) => {
                     let started = Instant::now();
                     let needed = self.read_counters(socket, &mut tests).await?;
-                    next_reading = Instant::now() + counter_pause(needed.then(|| started.elapsed()));
+                    let now = Instant::now();
+                    let earliest = now + counter_pause(now - started);
+                    let late = self.0.state.lock().liveness.first_late_probe().unwrap_or(now + COUNTER_INTERVAL);
+                    next_reading = if needed { earliest } else { late.max(earliest) };
                     self.update_liveness();
                 }
-                _ = check.tick() => self.check_interface()?,
+                _ = check.tick() => {
+                    self.check_interface()?;
+                    self.report_shortages();
+                }
             }
+        }
+    }
+
+    /// Tests the firewall of the host again and again, because Tailscale can start after the node. Never returns.
+    async fn test_network(&self) {
+        if matches!(self.0.node_network, NodeNetwork::Interface { .. })
+            && let Ok(test) = NetworkTest::open(self.0.address).await
+        {
+            loop {
+                let is_dropped = test.is_dropped().await;
+                self.0.state.lock().is_network_dropped = is_dropped;
+                if is_dropped && self.0.is_automatic {
+                    self.0.needs_other_backend.cancel();
+                }
+                tokio::time::sleep_until(clock::next_beat(NETWORK_TEST_INTERVAL).into()).await;
+            }
+        }
+        std::future::pending().await
+    }
+
+    fn report_shortages(&self) {
+        let mut state = self.0.state.lock();
+        state.shortages.retain(|_, (_, at)| at.elapsed() < SHORTAGE_LIFETIME);
+        let current = state.shortages.iter().map(|(site, (shortage, _))| (*site, *shortage)).collect();
+        if *self.0.full_connectors.borrow() != current {
+            self.0.full_connectors.send_replace(current);
         }
     }
 
@@ -188,13 +240,14 @@ impl TunnelLayer {
         socket: Option<&UdpSocket>,
         tests: &mut JoinSet<()>,
     ) -> Result<bool, TunnelError> {
-        let needed = self.0.state.lock().liveness.needs_counters();
+        let needed = self.0.state.lock().liveness.needs_counters(Instant::now());
         let readings = if needed { self.0.device.read().await? } else { Vec::new() };
         let now = Instant::now();
         let mut state = self.0.state.lock();
         let unprobed = if needed { state.record_counters(&readings, now) } else { Vec::new() };
         let to_open = state.missing_probes.record(unprobed, now);
         let (to_open, are_dropped) = (state.addresses(&to_open), state.missing_probes.are_dropped());
+        let is_blocked = state.liveness.are_all_blocked(now) || are_dropped && state.is_network_dropped;
         self.start_connection_tests(&mut state, tests, now);
         let silent = state.liveness.silent_peers(now);
         let silent = state.addresses(&silent);
@@ -208,7 +261,8 @@ impl TunnelLayer {
                     tracing::debug!(%address, %error, "failed to open the flow for the probes of a site");
                 }
             }
-            self.report_dropped_probes(name, are_dropped);
+            self.report_dropped_probes(name, are_dropped && !is_blocked);
+            self.report_dropped_connections(name, is_blocked);
         }
         for address in silent {
             // Newt does not listen on this port, and its error response shows that it is alive.
@@ -232,9 +286,22 @@ impl TunnelLayer {
         self.0.dropped_probes.send_replace(are_dropped.then(|| interface.to_owned()));
     }
 
+    fn report_dropped_connections(&self, interface: &str, are_dropped: bool) {
+        if are_dropped == self.0.dropped_connections.borrow().is_some() {
+            return;
+        }
+        if are_dropped {
+            tracing::warn!(
+                interface,
+                "the firewall of this host drops the responses of sites: accept them, or set tunnel.backend to in-process"
+            );
+        }
+        self.0.dropped_connections.send_replace(are_dropped.then(|| interface.to_owned()));
+    }
+
     fn check_interface(&self) -> Result<(), TunnelError> {
         match &self.0.node_network {
-            NodeNetwork::Interface { name, .. } if nix::net::if_::if_nametoindex(name.as_str()).is_err() => {
+            NodeNetwork::Interface { name, .. } if is_interface_gone(name) => {
                 Err(TunnelError::InterfaceGone { name: name.clone() })
             }
             _ => Ok(()),
@@ -250,11 +317,12 @@ impl State {
             let Some(&site) = by_key.get(&reading.key) else { continue };
             let sends_probes =
                 self.liveness.has_probed(site) || self.sites.get(&site).is_some_and(|peer| peer.sends_probes);
-            if !sends_probes || !self.liveness.is_alive(site) {
+            if !sends_probes || !self.liveness.is_receiving(site, now) {
                 unprobed.push(Reading { site, received: reading.received, sends_probes });
             }
-            // Without responses to its probes, such a connector does not use the tunnel. So data proves nothing.
+            // Without responses to its probes, such a connector does not use the tunnel. So data alone proves nothing.
             if sends_probes {
+                self.liveness.record_data_between_probes(site, reading.received, now);
                 continue;
             }
             self.liveness.record_data(site, reading.received, now);
@@ -270,13 +338,10 @@ impl State {
     }
 }
 
-/// Returns the time until the next reading of the counters. `took` is the duration of the last one; none if there was
-/// none. The interval is short, because a Newt that has moved to this node gets no requests until this node has
-/// detected it.
-fn counter_pause(took: Option<Duration>) -> Duration {
-    took.map_or(COUNTER_INTERVAL, |took| {
-        (took * COUNTER_TIME_SHARE).clamp(COUNTER_INTERVAL_MIN, COUNTER_INTERVAL)
-    })
+/// Returns the shortest time until the next reading of the counters. `took` is the duration of the last one. The interval is
+/// short, because a Newt that has moved to this node gets no requests until this node has detected it.
+fn counter_pause(took: Duration) -> Duration {
+    (took * COUNTER_TIME_SHARE).clamp(COUNTER_INTERVAL_MIN, COUNTER_INTERVAL)
 }
 
 #[cfg(test)]
@@ -286,7 +351,7 @@ mod tests {
     #[test]
     fn counters_are_read_less_often_if_that_is_slow() {
         let ms = Duration::from_millis;
-        let cases = [(None, 1000), (Some(ms(0)), 200), (Some(ms(10)), 500), (Some(ms(30)), 1000)];
+        let cases = [(ms(0), 200), (ms(10), 500), (ms(30), 1000)];
         for (took, expected) in cases {
             assert_eq!(counter_pause(took), ms(expected), "{took:?}");
         }

@@ -21,12 +21,15 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use pangolin_core::{
     NodeId,
-    model::{observation::Reachability, record::TunnelKey},
+    model::{
+        observation::{Reachability, Shortage},
+        record::TunnelKey,
+    },
 };
 use tokio::sync::{Mutex, watch};
 
@@ -85,7 +88,7 @@ pub struct SiteFlow {
 
 /// The types of flows.
 pub enum FlowKind {
-    /// A TCP connection. [`TunnelStream::reset`] it if the target can't be reached.
+    /// A TCP connection. Reset it if the target can't be reached.
     Tcp(TunnelStream),
     /// A UDP session. Receiving fails with `TimedOut` after 90 idle seconds.
     Udp(TunnelDatagrams),
@@ -101,7 +104,11 @@ pub struct SiteTunnels {
     round_trips: Arc<parking_lot::Mutex<RoundTrips>>,
     handshake_replies: wireguard::HandshakeReplies,
     full_size_lost: watch::Receiver<bool>,
+    last_shortage: LastShortage,
 }
+
+/// Why and when the connector has last refused a flow.
+type LastShortage = Arc<parking_lot::Mutex<Option<(Shortage, Instant)>>>;
 
 impl SiteTunnels {
     /// Opens the device. `address` is the tunnel address of the site.
@@ -138,7 +145,23 @@ impl SiteTunnels {
         );
         let accepted = Arc::new(Mutex::new(opened.accepted));
         let (network, nodes) = (opened.network, Arc::new(nodes));
-        Ok((Self { network, nodes, accepted, paths, round_trips, handshake_replies, full_size_lost }, task))
+        let last_shortage = Arc::clone(&task.last_shortage);
+        let tunnels = Self {
+            network,
+            nodes,
+            accepted,
+            paths,
+            round_trips,
+            handshake_replies,
+            full_size_lost,
+            last_shortage,
+        };
+        Ok((tunnels, task))
+    }
+
+    /// Reports to the nodes that a flow was refused at a limit. Their `status` shows it for a while.
+    pub fn report_shortage(&self, shortage: Shortage) {
+        *self.last_shortage.lock() = Some((shortage, Instant::now()));
     }
 
     /// The backend in use.

@@ -17,7 +17,6 @@ use crate::{
     error::TunnelError,
     key::SecretKey,
     node::Backend,
-    probe::PROBE_PORT,
     stack::{Accepted, Stack},
     stream::{TunnelDatagrams, TunnelStream},
     wireguard::{BoundSocket, Device, FromStack, ToStack, Userspace},
@@ -82,7 +81,7 @@ async fn open_stack(
     mtu: u16,
 ) -> Result<OpenedNetwork, TunnelError> {
     let (stack, queues) = Stack::new(address, mtu);
-    let from_stack = FromStack::new(queues.out, mtu);
+    let from_stack = FromStack::new(queues.out, mtu).with_probes(queues.out_probes);
     let device = Device::InProcess(Userspace::start(socket, key, ToStack(stack.clone()), from_stack).await?);
     let accepted = Flows::Stack(queues.accepted);
     Ok(OpenedNetwork { network: SiteNetwork::Stack(stack), device, accepted, probes: queues.probes })
@@ -107,7 +106,7 @@ impl SiteNetwork {
     pub(super) fn send_probe(&self, to: SocketAddrV4, payload: &[u8]) {
         match self {
             Self::Interface(interface) => interface.send_probe(to, payload),
-            Self::Stack(stack) => drop(stack.send_udp(PROBE_PORT, to, payload)),
+            Self::Stack(stack) => stack.send_probe(to, payload),
         }
     }
 

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{NodeId, model::observation::Reachability};
-use pangolin_host::clock;
+use pangolin_host::{clock, descriptors::SHORTAGE_LIFETIME};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
@@ -18,7 +18,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    SiteNode,
+    LastShortage, SiteNode,
     full_size::FullSize,
     network::SiteNetwork,
     paths::{change, distinct, handshake_timeout, late_handshakes},
@@ -79,6 +79,7 @@ pub struct SiteTask {
     full_size: BTreeMap<NodeId, FullSize>,
     full_size_lost: watch::Sender<bool>,
     round_trips: Arc<Mutex<RoundTrips>>,
+    pub(super) last_shortage: LastShortage,
     probing: bool,
     /// Time of the next probes.
     probe_at: Instant,
@@ -106,6 +107,7 @@ impl SiteTask {
             full_size: BTreeMap::new(),
             full_size_lost,
             round_trips,
+            last_shortage: LastShortage::default(),
             probing: true,
             probe_at: Instant::now(),
         }
@@ -226,10 +228,22 @@ impl SiteTask {
         Ok(())
     }
 
+    /// Reads the counters of the nodes whose responses are late. On a full line, probes are lost while data arrives.
+    async fn read_counters(&mut self) -> Result<(), TunnelError> {
+        for reading in self.device.read().await? {
+            if let Some(path) = self.paths.values().find(|path| path.node.key == reading.key) {
+                self.liveness.record_data_between_probes(path.node.node, reading.received, Instant::now());
+            }
+        }
+        Ok(())
+    }
+
     /// Sends due probes, detects dead tunnels and forces handshakes.
     async fn check_paths(&mut self) -> Result<(), TunnelError> {
         if !self.probing {
             self.read_handshakes().await?;
+        } else if self.liveness.first_late_probe().is_some_and(|late| late <= Instant::now()) {
+            self.read_counters().await?;
         }
         let now = Instant::now();
         if self.liveness.tick(now, clock::now()) {
@@ -242,8 +256,10 @@ impl SiteTask {
         for path in self.paths.values_mut().filter(|_| self.probing) {
             let reply = self.handshake_replies.since(path.node.endpoint, path.last_response);
             let lifetime = self.liveness.lifetime(path.node.node);
-            if now.saturating_duration_since(path.last_response)
-                > handshake_timeout(lifetime, reply, path.late_handshakes, path.jitter)
+            let timeout = handshake_timeout(lifetime, reply, path.late_handshakes, path.jitter);
+            // A new handshake would discard the packets that are still arriving.
+            if now.saturating_duration_since(path.last_response) > timeout
+                && !self.liveness.is_alive(path.node.node)
             {
                 *path = Path {
                     late_handshakes: late_handshakes(path.late_handshakes, reply),
@@ -302,7 +318,9 @@ impl SiteTask {
             return self.network.send_probe(to, KEEPALIVE);
         }
         let sequence = self.round_trips.lock().record_probe(Instant::now());
-        self.network.send_probe(to, &Probe::Request(sequence).encode());
+        let shortage = self.last_shortage.lock().filter(|(_, at)| at.elapsed() < SHORTAGE_LIFETIME);
+        self.network
+            .send_probe(to, &Probe::Request(sequence).encode_with(shortage.map(|(shortage, _)| shortage)));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Connections that get no response until they are accepted or refused.
 
-use super::{FlowStream, Stack, TcpFlow};
+use super::{FlowStream, Stack, tcp::TcpFlow};
 use crate::packet::{self, Class, Segment};
 
 /// The first segment of a connection.
@@ -19,8 +19,8 @@ impl Stack {
             return None;
         };
         let (syn, known) = (packet::parse_tcp(bytes)?, self.0.tcp.lock().get(&segment.key).cloned());
-        let is_new =
-            bytes.len() <= usize::from(self.0.mtu) && known.is_none_or(|flow| flow.end_if_replaced(&syn));
+        let is_new = bytes.len() <= usize::from(self.0.settings.mtu)
+            && known.is_none_or(|flow| flow.end_if_replaced(&syn));
         is_new.then(|| ConnectionRequest { stack: self.clone(), segment, packet: bytes.into() })
     }
 }

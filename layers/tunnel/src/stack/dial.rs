@@ -5,11 +5,11 @@ use std::{io, net::SocketAddrV4, sync::atomic::Ordering};
 use super::{FlowStream, Stack, UdpFlow, tcp::TcpFlow};
 use crate::packet::FlowKey;
 
-/// The dynamic ports (RFC 6335).
-const FIRST_PORT: u16 = 49152;
+/// The upper half of all ports.
+const FIRST_PORT: u16 = 32768;
 const PORTS: u16 = u16::MAX - FIRST_PORT + 1;
-/// Number of ports tried for a flow. Ports are used in turn, so that each is reused as late as possible. At most a
-/// quarter of them are in use, so a few attempts are enough.
+/// Number of ports tried for a flow. Ports are used in turn, so that each is reused as late as possible. At most
+/// half of them are in use, so a few attempts are enough.
 const TRIES: usize = 64;
 
 impl Stack {

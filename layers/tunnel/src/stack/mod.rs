@@ -2,15 +2,17 @@
 //!
 //! Outgoing packets use one bounded queue. Code that handles an incoming packet must never wait for this queue: the
 //! WireGuard device holds the lock of a peer while it delivers a packet, and needs the same lock to empty the queue. If
-//! the queue is full, the task of the flow sends later.
+//! the queue is full, the task of the flow sends later. Probes have their own queue, because flows can keep that one full.
 
 mod deferred;
 mod dial;
+mod ended;
 mod tcp;
 mod udp;
 
 use std::{
     collections::{BTreeSet, HashMap},
+    hash::RandomState,
     net::{Ipv4Addr, SocketAddrV4},
     sync::{
         Arc,
@@ -22,23 +24,21 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use ipnet::Ipv4Net;
 use parking_lot::{Mutex, RwLock};
+use smoltcp::wire::TcpControl;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub(crate) use self::{
-    deferred::ConnectionRequest,
-    tcp::{FlowStream, TcpFlow},
-    udp::UdpFlow,
-};
+use self::ended::EndedFlows;
+pub(crate) use self::{deferred::ConnectionRequest, tcp::FlowStream, udp::UdpFlow};
 use crate::{
     fragments::{self, Fragment, Reassembly},
     packet::{self, Class, FlowKey, Segment},
     probe::PROBE_PORT,
-    tcp::Budget,
+    tcp::Settings,
 };
 
 /// Maximum number of TCP connections. Others are reset.
-pub(crate) const MAX_TCP_FLOWS: usize = 4096;
+pub(crate) const MAX_TCP_FLOWS: usize = 16_384;
 /// Maximum number of UDP sessions. Datagrams of others are dropped.
 pub(crate) const MAX_UDP_SESSIONS: usize = 4096;
 /// A UDP session ends after this time without a datagram in either direction.
@@ -64,6 +64,8 @@ pub(crate) enum Accepted {
 pub(crate) struct Queues {
     /// Packets for the WireGuard device.
     pub out: mpsc::Receiver<BytesMut>,
+    /// Probes for it, which it must send first.
+    pub out_probes: mpsc::Receiver<BytesMut>,
     /// Flows opened by the other side.
     pub accepted: mpsc::Receiver<Accepted>,
     /// Datagrams on [`PROBE_PORT`].
@@ -80,9 +82,12 @@ struct Ports {
 struct Shared {
     /// One address, or the range of a gateway.
     addresses: Ipv4Net,
-    mtu: u16,
+    settings: Settings,
+    /// Makes initial sequence numbers unpredictable.
+    secret: RandomState,
     start: Instant,
     out: mpsc::Sender<BytesMut>,
+    out_probes: mpsc::Sender<BytesMut>,
     accept: mpsc::Sender<Accepted>,
     probes: mpsc::Sender<(SocketAddrV4, Bytes)>,
     ports: RwLock<Ports>,
@@ -93,7 +98,7 @@ struct Shared {
     reassembly: Mutex<Reassembly>,
     tcp: Mutex<HashMap<FlowKey, Arc<tcp::TcpFlow>>>,
     udp: Mutex<HashMap<FlowKey, udp::Session>>,
-    budget: Budget,
+    ended: Mutex<EndedFlows>,
     drivers: TaskTracker,
     closed: CancellationToken,
 }
@@ -104,19 +109,22 @@ pub(crate) struct Stack(Arc<Shared>);
 
 impl Stack {
     pub(crate) fn new(address: Ipv4Addr, mtu: u16) -> (Self, Queues) {
-        Self::with_addresses(address.into(), mtu, Budget::default())
+        Self::with_addresses(address.into(), Settings::for_sites(mtu))
     }
 
     /// With several addresses, it is the stack of a gateway. It then has no probes, and accepts UDP on all ports.
-    pub(crate) fn with_addresses(addresses: Ipv4Net, mtu: u16, budget: Budget) -> (Self, Queues) {
+    pub(crate) fn with_addresses(addresses: Ipv4Net, settings: Settings) -> (Self, Queues) {
         let (out, out_queue) = mpsc::channel(OUT_QUEUE);
+        let (out_probes, out_probe_queue) = mpsc::channel(PROBE_QUEUE);
         let (accept, accepted) = mpsc::channel(ACCEPT_QUEUE);
         let (probes, probe_queue) = mpsc::channel(PROBE_QUEUE);
         let shared = Shared {
             addresses,
-            mtu,
+            settings,
+            secret: RandomState::new(),
             start: Instant::now(),
             out,
+            out_probes,
             accept,
             probes,
             ports: RwLock::default(),
@@ -125,11 +133,14 @@ impl Stack {
             reassembly: Mutex::default(),
             tcp: Mutex::default(),
             udp: Mutex::default(),
-            budget,
+            ended: Mutex::default(),
             drivers: TaskTracker::new(),
             closed: CancellationToken::new(),
         };
-        (Self(Arc::new(shared)), Queues { out: out_queue, accepted, probes: probe_queue })
+        (
+            Self(Arc::new(shared)),
+            Queues { out: out_queue, out_probes: out_probe_queue, accepted, probes: probe_queue },
+        )
     }
 
     fn is_gateway(&self) -> bool {
@@ -186,6 +197,10 @@ impl Stack {
         } else if let Some((stream, slot)) = self.open(segment) {
             stream.flow().input(&whole);
             slot.send(Accepted::Tcp(segment.key, stream));
+        } else if whole.control == TcpControl::Fin
+            && let Some(acknowledgement) = self.0.ended.lock().acknowledgement(&segment.key)
+        {
+            self.send(acknowledgement);
         } else if let Some(reset) = packet::reset_for(segment) {
             self.send(reset);
         }
@@ -203,6 +218,16 @@ impl Stack {
         Some((tcp::TcpFlow::accept(self, segment.key)?, slot))
     }
 
+    /// Sends a probe or its response before the packets of flows. If it is lost, the next one replaces it.
+    pub(crate) fn send_probe(&self, to: SocketAddrV4, payload: &[u8]) {
+        let packet = packet::udp(SocketAddrV4::new(self.0.addresses.addr(), PROBE_PORT), to, payload);
+        if packet.len() > usize::from(self.0.settings.mtu) {
+            self.send_udp(PROBE_PORT, to, payload);
+        } else {
+            let _ = self.0.out_probes.try_send(packet);
+        }
+    }
+
     /// Sends a datagram, in fragments if it exceeds the MTU. Returns false if the queue is full.
     pub(crate) fn send_udp(&self, from_port: u16, to: SocketAddrV4, payload: &[u8]) -> bool {
         self.send_udp_from(SocketAddrV4::new(self.0.addresses.addr(), from_port), to, payload)
@@ -210,11 +235,11 @@ impl Stack {
 
     fn send_udp_from(&self, from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> bool {
         let packet = packet::udp(from, to, payload);
-        if packet.len() <= usize::from(self.0.mtu) {
+        if packet.len() <= usize::from(self.0.settings.mtu) {
             return self.send(packet);
         }
         let ident = self.0.next_ident.fetch_add(1, Ordering::Relaxed);
-        let fragments = fragments::split(&packet, self.0.mtu, ident);
+        let fragments = fragments::split(&packet, self.0.settings.mtu, ident);
         // A part of the fragments would be useless.
         let Ok(slots) = self.0.out.try_reserve_many(fragments.len()) else { return false };
         slots.zip(fragments).for_each(|(slot, fragment)| slot.send(fragment));
@@ -251,6 +276,7 @@ impl Stack {
         self.sweep(Instant::now());
         let flows: Vec<_> = self.0.tcp.lock().values().cloned().collect();
         flows.iter().for_each(|flow| flow.sweep());
+        self.0.ended.lock().sweep(Instant::now());
         self.0.reassembly.lock().sweep(Instant::now);
     }
 

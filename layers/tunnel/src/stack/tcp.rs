@@ -1,11 +1,12 @@
 //! A TCP flow: a connection, the task that runs its timers, and the stream for the application.
 
 use std::{
+    hash::BuildHasher as _,
     io,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, Waker},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
@@ -18,12 +19,18 @@ use tokio::{
 
 use super::{MAX_TCP_FLOWS, Stack};
 use crate::{
+    counters,
     packet::FlowKey,
-    tcp::{Connection, State},
+    tcp::{Connection, Events, State},
 };
 
-/// After the application has dropped its stream, the flow is reset if no data is delivered for this time.
-const LINGER: Duration = Duration::from_secs(30);
+/// After the application has dropped its stream, the flow is reset if the other side responds, but reads nothing for this time.
+/// It is the default idle time of ports and responses.
+const LINGER: Duration = Duration::from_secs(3600);
+/// When everything is delivered, the flow waits this long for the FIN of the other side, as in Linux.
+const FIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Initial sequence numbers grow by one in this time, as in Linux.
+const SEQUENCE_TICK_NANOS: u128 = 64;
 
 struct Inner {
     connection: Connection,
@@ -61,8 +68,11 @@ impl TcpFlow {
     }
 
     fn start(stack: &Stack, key: FlowKey, state: State) -> Option<FlowStream> {
-        let connection =
-            Connection::new(state, key, stack.0.mtu, rand::random(), &stack.0.budget, stack.now());
+        let now = stack.now();
+        // A peer that remembers an earlier connection with these ports accepts only a higher number (RFC 6528).
+        let origin =
+            (stack.0.secret.hash_one(key) as i32).wrapping_add((now.as_nanos() / SEQUENCE_TICK_NANOS) as i32);
+        let connection = Connection::new(state, key, origin, &stack.0.settings, now);
         let inner = Inner { connection, reader: None, writer: None, due: Duration::ZERO, dropped: None };
         let flow =
             Arc::new(Self { key, stack: stack.clone(), inner: Mutex::new(inner), changed: Notify::new() });
@@ -73,6 +83,7 @@ impl TcpFlow {
             }
             flows.insert(key, flow.clone());
         }
+        stack.0.ended.lock().remove(&key);
         stack.0.drivers.spawn(flow.clone().drive());
         Some(FlowStream(flow))
     }
@@ -131,12 +142,20 @@ impl TcpFlow {
                 inner.dropped = Some((undelivered, now));
             } else if now >= since + LINGER || undelivered == 0 && inner.has_unread_data() {
                 inner.connection.abort();
+            } else if undelivered == 0 && now >= since + FIN_TIMEOUT && !inner.connection.has_ended() {
+                // After a reset, some systems discard data that their application has not read yet.
+                inner.connection.abandon();
             }
         }
         while let Ok(slot) = self.stack.0.out.try_reserve()
             && let Some(packet) = inner.connection.transmit(now)
         {
             slot.send(packet);
+        }
+        let events = inner.connection.take_events();
+        if events != Events::default() {
+            counters::RETRANSMISSIONS.fetch_add(events.retransmissions, Relaxed);
+            counters::TIMEOUTS.fetch_add(events.has_timed_out.into(), Relaxed);
         }
         self.wake(inner);
     }
@@ -151,6 +170,9 @@ impl TcpFlow {
         if connection.has_ended() {
             let mut flows = self.stack.0.tcp.lock();
             if flows.get(&self.key).is_some_and(|flow| std::ptr::eq(Arc::as_ptr(flow), self)) {
+                if let Some(acknowledgement) = connection.last_acknowledgement() {
+                    self.stack.0.ended.lock().add(self.key, acknowledgement, Instant::now());
+                }
                 flows.remove(&self.key);
             }
         }
@@ -216,20 +238,26 @@ impl FlowStream {
     }
 
     /// Resets the connection.
-    pub(crate) fn reset(self) {
+    pub(crate) fn reset(&self) {
         self.0.abort();
+    }
+
+    /// Returns the number of bytes that the other side has not acknowledged, or the error of the connection.
+    pub(crate) fn undelivered(&self) -> io::Result<usize> {
+        let connection = &self.0.inner.lock().connection;
+        connection.failure().map_or_else(|| Ok(connection.undelivered()), |kind| Err(kind.into()))
     }
 }
 
 impl Drop for FlowStream {
     fn drop(&mut self) {
         let mut inner = self.0.inner.lock();
-        inner.dropped = Some((inner.connection.undelivered(), self.0.stack.now()));
         if inner.has_unread_data() {
             inner.connection.abort()
         } else {
             inner.connection.close()
         }
+        inner.dropped = Some((inner.connection.undelivered(), self.0.stack.now()));
         self.0.transmit(&mut inner);
     }
 }

@@ -105,6 +105,43 @@ async fn a_closed_flow_is_removed_immediately_on_both_sides() {
 }
 
 #[tokio::test]
+async fn a_repeated_fin_is_acknowledged_after_the_end() {
+    use smoltcp::wire::TcpRepr;
+
+    let (stack, mut queues) = Stack::new(TWO, MTU);
+    stack.listen(BTreeSet::from([PORT]), BTreeSet::new());
+    let key = FlowKey { local: SocketAddrV4::new(ONE, 5000), remote: target() };
+    let send = |control, number, ack_number| {
+        let header = packet::tcp_header(key, control, smoltcp::wire::TcpSeqNumber(number));
+        stack.input(&packet::tcp(key, &TcpRepr { ack_number, window_len: 1000, ..header }));
+    };
+    let mut receive = async || {
+        let packet = queues.out.recv().await.unwrap();
+        let segment = packet::parse_tcp(&packet).unwrap();
+        (segment.control, segment.seq_number, segment.ack_number.map(|number| number.0))
+    };
+    send(TcpControl::Syn, 0, None);
+    let (_, origin, _) = receive().await;
+    send(TcpControl::None, 1, Some(origin + 1));
+    drop(queues.accepted.recv().await.unwrap());
+    while receive().await.0 != TcpControl::Fin {}
+    send(TcpControl::Fin, 1, Some(origin + 2));
+    wait_until(|| flows(&stack) == 0).await;
+    while receive().await.2 != Some(2) {}
+
+    send(TcpControl::Fin, 1, Some(origin + 2));
+    assert_eq!(receive().await, (TcpControl::None, origin + 2, Some(2)));
+}
+
+#[tokio::test]
+async fn probes_do_not_wait_for_the_packets_of_flows() {
+    let (stack, mut queues) = Stack::new(ONE, MTU);
+    while stack.send_udp(5000, target(), b"data") {}
+    stack.send_probe(target(), b"probe");
+    assert!(queues.out_probes.try_recv().unwrap().ends_with(b"probe"));
+}
+
+#[tokio::test]
 async fn a_dropped_flow_is_replaced_by_a_new_one_with_the_same_ports() {
     let mut pair = pair();
     let (near, far) = connected(&mut pair).await;
@@ -193,7 +230,7 @@ async fn closing_the_stack_ends_all_flows_and_rejects_new_ones() {
     let datagrams = pair.one.connect_udp(target()).unwrap();
     pair.one.close().await;
     assert_eq!(near.read(&mut [0; 1]).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
-    assert_eq!(near.write(&[0; 1]).await.unwrap_err().kind(), std::io::ErrorKind::BrokenPipe);
+    assert_eq!(near.write(&[0; 1]).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     assert_eq!(datagrams.next().await.unwrap_err().kind(), std::io::ErrorKind::NotConnected);
     assert_eq!(pair.one.connect(target()).await.err().unwrap().kind(), std::io::ErrorKind::NotConnected);
     drop(far);

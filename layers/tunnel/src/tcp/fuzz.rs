@@ -7,7 +7,7 @@ use std::{
 
 use smoltcp::wire::{TcpControl, TcpRepr, TcpSeqNumber};
 
-use super::{Budget, Connection, State};
+use super::{Connection, Settings, State};
 use crate::packet::{self, FlowKey};
 
 const MTU: u16 = 1280;
@@ -18,7 +18,7 @@ pub(crate) fn run(bytes: &[u8]) {
     let end = |host| SocketAddrV4::new(Ipv4Addr::new(100, 89, 0, host), 80);
     let (key, mut now) = (FlowKey { local: end(1), remote: end(2) }, Duration::ZERO);
     let mut connection =
-        Connection::new(State::Listening, key, MTU, i32::MAX - 5000, &Budget::default(), now);
+        Connection::new(State::Listening, key, i32::MAX - 5000, &Settings::for_sites(MTU), now);
     for &[action, size, offset, acknowledged, window, left, right, pause] in bytes.as_chunks().0 {
         let near = |number: TcpSeqNumber, by: u8| {
             let unit = [0, 1, 310, 4960][usize::from(by % 4)];

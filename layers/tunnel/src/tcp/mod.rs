@@ -1,7 +1,7 @@
 //! TCP (RFC 9293) for the in-process stack, with window scaling (RFC 7323) and selective acknowledgements (RFC 2018).
 //!
 //! Pure: the caller passes segments and the time since the start of its stack. WireGuard authenticates the other side and drops
-//! old packets, so there are no timestamps, no TIME-WAIT and no defences against forged segments.
+//! old packets, so there are no timestamps and no defences against forged segments.
 //!
 //! Only this file uses sequence numbers. The others use offsets, which start with 0 at the first byte of data and never wrap.
 
@@ -11,21 +11,22 @@ mod receiver;
 mod recovery;
 mod round_trip;
 mod sender;
+mod timers;
 
 use std::{io, time::Duration};
 
 use bytes::BytesMut;
 use smoltcp::wire::{TcpControl, TcpRepr, TcpSeqNumber};
 
-pub(crate) use self::buffer::Budget;
+pub(crate) use self::{
+    buffer::Budget,
+    timers::{DEVICE_TIMERS, SITE_TIMERS, Timers},
+};
 use self::{receiver::Receiver, sender::Sender};
 use crate::packet::{self, FlowKey, TCP_OVERHEAD};
 
-/// A connection fails if nothing arrives for this time.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// Idle time before the first keepalive, and the time between further ones.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(25);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// A connection fails if it is not open after this time.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time until a SYN is repeated. It grows by this time with each attempt. Nodes wait only two seconds for a connection.
 const HANDSHAKE_RETRY: Duration = Duration::from_millis(300);
 /// Allows windows of up to 16 MiB.
@@ -73,6 +74,28 @@ struct Handshake {
     due: Duration,
 }
 
+/// What the connections of a stack have in common.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) mtu: u16,
+    pub(crate) budget: Budget,
+    pub(crate) timers: Timers,
+}
+
+impl Settings {
+    /// Returns those of a node or a connector.
+    pub(crate) fn for_sites(mtu: u16) -> Self {
+        Self { mtu, budget: Budget::default(), timers: SITE_TIMERS }
+    }
+}
+
+/// What has happened since the last call of [`Connection::take_events`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Events {
+    pub(crate) retransmissions: u64,
+    pub(crate) has_timed_out: bool,
+}
+
 /// One end of a connection. After each change and at [`Self::deadline`], call [`Self::transmit`] until it returns nothing.
 pub(crate) struct Connection {
     key: FlowKey,
@@ -86,22 +109,20 @@ pub(crate) struct Connection {
     handshake: Handshake,
     sender: Sender,
     receiver: Receiver,
+    timers: Timers,
     last_received: Duration,
+    /// When the first data or probe since then was sent.
+    unanswered_since: Option<Duration>,
     keepalive_at: Duration,
+    events: Events,
     /// The sequence number of a reset that must be sent.
     reset: Option<TcpSeqNumber>,
 }
 
 impl Connection {
-    /// Creates a connection that is `Listening` or `Connecting`. `origin` must be random.
-    pub(crate) fn new(
-        state: State,
-        key: FlowKey,
-        mtu: u16,
-        origin: i32,
-        budget: &Budget,
-        now: Duration,
-    ) -> Self {
+    /// Creates a connection that is `Listening` or `Connecting`. `origin` is its initial sequence number.
+    pub(crate) fn new(state: State, key: FlowKey, origin: i32, settings: &Settings, now: Duration) -> Self {
+        let Settings { mtu, budget, timers } = settings;
         Self {
             key,
             state,
@@ -111,10 +132,13 @@ impl Connection {
             remote_scale: Some(0),
             has_sack: true,
             handshake: Handshake::default(),
-            sender: Sender::new(budget),
+            sender: Sender::new(budget, timers.window_probe_interval),
             receiver: Receiver::new(budget),
+            timers: *timers,
             last_received: now,
-            keepalive_at: now + KEEPALIVE_AFTER,
+            unanswered_since: None,
+            keepalive_at: now + timers.keepalive_after,
+            events: Events::default(),
             reset: None,
         }
     }
@@ -193,7 +217,9 @@ impl Connection {
         let (own, sent) = (self.own, self.sender.sent());
         let own_offset = |number| own.offset(number, sent).filter(|offset| *offset <= sent);
         let Some(acknowledged) = segment.ack_number.and_then(own_offset) else { return };
-        (self.last_received, self.keepalive_at) = (now, now + KEEPALIVE_AFTER);
+        self.last_received = now;
+        self.unanswered_since = None;
+        self.keepalive_at = now + self.timers.keepalive_after;
         let Some(offset) = self.offset_of(segment) else { return self.receiver.acknowledge_now() };
 
         let edge = |number: u32| own_offset(TcpSeqNumber(number.cast_signed()));
@@ -209,7 +235,8 @@ impl Connection {
 
     /// Returns the next packet to send.
     pub(crate) fn transmit(&mut self, now: Duration) -> Option<BytesMut> {
-        if now >= self.last_received + TIMEOUT {
+        if !self.has_ended() && now >= self.timeout() {
+            self.events.has_timed_out = true;
             self.abort();
         }
         if let Some(number) = self.reset.take() {
@@ -250,7 +277,10 @@ impl Connection {
                 self.own.number(self.sender.offset_without_data()),
             )
         };
+        let sent = self.sender.sent();
         if let Some(range) = self.sender.next_range(now) {
+            self.events.retransmissions += u64::from(range.start < sent);
+            self.unanswered_since.get_or_insert(now);
             segment.seq_number = self.own.number(range.start);
             (segment.payload, segment.control) = self.sender.content(range);
             // A full segment has no room for selective acknowledgements.
@@ -270,16 +300,30 @@ impl Connection {
         } else if self.sender.take_window_probe(now) || now >= self.keepalive_at {
             // The other side responds to an old sequence number with its current window.
             segment.seq_number = self.own.number(self.sender.acknowledged()) - 1;
-            self.keepalive_at = now + KEEPALIVE_INTERVAL;
+            self.keepalive_at = now + self.timers.keepalive_interval;
+            self.unanswered_since.get_or_insert(now);
         } else {
             return None;
         }
         Some(packet::tcp(self.key, &segment))
     }
 
+    /// Returns when the connection fails, unless a segment arrives.
+    fn timeout(&self) -> Duration {
+        if self.state != State::Open {
+            return self.last_received + HANDSHAKE_TIMEOUT;
+        }
+        let silent = self.last_received + self.timers.silence_max;
+        self.unanswered_since.map_or(silent, |since| silent.min(since + self.timers.unanswered_max))
+    }
+
+    pub(crate) fn take_events(&mut self) -> Events {
+        std::mem::take(&mut self.events)
+    }
+
     /// Returns when there might be something to send, which can be in the past. None: there never will be.
     pub(crate) fn deadline(&self) -> Option<Duration> {
-        let timeout = self.last_received + TIMEOUT;
+        let timeout = self.timeout();
         match self.state {
             _ if self.reset.is_some() => Some(Duration::ZERO),
             State::Closed | State::Refused => None,
@@ -316,14 +360,39 @@ impl Connection {
     /// Adds data to the send buffer. Returns how much of it fits.
     pub(crate) fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         if self.has_ended() || self.sender.is_closed() {
-            return Err(io::ErrorKind::BrokenPipe.into());
+            return Err(self.failure().unwrap_or(io::ErrorKind::BrokenPipe).into());
         }
         Ok(self.sender.write(data))
     }
 
-    /// Returns the number of written bytes that the other side has not acknowledged.
+    /// Returns the number of written bytes that the other side has not acknowledged. The FIN counts as one.
     pub(crate) fn undelivered(&self) -> usize {
-        self.sender.buffered()
+        self.sender.buffered() + usize::from(self.sender.is_closed() && !self.sender.has_ended())
+    }
+
+    /// Returns the error of a connection that has failed. As in Linux, it is `BrokenPipe` if the other side's FIN has arrived.
+    pub(crate) fn failure(&self) -> Option<io::ErrorKind> {
+        match (self.receiver.has_ended(), self.sender.has_ended()) {
+            _ if !self.has_ended() => None,
+            (true, true) => None,
+            (true, false) => Some(io::ErrorKind::BrokenPipe),
+            (false, _) => Some(io::ErrorKind::ConnectionReset),
+        }
+    }
+
+    /// Returns the acknowledgement of the other side's FIN, if both directions have ended in order.
+    pub(crate) fn last_acknowledgement(&self) -> Option<BytesMut> {
+        (self.has_ended() && self.failure().is_none()).then(|| {
+            let header = packet::tcp_header(self.key, TcpControl::None, self.own.number(self.sender.sent()));
+            let ack_number = Some(self.remote.number(self.receiver.expected()));
+            packet::tcp(self.key, &TcpRepr { ack_number, ..header })
+        })
+    }
+
+    /// Ends the connection without a segment.
+    pub(crate) fn abandon(&mut self) {
+        self.abort();
+        self.reset = None;
     }
 
     /// Ends the sending direction after all written data.

@@ -13,8 +13,8 @@ use super::{
 const UNSENT_MAX: u64 = LIMIT_MIN as u64;
 /// The application continues to write when this many bytes fit.
 const ROOM_MIN: u64 = 32 << 10;
-/// Time between two probes of a closed window. They are only needed if the update of the window is lost.
-const WINDOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time until the first probe of a closed window.
+const WINDOW_PROBE_DELAY: Duration = Duration::from_millis(250);
 
 /// The FIN counts as one byte after the data.
 pub(super) struct Sender {
@@ -26,11 +26,12 @@ pub(super) struct Sender {
     /// End of the other side's window.
     window_end: u64,
     window_probe_at: Duration,
+    window_probe_interval: Duration,
     is_closed: bool,
 }
 
 impl Sender {
-    pub(super) fn new(budget: &Budget) -> Self {
+    pub(super) fn new(budget: &Budget, window_probe_interval: Duration) -> Self {
         Self {
             buffer: Buffer::new(budget),
             recovery: Recovery::default(),
@@ -39,6 +40,7 @@ impl Sender {
             sent: 0,
             window_end: 0,
             window_probe_at: Duration::ZERO,
+            window_probe_interval,
             is_closed: false,
         }
     }
@@ -107,7 +109,7 @@ impl Sender {
         if offset > self.acknowledged {
             (self.acknowledged, self.window_end) = (offset, offset + window);
             self.buffer.remove_before(offset.min(self.buffer.end()));
-            self.window_probe_at = now + WINDOW_PROBE_INTERVAL / 4;
+            self.window_probe_at = now + WINDOW_PROBE_DELAY;
         } else if offset == self.acknowledged {
             self.window_end = offset + window;
         }
@@ -164,7 +166,7 @@ impl Sender {
     pub(super) fn take_window_probe(&mut self, now: Duration) -> bool {
         let is_due = self.waits_for_window() && now >= self.window_probe_at;
         if is_due {
-            self.window_probe_at = now + WINDOW_PROBE_INTERVAL;
+            self.window_probe_at = now + self.window_probe_interval;
         }
         is_due
     }

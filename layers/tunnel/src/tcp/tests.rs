@@ -79,6 +79,7 @@ impl End {
 /// Ends with even positions connect to the next one.
 struct Simulation {
     line: Line,
+    timers: Timers,
     ends: Vec<End>,
     now: Duration,
     random: StdRng,
@@ -96,6 +97,7 @@ impl Simulation {
         let (ends, packets) = Default::default();
         Self {
             line,
+            timers: SITE_TIMERS,
             ends,
             now: zero,
             random,
@@ -114,7 +116,8 @@ impl Simulation {
             [(State::Connecting, 1, -9000, lengths[0]), (State::Listening, 2, i32::MAX - 9000, lengths[1])]
         {
             let key = FlowKey { local: address(host), remote: address(3 - host) };
-            let connection = Connection::new(state, key, 1280, origin, &Budget::default(), self.now);
+            let settings = Settings { timers: self.timers, ..Settings::for_sites(1280) };
+            let connection = Connection::new(state, key, origin, &settings, self.now);
             self.ends.push(End { connection, length, written: 0, read: 0, reads_from: Duration::ZERO });
         }
     }
@@ -285,9 +288,53 @@ fn a_connection_survives_a_long_pause_of_its_reader_but_not_of_its_line() {
     assert!(simulation.run(SECOND * 5) > 3.0);
 
     simulation.line.outage.end = Duration::MAX;
-    simulation.run(TIMEOUT + SECOND);
+    simulation.run(SITE_TIMERS.silence_max + SECOND);
     assert!(simulation.ends.iter().all(|end| end.connection.has_ended()));
     assert!(simulation.ends[1].connection.readable().unwrap().is_err(), "the stream is not complete");
+}
+
+#[test]
+fn the_connection_of_a_device_survives_sleep() {
+    const MINUTE: Duration = Duration::from_secs(60);
+    /// Passes segments between both ends. While the device sleeps, they are lost. Returns their number.
+    fn exchange(ends: &mut [Connection; 2], now: Duration, is_asleep: bool) -> usize {
+        let mut count = 0;
+        for from in [0, 1, 0, 1] {
+            while let Some(packet) = ends[from].transmit(now) {
+                count += 1;
+                if !is_asleep {
+                    ends[1 - from].input(&packet::parse_tcp(&packet).unwrap(), now);
+                }
+            }
+        }
+        count
+    }
+    for (what, sleep, has_data, survives) in [
+        ("idle", MINUTE * 119, false, true),
+        ("idle until the keepalives have ended", MINUTE * 136, false, false),
+        ("data waits", MINUTE * 14, true, true),
+        ("data waits for too long", MINUTE * 16, true, false),
+    ] {
+        let mut simulation = Simulation { timers: DEVICE_TIMERS, ..Simulation::new(line(10.0, 20, 0.0), 1) };
+        simulation.connect([0, 0]);
+        let mut connections = simulation.ends.into_iter().map(|end| end.connection);
+        let mut ends = [(); 2].map(|()| connections.next().unwrap());
+        exchange(&mut ends, Duration::ZERO, false);
+        if has_data {
+            ends[1].write(b"news").unwrap();
+        }
+        let sent: usize =
+            (1..sleep.as_secs()).map(|at| exchange(&mut ends, Duration::from_secs(at), true)).sum();
+        assert!(has_data || !survives || sent == 0, "{what}: {sent} segments wake the device");
+        for second in 0..5 {
+            exchange(&mut ends, sleep + SECOND * second, false);
+        }
+        assert_eq!(ends[1].state(), if survives { State::Open } else { State::Closed }, "{what}");
+        assert_eq!(ends[1].take_events().has_timed_out, !survives, "{what}");
+        if survives && has_data {
+            assert_eq!(ends[0].readable().unwrap().unwrap(), b"news");
+        }
+    }
 }
 
 proptest! {

@@ -235,8 +235,7 @@ impl KernelDevice {
             );
         }
         // An interface that still exists needs its rules.
-        if (self.firewall.is_some() || self.previous.is_some()) && if_nametoindex(self.name.as_str()).is_err()
-        {
+        if (self.firewall.is_some() || self.previous.is_some()) && super::is_interface_gone(&self.name) {
             Firewall::remove(&self.name).await;
         }
     }

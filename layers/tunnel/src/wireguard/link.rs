@@ -4,6 +4,7 @@
 use std::{io, os::fd::AsRawFd as _};
 
 use nix::{
+    errno::Errno,
     libc,
     net::if_::if_nametoindex,
     sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket},
@@ -42,6 +43,11 @@ pub(super) fn configure(name: &str) -> io::Result<()> {
         }
     }
     request(name, libc::RTM_SETLINK, Some(UP), &[])
+}
+
+/// Returns whether there is no such interface. The lookup needs a socket, so it also fails at the limit of open files.
+pub(crate) fn is_interface_gone(name: &str) -> bool {
+    if_nametoindex(name) == Err(Errno::ENODEV)
 }
 
 /// Deletes an interface.
@@ -110,7 +116,7 @@ mod tests {
         }
         assert_eq!(std::fs::read_to_string("/proc/sys/net/ipv4/conf/pgl1/rp_filter").unwrap(), "2\n");
         delete("pgl1").unwrap();
-        assert!(if_nametoindex("pgl1").is_err());
+        assert!(is_interface_gone("pgl1") && !is_interface_gone("lo"));
         assert!(delete("lo").is_err(), "errors of the kernel are returned");
     }
 }

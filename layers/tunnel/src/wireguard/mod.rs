@@ -24,6 +24,7 @@ use pangolin_core::model::record::TunnelKey;
 pub(crate) use self::packet_filter::is_allowed;
 pub(crate) use self::{
     kernel::KernelDevice,
+    link::is_interface_gone,
     packet_filter::{OpenPort, PacketFilter},
     socket::{BoundSocket, HandshakeReplies, HandshakeReply, bind, bind_any},
     tun::{FromTun, ToTun, open_tun},

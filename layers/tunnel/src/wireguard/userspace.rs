@@ -1,6 +1,6 @@
 //! Userspace WireGuard (gotatun) with a TUN interface or the in-process stack.
 
-use std::{io, net::IpAddr};
+use std::{future::poll_fn, io, net::IpAddr, task::Poll};
 
 use bytes::BytesMut;
 use gotatun::{
@@ -113,13 +113,19 @@ impl IpSend for ToStack {
 /// Passes packets of the in-process stack to WireGuard.
 pub(crate) struct FromStack {
     queue: mpsc::Receiver<BytesMut>,
+    /// Packets that are sent first. A gateway has none.
+    probes: Option<mpsc::Receiver<BytesMut>>,
     batch: Vec<BytesMut>,
     mtu: u16,
 }
 
 impl FromStack {
     pub(crate) fn new(queue: mpsc::Receiver<BytesMut>, mtu: u16) -> Self {
-        Self { queue, batch: Vec::with_capacity(BATCH), mtu }
+        Self { queue, probes: None, batch: Vec::with_capacity(BATCH), mtu }
+    }
+
+    pub(crate) fn with_probes(self, probes: mpsc::Receiver<BytesMut>) -> Self {
+        Self { probes: Some(probes), ..self }
     }
 }
 
@@ -128,7 +134,16 @@ impl IpRecv for FromStack {
         &'a mut self,
         _: &mut PacketBufPool,
     ) -> io::Result<impl Iterator<Item = Packet<Ip>> + Send + 'a> {
-        if self.queue.recv_many(&mut self.batch, BATCH).await == 0 {
+        let received = poll_fn(|cx| {
+            if let Some(probes) = &mut self.probes {
+                let _ = probes.poll_recv_many(cx, &mut self.batch, BATCH);
+            }
+            match self.queue.poll_recv_many(cx, &mut self.batch, BATCH) {
+                Poll::Pending if self.batch.is_empty() => Poll::Pending,
+                _ => Poll::Ready(self.batch.len()),
+            }
+        });
+        if received.await == 0 {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         Ok(self.batch.drain(..).filter_map(|bytes| Packet::from_bytes(bytes).try_into_ip().ok()))

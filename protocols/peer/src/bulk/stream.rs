@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
+use pangolin_host::stream::ByteStream;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::OwnedSemaphorePermit,
@@ -73,6 +74,20 @@ impl fmt::Debug for PeerStream {
             .field("read_ended", &(self.read == Reading::Ended))
             .field("write_ended", &self.write_ended)
             .finish()
+    }
+}
+
+impl ByteStream for PeerStream {
+    /// Dropping the stream resets it.
+    fn reset(&self) {}
+
+    /// The reset follows the flushed bytes, so it discards none.
+    fn undelivered(&self) -> io::Result<usize> {
+        // The other node also drops the stream after an orderly end. Only a read shows which one it was.
+        if self.inner.is_closed() && !self.write_ended {
+            return Err(io::Error::new(io::ErrorKind::BrokenPipe, "the other node has closed the stream"));
+        }
+        Ok(0)
     }
 }
 

@@ -15,6 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use pangolin_host::stream::KernelStream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     net::{TcpListener, TcpStream, UdpSocket},
@@ -44,10 +45,14 @@ const PROBE_QUEUE: usize = 1024;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause after a socket error, so that a permanent error does not cause a busy loop.
 const ERROR_PAUSE: Duration = Duration::from_millis(200);
-/// A connection is closed if the other side acknowledges nothing for this time.
+/// A connection fails if the node acknowledges nothing for this time. A node that only does not read still acknowledges.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Keepalive interval of idle connections.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(25);
+/// Idle time before the first keepalive. With the further ones, an idle connection also fails after [`TIMEOUT`].
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(25);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const KEEPALIVE_RETRIES: u32 = 7;
+/// Most bytes that wait in the kernel for their first transmission. Without a limit, a stalled download occupies megabytes.
+const UNSENT_MAX: u32 = 256 << 10;
 /// Receive buffer of a UDP port, which all its sessions share. The default holds only one of the longest datagrams.
 const RECEIVE_BUFFER: usize = 4 << 20;
 
@@ -167,6 +172,7 @@ impl Interface {
             match listener.accept().await {
                 Ok((stream, from)) => {
                     set_socket_options(&stream);
+                    let stream = KernelStream::new(stream).with_response_timeout(TIMEOUT);
                     let kind = FlowKind::Tcp(TunnelStream::kernel(stream));
                     if self.0.accepted.send(SiteFlow { from, port, kind }).await.is_err() {
                         return;
@@ -265,10 +271,9 @@ fn set_socket_options(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     // A failure costs only time.
     let _ = socket.set_tcp_nodelay(true);
-    let _ = socket.set_tcp_user_timeout(Some(TIMEOUT));
-    let _ = socket.set_tcp_keepalive(
-        &TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL),
-    );
+    let _ = socket.set_tcp_notsent_lowat(UNSENT_MAX);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_INTERVAL);
+    let _ = socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_RETRIES));
 }
 
 async fn pause(what: &str, error: &io::Error) {

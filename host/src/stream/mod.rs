@@ -1,0 +1,82 @@
+//! Carries the bytes of a connection from one stream to the next, so that both applications see what they would see on a direct
+//! connection.
+//!
+//! A connection of a visitor passes up to three programs: the edge, a relaying node and the connector. Each of them calls
+//! [`carry`] with its two streams. The streams differ, for example a socket of the kernel ([`KernelStream`]), a flow of the
+//! in-process stack, or a stream between two nodes. As a [`ByteStream`], each can be reset, and reports what it has not delivered.
+//! This is enough for one rule on every part of the path: an orderly end means that every byte was delivered, and any other
+//! end is a reset.
+
+mod carry;
+mod kernel;
+
+use std::io;
+
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
+use tokio_rustls::{client, server};
+
+pub use self::{
+    carry::{Carried, CarryLimits, End, carry},
+    kernel::KernelStream,
+};
+
+/// A connection whose failure can be passed on. A read returns the end of the stream only if the peer has sent it.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {
+    /// Resets the connection, at the latest when it is dropped. The peer does not get the undelivered bytes.
+    fn reset(&self);
+
+    /// Returns the number of written bytes that a reset would discard. The end of the stream counts as one byte.
+    ///
+    /// # Errors
+    /// The connection has failed. With `BrokenPipe`, the received bytes can still be complete.
+    fn undelivered(&self) -> io::Result<usize>;
+}
+
+impl<S: ByteStream + ?Sized> ByteStream for Box<S> {
+    fn reset(&self) {
+        (**self).reset();
+    }
+
+    fn undelivered(&self) -> io::Result<usize> {
+        (**self).undelivered()
+    }
+}
+
+impl<S: ByteStream + ?Sized> ByteStream for &mut S {
+    fn reset(&self) {
+        (**self).reset();
+    }
+
+    fn undelivered(&self) -> io::Result<usize> {
+        (**self).undelivered()
+    }
+}
+
+impl<S: ByteStream> ByteStream for client::TlsStream<S> {
+    fn reset(&self) {
+        self.get_ref().0.reset();
+    }
+
+    fn undelivered(&self) -> io::Result<usize> {
+        self.get_ref().0.undelivered()
+    }
+}
+
+impl<S: ByteStream> ByteStream for server::TlsStream<S> {
+    fn reset(&self) {
+        self.get_ref().0.reset();
+    }
+
+    fn undelivered(&self) -> io::Result<usize> {
+        self.get_ref().0.undelivered()
+    }
+}
+
+/// For tests. A pipe in memory delivers at once, and has no reset.
+impl ByteStream for DuplexStream {
+    fn reset(&self) {}
+
+    fn undelivered(&self) -> io::Result<usize> {
+        Ok(0)
+    }
+}

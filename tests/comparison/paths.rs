@@ -1,0 +1,227 @@
+//! A cluster with every kind of path from a visitor to a target.
+
+use std::{
+    fmt,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result};
+use pangolin_chaos::{cluster::Cluster, connector::Connector, host::Host, site::Site};
+
+use super::{
+    ends::End,
+    target::Targets,
+    visitor::{Protocol, Visitor},
+};
+use crate::{
+    hosts::TIMEOUT,
+    vpn::lab::{Lab, ROUTER, SECOND_SITE, SITE, nft, until},
+};
+
+/// The node with a network interface for its tunnels.
+const WITH_INTERFACE: usize = 0;
+/// A node that has its own TCP instead.
+const IN_PROCESS: usize = 1;
+/// The route on which both the node and the connector have their own TCP.
+const NO_INTERFACE: &str = "no interface";
+/// The first of the public ports. Each site has one.
+const FIRST_PORT: u16 = 2000;
+const PRIVATE_PORT: u16 = 22;
+/// Time limit for one attempt to connect.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// One way from a visitor to a target.
+#[derive(Clone)]
+pub(super) struct Path {
+    /// The site and the node, in words.
+    route: &'static str,
+    pub(super) has_newt: bool,
+    visitor: Visitor,
+    targets: Targets,
+}
+
+impl fmt::Display for Path {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}, {}", self.protocol(), self.route)
+    }
+}
+
+impl Path {
+    pub(super) fn protocol(&self) -> Protocol {
+        self.visitor.protocol
+    }
+
+    pub(super) fn has_no_interface(&self) -> bool {
+        self.route == NO_INTERFACE
+    }
+
+    /// Returns the ends of the visitor and of the target.
+    pub(super) async fn connect(&self) -> Result<(End, End)> {
+        self.connect_within(CONNECT_TIMEOUT).await
+    }
+
+    async fn connect_within(&self, limit: Duration) -> Result<(End, End)> {
+        let (number, target) = self.targets.expect();
+        let both = async { Ok((self.visitor.open(number).await?, target.await?)) };
+        tokio::time::timeout(limit, both).await.context("no connection arrives at the target")?
+    }
+
+    async fn wait_until_open(&self) {
+        let end = Instant::now() + TIMEOUT;
+        while let Err(error) = self.connect_within(Duration::from_secs(2)).await {
+            assert!(Instant::now() < end, "{self}: {error:#}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
+pub(super) struct Paths {
+    pub(super) all: Vec<Path>,
+    /// The connection without a cluster.
+    pub(super) direct: Path,
+    _sites: Vec<Site>,
+    pub(super) lab: Lab,
+}
+
+fn configure(cluster: &Cluster) {
+    for node in &cluster.nodes {
+        node.enable_http3().expect("configured");
+    }
+    let file = cluster.nodes[WITH_INTERFACE].config();
+    let text = std::fs::read_to_string(&file).expect("read");
+    std::fs::write(file, text.replace("backend = \"in-process\"", "backend = \"tun\"")).expect("written");
+}
+
+/// Publishes the target of a site with each protocol.
+fn publish(lab: &Lab, site: &str, target: u16, public_port: u16) {
+    let to = format!("--site {site} --no-wait --to");
+    lab.ctl(&format!("publish {site}.demo.test {to} http://127.0.0.1:{target} --public"));
+    lab.ctl(&format!(
+        "publish {site}-port.demo.test {to} tcp://127.0.0.1:{target} --port {public_port} --public"
+    ));
+    lab.ctl(&format!(
+        "publish {site}-vpn.demo.test {to} tcp://127.0.0.1:{target} --port {PRIVATE_PORT} --private"
+    ));
+    let resource = format!("--resource {site}-tls.demo.test");
+    lab.ctl(&format!("resource create {site}-tls.demo.test"));
+    lab.ctl(&format!("target create {resource} --site {site} --ip 127.0.0.1 --port {target} --method tcp"));
+    lab.ctl(&format!("port open tls {resource}"));
+}
+
+/// Returns the address of a site's private port at the gateway on a node.
+fn private_address(lab: &Lab, site: &str, node: usize) -> SocketAddr {
+    let IpAddr::V4(any) = until("a private address", || lab.resolve(&format!("{site}-vpn"))) else {
+        panic!("no IPv4 address")
+    };
+    (Ipv4Addr::new(100, 88, 64 * node as u8, any.octets()[3]), PRIVATE_PORT).into()
+}
+
+impl Paths {
+    /// Returns none if this machine can't run the test.
+    pub(super) async fn start() -> Option<Self> {
+        let lab = Lab::start_with(&Connector::Pangolin(None), false, configure).await?;
+        let log = std::fs::read_to_string(lab.cluster.nodes[WITH_INTERFACE].log()).expect("read");
+        assert!(log.contains("backend=tun"), "{log}");
+        let network = |position: usize| lab.network.plugs[position].network.clone();
+        let newt = Connector::newt_or_plain().expect("a connector");
+        nft(
+            &network(SECOND_SITE),
+            "table ip office { chain in { type filter hook input priority 0; udp sport 51820 drop; }; }",
+        );
+        let mut sites = Vec::new();
+        for (name, connector, position) in [
+            ("container", &Connector::Restricted, SITE),
+            ("office", &Connector::Pangolin(None), SECOND_SITE),
+            ("newt", &newt, SITE),
+        ] {
+            let host = Host { network: Some(network(position)), ..Host::default() };
+            let label = format!("{name}-sample");
+            sites.push(Site::publish_on(&lab.cluster, name, &label, connector, host).await.expect("a site"));
+        }
+        lab.ctl("site create rack");
+        lab.ctl("site local rack --node n1");
+
+        let targets = Targets::default();
+        let hosts =
+            [("home", SITE), ("container", SITE), ("office", SECOND_SITE), ("newt", SITE), ("rack", 0)];
+        for ((site, position), public_port) in hosts.into_iter().zip(FIRST_PORT..) {
+            publish(&lab, site, targets.listen(&network(position)), public_port);
+        }
+        lab.add_profile("laptop");
+        let mut newt_node = 0;
+        for site in &mut sites {
+            let status = site.wait_for_tunnels(&lab.cluster, TIMEOUT).await.expect("tunnels");
+            let cluster = lab.cluster.status().await.expect("a status");
+            newt_node = lab.cluster.position(&cluster, status.home.expect("a home")).expect("a node");
+        }
+
+        let authority: Arc<str> = lab.cluster.authority().await.expect("a certificate").into();
+        let mut all = Vec::new();
+        for (route, site, node) in [
+            ("interfaces at node and connector", "home", WITH_INTERFACE),
+            ("an interface at the connector", "home", IN_PROCESS),
+            ("an interface at the node", "container", WITH_INTERFACE),
+            (NO_INTERFACE, "container", IN_PROCESS),
+            ("WireGuard over TLS", "office", IN_PROCESS),
+            ("a local site", "rack", 0),
+            ("a relay to a local site", "rack", 2),
+            ("Newt", "newt", newt_node),
+            ("a relay to Newt", "newt", (newt_node + 1) % 3),
+        ] {
+            let node_address = lab.cluster.nodes[node].address;
+            let public_port =
+                FIRST_PORT + hosts.iter().position(|(name, _)| *name == site).expect("a site") as u16;
+            for protocol in Protocol::ALL {
+                let (network, address) = match protocol {
+                    Protocol::Vpn => (lab.device.network.clone(), private_address(&lab, site, node)),
+                    Protocol::Port => (network(ROUTER), (node_address, public_port).into()),
+                    _ => (network(ROUTER), lab.cluster.nodes[node].https()),
+                };
+                let host =
+                    format!("{site}{}.demo.test", if protocol == Protocol::TlsPort { "-tls" } else { "" });
+                let visitor = Visitor { protocol, network, address, host, authority: Arc::clone(&authority) };
+                let has_newt = site == "newt" && matches!(newt, Connector::Newt(_));
+                all.push(Path { route, has_newt, visitor, targets: targets.clone() });
+            }
+        }
+        futures_util::future::join_all(all.iter().map(Path::wait_until_open)).await;
+
+        let address = (Ipv4Addr::LOCALHOST, targets.listen(&network(SITE))).into();
+        let visitor = Visitor {
+            protocol: Protocol::Port,
+            network: network(SITE),
+            address,
+            host: String::new(),
+            authority,
+        };
+        let direct = Path { route: "direct", has_newt: false, visitor, targets };
+        Some(Self { all, direct, _sites: sites, lab })
+    }
+
+    /// Drops this share of the packets to visitors and sites. Nodes still reach each other.
+    pub(super) fn lose_packets(&self, percent: u8) {
+        let chance = if percent < 100 { format!("numgen random mod 100 < {percent}") } else { String::new() };
+        let rule = if percent > 0 { format!("iifname eth0 {chance} drop;") } else { String::new() };
+        let table = format!(
+            "table ip loss; flush table ip loss; table ip loss {{ chain in {{ type filter hook prerouting priority raw; {rule} }}; }}"
+        );
+        for position in [ROUTER, SITE, SECOND_SITE] {
+            nft(&self.lab.network.plugs[position].network, &table);
+        }
+    }
+
+    /// Makes all kernels speak the TCP of 1990.
+    pub(super) fn disable_tcp_options(&self) {
+        for network in
+            self.lab.network.plugs.iter().map(|plug| &plug.network).chain([&self.lab.device.network])
+        {
+            for option in ["sack", "timestamps", "window_scaling"] {
+                network
+                    .within(move || Ok(std::fs::write(format!("/proc/sys/net/ipv4/tcp_{option}"), "0")?))
+                    .expect("set");
+            }
+        }
+    }
+}
