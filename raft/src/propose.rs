@@ -107,7 +107,7 @@ impl Cluster {
         let size = proposal.size()?;
         let limit = tenancy::state_limit(&self.state(), &proposal.body);
         let _room = match limit {
-            Some(limit) => Some(self.reserve(size, limit).await?),
+            Some(limit) => self.reserve(proposal.request, size, limit).await?,
             None => None,
         };
         let admitted = inner.check_space(&proposal.cause).and_then(|()| inner.admit(size));

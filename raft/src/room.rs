@@ -7,13 +7,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver as _;
-use pangolin_core::{Body, ClusterState, state::tenancy};
+use pangolin_core::{Body, ClusterState, RequestId, state::tenancy};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
     cluster::{Cluster, Inner},
     error::ProposeError,
+    propose::PROPOSE_DEADLINE,
 };
 
 /// Pause between two measurements for refused changes, so that repeated requests can't occupy a processor.
@@ -127,23 +128,46 @@ impl Drop for Reservation {
 
 impl Cluster {
     /// Reserves room in the state for a change in parts. Call this before you propose the first one. Returns `None` if
-    /// the change has no parts, or adds nothing.
+    /// the change has no parts, adds nothing, or was already made.
     ///
     /// # Errors
     /// [`ProposeError::StateFull`].
-    pub async fn reserve_parts(&self, bodies: &[Body]) -> Result<Option<Reservation>, ProposeError> {
+    pub async fn reserve_parts(
+        &self,
+        request: Option<RequestId>,
+        bodies: &[Body],
+    ) -> Result<Option<Reservation>, ProposeError> {
         let Some((limit, size)) = tenancy::staged_limit(&self.state(), bodies) else { return Ok(None) };
-        self.reserve(size, limit).await.map(Some)
+        self.reserve(request, size, limit).await
     }
 
-    /// Reserves room for so many bytes, unless the state would become larger than `limit`.
-    pub(crate) async fn reserve(&self, bytes: usize, limit: usize) -> Result<Reservation, ProposeError> {
+    /// Reserves room for so many bytes, unless the state would become larger than `limit`. A repeated request that was
+    /// already executed needs none.
+    pub(crate) async fn reserve(
+        &self,
+        request: Option<RequestId>,
+        bytes: usize,
+        limit: usize,
+    ) -> Result<Option<Reservation>, ProposeError> {
         let try_reserve = || self.inner.room.estimate.lock().reserve(bytes, limit);
         if try_reserve().is_err() {
+            Box::pin(self.wait_until_log_is_applied()).await?;
+            if request.is_some_and(|request| self.state().outcome_of(request).is_some()) {
+                return Ok(None);
+            }
             Box::pin(self.measure()).await;
             try_reserve()?;
         }
-        Ok(Reservation { inner: self.inner.clone(), bytes })
+        Ok(Some(Reservation { inner: self.inner.clone(), bytes }))
+    }
+
+    /// Waits until the state contains every change in the log. One of them can be the first attempt of the caller's request.
+    async fn wait_until_log_is_applied(&self) -> Result<(), ProposeError> {
+        let last = self.inner.raft.metrics().borrow_watched().last_log_index;
+        let waiting = self.inner.raft.wait(Some(PROPOSE_DEADLINE));
+        let applied = waiting.applied_index_at_least(last, "room in the state").await;
+        let reason = "the state is nearly full, and earlier changes are not applied yet";
+        applied.map(drop).map_err(|_| ProposeError::NotAppended { reason: reason.to_owned() })
     }
 
     /// Waits for a measurement of the current state or a later one. Concurrent callers share it.

@@ -412,13 +412,18 @@ async fn a_failed_change_in_parts_leaves_room_for_its_repetition() {
     // The state has room for 96 MiB, so for only one such change.
     let mut bodies: Vec<Body> = (0..480).map(part).collect();
     bodies.push(Body::CatalogReplaced { catalog, parts: 480, from: Revision::default() });
-    let first = node.reserve_parts(&bodies).await.expect("room");
-    let second = node.reserve_parts(&bodies).await;
+    let first = node.reserve_parts(None, &bodies).await.expect("room");
+    let second = node.reserve_parts(None, &bodies).await;
     assert!(matches!(second, Err(ProposeError::StateFull { .. })), "{second:?}");
+
+    let executed = with_request_id(create_org("made"));
+    commit(node, executed.clone()).await;
+    let room = node.reserve_parts(executed.request, &bodies).await;
+    assert!(matches!(room, Ok(None)), "a repetition needs no room: {room:?}");
 
     commit(node, proposal(part(0))).await;
     drop(first);
-    let repeated = node.reserve_parts(&bodies).await.expect("room");
+    let repeated = node.reserve_parts(None, &bodies).await.expect("room");
     drop(repeated);
     assert!(node.state_size() < 64 << 10, "the stored part counts: {} bytes", node.state_size());
 }

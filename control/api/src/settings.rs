@@ -67,7 +67,7 @@ impl Call {
         let (batch, findings) = Box::pin(self.judge_batch(state, batch)).await?;
         let mut bodies =
             batch.into_bodies().map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
-        let _room = self.app.cluster.reserve_parts(&bodies).await?;
+        let _room = self.app.cluster.reserve_parts(Some(request), &bodies).await?;
         let last = bodies.pop().ok_or_else(|| ApiFailure::internal("a batch has no command"))?;
         let mut _staging = None;
         if !bodies.is_empty() {

@@ -115,7 +115,7 @@ impl Backups {
         cause: &Cause,
         request: RequestId,
     ) -> Result<Revision, BackupError> {
-        let reserved = self.inner.cluster.reserve_parts(&bodies).await;
+        let reserved = self.inner.cluster.reserve_parts(Some(request), &bodies).await;
         let _room = reserved.map_err(|error| BackupError::NotReplaced(error.to_string()))?;
         let mut revision = Revision::default();
         for body in bodies {

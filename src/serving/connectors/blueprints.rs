@@ -275,7 +275,7 @@ impl Publisher {
         }
         // Restrictions and withdrawals can make a batch longer than one command.
         let bodies = batch.into_bodies().map_err(|error| error.to_string())?;
-        let _room = self.ctx.cluster.reserve_parts(&bodies).await.map_err(|error| error.to_string())?;
+        let _room = self.ctx.cluster.reserve_parts(None, &bodies).await.map_err(|error| error.to_string())?;
         let reason = match self.source {
             BlueprintSource::Labels => "it sent the labels of its containers",
             BlueprintSource::File | BlueprintSource::Provisioning => "it sent a blueprint",
