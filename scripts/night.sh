@@ -53,7 +53,7 @@ part_with_downloads() {
     last="$(tail -n 1 "$out/$name.log")"
     [[ $status -eq 0 ]] && verdict=true
     [[ $status -eq 2 ]] && verdict=unknown
-    grep -q '^skipped: ' "$out/$name.log" && verdict=skipped
+    [[ $status -eq 0 ]] && grep -q '^skipped: ' "$out/$name.log" && verdict=skipped
     [[ $verdict == true || $verdict == skipped ]] || failed=1
     jq -e . > /dev/null 2>&1 <<< "$last" || last=null
     results+=("{\"part\":\"$name\",\"verdict\":\"$verdict\",\"seconds\":$((SECONDS - began)),\"result\":$last}")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs all tests: those of each crate, and the black-box tests with real processes on loopback addresses.
-# After the build, they run in a network namespace from which no packet can leave (ci/isolated.sh).
+# After the build, they run in a network namespace from which no packet can leave, if it can be created (ci/isolated.sh).
 # The last line is `tests: N passed, N failed, N skipped`; the exit status is 0 only if none failed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -12,15 +12,14 @@ fi
 
 # check_space: says what the run needs, and stops if the disk is too full. README.md states the same figures.
 check_space() {
-    local target="${CARGO_TARGET_DIR:-target}" needed=2 free
-    mkdir -p "$target"
-    if compgen -G "$target/debug/deps/black_box-*.d" > /dev/null; then
-        echo "--- on two cores, the tests take 10 to 25 minutes. Building changed crates can need $needed GB more in $target"
-    else
-        needed=16
-        echo "--- on two cores, the first build takes 25 to 35 minutes, and the tests 10 to 25 more. They need $needed GB in $target"
-    fi
-    free="$(df --output=avail --block-size=1MB "$target" | tail -n 1)"
+    local target="${CARGO_TARGET_DIR:-target}" existing used=0 needed free
+    [[ ! -d $target/debug ]] || used="$(du --summarize --block-size=1GB "$target/debug" | cut -f 1)"
+    needed=$((used > 14 ? 2 : 16 - used))
+    echo "--- on two cores, the first build takes 25 to 35 minutes, and the tests 10 to 25 more. They need up to $needed GB more in $target"
+    # Cargo marks the directory as a cache only if it creates it.
+    existing="$(realpath --canonicalize-missing "$target")"
+    until [[ -d $existing ]]; do existing="$(dirname "$existing")"; done
+    free="$(df --output=avail --block-size=1MB "$existing" | tail -n 1)"
     if [[ $free -lt $((needed * 1000)) ]]; then
         echo "error: $target has only $((free / 1000)).$((free % 1000 / 100)) GB free, but needs $needed GB:" \
             "free some space, or set CARGO_TARGET_DIR to a directory on another disk" >&2

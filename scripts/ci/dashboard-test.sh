@@ -25,6 +25,7 @@ source "$root/scripts/ci/browser-tools.sh"
 isolated=("$root/scripts/ci/isolated.sh") previous=
 for argument in "$@"; do
     [[ $previous != --attach ]] || isolated+=(--join "$(< "$argument/pid")")
+    [[ $argument != --attach=* ]] || isolated+=(--join "$(< "${argument#--attach=}/pid")")
     previous="$argument"
 done
 exec "${isolated[@]}" node "$root/tests/dashboard/support/run.js" --programs "${CARGO_TARGET_DIR:-$root/target}/debug" "$@"
