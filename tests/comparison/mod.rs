@@ -2,6 +2,7 @@
 //!
 //! Each script runs on a direct connection and on the paths of [`paths`]. `night.sh` runs the ignored tests.
 
+mod crashes;
 mod ends;
 mod paths;
 mod play;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, future::join_all, stream};
 
 use self::{
-    paths::{Path, Paths},
+    paths::{Fault, Path, Paths},
     play::{Outcome, Record, Seen, play},
     scripts::Script,
     visitor::Protocol,
@@ -118,37 +119,40 @@ fn short_scripts(seeds: u64) -> Vec<Script> {
     all
 }
 
-/// Runs a dialogue on each path, while visitors and sites receive nothing for a time.
-async fn assert_same_during_outage(paths: &Paths, outage: Duration) {
-    let script = scripts::dialogue(SECOND);
-    let ends = join_all(paths.all.iter().map(Path::connect)).await;
+/// Runs a script on each path, and interrupts the network meanwhile.
+async fn assert_same_during(paths: &Paths, script: &Script, fault: Fault, length: Duration) {
+    let chosen: Vec<&Path> = paths.all.iter().filter(|path| is_possible(path, script)).collect();
     let (visitor, target) = paths.direct.connect().await.expect("a direct connection");
-    let direct = play(&script, visitor, target).await;
-    let dialogues = ends.into_iter().map(|ends| {
+    let direct = play(script, visitor, target).await;
+    let plays = join_all(chosen.iter().map(|path| path.connect())).await.into_iter().map(|ends| {
         let (visitor, target) = ends.expect("a connection");
-        play(&script, visitor, target)
+        play(script, visitor, target)
     });
     let interruption = async {
         tokio::time::sleep(SECOND / 3).await;
-        paths.lose_packets(100);
-        tokio::time::sleep(outage).await;
-        paths.lose_packets(0);
+        paths.set_fault(Some(fault));
+        tokio::time::sleep(length).await;
+        paths.set_fault(None);
     };
-    let (records, ()) = tokio::join!(join_all(dialogues), interruption);
-    let different = paths
-        .all
+    let (records, ()) = tokio::join!(join_all(plays), interruption);
+    let different = chosen
         .iter()
         .zip(&records)
-        .filter(|(path, record)| [record.visitor, record.target] != expected(path, &script, &direct));
+        .filter(|(path, record)| [record.visitor, record.target] != expected(path, script, &direct));
     let differences: Vec<String> = different.map(|(path, record)| format!("{path}: {record:?}")).collect();
-    assert!(differences.is_empty(), "after an outage of {outage:?}:\n{}", differences.join("\n"));
+    assert!(differences.is_empty(), "after {fault:?} for {length:?}:\n{}", differences.join("\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_selection_of_scripts_has_the_same_result_as_on_a_direct_connection() {
-    let Some(paths) = Paths::start().await else { return };
+    let Some(mut paths) = Paths::start().await else { return };
     assert_same(&paths, &cases(&paths, &short_scripts(3), 5), AT_ONCE).await;
-    assert_same_during_outage(&paths, SECOND / 2).await;
+    let dialogue = scripts::dialogue(SECOND);
+    assert_same_during(&paths, &dialogue, Fault::Loss(100), SECOND / 2).await;
+    assert_same_during(&paths, &scripts::with_half_close(dialogue), Fault::UnreachableVisitors, 3 * SECOND)
+        .await;
+    crashes::kill_connector(&mut paths, false).await;
+    crashes::kill_node(&mut paths).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,7 +160,7 @@ async fn a_selection_of_scripts_has_the_same_result_as_on_a_direct_connection() 
 async fn all_scripts_have_the_same_result_on_all_paths() {
     let Some(paths) = Paths::start().await else { return };
     assert_same(&paths, &cases(&paths, &short_scripts(12), 1), AT_ONCE).await;
-    assert_same_during_outage(&paths, 2 * SECOND).await;
+    assert_same_during(&paths, &scripts::dialogue(SECOND), Fault::Loss(100), 5 * SECOND).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -166,11 +170,11 @@ async fn lost_packets_and_old_kernels_change_nothing() {
     // A lost reset is not sent again, so these scripts would depend on chance.
     let mut scripts = short_scripts(12);
     scripts.retain(|script| !script.has_reset_by_target() && !script.has_reset_by_visitor());
-    paths.lose_packets(2);
+    paths.set_fault(Some(Fault::Loss(2)));
     assert_same(&paths, &cases(&paths, &scripts, 2), 2 * AT_ONCE).await;
     paths.disable_tcp_options();
     assert_same(&paths, &cases(&paths, &scripts, 2), 2 * AT_ONCE).await;
-    paths.lose_packets(0);
+    paths.set_fault(None);
     assert_same(&paths, &cases(&paths, &short_scripts(0), 2), AT_ONCE).await;
 }
 
@@ -198,11 +202,17 @@ async fn an_upload_continues_after_a_pause() {
 async fn more_than_four_gibibytes_arrive() {
     let Some(paths) = Paths::start().await else { return };
     let script = &scripts::download(4200 * MIB);
-    let chosen = paths
-        .all
-        .iter()
-        .filter(|path| path.has_no_interface() && matches!(path.protocol(), Protocol::Vpn | Protocol::Http2));
+    let chosen = paths.all.iter().filter(|path| {
+        path.route == paths::NO_INTERFACE && matches!(path.protocol(), Protocol::Vpn | Protocol::Http2)
+    });
     let cases: Vec<Case<'_>> = chosen.map(|path| Case { path, script }).collect();
     assert_eq!(cases.len(), 2);
     assert_same(&paths, &cases, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for a timeout of a minute"]
+async fn visitors_notice_that_a_connector_was_killed() {
+    let Some(mut paths) = Paths::start().await else { return };
+    crashes::kill_connector(&mut paths, true).await;
 }

@@ -25,18 +25,31 @@ const WITH_INTERFACE: usize = 0;
 /// A node that has its own TCP instead.
 const IN_PROCESS: usize = 1;
 /// The route on which both the node and the connector have their own TCP.
-const NO_INTERFACE: &str = "no interface";
+pub(super) const NO_INTERFACE: &str = "no interface";
+/// The route to the same connector through the node with an interface.
+pub(super) const INTERFACE_AT_NODE: &str = "an interface at the node";
+/// The route on which the first node connects to the target itself.
+pub(super) const LOCAL_SITE: &str = "a local site";
 /// The first of the public ports. Each site has one.
 const FIRST_PORT: u16 = 2000;
 const PRIVATE_PORT: u16 = 22;
 /// Time limit for one attempt to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// What happens to the packets that the nodes send.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fault {
+    /// This percentage of those to visitors and sites is lost.
+    Loss(u8),
+    /// A router refuses those to visitors with ICMP.
+    UnreachableVisitors,
+}
+
 /// One way from a visitor to a target.
 #[derive(Clone)]
 pub(super) struct Path {
     /// The site and the node, in words.
-    route: &'static str,
+    pub(super) route: &'static str,
     pub(super) has_newt: bool,
     visitor: Visitor,
     targets: Targets,
@@ -51,10 +64,6 @@ impl fmt::Display for Path {
 impl Path {
     pub(super) fn protocol(&self) -> Protocol {
         self.visitor.protocol
-    }
-
-    pub(super) fn has_no_interface(&self) -> bool {
-        self.route == NO_INTERFACE
     }
 
     /// Returns the ends of the visitor and of the target.
@@ -81,7 +90,7 @@ pub(super) struct Paths {
     pub(super) all: Vec<Path>,
     /// The connection without a cluster.
     pub(super) direct: Path,
-    _sites: Vec<Site>,
+    sites: Vec<Site>,
     pub(super) lab: Lab,
 }
 
@@ -162,10 +171,10 @@ impl Paths {
         for (route, site, node) in [
             ("interfaces at node and connector", "home", WITH_INTERFACE),
             ("an interface at the connector", "home", IN_PROCESS),
-            ("an interface at the node", "container", WITH_INTERFACE),
+            (INTERFACE_AT_NODE, "container", WITH_INTERFACE),
             (NO_INTERFACE, "container", IN_PROCESS),
             ("WireGuard over TLS", "office", IN_PROCESS),
-            ("a local site", "rack", 0),
+            (LOCAL_SITE, "rack", 0),
             ("a relay to a local site", "rack", 2),
             ("Newt", "newt", newt_node),
             ("a relay to Newt", "newt", (newt_node + 1) % 3),
@@ -197,19 +206,30 @@ impl Paths {
             authority,
         };
         let direct = Path { route: "direct", has_newt: false, visitor, targets };
-        Some(Self { all, direct, _sites: sites, lab })
+        Some(Self { all, direct, sites, lab })
     }
 
-    /// Drops this share of the packets to visitors and sites. Nodes still reach each other.
-    pub(super) fn lose_packets(&self, percent: u8) {
-        let chance = if percent < 100 { format!("numgen random mod 100 < {percent}") } else { String::new() };
-        let rule = if percent > 0 { format!("iifname eth0 {chance} drop;") } else { String::new() };
-        let table = format!(
-            "table ip loss; flush table ip loss; table ip loss {{ chain in {{ type filter hook prerouting priority raw; {rule} }}; }}"
-        );
+    /// Replaces the fault of the network. Nodes always reach each other.
+    pub(super) fn set_fault(&self, fault: Option<Fault>) {
         for position in [ROUTER, SITE, SECOND_SITE] {
-            nft(&self.lab.network.plugs[position].network, &table);
+            let rule = match fault {
+                Some(Fault::Loss(100..)) => "iifname eth0 drop;".to_owned(),
+                Some(Fault::Loss(percent)) => format!("iifname eth0 numgen random mod 100 < {percent} drop;"),
+                Some(Fault::UnreachableVisitors) if position == ROUTER => {
+                    "iifname eth0 reject with icmp type host-unreachable;".to_owned()
+                }
+                Some(Fault::UnreachableVisitors) | None => String::new(),
+            };
+            let chain = format!("chain in {{ type filter hook prerouting priority raw; {rule} }}");
+            nft(
+                &self.lab.network.plugs[position].network,
+                &format!("table ip fault; flush table ip fault; table ip fault {{ {chain}; }}"),
+            );
         }
+    }
+
+    pub(super) fn kill_connector_without_interface(&mut self) {
+        self.sites[0].kill_connector();
     }
 
     /// Makes all kernels speak the TCP of 1990.

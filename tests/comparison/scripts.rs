@@ -153,6 +153,15 @@ pub(super) fn dialogue(length: Duration) -> Script {
     Script::new("a dialogue", &visitor, &target)
 }
 
+/// Replaces the end of a [`dialogue`]: the visitor finishes first, and the target then responds.
+pub(super) fn with_half_close(mut dialogue: Script) -> Script {
+    dialogue.visitor.retain(|step| !matches!(step, EndRequest | Drain));
+    dialogue.visitor.extend([Finish, Drain]);
+    dialogue.target.retain(|step| !matches!(step, Finish));
+    dialogue.target.extend([Drain, Send(KIB), Finish]);
+    dialogue
+}
+
 /// Turns of random sizes with pauses, and one of the endings.
 pub(super) fn random(seed: u64) -> Script {
     let mut random = StdRng::seed_from_u64(seed);

@@ -28,6 +28,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const DELIVERY_PAUSE_MIN: Duration = Duration::from_millis(1);
 /// How long one side can delay the bytes that were received before the other side failed. The reset follows anyway.
 const LINGER: Duration = Duration::from_secs(30);
+/// The same if these bytes can be complete. The edge no longer knows such a connection, so its limits don't apply.
+const LINGER_IF_COMPLETE: Duration = Duration::from_secs(3600);
 /// Time until the next check if nothing is to be checked.
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -36,6 +38,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 pub struct CarryLimits<'a> {
     /// How long the connection can be without progress in both directions.
     pub idle: Option<Duration>,
+    /// How long one side can read nothing while bytes wait for it.
+    pub blocked: Option<Duration>,
     /// Where it is counted while one side does not read.
     pub stalls: Option<StallAccount<'a>>,
 }
@@ -46,7 +50,7 @@ pub enum End {
     /// Both sides have ended it, and have received every byte.
     #[error("the connection has ended")]
     Complete,
-    /// It was without progress for [`CarryLimits::idle`].
+    /// It was without progress for [`CarryLimits::idle`] or [`CarryLimits::blocked`].
     #[error("the connection was idle for too long")]
     Idle,
     /// One side did not read, and there are too many such connections.
@@ -73,7 +77,8 @@ pub struct Carried {
 /// both streams afterwards.
 ///
 /// Each direction ends separately. If a stream fails, the other one first gets the bytes that were received, such as the
-/// response of a server that rejects an upload, and is then reset. Both are also reset at a limit, and if the future is dropped.
+/// response of a server that rejects an upload, and is then reset. Both are also reset at a limit, if the future is dropped, and
+/// if the process is killed.
 pub async fn carry(near: &mut dyn ByteStream, far: &mut dyn ByteStream, limits: CarryLimits<'_>) -> Carried {
     let now = Instant::now();
     let mut transfer = Transfer {
@@ -122,6 +127,7 @@ struct Side<'a> {
 
 impl<'a> Side<'a> {
     fn new(stream: &'a mut dyn ByteStream) -> Self {
+        stream.reset_at_crash();
         Self {
             stream,
             input: Input::Open,
@@ -328,8 +334,12 @@ impl Transfer<'_> {
     /// Checks the streams and the limits. Returns the end if the connection has one.
     fn check(&mut self, now: Instant) -> Option<End> {
         // A slow reader makes progress long before the kernel accepts the next write.
-        if self.near.check() | self.far.check() {
-            self.moved_at = now;
+        let receipts = [self.far.check(), self.near.check()];
+        for (sender, has_receipt) in [&mut self.near, &mut self.far].into_iter().zip(receipts) {
+            if has_receipt {
+                self.moved_at = now;
+                sender.blocked_since = sender.blocked_since.map(|_| now);
+            }
         }
         let without_progress = now - self.moved_at;
         let mut has_failed = false;
@@ -344,7 +354,7 @@ impl Transfer<'_> {
                 break;
             }
             let can_be_complete = error.kind() == io::ErrorKind::BrokenPipe && !is_refused;
-            has_failed |= !can_be_complete && without_progress >= LINGER;
+            has_failed |= without_progress >= if can_be_complete { LINGER_IF_COMPLETE } else { LINGER };
         }
         if has_failed {
             return self.first_failure();
@@ -358,6 +368,9 @@ impl Transfer<'_> {
         }
         let blocked_since = self.near.blocked_since.into_iter().chain(self.far.blocked_since).min();
         let waited = blocked_since.map_or(Duration::ZERO, |since| now - since);
+        if self.limits.blocked.is_some_and(|limit| waited >= limit) {
+            return Some(End::Idle);
+        }
         let is_admitted = self.limits.stalls.is_none_or(|account| account.update(&mut self.stall, waited));
         (!is_admitted).then_some(End::Stalled)
     }

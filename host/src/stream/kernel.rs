@@ -4,7 +4,7 @@ use std::{
     io,
     os::fd::AsRawFd as _,
     pin::Pin,
-    sync::atomic::{AtomicI32, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -19,6 +19,9 @@ use super::ByteStream;
 /// Number of probes of a closed window that can be lost in a row. The kernel sends one every two minutes at least.
 const LOST_PROBES_MAX: u8 = 2;
 
+/// The state `TCP_CLOSE` in `tcp_info`.
+const CLOSED: u8 = 7;
+
 /// A TCP connection of the kernel that remembers its error.
 ///
 /// The kernel reports a reset only to the first call. If that is a write, a later read would return an orderly end.
@@ -27,6 +30,8 @@ pub struct KernelStream {
     socket: TcpStream,
     /// The number of the first error, or 0.
     error: AtomicI32,
+    /// Whether closing the socket resets it only because its direction has not ended yet.
+    resets_at_crash: AtomicBool,
     response_timeout: Option<Duration>,
 }
 
@@ -34,7 +39,12 @@ impl KernelStream {
     /// Wraps a connected socket.
     #[must_use]
     pub fn new(socket: TcpStream) -> Self {
-        Self { socket, error: AtomicI32::new(0), response_timeout: None }
+        Self {
+            socket,
+            error: AtomicI32::new(0),
+            resets_at_crash: AtomicBool::new(false),
+            response_timeout: None,
+        }
     }
 
     /// Lets [`ByteStream::undelivered`] fail if the peer has not responded for this time. `TCP_USER_TIMEOUT` can't be used for
@@ -81,11 +91,21 @@ impl ByteStream for KernelStream {
     fn reset(&self) {
         // This fails only for a socket that is not open.
         let _ = self.socket.set_zero_linger();
+        self.resets_at_crash.store(false, Relaxed);
+    }
+
+    fn reset_at_crash(&self) {
+        if !self.resets_at_crash.swap(true, Relaxed) {
+            let _ = self.socket.set_zero_linger();
+        }
     }
 
     fn undelivered(&self) -> io::Result<usize> {
         self.check_error()?;
-        self.remember(self.socket.take_error()?.map_or(Ok(()), Err))?;
+        // An open connection has only soft errors, such as an unreachable host, from which it can recover (RFC 9293 §3.9.2.2).
+        if tcp_info(&self.socket)?.tcpi_state == CLOSED {
+            self.remember(self.socket.take_error()?.map_or(Ok(()), Err))?;
+        }
         let bytes = unacknowledged(&self.socket)?;
         if bytes > 0 && self.response_timeout.is_some_and(|timeout| self.is_unresponsive(timeout)) {
             return Err(io::ErrorKind::TimedOut.into());
@@ -139,7 +159,12 @@ impl AsyncWrite for KernelStream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_shutdown(cx)
+        let this = self.get_mut();
+        ready!(Pin::new(&mut this.socket).poll_shutdown(cx))?;
+        if this.resets_at_crash.swap(false, Relaxed) {
+            socket2::SockRef::from(&this.socket).set_linger(None)?;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

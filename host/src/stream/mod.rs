@@ -25,6 +25,9 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {
     /// Resets the connection, at the latest when it is dropped. The peer does not get the undelivered bytes.
     fn reset(&self);
 
+    /// Resets the connection if this process ends before it has ended its direction. The kernel would send an orderly end.
+    fn reset_at_crash(&self);
+
     /// Returns the number of written bytes that a reset would discard. The end of the stream counts as one byte.
     ///
     /// # Errors
@@ -37,6 +40,10 @@ impl<S: ByteStream + ?Sized> ByteStream for Box<S> {
         (**self).reset();
     }
 
+    fn reset_at_crash(&self) {
+        (**self).reset_at_crash();
+    }
+
     fn undelivered(&self) -> io::Result<usize> {
         (**self).undelivered()
     }
@@ -45,6 +52,10 @@ impl<S: ByteStream + ?Sized> ByteStream for Box<S> {
 impl<S: ByteStream + ?Sized> ByteStream for &mut S {
     fn reset(&self) {
         (**self).reset();
+    }
+
+    fn reset_at_crash(&self) {
+        (**self).reset_at_crash();
     }
 
     fn undelivered(&self) -> io::Result<usize> {
@@ -57,6 +68,10 @@ impl<S: ByteStream> ByteStream for client::TlsStream<S> {
         self.get_ref().0.reset();
     }
 
+    fn reset_at_crash(&self) {
+        self.get_ref().0.reset_at_crash();
+    }
+
     fn undelivered(&self) -> io::Result<usize> {
         self.get_ref().0.undelivered()
     }
@@ -67,6 +82,10 @@ impl<S: ByteStream> ByteStream for server::TlsStream<S> {
         self.get_ref().0.reset();
     }
 
+    fn reset_at_crash(&self) {
+        self.get_ref().0.reset_at_crash();
+    }
+
     fn undelivered(&self) -> io::Result<usize> {
         self.get_ref().0.undelivered()
     }
@@ -75,6 +94,8 @@ impl<S: ByteStream> ByteStream for server::TlsStream<S> {
 /// For tests. A pipe in memory delivers at once, and has no reset.
 impl ByteStream for DuplexStream {
     fn reset(&self) {}
+
+    fn reset_at_crash(&self) {}
 
     fn undelivered(&self) -> io::Result<usize> {
         Ok(0)

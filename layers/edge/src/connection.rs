@@ -243,6 +243,13 @@ impl<T> ClientStream<T> {
         self
     }
 
+    /// Without a length, the end of the connection is the end of an HTTP/1.0 response. Thus a crash must not cause one.
+    fn protect_http10(&self) {
+        if self.activity.has_http10.load(Relaxed) {
+            (self.transport)(&self.io).reset_at_crash();
+        }
+    }
+
     /// Returns whether the host of the client has stopped acknowledging.
     pub(crate) fn is_unresponsive(&self) -> bool {
         (self.transport)(&self.io).is_unresponsive(RESPONSE_WAIT)
@@ -252,6 +259,10 @@ impl<T> ClientStream<T> {
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for ClientStream<T> {
     fn reset(&self) {
         (self.transport)(&self.io).reset();
+    }
+
+    fn reset_at_crash(&self) {
+        (self.transport)(&self.io).reset_at_crash();
     }
 
     fn undelivered(&self) -> io::Result<usize> {
@@ -322,6 +333,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for ClientStream<T> {
 
 impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.protect_http10();
         let written = Pin::new(&mut self.io).poll_write(cx, buf);
         self.activity.wrote(written)
     }
@@ -358,6 +370,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.protect_http10();
         let written = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
         self.activity.wrote(written)
     }

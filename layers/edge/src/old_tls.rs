@@ -37,6 +37,10 @@ impl<S: ByteStream> ByteStream for FirstBytes<S> {
         self.inner.reset();
     }
 
+    fn reset_at_crash(&self) {
+        self.inner.reset_at_crash();
+    }
+
     fn undelivered(&self) -> io::Result<usize> {
         self.inner.undelivered()
     }

@@ -396,7 +396,7 @@ async fn run<C: Future<Output = hyper::Result<()>>>(
                 stopping = true;
                 shut_down(connection.as_mut());
             }
-            Event::Close => return,
+            Event::Close => return activity.note_failure(),
             Event::Timer => {}
         }
     }

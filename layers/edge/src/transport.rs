@@ -69,6 +69,10 @@ impl ByteStream for Transport {
         self.stream().reset();
     }
 
+    fn reset_at_crash(&self) {
+        self.stream().reset_at_crash();
+    }
+
     fn undelivered(&self) -> io::Result<usize> {
         self.stream().undelivered()
     }

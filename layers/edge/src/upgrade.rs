@@ -22,13 +22,15 @@ pub(crate) fn join(
     permit: Arc<Permit>,
 ) {
     let (close, stalls) = (context.close.clone(), Arc::clone(&context.stalls));
+    // A silent WebSocket needs almost no memory, and can stay.
+    let blocked = Some(context.limits.stream_timeout);
     let held = (permit, Arc::clone(&lease.upstream), lease.pool.begin());
     context.background.spawn(async move {
         let _held = held;
         let (client, Some(mut target)) = tokio::join!(client, lease.into_upgraded()) else { return };
         let Some(client) = client.ok().and_then(into_stream) else { return target.reset() };
         let mut client = CountedStream { inner: client, trace: &open.trace };
-        let limits = CarryLimits { idle: None, stalls: Some(open.stall_account(&stalls)) };
+        let limits = CarryLimits { idle: None, blocked, stalls: Some(open.stall_account(&stalls)) };
         tokio::select! {
             carried = carry(&mut client, &mut target, limits) => match carried.end {
                 End::Complete => {}

@@ -4,13 +4,15 @@ use std::{
     io,
     pin::Pin,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use pangolin_host::stream::{ByteStream, KernelStream};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::UdpSocket,
+    net::{TcpStream, UdpSocket},
 };
 
 use crate::{
@@ -19,6 +21,26 @@ use crate::{
     stack::{FlowStream, UdpFlow},
     wireguard::OpenPort,
 };
+
+/// A connection fails if the other end of the tunnel acknowledges nothing for this time. One that only does not read still acknowledges.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Idle time before the first keepalive. With the further ones, an idle connection also fails after [`TIMEOUT`].
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(25);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const KEEPALIVE_RETRIES: u32 = 7;
+/// Most bytes that wait in the kernel for their first transmission. Without a limit, a stalled download occupies megabytes.
+const UNSENT_MAX: u32 = 256 << 10;
+
+/// Prepares a socket of the kernel in a tunnel. If the program at the other end is killed, nothing else would end the connection.
+pub(crate) fn with_timers(stream: TcpStream) -> KernelStream {
+    let socket = SockRef::from(&stream);
+    // A failure costs only time.
+    let _ = socket.set_tcp_nodelay(true);
+    let _ = socket.set_tcp_notsent_lowat(UNSENT_MAX);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_INTERVAL);
+    let _ = socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_RETRIES));
+    KernelStream::new(stream).with_response_timeout(TIMEOUT)
+}
 
 /// Selects the congestion control BBR, if the kernel has it. The usual CUBIC is slow if packets are lost, and fills the queues
 /// of routers otherwise. Accepted connections inherit the choice.
@@ -51,6 +73,12 @@ impl ByteStream for TunnelStream {
         match &self.0 {
             Backend::Kernel(stream) => stream.reset(),
             Backend::Stack(stream) => stream.reset(),
+        }
+    }
+
+    fn reset_at_crash(&self) {
+        if let Backend::Kernel(stream) = &self.0 {
+            stream.reset_at_crash();
         }
     }
 

@@ -21,7 +21,7 @@ async fn connection() -> (TcpStream, KernelStream) {
 async fn carried(idle: Option<Duration>) -> (TcpStream, TcpStream, JoinHandle<Carried>) {
     let (client, mut near) = connection().await;
     let (target, mut far) = connection().await;
-    let limits = CarryLimits { idle, stalls: None };
+    let limits = CarryLimits { idle, ..CarryLimits::default() };
     (client, target, tokio::spawn(async move { carry(&mut near, &mut far, limits).await }))
 }
 
@@ -132,8 +132,9 @@ async fn only_so_many_readers_can_pause() {
     let download = async |pause| {
         let ((mut client, mut near), (mut far, mut target)) = (duplex(64), duplex(64));
         let stalls = Some(limiter.account(ResourceId(1), [192, 0, 2, 1].into()));
-        let carrying =
-            async move { carry(&mut near, &mut far, CarryLimits { idle: None, stalls }).await.end };
+        let carrying = async move {
+            carry(&mut near, &mut far, CarryLimits { stalls, ..CarryLimits::default() }).await.end
+        };
         let sending = async move { target.write_all(&[7; 1000]).await };
         let reading = async move {
             sleep(pause).await;
@@ -149,4 +150,16 @@ async fn only_so_many_readers_can_pause() {
     paused.sort_unstable();
     assert_eq!((paused, third), ([(false, true), (true, false)], (false, true)));
     assert_eq!(limiter.stalled(), 0);
+}
+
+#[tokio::test]
+async fn a_side_can_be_silent_for_longer_than_it_can_stop_reading() {
+    let limit = Duration::from_millis(100);
+    let ((_client, mut near), (mut target, mut far)) = (connection().await, connection().await);
+    let limits = CarryLimits { blocked: Some(limit), ..CarryLimits::default() };
+    let carrying = tokio::spawn(async move { carry(&mut near, &mut far, limits).await.end });
+    sleep(3 * limit).await;
+    assert!(!carrying.is_finished());
+    while target.write_all(&[0; 1 << 16]).await.is_ok() {}
+    assert!(matches!(carrying.await.expect("no panic"), End::Idle));
 }

@@ -113,15 +113,12 @@ async fn accept(
             Ok((stream, peer)) => {
                 listen::prepare(&stream);
                 let port = context.snapshot.load().ports.get(&kind).cloned();
-                if descriptors::admit(&stream).is_err() {
-                    // An orderly end would look like an empty response.
-                    let _ = stream.set_zero_linger();
-                    bump(&context.counters.refused_connections);
-                    continue;
-                }
+                let port = port.filter(|_| descriptors::admit(&stream).is_ok());
                 let client = port.and_then(|port| PortClient::admit(context, port, peer, None));
                 let Some((client, permit)) = client.and_then(|client| client.with_permit(context, peer.ip()))
                 else {
+                    // An orderly end would look like an empty response.
+                    let _ = stream.set_zero_linger();
                     bump(&context.counters.refused_connections);
                     continue;
                 };

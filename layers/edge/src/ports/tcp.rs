@@ -80,7 +80,8 @@ async fn proxy_to_end(context: &EdgeContext, client: &PortClient, stream: &mut T
     let mut far = PrefixedStream::new(greeting, io);
     let stalls = Some(context.stalls.account(port.route.resource, peer.ip()));
     let Carried { end, has_response } =
-        carry(&mut near, &mut far, CarryLimits { idle: Some(port.idle_timeout()), stalls }).await;
+        carry(&mut near, &mut far, CarryLimits { idle: Some(port.idle_timeout()), blocked: None, stalls })
+            .await;
     if !matches!(end, End::Complete) {
         tracing::debug!(%peer, target_id = %pool.target.id, %end, "a connection was reset");
     }

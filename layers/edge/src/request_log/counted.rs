@@ -22,6 +22,10 @@ impl<S: ByteStream> ByteStream for CountedStream<'_, S> {
         self.inner.reset();
     }
 
+    fn reset_at_crash(&self) {
+        self.inner.reset_at_crash();
+    }
+
     fn undelivered(&self) -> io::Result<usize> {
         self.inner.undelivered()
     }

@@ -168,7 +168,7 @@ pub(crate) async fn pass(
     let connected = connecting.await;
     match connected {
         Ok(socket) => {
-            let limits = CarryLimits { idle: Some(context.limits.stream_timeout), stalls: None };
+            let limits = CarryLimits { idle: Some(context.limits.stream_timeout), ..CarryLimits::default() };
             carry(&mut stream, &mut KernelStream::new(socket), limits).await;
         }
         Err(error) => {

@@ -17,7 +17,7 @@ use crate::{
     error::DialError,
     packet::UDP_OVERHEAD,
     stack::Stack,
-    stream::{TunnelDatagrams, TunnelStream, prefer_bbr},
+    stream::{TunnelDatagrams, TunnelStream, prefer_bbr, with_timers},
     wireguard::PacketFilter,
 };
 
@@ -123,9 +123,8 @@ async fn connect(interface: &str, remote: SocketAddrV4) -> io::Result<KernelStre
     let socket = TcpSocket::new_v4()?;
     descriptors::admit(&socket)?;
     socket.bind_device(Some(interface.as_bytes()))?;
-    socket.set_nodelay(true)?;
     prefer_bbr(&socket);
-    socket.connect(SocketAddr::V4(remote)).await.map(KernelStream::new)
+    socket.connect(SocketAddr::V4(remote)).await.map(with_timers)
 }
 
 fn connect_udp(interface: &str, remote: SocketAddrV4) -> io::Result<UdpSocket> {

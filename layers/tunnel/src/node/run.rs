@@ -34,6 +34,9 @@ const COUNTER_TIME_SHARE: u32 = 50;
 const INTERFACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval for testing whether the host drops the packets of the tunnel network.
 const NETWORK_TEST_INTERVAL: Duration = Duration::from_secs(2);
+/// Number of consecutive failures of that test after which the node selects another backend. A firewall can drop everything
+/// while its rules are loaded.
+const NETWORK_FAILURES_MAX: u32 = 3;
 /// How long the shortage in a probe counts. Probes of the full size don't contain it.
 const SHORTAGE_LIFETIME: Duration = Duration::from_secs(5);
 /// Pause after an error of the probe socket, so that a permanent error does not cause a busy loop.
@@ -203,10 +206,12 @@ impl TunnelLayer {
         if matches!(self.0.node_network, NodeNetwork::Interface { .. })
             && let Ok(test) = NetworkTest::open(self.0.address).await
         {
+            let mut failures = 0;
             loop {
                 let is_dropped = test.is_dropped().await;
                 self.0.state.lock().is_network_dropped = is_dropped;
-                if is_dropped && self.0.is_automatic {
+                failures = if is_dropped { NETWORK_FAILURES_MAX.min(failures + 1) } else { 0 };
+                if failures == NETWORK_FAILURES_MAX && self.0.is_automatic {
                     self.0.needs_other_backend.cancel();
                 }
                 tokio::time::sleep_until(clock::next_beat(NETWORK_TEST_INTERVAL).into()).await;

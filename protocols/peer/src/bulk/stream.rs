@@ -81,6 +81,9 @@ impl ByteStream for PeerStream {
     /// Dropping the stream resets it.
     fn reset(&self) {}
 
+    /// The other node does not take the end of the connection for the end of a stream.
+    fn reset_at_crash(&self) {}
+
     /// The reset follows the flushed bytes, so it discards none.
     fn undelivered(&self) -> io::Result<usize> {
         // The other node also drops the stream after an orderly end. Only a read shows which one it was.

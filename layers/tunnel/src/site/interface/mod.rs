@@ -15,10 +15,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_host::stream::KernelStream;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::{
-    net::{TcpListener, TcpStream, UdpSocket},
+    net::{TcpListener, UdpSocket},
     sync::{mpsc, watch},
     task::{AbortHandle, JoinSet},
     time::{MissedTickBehavior, interval},
@@ -33,7 +32,7 @@ use crate::{
     datagram,
     error::TunnelError,
     probe::PROBE_PORT,
-    stream::{TunnelDatagrams, TunnelStream},
+    stream::{TunnelDatagrams, TunnelStream, with_timers},
     wireguard::tun::{FromTun, ToTun, open_interface},
 };
 
@@ -45,14 +44,6 @@ const PROBE_QUEUE: usize = 1024;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause after a socket error, so that a permanent error does not cause a busy loop.
 const ERROR_PAUSE: Duration = Duration::from_millis(200);
-/// A connection fails if the node acknowledges nothing for this time. A node that only does not read still acknowledges.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// Idle time before the first keepalive. With the further ones, an idle connection also fails after [`TIMEOUT`].
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(25);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-const KEEPALIVE_RETRIES: u32 = 7;
-/// Most bytes that wait in the kernel for their first transmission. Without a limit, a stalled download occupies megabytes.
-const UNSENT_MAX: u32 = 256 << 10;
 /// Receive buffer of a UDP port, which all its sessions share. The default holds only one of the longest datagrams.
 const RECEIVE_BUFFER: usize = 4 << 20;
 
@@ -171,9 +162,7 @@ impl Interface {
         loop {
             match listener.accept().await {
                 Ok((stream, from)) => {
-                    set_socket_options(&stream);
-                    let stream = KernelStream::new(stream).with_response_timeout(TIMEOUT);
-                    let kind = FlowKind::Tcp(TunnelStream::kernel(stream));
+                    let kind = FlowKind::Tcp(TunnelStream::kernel(with_timers(stream)));
                     if self.0.accepted.send(SiteFlow { from, port, kind }).await.is_err() {
                         return;
                     }
@@ -263,17 +252,6 @@ fn close_unwanted(open: &mut BTreeMap<u16, AbortHandle>, wanted: &BTreeSet<u16>)
         }
         keep
     });
-}
-
-/// The same options as in the in-process stack: small messages are sent immediately, and failed connections are
-/// detected.
-fn set_socket_options(stream: &TcpStream) {
-    let socket = SockRef::from(stream);
-    // A failure costs only time.
-    let _ = socket.set_tcp_nodelay(true);
-    let _ = socket.set_tcp_notsent_lowat(UNSENT_MAX);
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_INTERVAL);
-    let _ = socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_RETRIES));
 }
 
 async fn pause(what: &str, error: &io::Error) {
