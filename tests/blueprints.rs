@@ -9,6 +9,7 @@ use std::{
 
 use pangolin_chaos::{
     cluster::Cluster,
+    host::NO_NAME_SERVERS,
     process::Process,
     site::{ORG, Site},
 };
@@ -159,6 +160,7 @@ impl Lab {
         let mut command = Command::new(&cluster.programs.connector);
         command
             .args(["--id", &known.newt_id, "--endpoint", &endpoints.join(",")])
+            .envs([NO_NAME_SERVERS])
             .envs(settings.iter().copied());
         command.arg("--server-name").arg(format!("control.{}", cluster.options.zone));
         command

@@ -295,7 +295,8 @@ fn a_plain_connector_is_moved_when_udp_to_its_node_is_dropped_but_not_when_it_is
         let options = Options::for_test().expect("addresses and ports");
         let cluster = Cluster::start(options).await.expect("a cluster of three nodes");
         Site::create_org(&cluster).await.expect("an organisation and a domain");
-        let site = Site::publish_on(&cluster, "lab", "hello", &Connector::Plain, Host::default()).await;
+        let site =
+            Site::publish_on(&cluster, "lab", "hello", &Connector::Plain, Host::without_name_servers()).await;
         check_moves(network, &cluster, &site.expect("a site")).await;
     });
 }

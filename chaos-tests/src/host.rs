@@ -100,7 +100,17 @@ pub struct Host {
     pub environment: Vec<(OsString, OsString)>,
 }
 
+/// A variable with which the C library asks no name server. A connector looks up its control host, which tests don't need, and the
+/// question would leave this host.
+pub const NO_NAME_SERVERS: (&str, &str) = ("RES_OPTIONS", "attempts:0");
+
 impl Host {
+    /// Returns this host with [`NO_NAME_SERVERS`].
+    #[must_use]
+    pub fn without_name_servers() -> Self {
+        Self { network: None, environment: vec![(NO_NAME_SERVERS.0.into(), NO_NAME_SERVERS.1.into())] }
+    }
+
     /// Configures a program to run on this host.
     pub fn configure(&self, command: &mut Command) {
         if let Some(network) = &self.network {

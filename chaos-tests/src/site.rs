@@ -56,12 +56,14 @@ impl Site {
         Ok(())
     }
 
-    /// Creates the site `name` with one backend, which is published as `LABEL.ZONE`, and starts both programs.
+    /// Creates the site `name` with one backend, which is published as `LABEL.ZONE`, and starts both programs. They
+    /// ask no name server.
     ///
     /// # Errors
     /// The API returns an error, or a program does not start.
     pub async fn publish(cluster: &Cluster, name: &str, label: &str, tunnels: Option<usize>) -> Result<Self> {
-        Self::publish_on(cluster, name, label, &Connector::Pangolin(tunnels), Host::default()).await
+        Self::publish_on(cluster, name, label, &Connector::Pangolin(tunnels), Host::without_name_servers())
+            .await
     }
 
     /// Does the same as [`Self::publish`] with another connector, and runs both programs on another host.

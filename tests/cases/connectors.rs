@@ -9,6 +9,7 @@ use std::{
 
 use pangolin_chaos::{
     cluster::{COMMAND_TIMEOUT, Cluster},
+    host::NO_NAME_SERVERS,
     prober::{Prober, probe},
     process::{Output, Process, run},
     shim::Library,
@@ -54,7 +55,7 @@ impl Setup {
     /// Returns the command of a connector whose status and key are in files with this name.
     fn command(&self, name: &str) -> Command {
         let mut command = Command::new(&self.cluster.programs.connector);
-        command.args(&self.arguments);
+        command.args(&self.arguments).envs([NO_NAME_SERVERS]);
         command.arg("--status-file").arg(self.file(&format!("{name}.json")));
         command.arg("--key-file").arg(self.file(&format!("{name}.key")));
         command

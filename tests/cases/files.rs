@@ -4,6 +4,7 @@ use std::{path::PathBuf, process::Command};
 
 use pangolin_chaos::{
     cluster::COMMAND_TIMEOUT,
+    host::NO_NAME_SERVERS,
     https::Https,
     process::{Output, run},
     programs::Programs,
@@ -113,7 +114,7 @@ async fn the_file_of_a_newt_can_come_from_windows() {
     let text = format!("{{\"id\": \"a\", \"secret\": \"b\", \"endpoint\": \"https://{endpoint}\"}}");
     std::fs::write(&file, format!("\u{feff}{text}\r\n")).expect("written");
     let mut command = Command::new(&cluster.programs.connector);
-    command.arg("--config-file").arg(&file).arg("--ca-file").arg(&authority);
+    command.arg("--config-file").arg(&file).arg("--ca-file").arg(&authority).envs([NO_NAME_SERVERS]);
     command.args(["--server-name", &format!("control.{}", cluster.options.zone), "doctor"]);
     let output = run(command, "", COMMAND_TIMEOUT).expect("it runs and ends");
     assert!(output.stdout.contains("the id or the secret is incorrect"), "{output:?}");

@@ -10,6 +10,7 @@ use std::{
 
 use pangolin_chaos::{
     cluster::{COMMAND_TIMEOUT, Cluster},
+    host::NO_NAME_SERVERS,
     prober::probe,
     process::{Output, Process, run},
     site::{ORG, Site},
@@ -35,7 +36,7 @@ impl SiteHost {
     /// Returns the command of the connector without the environment of the test.
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        command.args(arguments).env_clear().env("HOME", self.home.path());
+        command.args(arguments).env_clear().env("HOME", self.home.path()).envs([NO_NAME_SERVERS]);
         command
     }
 

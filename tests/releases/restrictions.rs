@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use pangolin_chaos::process::Process;
+use pangolin_chaos::{host::NO_NAME_SERVERS, process::Process};
 use serde_json::Value;
 
 use super::{credentials, finish_upgrade, hosts, release, unpack};
@@ -53,6 +53,7 @@ async fn a_site_cannot_open_what_an_operator_has_restricted_in_an_earlier_releas
     }
     connector
         .current_dir(cluster.dir())
+        .envs([NO_NAME_SERVERS])
         .arg("--endpoint")
         .arg(format!("https://{}", cluster.nodes[0].https()));
     connector.args(["--server-name", "control.demo.test", "--ca-file", "chain.pem"]);

@@ -11,6 +11,8 @@ use super::{applications, upstream::Upstream};
 use crate::{
     backend,
     cluster::{Cluster, START_TIMEOUT},
+    connector::Connector,
+    host::Host,
     site::{ORG, Site},
 };
 
@@ -47,7 +49,9 @@ pub(super) async fn create(cluster: &Cluster, client: &Client, tasks: &mut JoinS
     }
     let mut sites = Vec::new();
     for (name, application) in SITES {
-        sites.push(Site::publish(cluster, name, application, None).await?);
+        sites.push(
+            Site::publish_on(cluster, name, application, &Connector::Pangolin(None), Host::default()).await?,
+        );
     }
     for site in &mut sites {
         site.wait_for_tunnels(cluster, START_TIMEOUT).await?;

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     cluster::{Backend, Cluster, Options, START_TIMEOUT, Timing},
+    connector::Connector,
     host::Host,
     https::Https,
     ports::{Ports, demo_addresses, own_addresses},
@@ -102,7 +103,9 @@ impl DemoCluster {
 
         steps.begin("creating a site with a connector and a backend through the API");
         Site::create_org(&cluster).await?;
-        let mut site = Site::publish(&cluster, "lab", "hello", Some(TUNNELS)).await?;
+        let mut site =
+            Site::publish_on(&cluster, "lab", "hello", &Connector::Pangolin(Some(TUNNELS)), Host::default())
+                .await?;
         site.wait_for_tunnels(&cluster, START_TIMEOUT).await?;
 
         steps.begin(&format!("waiting until every node serves {}", site.host));
