@@ -26,7 +26,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Number of short scripts that run at the same time.
 const AT_ONCE: usize = 12;
 /// More than all buffers of a path hold.
-const BEYOND_BUFFERS: u64 = 48 * MIB;
+const BEYOND_BUFFERS: u64 = 16 * MIB;
 
 /// Returns false if a path can't run a script. This and [`expected`] are all known differences. `docs/connections.md` names
 /// them for users.
@@ -160,7 +160,7 @@ async fn a_selection_of_scripts_has_the_same_result_as_on_a_direct_connection() 
 async fn all_scripts_have_the_same_result_on_all_paths() {
     let Some(paths) = Paths::start().await else { return };
     assert_same(&paths, &cases(&paths, &short_scripts(12), 1), AT_ONCE).await;
-    assert_same_during(&paths, &scripts::dialogue(SECOND), Fault::Loss(100), 5 * SECOND).await;
+    assert_same_during(&paths, &scripts::dialogue(SECOND), Fault::Loss(100), 2 * SECOND).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,7 +16,7 @@ use super::{
     visitor::{Protocol, Visitor},
 };
 use crate::{
-    hosts::TIMEOUT,
+    hosts::{TIMEOUT, wait_for},
     vpn::lab::{Lab, ROUTER, SECOND_SITE, SITE, nft, until},
 };
 
@@ -33,6 +33,8 @@ pub(super) const LOCAL_SITE: &str = "a local site";
 /// The first of the public ports. Each site has one.
 const FIRST_PORT: u16 = 2000;
 const PRIVATE_PORT: u16 = 22;
+/// After this time, the leader no longer moves a working tunnel.
+const MOVES_WITHIN: Duration = Duration::from_secs(65);
 /// Time limit for one attempt to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -127,6 +129,20 @@ fn private_address(lab: &Lab, site: &str, node: usize) -> SocketAddr {
     (Ipv4Addr::new(100, 88, 64 * node as u8, any.octets()[3]), PRIVATE_PORT).into()
 }
 
+/// Returns the node that keeps the only tunnel of a site. The leader first moves it away from the control socket, which ends
+/// its connections.
+async fn final_home(cluster: &Cluster, site: &Site) -> usize {
+    let last_move = Instant::now() + MOVES_WITHIN;
+    wait_for("a tunnel and a control socket on different nodes", || async {
+        let status = cluster.status().await.ok()?;
+        let found = status.sites.iter().find(|found| found.site_id == site.id)?;
+        let home = found.home?;
+        (found.tunnels == [home] && (found.socket? != home || Instant::now() > last_move))
+            .then(|| cluster.position(&status, home).expect("a node"))
+    })
+    .await
+}
+
 impl Paths {
     /// Returns none if this machine can't run the test.
     pub(super) async fn start() -> Option<Self> {
@@ -144,6 +160,7 @@ impl Paths {
             ("container", &Connector::Restricted, SITE),
             ("office", &Connector::Pangolin(None), SECOND_SITE),
             ("newt", &newt, SITE),
+            ("branch", &Connector::Pangolin(Some(1)), SITE),
         ] {
             let host = Host { network: Some(network(position)), ..Host::default() };
             let label = format!("{name}-sample");
@@ -153,18 +170,23 @@ impl Paths {
         lab.ctl("site local rack --node n1");
 
         let targets = Targets::default();
-        let hosts =
-            [("home", SITE), ("container", SITE), ("office", SECOND_SITE), ("newt", SITE), ("rack", 0)];
+        let hosts = [
+            ("home", SITE),
+            ("container", SITE),
+            ("office", SECOND_SITE),
+            ("newt", SITE),
+            ("branch", SITE),
+            ("rack", 0),
+        ];
         for ((site, position), public_port) in hosts.into_iter().zip(FIRST_PORT..) {
             publish(&lab, site, targets.listen(&network(position)), public_port);
         }
         lab.add_profile("laptop");
-        let mut newt_node = 0;
         for site in &mut sites {
-            let status = site.wait_for_tunnels(&lab.cluster, TIMEOUT).await.expect("tunnels");
-            let cluster = lab.cluster.status().await.expect("a status");
-            newt_node = lab.cluster.position(&cluster, status.home.expect("a home")).expect("a node");
+            site.wait_for_tunnels(&lab.cluster, TIMEOUT).await.expect("tunnels");
         }
+        let newt_node = final_home(&lab.cluster, &sites[2]).await;
+        let branch_node = final_home(&lab.cluster, &sites[3]).await;
 
         let authority: Arc<str> = lab.cluster.authority().await.expect("a certificate").into();
         let mut all = Vec::new();
@@ -176,6 +198,7 @@ impl Paths {
             ("WireGuard over TLS", "office", IN_PROCESS),
             (LOCAL_SITE, "rack", 0),
             ("a relay to a local site", "rack", 2),
+            ("a relay to a connector", "branch", (branch_node + 1) % 3),
             ("Newt", "newt", newt_node),
             ("a relay to Newt", "newt", (newt_node + 1) % 3),
         ] {

@@ -57,7 +57,7 @@ async fn ssh_and_psql_work_and_continue_at_another_address() {
         let query = postgres.psql("select 6 * 7").replace("127.0.0.1", "box.demo.test");
         until("psql", || lab.device.run(&query).ok().filter(|output| output.stdout.contains("42")));
 
-        let mut ssh = lab.device.command(&format!("timeout 60 ssh -q -i {key} -o StrictHostKeyChecking=no -o UserKnownHostsFile=hosts box.demo.test cat"));
+        let mut ssh = lab.device.command(&format!("timeout 200 ssh -q -i {key} -o StrictHostKeyChecking=no -o UserKnownHostsFile=hosts box.demo.test cat"));
         let mut ssh = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("ssh runs");
         let mut exchange = || {
             ssh.stdin.as_mut().expect("a pipe").write_all(b"x").expect("sent");
@@ -66,7 +66,17 @@ async fn ssh_and_psql_work_and_continue_at_another_address() {
         exchange();
         ip(&lab.network.plugs[ROUTER].network, "addr flush dev eth0\naddr add 10.77.0.99/24 dev eth0\n");
         std::thread::sleep(SECOND / 10);
-        lab.within(2, "SSH at another address", exchange);
+        lab.within(2, "SSH at another address", &mut exchange);
+        // An idle device can be unreachable for longer than a site, for example while it sleeps.
+        if connector == Connector::Pangolin(None) {
+            ip(&lab.network.plugs[ROUTER].network, "addr flush dev eth0\n");
+            std::thread::sleep(100 * SECOND);
+            ip(&lab.network.plugs[ROUTER].network, "addr add 10.77.0.98/24 dev eth0\n");
+            exchange();
+            ip(&lab.network.plugs[ROUTER].network, "addr flush dev eth0\naddr add 10.77.0.99/24 dev eth0\n");
+            exchange();
+        }
+        drop(ssh.stdin.take());
         assert!(ssh.wait().expect("ssh ends").success());
         lab.wait_for_output("vpn list", "from 10.77.0.99");
         lab.wait_for_output("visits", "box.demo.test");
