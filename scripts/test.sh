@@ -1,10 +1,17 @@
 #!/usr/bin/env bash
 # Runs all tests: those of each crate, and the black-box tests with real processes on loopback addresses.
 # After the build, they run in a network namespace from which no packet can leave, if it can be created (ci/isolated.sh).
+# As root, it first installs missing Debian packages. With micromamba, it also installs Traefik and Valkey in ~/.cache/pangolin-ci.
+# It has no options: CONTRIBUTING.md shows how to run some tests.
 # The last line is `tests: N passed, N failed, N skipped`; the exit status is 0 only if none failed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+if [[ $# -gt 0 ]]; then
+    sed -n '2,6s/^# \{0,1\}//p' scripts/test.sh
+    [[ $1 == -h || $1 == --help ]]
+    exit
+fi
 if ! command -v cargo > /dev/null; then
     echo "error: cargo is not installed; see https://rustup.rs" >&2
     exit 1
@@ -12,10 +19,11 @@ fi
 
 # check_space: says what the run needs, and stops if the disk is too full. README.md states the same figures.
 check_space() {
-    local target="${CARGO_TARGET_DIR:-target}" existing used=0 needed free
-    [[ ! -d $target/debug ]] || used="$(du --summarize --block-size=1GB "$target/debug" | cut -f 1)"
-    needed=$((used > 14 ? 2 : 16 - used))
-    echo "--- on two cores, the first build takes 25 to 35 minutes, and the tests 10 to 25 more. They need up to $needed GB more in $target"
+    local target existing used needed free
+    target="$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')"
+    used="$(du --summarize --block-size=1GB "$target/debug" 2> /dev/null | cut -f 1)" || true
+    needed=$((${used:-0} > 14 ? 2 : 16 - ${used:-0}))
+    echo "--- on two cores, the first build takes 25 to 35 minutes, and the tests 10 to 25. Both need up to $needed GB of free space in $target"
     # Cargo marks the directory as a cache only if it creates it.
     existing="$(realpath --canonicalize-missing "$target")"
     until [[ -d $existing ]]; do existing="$(dirname "$existing")"; done
