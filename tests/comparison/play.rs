@@ -156,7 +156,8 @@ pub(super) async fn play(script: &Script, visitor: End, target: End) -> Record {
         Step::Pause(pause) => *pause,
         _ => Duration::ZERO,
     });
-    let patience = PATIENCE + pauses.sum::<Duration>();
+    // After a long pause, all connections continue at once, and their buffers take minutes to drain on a busy machine.
+    let patience = PATIENCE + 2 * pauses.sum::<Duration>();
     let meeting = Barrier::new(2);
     let direction = || Direction { position: 0, waiting: Bytes::new(), patience };
     let [mut visitor, mut target] = [visitor, target].map(|end| Application {
