@@ -75,9 +75,11 @@ async fn a_connection_is_tested_stored_watched_and_removed() {
     let password = std::fs::read_to_string(postgres.file("password")).expect("read");
     for (missing, first) in [("user", "CREATE ROLE"), ("database", "CREATE DATABASE")] {
         // On a busy host, a node can have another reason.
-        let attempt = || connect(&cluster, &postgres, &url, &[]).stderr;
-        let refused =
-            (0..3).map(|_| attempt()).find(|text| text.contains("n1, n2 can't use Postgres")).expect(missing);
+        let refused = wait_for(&format!("both nodes miss the {missing}"), || async {
+            let text = connect(&cluster, &postgres, &url, &[]).stderr;
+            text.contains("n1, n2 can't use Postgres").then_some(text)
+        })
+        .await;
         let statement = refused.find(first).and_then(|at| refused[at..].split(';').next()).expect(&refused);
         assert!(pangolinctl(&cluster, 0, &["postgres", "status"]).stdout.contains("not connected"));
         assert!(
