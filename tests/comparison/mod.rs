@@ -196,6 +196,20 @@ async fn an_upload_continues_after_a_pause() {
     assert_same(&paths, &cases, cases.len()).await;
 }
 
+/// The probes of a tunnel wait in the same queues as its data, and are lost with it.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes"]
+async fn a_full_line_ends_no_connection() {
+    let Some(paths) = Paths::start().await else { return };
+    paths.limit_uplinks("8mbit");
+    let script = &scripts::download(MIB);
+    for route in [paths::OVER_TLS, paths::NO_INTERFACE, paths::INTERFACES] {
+        let chosen = paths.all.iter().filter(|path| path.route == route);
+        let cases: Vec<Case<'_>> = chosen.cycle().take(70).map(|path| Case { path, script }).collect();
+        assert_same(&paths, &cases, cases.len()).await;
+    }
+}
+
 /// The sequence numbers of TCP wrap at 4 GiB.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes"]

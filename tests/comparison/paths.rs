@@ -8,7 +8,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use pangolin_chaos::{cluster::Cluster, connector::Connector, host::Host, site::Site};
+use pangolin_chaos::{
+    cluster::Cluster, connector::Connector, host::Host, process::run, site::Site, testbed::network::tool,
+};
 
 use super::{
     ends::End,
@@ -24,10 +26,14 @@ use crate::{
 const WITH_INTERFACE: usize = 0;
 /// A node that has its own TCP instead.
 const IN_PROCESS: usize = 1;
+/// The route on which both the node and the connector use the TCP of the kernel.
+pub(super) const INTERFACES: &str = "interfaces at node and connector";
 /// The route on which both the node and the connector have their own TCP.
 pub(super) const NO_INTERFACE: &str = "no interface";
 /// The route to the same connector through the node with an interface.
 pub(super) const INTERFACE_AT_NODE: &str = "an interface at the node";
+/// The route to a site whose network blocks UDP.
+pub(super) const OVER_TLS: &str = "WireGuard over TLS";
 /// The route on which the first node connects to the target itself.
 pub(super) const LOCAL_SITE: &str = "a local site";
 /// The first of the public ports. Each site has one.
@@ -191,11 +197,11 @@ impl Paths {
         let authority: Arc<str> = lab.cluster.authority().await.expect("a certificate").into();
         let mut all = Vec::new();
         for (route, site, node) in [
-            ("interfaces at node and connector", "home", WITH_INTERFACE),
+            (INTERFACES, "home", WITH_INTERFACE),
             ("an interface at the connector", "home", IN_PROCESS),
             (INTERFACE_AT_NODE, "container", WITH_INTERFACE),
             (NO_INTERFACE, "container", IN_PROCESS),
-            ("WireGuard over TLS", "office", IN_PROCESS),
+            (OVER_TLS, "office", IN_PROCESS),
             (LOCAL_SITE, "rack", 0),
             ("a relay to a local site", "rack", 2),
             ("a relay to a connector", "branch", (branch_node + 1) % 3),
@@ -248,6 +254,18 @@ impl Paths {
                 &self.lab.network.plugs[position].network,
                 &format!("table ip fault; flush table ip fault; table ip fault {{ {chain}; }}"),
             );
+        }
+    }
+
+    /// Limits what the sites send to `rate`, in the notation of `tc`. The queue is as long as that of a cheap router.
+    pub(super) fn limit_uplinks(&self, rate: &str) {
+        for position in [SITE, SECOND_SITE] {
+            let mut command = tool("tc");
+            command.args(
+                format!("qdisc replace dev eth0 root tbf rate {rate} burst 32k latency 300ms").split(' '),
+            );
+            self.lab.network.plugs[position].network.enter(&mut command);
+            run(command, "", TIMEOUT).expect("tc runs").ok("tc").expect("a limit");
         }
     }
 

@@ -7,7 +7,8 @@ use http::{Request, StatusCode, header};
 use pangolin_core::InvitationText;
 use pangolin_http::{BoxConnection, ExchangeError};
 use pangolin_tunnel::control::{
-    DATAGRAM_MAX, DATAGRAMS_PATH, PROVISION_PATH, SOCKET_PATH, TOKEN_PATH, messages::NODE_MESSAGE_MAX,
+    DATAGRAM_MAX, DATAGRAMS_PATH, PROVISION_PATH, SOCKET_PATH, SendQueue, TOKEN_PATH, WRITE_BUFFER,
+    messages::NODE_MESSAGE_MAX,
 };
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, de::DeserializeOwned};
@@ -142,12 +143,13 @@ impl SignedIn {
             "{scheme}://{}{path}?clientType=newt&token={token}{reached_at}",
             server.endpoint.authority()
         );
-        // Without a write buffer, messages are sent immediately.
         let config = WebSocketConfig::default()
-            .write_buffer_size(0)
+            .write_buffer_size(WRITE_BUFFER)
             .max_message_size(Some(max_message))
             .max_frame_size(Some(max_message));
-        let opened = client_async_with_config(url, connect(server, tls).await?, Some(config));
+        let stream = dial::server(server).await.map_err(SignInError::Unreachable)?;
+        SendQueue::prepare(&stream);
+        let opened = client_async_with_config(url, secure(stream, server, tls).await?, Some(config));
         let (socket, _) =
             with_timeout("socket", opened).await?.map_err(|error| SignInError::Socket(Box::new(error)))?;
         Ok(socket)

@@ -12,9 +12,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{SinkExt as _, StreamExt as _};
+use futures_util::{StreamExt as _, stream::SplitStream};
 use pangolin_core::{NodeId, Timestamp};
-use pangolin_tunnel::control::DATAGRAM_MAX;
+use pangolin_tunnel::control::{DATAGRAM_MAX, SendQueue};
 use tokio::{
     net::UdpSocket,
     sync::watch,
@@ -127,7 +127,18 @@ impl LinkTask {
     }
 
     /// Forwards datagrams until the WebSocket fails. Returns the reason.
-    async fn forward(&self, mut ws: Socket) -> String {
+    async fn forward(&self, ws: Socket) -> String {
+        let (outgoing, incoming) = ws.split();
+        let queue = SendQueue::default();
+        // While the line is full, the responses of the node must still arrive.
+        tokio::select! {
+            reason = self.exchange(incoming, &queue) => reason,
+            error = queue.send_to(outgoing) => error.to_string(),
+        }
+    }
+
+    /// Delivers the datagrams of the node, and queues those of WireGuard. Returns why that has ended.
+    async fn exchange(&self, mut incoming: SplitStream<Socket>, queue: &SendQueue) -> String {
         let (mut buffer, mut response) = ([0; DATAGRAM_MAX], [0; DATAGRAM_MAX]);
         let (mut wireguard, mut delayed, mut tested_at, mut tests) = (None, None, Instant::now(), 0);
         loop {
@@ -154,7 +165,7 @@ impl LinkTask {
                     }
                     None
                 }
-                frame = ws.next() => {
+                frame = incoming.next() => {
                     match frame {
                         Some(Ok(Message::Binary(datagram))) => self.deliver(&datagram, wireguard).await,
                         Some(Ok(_)) => {}
@@ -164,10 +175,8 @@ impl LinkTask {
                     None
                 }
             };
-            if let Some(datagram) = outgoing
-                && let Err(error) = ws.send(Message::Binary(datagram)).await
-            {
-                return error.to_string();
+            if let Some(datagram) = outgoing {
+                queue.push(datagram);
             }
         }
     }

@@ -20,6 +20,7 @@ pub mod messages;
 mod over_tls;
 mod plan_wakers;
 mod rivals;
+mod send_queue;
 mod service;
 mod session;
 mod socket;
@@ -46,6 +47,7 @@ pub use addresses::{ClusterAddresses, NodeAddresses};
 pub use attached::STOPPED_LIFETIME;
 pub use blueprints::Declared;
 pub use over_tls::DATAGRAM_MAX;
+pub use send_queue::{SendError, SendQueue, WRITE_BUFFER};
 pub use service::{
     ControlService, DATAGRAMS_PATH, PROVISION_PATH, RemoteAddress, ResponseBody, SOCKET_PATH, TOKEN_PATH,
     VERSION_PATH,

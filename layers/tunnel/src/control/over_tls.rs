@@ -10,34 +10,34 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{SinkExt as _, StreamExt as _};
+use futures_util::{Stream, StreamExt as _};
 use pangolin_core::SiteId;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::UdpSocket,
-    time::{Instant, sleep_until, timeout},
+    time::timeout,
 };
 use tokio_tungstenite::{
     WebSocketStream,
     tungstenite::{Error as WsError, Message, protocol::WebSocketConfig},
 };
 
+use super::send_queue::{SendQueue, WRITE_BUFFER};
+
 /// Maximum length of a datagram, in bytes. An Ethernet frame; a tunnel packet with WireGuard's header is shorter.
 pub const DATAGRAM_MAX: usize = 1500;
-/// Maximum number of WebSockets with datagrams at this node. Each needs a socket and about 20 kB.
+/// Maximum number of WebSockets with datagrams at this node. Each needs a socket and about 40 kB, and 400 kB more while its line is full.
 const DATAGRAM_SLOTS_MAX: usize = 2048;
 /// A connector sends four probes per second through its tunnel. After this time without data, the node closes the
 /// WebSocket.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A connector that accepts no data for this time is treated as disconnected.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Limits for tungstenite. Without a write buffer, datagrams are sent immediately.
+/// Limits for tungstenite.
 pub(super) fn limits() -> WebSocketConfig {
     WebSocketConfig::default()
         .read_buffer_size(16 << 10)
-        .write_buffer_size(0)
+        .write_buffer_size(WRITE_BUFFER)
         .max_write_buffer_size(64 << 10)
         .max_message_size(Some(DATAGRAM_MAX))
         .max_frame_size(Some(DATAGRAM_MAX))
@@ -79,41 +79,49 @@ impl Drop for DatagramSlot {
 ///
 /// # Errors
 /// The reason for an unexpected end.
-pub(super) async fn forward<S>(mut ws: WebSocketStream<S>, to: SocketAddr) -> Result<(), String>
+pub(super) async fn forward<S>(ws: WebSocketStream<S>, to: SocketAddr) -> Result<(), String>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let socket = local_socket(to).await.map_err(|error| format!("cannot reach WireGuard: {error}"))?;
-    let mut last_received = Instant::now();
+    let (outgoing, incoming) = ws.split();
+    let queue = SendQueue::default();
+    // A direction that is full must not stop the other one.
+    tokio::select! {
+        ended = deliver(incoming, &socket) => ended,
+        error = collect(&socket, &queue) => Err(error.to_string()),
+        error = queue.send_to(outgoing) => Err(error.to_string()),
+    }
+}
+
+/// Passes the frames of the connector to WireGuard.
+async fn deliver(
+    mut frames: impl Stream<Item = Result<Message, WsError>> + Unpin,
+    wireguard: &UdpSocket,
+) -> Result<(), String> {
+    loop {
+        let frame = timeout(IDLE_TIMEOUT, frames.next()).await.map_err(|_| "no data from the connector")?;
+        match frame {
+            // A rejected datagram is lost, as on any network. `try_send` would lose the first one, a handshake,
+            // because it fails until the socket is known to be writable.
+            Some(Ok(Message::Binary(datagram))) => drop(wireguard.send(&datagram).await),
+            Some(Ok(Message::Ping(_) | Message::Pong(_))) => {}
+            Some(Ok(Message::Close(_)) | Err(WsError::ConnectionClosed)) | None => return Ok(()),
+            Some(Ok(_)) => return Err("received a frame that is not binary".to_owned()),
+            Some(Err(error)) => return Err(error.to_string()),
+        }
+    }
+}
+
+/// Queues the datagrams of WireGuard until the socket fails.
+async fn collect(wireguard: &UdpSocket, queue: &SendQueue) -> io::Error {
     let mut buffer = [0; DATAGRAM_MAX];
     loop {
-        tokio::select! {
-            frame = ws.next() => match frame {
-                Some(Ok(Message::Binary(datagram))) => {
-                    last_received = Instant::now();
-                    // A rejected datagram is lost, as on any network. `try_send` would lose the first one, a handshake,
-                    // because it fails until the socket is known to be writable.
-                    let _ = socket.send(&datagram).await;
-                }
-                Some(Ok(Message::Ping(_) | Message::Pong(_))) => last_received = Instant::now(),
-                Some(Ok(Message::Close(_))) | None => return Ok(()),
-                Some(Ok(_)) => return Err("received a frame that is not binary".to_owned()),
-                Some(Err(WsError::ConnectionClosed)) => return Ok(()),
-                Some(Err(error)) => return Err(error.to_string()),
-            },
-            received = socket.recv(&mut buffer) => match received {
-                Ok(length) => {
-                    let frame = Message::Binary(Bytes::copy_from_slice(&buffer[..length]));
-                    match timeout(WRITE_TIMEOUT, ws.send(frame)).await {
-                        Ok(sent) => sent.map_err(|error| error.to_string())?,
-                        Err(_) => return Err("the connector does not accept data".to_owned()),
-                    }
-                }
-                // WireGuard is starting or stopping.
-                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
-                Err(error) => return Err(error.to_string()),
-            },
-            () = sleep_until(last_received + IDLE_TIMEOUT) => return Err("no data from the connector".to_owned()),
+        match wireguard.recv(&mut buffer).await {
+            Ok(length) => queue.push(Bytes::copy_from_slice(&buffer[..length])),
+            // WireGuard is starting or stopping.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
+            Err(error) => return error,
         }
     }
 }
@@ -144,6 +152,7 @@ fn loopback([a, b, c]: [u8; 3]) -> Ipv4Addr {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::SinkExt as _;
     use tokio_tungstenite::tungstenite::protocol::Role;
 
     use super::*;
@@ -174,6 +183,19 @@ mod tests {
         assert_eq!(frame, Message::binary(&b"an answer"[..]));
         ws.close(None).await.unwrap();
         timeout(TIMEOUT, task).await.expect("it ends").unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn frames_arrive_while_the_connector_does_not_read() {
+        let (mut ws, wireguard, _task) = forwarded().await;
+        let mut buffer = [0; DATAGRAM_MAX];
+        // The responses are more than the connection holds.
+        for number in 0..=u8::MAX {
+            ws.send(Message::binary(vec![number])).await.unwrap();
+            let (length, from) = timeout(TIMEOUT, wireguard.recv_from(&mut buffer)).await.unwrap().unwrap();
+            assert_eq!(buffer[..length], [number]);
+            wireguard.send_to(&[0; DATAGRAM_MAX], from).await.unwrap();
+        }
     }
 
     #[tokio::test]

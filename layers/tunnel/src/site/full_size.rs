@@ -10,6 +10,8 @@ const INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// After this number of consecutive rounds in which only the small probe got a response, the size is the cause.
 const LOST_ROUNDS: u32 = 3;
+/// The same after a full-size probe has arrived. A full line also loses large packets first, but not every time.
+const LOST_ROUNDS_AFTER_SUCCESS: u32 = 20;
 
 /// Sends rounds of a small and a full-size probe. Nodes of earlier versions respond to neither.
 #[derive(Debug, Default)]
@@ -19,6 +21,7 @@ pub(super) struct FullSize {
     small: bool,
     full: bool,
     lost_rounds: u32,
+    has_succeeded: bool,
 }
 
 impl FullSize {
@@ -32,6 +35,7 @@ impl FullSize {
             (true, false) => self.lost_rounds.saturating_add(1),
             (false, false) => self.lost_rounds,
         };
+        self.has_succeeded |= self.full;
         let retry = self.next.is_none() || self.small && !self.full;
         self.next = Some(now + if retry { RETRY_INTERVAL } else { INTERVAL });
         (self.small, self.full) = (false, false);
@@ -51,7 +55,7 @@ impl FullSize {
 
     /// Whether full-size packets are lost.
     pub(super) fn is_lost(&self) -> bool {
-        self.lost_rounds >= LOST_ROUNDS
+        self.lost_rounds >= if self.has_succeeded { LOST_ROUNDS_AFTER_SUCCESS } else { LOST_ROUNDS }
     }
 }
 
@@ -83,12 +87,14 @@ mod tests {
     #[test]
     fn full_size_is_lost_if_only_small_probes_get_a_response() {
         let (all, small, none) = ((true, true), (true, false), (false, false));
-        let cases: [(&str, &[(bool, bool)], bool); 5] = [
+        let changed = [&[all][..], &[small; 20]].concat();
+        let cases: [(&str, &[(bool, bool)], bool); 6] = [
             ("all arrive", &[all, all], false),
             ("only small ones arrive", &[small, small, small], true),
             ("some are lost by chance", &[all, small, all, small], false),
             ("a node of an earlier version", &[none, none, none], false),
-            ("a network that changes", &[all, small, small, small], true),
+            ("a full line", &[all, small, small, small, small, all, small], false),
+            ("a network that changes", &changed, true),
         ];
         for (what, rounds, lost_rounds) in cases {
             assert_eq!(after(rounds).0, lost_rounds, "{what}");
