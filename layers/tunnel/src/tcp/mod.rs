@@ -267,6 +267,7 @@ impl Connection {
     }
 
     fn next_segment(&mut self, now: Duration) -> Option<BytesMut> {
+        self.receiver.repeat_window_update(now);
         let window = self.receiver.window() >> self.remote_scale.map_or(0, |_| WINDOW_SCALE);
         let mut segment = TcpRepr {
             ack_number: Some(self.remote.number(self.receiver.expected())),

@@ -14,10 +14,23 @@ const SEPARATE_ACKS: u32 = 4;
 const BLOCKS_MAX: usize = 512;
 /// The other side gets an update when the window has moved by this many bytes.
 const WINDOW_STEP: u64 = 32 << 10;
+/// A sender with less room than this might wait for an update.
+const WINDOW_CLOSED: u64 = 2 << 10;
+/// The update that opens a closed window is repeated after these times. If it were lost, the sender would wait until its
+/// next probe, which takes up to two minutes in Linux and Newt.
+const FIRST_REPETITION: Duration = Duration::from_millis(250);
+const LAST_REPETITION: Duration = Duration::from_secs(32);
 /// The window holds the data of this many round trips, so that the sender can continue while it fills a gap.
 const WINDOW_ROUND_TRIPS: usize = 4;
 /// Shorter round trips count as this time. A side that only receives can't measure how they grow.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(75);
+
+/// The next repetition of a window update.
+#[derive(Clone, Copy)]
+struct Repetition {
+    at: Duration,
+    pause: Duration,
+}
 
 pub(super) struct Receiver {
     pub(super) buffer: Buffer,
@@ -32,6 +45,8 @@ pub(super) struct Receiver {
     ack_at: Option<Duration>,
     /// End of the window in the last acknowledgement.
     announced: u64,
+    /// Set from the update that opens the window until new data arrives.
+    repetition: Option<Repetition>,
     /// The bytes that the application has read in the current round trip, and when that ends.
     consumed: usize,
     period_end: Duration,
@@ -49,6 +64,7 @@ impl Receiver {
             unacknowledged: 0,
             separate_acks: 0,
             ack_at: None,
+            repetition: None,
             consumed: 0,
             period_end: Duration::ZERO,
         }
@@ -82,6 +98,7 @@ impl Receiver {
         let is_ordinary = offset == self.complete && end <= limit && self.blocks.is_empty() && !is_last;
         let new = offset.max(self.complete)..end.min(limit);
         if !new.is_empty() && self.add_block(new.clone()) {
+            self.repetition = None;
             self.buffer.put(new.start, &data[(new.start - offset) as usize..(new.end - offset) as usize]);
         }
         if is_last && (self.buffer.end()..=limit).contains(&end) && self.add_block(end..end) {
@@ -130,7 +147,16 @@ impl Receiver {
 
     /// Returns when an acknowledgement must be sent.
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.ack_at
+        self.ack_at.into_iter().chain(self.repetition.map(|repetition| repetition.at)).min()
+    }
+
+    /// Makes an acknowledgement due if the last window update must be repeated.
+    pub(super) fn repeat_window_update(&mut self, now: Duration) {
+        if let Some(due) = self.repetition.take_if(|repetition| now >= repetition.at) {
+            let pause = due.pause * 2;
+            self.repetition = (pause <= LAST_REPETITION).then_some(Repetition { at: now + pause, pause });
+            self.acknowledge_now();
+        }
     }
 
     pub(super) fn record_acknowledgement(&mut self) {
@@ -151,6 +177,9 @@ impl Receiver {
         self.consumed += length;
         self.buffer.grow_to(self.consumed.saturating_mul(WINDOW_ROUND_TRIPS));
         if self.buffer.end_max() >= self.announced + WINDOW_STEP && !self.has_ended() {
+            if self.announced < self.complete + WINDOW_CLOSED {
+                self.repetition = Some(Repetition { at: now + FIRST_REPETITION, pause: FIRST_REPETITION });
+            }
             self.acknowledge_now();
         }
     }

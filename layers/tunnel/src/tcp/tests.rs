@@ -294,6 +294,19 @@ fn a_connection_survives_a_long_pause_of_its_reader_but_not_of_its_line() {
 }
 
 #[test]
+fn a_lost_window_update_is_repeated_before_the_sender_probes() {
+    let resumes = 10 * SECOND;
+    let mut simulation =
+        Simulation::new(Line { outage: resumes..resumes + SECOND, ..line(100.0, 20, 0.0) }, 7);
+    // As seldom as other implementations after a long pause.
+    simulation.timers.window_probe_interval = 120 * SECOND;
+    simulation.connect([0, 1 << 20]);
+    simulation.ends[0].reads_from = resumes;
+    simulation.run(resumes + 3 * SECOND);
+    assert_eq!(simulation.ends[0].read, 1 << 20);
+}
+
+#[test]
 fn the_connection_of_a_device_survives_sleep() {
     const MINUTE: Duration = Duration::from_secs(60);
     /// Passes segments between both ends. While the device sleeps, they are lost. Returns their number.
