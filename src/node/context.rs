@@ -52,6 +52,8 @@ pub struct NodeContext {
     pub trackers: Trackers,
     /// Its gateway of the VPN, while that runs.
     pub gateway: Arc<ArcSwapOption<Gateway>>,
+    /// The revisions that it serves.
+    pub progress: crate::serving::served::Progress,
 }
 
 impl NodeContext {

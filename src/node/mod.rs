@@ -104,6 +104,7 @@ use crate::{
             local_sites::LocalSites,
             published_services::PublishedServices,
         },
+        served::ServedQueries,
         traefik::{TraefikFile, TraefikSync},
         vpn::VpnTask,
     },
@@ -342,6 +343,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         target_checks: Default::default(),
         uptime: Default::default(),
         gateway: Default::default(),
+        progress: Default::default(),
     };
     let connections =
         Connections::new(&config, cluster.clone(), journal.clone(), keyring.clone(), tasks.traffic().clone());
@@ -419,6 +421,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
         },
         left: left_tx,
         disbanded: Arc::default(),
+        served: ServedQueries::new(ctx.clone(), stopping.clone()),
         stopping: stopping.clone(),
     };
     tasks.spawn("load", backend.traffic.clone().sample_load(shutdown.clone()));
@@ -426,6 +429,7 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
     peers.serve(Service::Report, Arc::new(ReportHandler(ctx.clone())));
     peers.serve(Service::Status, Arc::new(AdminHandler(backend.clone())));
     peers.serve(Service::Admin, Arc::new(AdminHandler(backend.clone())));
+    peers.serve(Service::Served, Arc::new(backend.served.clone()));
     peers.serve(Service::Traffic, Arc::new(backend.traffic.clone()));
     peers.serve(Service::Checks, Arc::new(Exchange(ctx.clone())));
     if role == NodeRole::Data {
@@ -524,6 +528,7 @@ async fn start_layers(
     // `LiveUpdates` replaces this key later.
     let token_key = keyring.now().derive_one(SESSION_TOKENS);
     let control = Arc::new(ControlService::new(Arc::new(connectors), *token_key, clock::now));
+    core.backend.served.include_connectors(control.clone());
     let local_sites = LocalSites {
         node: core.ctx.node,
         plan: edge_plan.clone(),

@@ -5,6 +5,7 @@ mod control_host;
 pub mod packages;
 pub mod reconcile;
 pub mod relay;
+pub mod served;
 pub mod traefik;
 pub mod vpn;
 

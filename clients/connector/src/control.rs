@@ -108,6 +108,10 @@ pub(crate) struct Control {
     pub(crate) status: watch::Sender<Status>,
     /// Notified when a tunnel has failed, because its node might also have the control socket.
     pub(crate) tunnel_lost: Arc<Notify>,
+    /// The number of requests for a confirmation. It grows after `desired` has changed.
+    pub(crate) requests: watch::Sender<u64>,
+    /// The number of the last request before which the tunnels have applied everything.
+    pub(crate) applied: watch::Receiver<u64>,
 }
 
 /// Why a session has ended.
@@ -233,6 +237,8 @@ struct ControlSession<'a> {
     distances_check: Instant,
     /// Each returns its result.
     inquiries: JoinSet<FromConnector>,
+    /// The number of the request for a confirmation that has no response yet.
+    unconfirmed: Option<u64>,
 }
 
 impl<'a> ControlSession<'a> {
@@ -249,6 +255,7 @@ impl<'a> ControlSession<'a> {
             tunnel_lost_at: None,
             reported: Distances::new(),
             inquiries: JoinSet::new(),
+            unconfirmed: None,
             distances_check: Instant::now() + timing.check_distances,
         }
     }
@@ -293,6 +300,7 @@ impl<'a> ControlSession<'a> {
             let result = tokio::select! {
                 frame = self.socket.next() => self.receive(frame).await,
                 Some(result) = self.inquiries.join_next() => self.send_if_any(result.ok()).await,
+                Ok(()) = self.control.applied.changed() => self.confirm().await,
                 _ = ping.tick() => {
                     // Before the response to the registration, a version would only request the whole configuration
                     // again.
@@ -415,6 +423,10 @@ impl<'a> ControlSession<'a> {
                     (*number, inquiries::run(inquiry.clone(), self.control.list_containers.clone()));
                 self.inquiries.spawn(async move { FromConnector::InquiryResult(number, running.await) });
             }
+            FromNode::Confirm(_) => {
+                self.control.requests.send_modify(|requests| *requests += 1);
+                self.unconfirmed = Some(*self.control.requests.borrow());
+            }
             FromNode::HealthRequest(_) => return self.send_health().await,
             _ => {}
         }
@@ -455,11 +467,19 @@ impl<'a> ControlSession<'a> {
             multi_homed: self.control.multi_homed,
             of_cluster: !self.control.plain,
             inquiries: !self.control.plain,
+            confirms: !self.control.plain,
             without_tunnels: !self.control.plain && !self.control.has_tunnels(),
             chain_id: self.chain_id.clone(),
             ping_results: (!self.reported.is_empty()).then(|| ping_results(&self.reported)),
         };
         self.send_message(FromConnector::Register(register)).await
+    }
+
+    /// Responds to the request for a confirmation if the tunnels have applied everything before it.
+    async fn confirm(&mut self) -> Result<(), String> {
+        let applied = *self.control.applied.borrow_and_update();
+        let response = self.unconfirmed.take_if(|number| *number <= applied);
+        self.send_if_any(response.map(|_| FromConnector::Confirmed(Nothing {}))).await
     }
 
     async fn send_health(&mut self) -> Result<(), String> {

@@ -78,6 +78,7 @@ impl DesiredState {
             | FromNode::Refused(_)
             | FromNode::Addresses(_)
             | FromNode::Inquiry(..)
+            | FromNode::Confirm(_)
             | FromNode::Connectors(_) => {}
         }
         errors

@@ -86,6 +86,8 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         ..Status::default()
     });
     let (blueprint, containers) = (watch::Sender::new(None), watch::Sender::new(None));
+    let requests = watch::Sender::new(0);
+    let applied = watch::Sender::new(0);
     let control = Control {
         access: Arc::clone(&access),
         key: keys,
@@ -101,6 +103,8 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         list_containers: options.blueprints.list_containers.clone(),
         status: status.clone(),
         tunnel_lost: Arc::clone(&tunnel_lost),
+        requests: requests.clone(),
+        applied: applied.subscribe(),
     };
     let tunnels = Tunnels {
         desired: desired_receiver.clone(),
@@ -114,6 +118,8 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         access,
         distances,
         tunnel_lost,
+        requests: requests.subscribe(),
+        applied,
         status: status.clone(),
     };
     let all = shutdown.child_token();

@@ -69,6 +69,10 @@ pub(crate) struct Tunnels {
     pub(crate) distances: watch::Sender<Distances>,
     /// Notified when a tunnel fails, and while none works.
     pub(crate) tunnel_lost: Arc<Notify>,
+    /// The number of the node's requests for a confirmation.
+    pub(crate) requests: watch::Receiver<u64>,
+    /// The number of the last one before which everything is applied.
+    pub(crate) applied: watch::Sender<u64>,
 }
 
 impl Tunnels {
@@ -128,6 +132,9 @@ impl Tunnels {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            // Before the state, which then contains all messages before the request.
+            let request = *self.requests.borrow_and_update();
+            let is_requested = request != *self.applied.borrow();
             {
                 let desired = self.desired.borrow_and_update().clone();
                 if desired.address != Some(address) || self.plain && desired.connects != connects {
@@ -194,6 +201,10 @@ impl Tunnels {
                 changed = self.desired.changed() => if changed.is_err() {
                     return;
                 },
+                Ok(()) = self.requests.changed() => {}
+                () = tunnels.wait_for_ports(), if is_requested => {
+                    self.applied.send_replace(request);
+                }
                 changed = paths.changed() => match changed {
                     Ok(()) => paths_changed = true,
                     Err(_) => return,

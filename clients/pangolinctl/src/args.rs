@@ -3,7 +3,8 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{
-    Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum, builder::Resettable,
+    Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum,
+    builder::{FalseyValueParser, Resettable},
     parser::ValueSource,
 };
 use pangolin_core::{Slug, values::typed::short_name};
@@ -58,6 +59,9 @@ pub(crate) struct Global {
     /// that remove or promote nodes]
     #[arg(long, global = true, value_parser = duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
+    /// Wait until all reachable nodes and the affected connectors serve the change. --timeout limits this wait, up to 30s
+    #[arg(long, global = true, env = "PANGOLIN_UNTIL_SERVED", value_parser = FalseyValueParser::new())]
+    pub(crate) until_served: bool,
     /// Organisation of the sites, domains, resources and roles. Required if there are several organisations
     #[arg(long, global = true, env = "PANGOLIN_ORG", value_name = "ORG", value_parser = short_name)]
     pub(crate) org: Option<Slug>,
@@ -253,6 +257,39 @@ impl Command {
     /// The `ETag` on which the changes of this command depend.
     pub(crate) fn if_match(&self) -> Option<String> {
         if let Self::Apply(args) = self { args.if_match.clone() } else { None }
+    }
+
+    /// Whether a change by this command can end the access of a person, a device, a program or a site.
+    pub(crate) fn can_withdraw_access(&self) -> bool {
+        matches!(
+            self,
+            Self::Access(_)
+                | Self::Apply(_)
+                | Self::Backup(_)
+                | Self::ControlAlias(_)
+                | Self::Device(_)
+                | Self::Dns(_)
+                | Self::Domain(_)
+                | Self::Import(_)
+                | Self::Key(_)
+                | Self::Manifest(_)
+                | Self::Org(_)
+                | Self::Port(_)
+                | Self::Provider(_)
+                | Self::ProvisioningKey(_)
+                | Self::Proxy(_)
+                | Self::Publish(_)
+                | Self::Resource(_)
+                | Self::Role(_)
+                | Self::Settings(_)
+                | Self::Site(_)
+                | Self::Target(_)
+                | Self::Token(_)
+                | Self::Undo(_)
+                | Self::Unpublish(_)
+                | Self::User(_)
+                | Self::Vpn(_)
+        )
     }
 
     /// How long a request of this command is repeated without `--timeout`.

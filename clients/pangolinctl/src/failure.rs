@@ -53,6 +53,11 @@ impl Failure {
         Self { exit: CHANGES, ..Self::new("") }
     }
 
+    /// Whether the command has succeeded, and only reports changes with its exit code.
+    pub(crate) fn is_changes(&self) -> bool {
+        self.exit == CHANGES
+    }
+
     /// Marks it as a mistake in the input of the command.
     pub(crate) fn into_usage(self) -> Self {
         Self { exit: USAGE, ..self }
@@ -109,7 +114,7 @@ impl Failure {
 
     /// Prints the failure to stderr, as text or as JSON.
     pub(crate) fn report(&self, is_json: bool) -> ExitCode {
-        if self.exit == CHANGES {
+        if self.is_changes() {
             return ExitCode::from(CHANGES);
         }
         if is_json {

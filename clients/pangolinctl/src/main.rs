@@ -1,7 +1,7 @@
 //! `pangolinctl`: the command line for operators. One file per object; requests and responses are in `pangolin-wire`.
 //!
-//! Exit codes: 0 success · 1 rejected or failed · 2 invalid command line · 3 not available (no response, no quorum, or an
-//! unknown outcome) · 4 `apply --exit-code` has found changes.
+//! Exit codes: 0 success · 1 rejected or failed · 2 invalid command line · 3 not available (no response, no quorum, an
+//! unknown outcome, or a change that is not served in time) · 4 `apply --exit-code` has found changes.
 
 mod access;
 mod alert;
@@ -48,6 +48,7 @@ mod resource;
 mod revert;
 mod role;
 mod secret;
+mod served;
 mod service;
 mod session;
 mod settings;
@@ -71,6 +72,7 @@ use std::process::ExitCode;
 use args::{Cli, Command, Output};
 use clap::CommandFactory;
 use failure::Failure;
+use served::ServedWait;
 use session::Session;
 
 fn main() -> ExitCode {
@@ -109,7 +111,13 @@ fn run(cli: Cli) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(format!("can't start the async runtime: {error}")))?;
     let session = Session::open(&cli.global, cli.command.default_timeout())?.if_match(cli.command.if_match());
-    runtime.block_on(dispatch(cli.command, &session))
+    let wait = ServedWait::of(&cli);
+    let session = session.until_served(wait.map(|wait| wait.limit));
+    let result = runtime.block_on(dispatch(cli.command, &session));
+    if let Some(wait) = wait.filter(|_| result.as_ref().err().is_none_or(Failure::is_changes)) {
+        wait.finish(&session.served(), session.is_json())?;
+    }
+    result
 }
 
 async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use http::Method;
 use pangolin_core::{Slug, decode_text};
-use pangolin_wire::{Client, ClientResponse, endpoints::Endpoint};
+use pangolin_wire::{Client, ClientResponse, ServedReport, endpoints::Endpoint};
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
@@ -60,6 +60,16 @@ impl Session {
     /// Makes changes depend on an `ETag`.
     pub(crate) fn if_match(self, tag: Option<String>) -> Self {
         Self { client: self.client.if_match(tag), ..self }
+    }
+
+    /// Lets each change wait until it is served, at most for `limit`.
+    pub(crate) fn until_served(self, limit: Option<Duration>) -> Self {
+        Self { client: self.client.until_served(limit), ..self }
+    }
+
+    /// Returns where the changes are served.
+    pub(crate) fn served(&self) -> ServedReport {
+        self.client.served()
     }
 
     /// Whether to print JSON.

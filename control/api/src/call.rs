@@ -1,6 +1,9 @@
 //! An authenticated request, with the state that is used for its response.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method};
@@ -49,6 +52,10 @@ pub(crate) struct ApiRequest {
     pub(crate) authorization: Option<HeaderValue>,
     pub(crate) if_match: Option<HeaderValue>,
     pub(crate) freshness: Freshness,
+    /// How long the response can wait until its revision is served.
+    pub(crate) until_served: Option<Duration>,
+    /// The revision of the first proposal of its handler that has succeeded.
+    pub(crate) first_proposal: OnceLock<Revision>,
     /// The id from the header `Pangolin-Request-Id`, or a new one.
     pub(crate) uuid: Uuid,
     pub(crate) id: RequestId,
@@ -191,6 +198,12 @@ impl Call {
         self.request.id
     }
 
+    /// The revision of the first change that the request has made, also through the node or in an earlier attempt.
+    pub(crate) fn first_change(&self) -> Option<Revision> {
+        let stored = || self.app.cluster.state().outcome_of(self.request_id()).map(|(revision, _)| revision);
+        self.request.first_proposal.get().copied().or_else(stored)
+    }
+
     /// Who sent the request, and what it is.
     pub(crate) fn cause(&self) -> Cause {
         let ApiRequest { method, path, caller, .. } = &*self.request;
@@ -302,6 +315,7 @@ impl Call {
             }
         };
         let created = outcome.into_result()?;
+        self.request.first_proposal.get_or_init(|| revision);
         if self.app.cluster.wait_applied(revision, APPLY_TIMEOUT).await.is_err() {
             return Err(ApiFailure::new(
                 Code::NotVisibleYet,

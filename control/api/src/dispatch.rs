@@ -12,6 +12,7 @@ use crate::{
     permission,
     route_table::{CallHandler, Encoded, Handler, Matched, RouteTable},
     routes::pangolin,
+    served,
     view::View,
 };
 
@@ -81,12 +82,21 @@ async fn call_handler(
         .iter()
         .any(|(name, value)| Some(&**name) == route.preview_parameter && value == "true");
     let of_script = request.is_pangolin.then(|| call.clone());
+    let waiting = request.until_served.filter(|_| !declaration.options.bare_response);
+    let waiting = waiting.map(|limit| (call.clone(), limit));
     let mut response = handler(call).await?;
     if let Some(call) = of_script {
         response.change_data(pangolin::added_fields(call, declaration.name).await);
     }
     if !request.method.is_safe() && declaration.options.waits_for_postgres && !is_preview {
         wait_for_postgres(app).await.map_err(|failure| response.add_warnings_to(failure))?;
+    }
+    if let Some((call, limit)) = waiting {
+        let served = match is_preview || served::can_remove_this_node(declaration) {
+            true => served::without_wait(&call),
+            false => served::wait(&call, limit).await,
+        };
+        response.add_served(&served);
     }
     Ok(response.with_tag(tag))
 }

@@ -24,12 +24,14 @@ pub struct ApiFailure {
     pub message: String,
     /// What to do.
     pub hint: Option<String>,
+    /// Warnings about a change that is in effect, although the request has failed.
+    pub warnings: Vec<String>,
 }
 
 impl ApiFailure {
     /// An error without a hint.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, reason: None, field: None, message: message.into(), hint: None }
+        Self { code, reason: None, field: None, message: message.into(), hint: None, warnings: Vec::new() }
     }
 
     /// Adds what to do.

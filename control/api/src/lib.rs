@@ -34,6 +34,7 @@ mod permission;
 mod response;
 mod route_table;
 mod routes;
+mod served;
 mod service;
 mod settings;
 mod slow_slots;
@@ -53,6 +54,7 @@ pub use keyring::KeyringPort;
 pub use node_port::{LastCheck, NewToken, NodePort};
 pub use routes::blocked_methods;
 pub use routes::manifest::planning::{check_manifest_secret, hash_to_store};
+pub use served::Confirmations;
 pub use service::{Api, ResponseBody};
 pub use traffic::messages::{
     FoundRequests, FoundTunnel, FoundUsage, FoundVisits, TrafficQuery, TrafficReply, VisitFilter,

@@ -9,7 +9,8 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{
-    Cause, ClusterState, InvitationText, NodeId, RequestId, ResourceId, SiteId, Slug, Timestamp, UserId,
+    Cause, ClusterState, InvitationText, NodeId, RequestId, ResourceId, Revision, SiteId, Slug, Timestamp,
+    UserId,
     decide::{
         database::{Reports, operation::Operation},
         dns_provider::{ProviderError, ProviderRecords},
@@ -36,6 +37,7 @@ use crate::{
     failure::ApiFailure,
     identity::IdentityPort,
     keyring::KeyringPort,
+    served::Confirmations,
     traffic::messages::{TrafficQuery, TrafficReply},
     used_ports::PortFindings,
     zones::DnsPort,
@@ -283,6 +285,16 @@ pub trait NodePort: Send + Sync + 'static {
     /// Resolves when this database has stored all changes that are committed now.
     fn stored_in_postgres(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())
+    }
+
+    /// Waits until all data nodes serve a revision and the connectors of `sites` have confirmed it, or until `deadline`.
+    fn wait_until_served<'a>(
+        &'a self,
+        _revision: Revision,
+        _sites: &'a [SiteId],
+        _deadline: tokio::time::Instant,
+    ) -> BoxFuture<'a, Confirmations> {
+        Box::pin(async { Confirmations::default() })
     }
 
     /// Records a write request. This is the last step before its response, and must not block.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use pangolin_core::{Revision, model::record::Digest, values::shortened};
-use pangolin_wire::{Code, Envelope, Failure, REVISION_HEADER};
+use pangolin_wire::{Code, Envelope, Failure, REVISION_HEADER, Served};
 use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
@@ -117,11 +117,20 @@ impl EncodedResponse {
         self.body = envelope.to_string().into();
     }
 
+    /// Appends the field `served` to the envelope.
+    pub(crate) fn add_served(&mut self, served: &Served) {
+        let (Some(fields), Ok(served)) = (self.body.strip_suffix(b"}"), serde_json::to_vec(served)) else {
+            return;
+        };
+        self.body = [fields, br#","served":"#, &served, b"}"].concat().into();
+    }
+
     /// Adds the warnings to a failure that replaces this response, although the change is in effect.
     pub(crate) fn add_warnings_to(&self, mut failure: ApiFailure) -> ApiFailure {
         let envelope = serde_json::from_slice::<Value>(&self.body).unwrap_or_default();
         for warning in envelope["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
             failure.message += &format!(". Warning: {warning}");
+            failure.warnings.push(warning.to_owned());
         }
         failure
     }
@@ -150,12 +159,13 @@ pub(crate) fn respond(result: Result<EncodedResponse, ApiFailure>, request: Uuid
 }
 
 fn error_response(failure: ApiFailure, request_id: Uuid) -> Response {
-    let ApiFailure { code, reason, field, message, hint } = failure;
+    let ApiFailure { code, reason, field, message, hint, warnings } = failure;
     let status = code.status();
     let (reason, request_id) = (reason.map(str::to_owned), Some(request_id));
     let failure = Failure { status, code, reason, field, message, hint, request_id };
     // Numbers and strings can always be encoded as JSON.
-    let body = serde_json::to_vec(&Envelope::<()>::failure(failure)).unwrap_or_default();
+    let body =
+        serde_json::to_vec(&Envelope { warnings, ..Envelope::<()>::failure(failure) }).unwrap_or_default();
     let mut response = json(status, body.into());
     let headers = response.headers_mut();
     if status == StatusCode::SERVICE_UNAVAILABLE.as_u16() {

@@ -1,6 +1,10 @@
 //! The API as a service: one request in, one response out.
 
-use std::{collections::BTreeMap, error::Error, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    error::Error,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -24,7 +28,7 @@ use crate::{
     node_port::NodePort,
     response,
     route_table::RouteTable,
-    routes,
+    routes, served,
 };
 
 /// Most large bodies in memory. One manifest can need 400 MB while it is planned.
@@ -97,6 +101,7 @@ impl Api {
         let result = async {
             checked?;
             let freshness = freshness(&head.headers)?;
+            let until_served = served::time_limit(&head.headers)?;
             let matched = self.route_table.find(&head.method, &head.uri).await;
             let options =
                 matched.as_ref().map_or(Options::DEFAULT, |matched| matched.route.declaration.options);
@@ -118,6 +123,8 @@ impl Api {
                 authorization: head.headers.get(header::AUTHORIZATION).cloned(),
                 if_match: head.headers.get(header::IF_MATCH).cloned(),
                 freshness,
+                until_served,
+                first_proposal: OnceLock::new(),
                 uuid: request_id,
                 id,
                 method: head.method.clone(),

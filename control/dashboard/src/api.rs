@@ -7,7 +7,8 @@ use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, header};
 use pangolin_core::Revision;
 use pangolin_wire::{
-    BASE_PATH, Code, Envelope, Failure, REQUEST_ID_HEADER, REVISION_HEADER, endpoints::Endpoint,
+    BASE_PATH, Code, Envelope, Failure, REQUEST_ID_HEADER, REVISION_HEADER, UNTIL_SERVED_HEADER,
+    endpoints::Endpoint,
 };
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
@@ -20,6 +21,9 @@ pub type CallApi = Box<
         + Send
         + Sync,
 >;
+
+/// How long a form waits until its change is served. The next page might come from another node.
+const FORM_WAIT: &str = "2s";
 
 /// A request to the API.
 pub(super) struct ApiCall {
@@ -65,9 +69,12 @@ impl ApiReply {
         T::deserialize(&self.envelope()?.data.unwrap_or_default()).map_err(unreadable)
     }
 
-    /// Effects on access that the request did not name.
+    /// Effects on access that the request did not name, and the nodes and sites that have not applied the change in time.
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.envelope().map(|envelope| envelope.warnings).unwrap_or_default()
+        let Ok(Envelope { mut warnings, served, .. }) = self.envelope() else { return Vec::new() };
+        let late = served.filter(|served| served.changed && !served.complete);
+        warnings.extend(late.map(|served| format!("the change is stored, and {served}")));
+        warnings
     }
 }
 
@@ -134,7 +141,7 @@ pub(super) async fn send(
 ) -> Result<ApiReply, Failure> {
     let mut request = Request::builder().method(call.method).uri(format!("{BASE_PATH}{}", call.uri));
     if let Some(id) = call.id {
-        request = request.header(REQUEST_ID_HEADER, id.to_string());
+        request = request.header(REQUEST_ID_HEADER, id.to_string()).header(UNTIL_SERVED_HEADER, FORM_WAIT);
     }
     if let Some(tag) = call.if_match {
         request = request.header(header::IF_MATCH, tag);

@@ -50,11 +50,13 @@ pub enum Service {
     Checks = 19,
     /// Packages for new hosts.
     Packages = 20,
+    /// Queries whether a node serves a revision.
+    Served = 21,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -75,6 +77,7 @@ impl Service {
         Self::DnsProvider,
         Self::Checks,
         Self::Packages,
+        Self::Served,
     ];
 
     /// The service with this number.
@@ -101,6 +104,7 @@ impl Service {
             | Self::Admin
             | Self::Databases
             | Self::Presence
+            | Self::Served
             | Self::Comparison => true,
             Self::Relay
             | Self::Txt
@@ -147,7 +151,7 @@ mod tests {
     #[test]
     fn service_numbers_do_not_change() {
         let numbers: Vec<u8> = Service::ALL.into_iter().map(|service| service as u8).collect();
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21]);
         assert!(Service::ALL.into_iter().all(|s| Service::from_number(s as u8) == Some(s)));
         assert_eq!(Service::from_number(0), None);
     }

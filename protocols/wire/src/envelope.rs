@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::Served;
+
 /// Largest page of a list, and its default size.
 pub const PAGE_MAX: usize = 1000;
 
@@ -111,6 +113,9 @@ pub struct Envelope<T> {
     /// Effects on access that the request did not name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Which nodes and connectors serve the revision. Only with the header `Pangolin-Until-Served`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub served: Option<Served>,
 }
 
 impl<T> Envelope<T> {
@@ -129,6 +134,7 @@ impl<T> Envelope<T> {
             request_id: None,
             hint: None,
             warnings: Vec::new(),
+            served: None,
         }
     }
 
@@ -149,6 +155,7 @@ impl<T> Envelope<T> {
             request_id,
             hint,
             warnings,
+            served: None,
         }
     }
 }

@@ -87,6 +87,22 @@ async fn temporary_errors_are_retried_with_the_same_id() {
 }
 
 #[tokio::test]
+async fn the_warnings_of_an_unconfirmed_change_survive_its_repetition() {
+    let unconfirmed = json!({
+        "data": null, "success": false, "error": true, "status": 504, "code": "not_visible_yet",
+        "message": "not confirmed. Warning: wiki is public", "warnings": ["wiki is public"],
+    });
+    let send = async |last: String| {
+        let server = TestServer::start(vec![http_response(504, &unconfirmed.to_string()), last]);
+        let client = Client::unix(&server.socket).with_deadline(Duration::from_secs(120));
+        client.send(http::Method::DELETE, "/resource/1/access", None, uuid::Uuid::new_v4()).await
+    };
+    assert_eq!(send(success()).await.expect("confirmed").warnings, ["wiki is public"]);
+    let failure = send(error(401, "unauthorized")).await.expect_err("refused");
+    assert!(failure.to_string().contains("wiki is public"), "{failure}");
+}
+
+#[tokio::test]
 async fn permanent_errors_and_requests_without_a_deadline_are_not_retried() {
     let server = TestServer::start(vec![
         error(409, "conflict"),

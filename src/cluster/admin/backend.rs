@@ -10,15 +10,16 @@ use std::{
 use crate::serving::{
     connectors::notes::{older_connectors, waiting_connectors},
     packages::Packages,
+    served::ServedQueries,
 };
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pangolin_api::{
-    ApiFailure, BackupPort, CertificatePort, DnsPort, IdentityPort, KeyringPort, LastCheck, NewToken,
-    NodePort, PortFindings, TrafficQuery, TrafficReply, blocked_methods,
+    ApiFailure, BackupPort, CertificatePort, Confirmations, DnsPort, IdentityPort, KeyringPort, LastCheck,
+    NewToken, NodePort, PortFindings, TrafficQuery, TrafficReply, blocked_methods,
 };
 use pangolin_core::{
-    Cause, ClusterState, NodeId, RequestId, ResourceId, SiteId, Slug, UserId,
+    Cause, ClusterState, NodeId, RequestId, ResourceId, Revision, SiteId, Slug, UserId,
     access::rules_to_review,
     decide::{
         certificates::untrusted,
@@ -130,6 +131,8 @@ pub struct ApiBackend {
     pub left: watch::Sender<bool>,
     /// When an operator confirmed that only this node stays in the cluster.
     pub disbanded: Arc<Mutex<Option<Instant>>>,
+    /// Finds out when a revision is served.
+    pub served: ServedQueries,
     /// Cancelled when this node is about to stop.
     pub stopping: CancellationToken,
 }
@@ -465,6 +468,15 @@ impl NodePort for ApiBackend {
 
     fn stopping(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.stopping.cancelled())
+    }
+
+    fn wait_until_served<'a>(
+        &'a self,
+        revision: Revision,
+        sites: &'a [SiteId],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Confirmations> {
+        Box::pin(self.served.wait(revision, sites, deadline))
     }
 
     fn audit(&self, write: ApiWrite) {

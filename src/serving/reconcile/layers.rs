@@ -89,7 +89,10 @@ impl Layers {
             former = state;
             // An outdated plan might admit visitors whose access was withdrawn.
             let closed = is_outdated.then(|| Plan { edge: EdgePlan::default(), ..planner.plan().clone() });
-            self.apply_plan(closed.as_ref().unwrap_or(planner.plan()), sites_changed, began.elapsed()).await;
+            let plan = closed.as_ref().unwrap_or(planner.plan());
+            if self.apply_plan(plan, sites_changed, began.elapsed()).await && !is_outdated {
+                self.ctx.progress.layers.send_replace(plan.revision);
+            }
             let rest = pacer.rest_after(began - ended, began.elapsed());
             ended = Instant::now();
             if repaired.elapsed() >= REPAIR_INTERVAL {
@@ -114,19 +117,22 @@ impl Layers {
         }
     }
 
-    /// `planned` is the time that the plan took to calculate.
-    async fn apply_plan(&self, plan: &Plan, sites_changed: bool, planned: Duration) {
+    /// Returns false if a layer has rejected the whole plan. `planned` is the time that the plan took to calculate.
+    async fn apply_plan(&self, plan: &Plan, sites_changed: bool, planned: Duration) -> bool {
+        let mut is_applied = true;
         let revision = plan.revision;
         let began = Instant::now();
         self.ctx.reports.retain(&plan.peers.nodes.keys().copied().collect::<Vec<_>>());
         self.ctx.peers.set_plan(plan.peers.clone());
         if let Err(error) = self.dns.apply(revision, &plan.dns, &|secret| self.open_dns(secret)) {
             warn!(%revision, %error, "failed to apply the plan to DNS");
+            is_applied = false;
         }
         let dns = began.elapsed();
         // WireGuard peers must exist before connectors receive them in the next step.
         if let Err(error) = self.tunnel.apply(revision, &plan.tunnel).await {
             warn!(%revision, %error, "failed to apply the plan to the tunnels");
+            is_applied = false;
         }
         // Within a second, this wakes the socket of every connector.
         if sites_changed || **self.tunnel_plan.borrow() != plan.tunnel {
@@ -141,6 +147,7 @@ impl Layers {
         self.edge_plan.store(Arc::new(plan.edge.clone()));
         self.reached.send_replace(revision);
         debug!(%revision, ?planned, ?dns, all = ?began.elapsed(), "applied the plan");
+        is_applied
     }
 
     fn open_dns(&self, secret: Secret<'_>) -> Result<Vec<u8>, String> {

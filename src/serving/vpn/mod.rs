@@ -28,7 +28,7 @@ use crate::{
 
 /// How often the addresses of devices are saved, and a failed start is repeated.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after each look at the state, so that a series of changes causes little work.
+/// Pause after each change of the profiles, so that a series of changes causes little work.
 const REST: Duration = Duration::from_millis(50);
 
 /// The task of the gateway.
@@ -66,9 +66,10 @@ impl VpnTask {
         while !shutdown.is_cancelled() {
             let state = states.borrow_and_update().clone();
             let Some(assignment) = self.assignment(&state) else {
+                self.ctx.progress.vpn.send_replace(state.revision());
                 drop(state);
                 report.send_replace(None);
-                shutdown.run_until_cancelled(async { tokio::join!(sleep(REST), states.changed()) }).await;
+                shutdown.run_until_cancelled(next_state(&mut states)).await;
                 continue;
             };
             if let Err(error) = self.serve(state, assignment, &shutdown).await {
@@ -76,7 +77,14 @@ impl VpnTask {
                 if report.send_replace(Some(Err(reason.clone()))) != Some(Err(reason.clone())) {
                     warn!(reason, "failed to start the VPN gateway; devices can't use this node");
                 }
-                let _ = timeout(INTERVAL, shutdown.cancelled()).await;
+                // Without a gateway, no device gets access, so nobody needs to wait for it.
+                let follow = async {
+                    loop {
+                        self.ctx.progress.vpn.send_replace(states.borrow_and_update().revision());
+                        next_state(&mut states).await;
+                    }
+                };
+                let _ = timeout(INTERVAL, shutdown.run_until_cancelled(follow)).await;
             }
         }
         Ok(())
@@ -160,7 +168,8 @@ impl VpnTask {
                 return Ok(());
             }
             let profiles = &state.vpn().profiles;
-            if known.replace(profiles.clone()).is_none_or(|known| !known.ptr_eq(profiles)) {
+            let has_changed = known.replace(profiles.clone()).is_none_or(|known| !known.ptr_eq(profiles));
+            if has_changed {
                 let recent = self.endpoints.borrow().clone();
                 gateway
                     .set_devices(
@@ -169,13 +178,24 @@ impl VpnTask {
                     )
                     .await?;
             }
+            self.ctx.progress.vpn.send_replace(state.revision());
+            if has_changed {
+                sleep(REST).await;
+            }
             tokio::select! {
-                Ok(()) = states.changed() => sleep(REST).await,
+                () = next_state(&mut states) => {}
                 _ = saving.tick() => {
                     let recent = gateway.recent_endpoints().await;
                     self.endpoints.send_if_modified(|saved| std::mem::replace(saved, recent) != *saved);
                 }
             }
         }
+    }
+}
+
+/// Waits for a change of the state. After the end of the cluster, there is none.
+async fn next_state(states: &mut watch::Receiver<Arc<ClusterState>>) {
+    if states.changed().await.is_err() {
+        std::future::pending().await
     }
 }

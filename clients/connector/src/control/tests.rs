@@ -52,6 +52,8 @@ fn control() -> (Control, watch::Sender<Healths>) {
     let (healths, are_healths) = watch::channel(Healths::new());
     let new_key = watch::Sender::new(SecretKey::generate());
     let control = Control {
+        requests: watch::Sender::new(0),
+        applied: watch::channel(0).1,
         list_containers: None,
         access: Arc::new(Access::new(&crate::access::tests::options("localhost"))),
         key: new_key.subscribe(),

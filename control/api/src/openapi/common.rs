@@ -79,6 +79,12 @@ pub(super) fn components(schemas: &mut Schemas) -> Value {
                 &json!({ "type": "string", "examples": ["latest"] }),
                 "With `latest`, include all acknowledged changes if the leader can be reached within 1 s.",
             ),
+            parameter(
+                "Pangolin-Until-Served",
+                &json!({ "type": "string", "pattern": "^[0-9]+(ms|s)?$", "examples": ["10s"] }),
+                "Respond when all reachable nodes and the affected connectors serve the revision, or after this time \
+                 (at most 30 s). The field `served` has the result.",
+            ),
             parameter("If-Match", &text, "Make the change only if the object still has this `ETag`."),
         ]),
         "headers": {
@@ -123,7 +129,7 @@ fn envelopes(schemas: &mut Schemas) -> Value {
         json!({ "description": description, "type": "object", "properties": properties, "required": required })
     };
     json!({
-        "Success": envelope("The envelope of a successful response.", true, &[], &["warnings"]),
-        "Failure": envelope("The envelope of an error.", false, &["code", "requestId"], &["reason", "field", "hint"]),
+        "Success": envelope("The envelope of a successful response.", true, &[], &["warnings", "served"]),
+        "Failure": envelope("The envelope of an error.", false, &["code", "requestId"], &["reason", "field", "hint", "warnings"]),
     })
 }

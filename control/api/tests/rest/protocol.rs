@@ -165,6 +165,11 @@ async fn invalid_headers_and_queries_are_rejected() {
     }
     let response = server.send_with(&[(MIN_REVISION_HEADER, "12")], Method::GET, "/orgs", "").await;
     response.assert_error(Code::Invalid, "1.912, or \"latest\"");
+    for bad in ["", "soon", "31s", "-1", "\u{e9}"] {
+        let body = r#"{"orgId":"home"}"#;
+        let response = server.send_with(&[(UNTIL_SERVED_HEADER, bad)], Method::PUT, "/org", body).await;
+        response.assert_error(Code::Invalid, "use a time such as 500ms or 10s, at most 30s");
+    }
     for (query, text) in [
         ("limit=0", "use 1 to 1000"),
         ("limit=1001", "use 1 to 1000"),

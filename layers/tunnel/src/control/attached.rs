@@ -15,6 +15,8 @@ use pangolin_core::{
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
+use super::confirmations::{Confirmation, Confirmations};
+
 /// Maximum number of sockets of one site. A connector has one, but after a network failure the old one stays open until
 /// it times out. One more closes the oldest, so that old sockets never prevent a connector from reconnecting.
 pub(super) const SITE_SOCKETS_MAX: usize = 4;
@@ -55,6 +57,8 @@ pub(super) struct AttachedSockets {
     attachments: watch::Sender<BTreeMap<SiteId, Attachment>>,
     stopped_connectors: watch::Sender<BTreeMap<SiteId, Instant>>,
     connectors: watch::Sender<BTreeMap<SiteId, Vec<ConnectorSeen>>>,
+    /// Changes whenever [`Self::confirmation`] might have another result.
+    confirmations: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -70,6 +74,7 @@ struct Entry {
     open: bool,
     health: BTreeMap<TargetId, TargetHealth>,
     attachment: Attachment,
+    confirmations: Confirmations,
     address: SocketAddr,
     /// Whether its connector has the site's tunnels; none until it registers.
     active: Option<bool>,
@@ -106,6 +111,7 @@ impl AttachedSockets {
             attachments: watch::Sender::default(),
             stopped_connectors: watch::Sender::default(),
             connectors: watch::Sender::default(),
+            confirmations: watch::Sender::default(),
         })
     }
 
@@ -127,6 +133,18 @@ impl AttachedSockets {
 
     pub(super) fn connectors(&self) -> watch::Receiver<BTreeMap<SiteId, Vec<ConnectorSeen>>> {
         self.connectors.subscribe()
+    }
+
+    pub(super) fn confirmation_changes(&self) -> watch::Receiver<()> {
+        self.confirmations.subscribe()
+    }
+
+    /// Returns whether the connector with the site's tunnels has applied this version; none if its socket is not here.
+    pub(super) fn confirmation(&self, site: SiteId, version: u64) -> Option<Confirmation> {
+        let sockets = self.sockets.lock();
+        let active = sockets.of(site).filter(|(_, entry)| entry.open && entry.active == Some(true));
+        // Older sockets might belong to the same connector before a restart.
+        active.last().map(|(_, entry)| entry.confirmations.of(version))
     }
 
     /// Registers a socket of `site` from `address`. It counts as attached after [`SocketGuard::attach`].
@@ -165,6 +183,7 @@ impl AttachedSockets {
             open: false,
             health: BTreeMap::new(),
             attachment: Attachment::default(),
+            confirmations: Confirmations::default(),
             address,
             active: None,
         };
@@ -196,6 +215,7 @@ impl AttachedSockets {
     }
 
     fn publish(&self, sockets: &Sockets, site: SiteId, targets: impl Iterator<Item = TargetId>) {
+        self.confirmations.send_replace(());
         let attached = sockets.of(site).any(|(_, entry)| entry.attached());
         self.sites.send_if_modified(|sites| if attached { sites.insert(site) } else { sites.remove(&site) });
         let registered = sockets.of(site).filter(|(_, entry)| entry.open).filter_map(|(_, entry)| {
@@ -276,6 +296,14 @@ impl SocketGuard {
         let Some(entry) = sockets.entries.get_mut(&self.at) else { return };
         entry.attachment = attachment;
         self.attached.publish(&sockets, self.at.0, std::iter::empty());
+    }
+
+    /// Publishes which configuration the connector has applied.
+    pub(super) fn set_confirmations(&self, confirmations: Confirmations) {
+        if let Some(entry) = self.attached.sockets.lock().entries.get_mut(&self.at) {
+            entry.confirmations = confirmations;
+        }
+        self.attached.confirmations.send_replace(());
     }
 
     /// Publishes whether the connector has the site's tunnels.

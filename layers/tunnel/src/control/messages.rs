@@ -91,6 +91,9 @@ pub enum FromConnector {
     /// The result of the inquiry with this number.
     #[serde(rename = "pangolin/inquiry/result")]
     InquiryResult(u64, InquiryResult),
+    /// The connector has applied all messages before the last [`FromNode::Confirm`].
+    #[serde(rename = "pangolin/confirmed")]
+    Confirmed(Nothing),
 }
 
 /// A message from a node.
@@ -155,6 +158,9 @@ pub enum FromNode {
     /// An inquiry and its number. Only for `pangolin-connector`.
     #[serde(rename = "pangolin/inquiry")]
     Inquiry(u64, Inquiry),
+    /// Requests [`FromConnector::Confirmed`]. Only for connectors that have registered with `confirms`.
+    #[serde(rename = "pangolin/confirm")]
+    Confirm(Nothing),
 }
 
 /// `newt/ping/request`.
@@ -185,6 +191,9 @@ pub struct Register {
     /// The connector responds to inquiries.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub inquiries: bool,
+    /// The connector responds to [`FromNode::Confirm`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub confirms: bool,
     /// The connector has no tunnels. If the site has live ones, they belong to another connector.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub without_tunnels: bool,
@@ -522,6 +531,7 @@ impl ProtocolMessage for FromConnector {
         "newt/disconnecting",
         "pangolin/distances",
         "pangolin/inquiry/result",
+        "pangolin/confirmed",
     ];
 }
 
@@ -547,6 +557,7 @@ impl ProtocolMessage for FromNode {
         "pangolin/connectors",
         "pangolin/addresses",
         "pangolin/inquiry",
+        "pangolin/confirm",
     ];
 }
 
@@ -736,6 +747,7 @@ mod tests {
             FromNode::Connectors(ConnectorList { connectors: vec![ConnectorAddress::default()] }),
             FromNode::Addresses(crate::control::ClusterAddresses::default()),
             FromNode::Inquiry(1, Inquiry::Connect("wiki".to_owned(), 80)),
+            FromNode::Confirm(Nothing {}),
         ];
         assert_eq!(all.len(), FromNode::TYPES.len());
         for message in all {

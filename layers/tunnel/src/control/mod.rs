@@ -14,6 +14,7 @@ mod addresses;
 mod attached;
 mod blueprints;
 mod config;
+mod confirmations;
 mod history;
 mod inquiries;
 pub mod messages;
@@ -46,6 +47,7 @@ use zeroize::Zeroizing;
 pub use addresses::{ClusterAddresses, NodeAddresses};
 pub use attached::STOPPED_LIFETIME;
 pub use blueprints::Declared;
+pub use confirmations::Confirmation;
 pub use over_tls::DATAGRAM_MAX;
 pub use send_queue::{SendError, SendQueue, WRITE_BUFFER};
 pub use service::{

@@ -38,6 +38,7 @@ use zeroize::Zeroizing;
 use super::{
     Clock, ProvisionError, Provisioned, SiteControl,
     attached::{AttachedSockets, SocketCommand},
+    confirmations::Confirmation,
     history::History,
     over_tls::{DatagramSlots, forward, limits as datagram_limits},
     plan_wakers::PlanWakers,
@@ -296,6 +297,26 @@ impl ControlService {
         }
         self.attached.send_command(site, &SocketCommand::Inquire(inquiry, sender));
         timeout(INQUIRY_TIMEOUT, results.recv()).await.unwrap_or_else(|_| busy())
+    }
+
+    /// Waits until the connectors of these sites have applied the current plan, or until `deadline`. Returns the results of
+    /// those whose control sockets are here.
+    pub async fn wait_for_connectors(
+        &self,
+        sites: &[SiteId],
+        deadline: tokio::time::Instant,
+    ) -> BTreeMap<SiteId, Confirmation> {
+        let plan = Arc::clone(&self.site_control.plan().borrow());
+        let mut changes = self.attached.confirmation_changes();
+        let mut results = BTreeMap::new();
+        for site in sites.iter().filter_map(|id| plan.sites.get(id)) {
+            let current = || self.attached.confirmation(site.site, site.config_version);
+            while current() == Some(Confirmation::Pending)
+                && tokio::time::timeout_at(deadline, changes.changed()).await.is_ok()
+            {}
+            results.extend(current().map(|confirmation| (site.site, confirmation)));
+        }
+        results
     }
 
     /// Rejects new sockets and closes the existing ones, so that the connectors use another node. Their tunnels stay

@@ -88,7 +88,7 @@ pub(super) enum Event {
     Committed(Result<(), String>),
     /// The plan might have changed.
     PlanChanged,
-    /// This message about blueprints is due.
+    /// This message, which `socket` has created, is due.
     Send(Box<FromNode>),
     /// The tunnel must move to this node now, before the plan says so.
     MoveTo(NodeId),
@@ -271,7 +271,8 @@ impl Session {
                 FromConnector::Blueprint(_)
                 | FromConnector::Containers(_)
                 | FromConnector::Unreadable(_)
-                | FromConnector::InquiryResult(..),
+                | FromConnector::InquiryResult(..)
+                | FromConnector::Confirmed(_),
                 _,
             ) => Vec::new(),
             // The message has the current version, so the changes of this version must arrive first.

@@ -23,6 +23,7 @@ use super::{
     addresses::{ClusterAddresses, NewtEndpoint},
     attached::{CloseReason, SocketCommand, SocketGuard},
     blueprints::{Blueprints, NOT_ALLOWED},
+    confirmations::Confirmations,
     history::History,
     inquiries::Inquiries,
     messages::{
@@ -85,6 +86,7 @@ pub(super) struct Socket<S> {
     addresses: Option<ClusterAddresses>,
     blueprints: Blueprints,
     inquiries: Inquiries,
+    confirmations: Confirmations,
     commit: Option<Commit>,
     last_received: Instant,
     rate_window: (Instant, u32),
@@ -146,6 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             addresses: None,
             blueprints: Blueprints::new(),
             inquiries: Inquiries::default(),
+            confirmations: Confirmations::default(),
             commit: None,
             last_received: start,
             rate_window: (start, 0),
@@ -238,7 +241,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             if let Err(end) = self.follow_permission().await {
                 return end;
             }
+            if let Err(end) = self.request_confirmation().await {
+                return end;
+            }
         }
+    }
+
+    /// Asks the connector to confirm its configuration if that has a new version.
+    async fn request_confirmation(&mut self) -> Result<(), End> {
+        let version = self.plan.borrow().sites.get(&self.site).map(|site| site.config_version);
+        if version.is_some_and(|version| self.session.is_configured() && self.confirmations.request(version))
+        {
+            // The session first sends the changes of this version, or of a later one.
+            return self.step(Event::Send(Box::new(FromNode::Confirm(Nothing {})))).await;
+        }
+        Ok(())
     }
 
     /// Sends the addresses of the cluster if they have changed.
@@ -317,9 +334,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 self.inquiries.finish(number, result, Instant::now());
                 Ok(())
             }
+            Ok(Received::Known(FromConnector::Confirmed(_), _)) => {
+                if self.confirmations.confirm() {
+                    // The changes of operators decide how many there are.
+                    self.rate_window.1 -= 1;
+                    self.guard.set_confirmations(self.confirmations);
+                }
+                Ok(())
+            }
             Ok(Received::Known(message, version)) => {
                 if let FromConnector::Register(register) = &message {
                     self.inquiries.is_supported = register.inquiries;
+                    self.confirmations.is_supported = register.confirms;
+                    self.guard.set_confirmations(self.confirmations);
                 }
                 self.step(Event::Received(message, version)).await
             }

@@ -181,6 +181,11 @@ impl SiteTunnels {
         self.network.listen(tcp, udp);
     }
 
+    /// Waits until [`Self::listen`] has taken effect.
+    pub async fn wait_for_ports(&self) {
+        self.network.wait_for_ports().await;
+    }
+
     /// Waits for the next flow; none after the task has ended.
     pub async fn accept(&self) -> Option<SiteFlow> {
         tokio::select! {

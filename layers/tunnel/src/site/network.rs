@@ -102,6 +102,13 @@ impl SiteNetwork {
         }
     }
 
+    pub(super) async fn wait_for_ports(&self) {
+        match self {
+            Self::Interface(interface) => interface.wait_for_ports().await,
+            Self::Stack(_) => {}
+        }
+    }
+
     /// Sends a probe. If it is lost, the next one replaces it.
     pub(super) fn send_probe(&self, to: SocketAddrV4, payload: &[u8]) {
         match self {

@@ -5,6 +5,7 @@
 //! a node is down. The client sends the last revision that it has received, so it reads its own writes on every node.
 
 mod connect;
+mod served;
 mod visit;
 
 use std::{
@@ -23,7 +24,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{
-    BASE_PATH, Envelope, Failure, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER, REVISION_HEADER,
+    BASE_PATH, Envelope, Failure, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER,
+    REVISION_HEADER, Served, UNTIL_SERVED_HEADER, UNTIL_SERVED_MAX,
 };
 use connect::Tls;
 
@@ -34,6 +36,7 @@ pub fn stop_reason_file(socket: &Path) -> PathBuf {
 }
 pub use pangolin_core::values::error_text::error_text;
 pub use pangolin_http::{HttpsClient, HttpsError};
+pub use served::ServedReport;
 pub use visit::{Visit, VisitError, Visitor};
 
 /// Timeout of one attempt. Nodes give up a write after a few seconds.
@@ -104,6 +107,18 @@ impl ClientError {
     }
 }
 
+/// The error of one attempt, with the warnings in its response.
+struct FailedAttempt {
+    error: ClientError,
+    warnings: Vec<String>,
+}
+
+impl From<ClientError> for FailedAttempt {
+    fn from(error: ClientError) -> Self {
+        Self { error, warnings: Vec::new() }
+    }
+}
+
 /// A successful response.
 #[derive(Clone, Debug)]
 pub struct ClientResponse {
@@ -149,6 +164,8 @@ pub struct Client {
     deadline: Duration,
     prefers_latest: bool,
     if_match: Option<String>,
+    until_served: Option<Duration>,
+    served: std::sync::Mutex<ServedReport>,
     last_revision: std::sync::Mutex<Option<Revision>>,
 }
 
@@ -182,6 +199,8 @@ impl Client {
             deadline: Duration::ZERO,
             prefers_latest: false,
             if_match: None,
+            until_served: None,
+            served: std::sync::Mutex::default(),
             last_revision: std::sync::Mutex::default(),
         })
     }
@@ -197,6 +216,8 @@ impl Client {
             deadline: Duration::ZERO,
             prefers_latest: false,
             if_match: None,
+            until_served: None,
+            served: std::sync::Mutex::default(),
             last_revision: std::sync::Mutex::default(),
         }
     }
@@ -231,6 +252,40 @@ impl Client {
     pub fn if_match(mut self, tag: Option<String>) -> Self {
         self.if_match = tag;
         self
+    }
+
+    /// Lets each change wait until it is served, at most for `limit`. [`Self::served`] returns the result.
+    #[must_use]
+    pub fn until_served(mut self, limit: Option<Duration>) -> Self {
+        self.until_served = limit.map(|limit| limit.min(UNTIL_SERVED_MAX));
+        self
+    }
+
+    /// Returns where the changes since the last call are served.
+    #[must_use]
+    pub fn served(&self) -> ServedReport {
+        std::mem::take(&mut *self.served_report())
+    }
+
+    /// Waits until all changes that any node has acknowledged are served, at most for `limit`. Returns none from a node of an
+    /// earlier version.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. There is only one attempt.
+    pub async fn wait_until_served(&self, limit: Duration) -> Result<Option<Served>, ClientError> {
+        let limit = limit.min(UNTIL_SERVED_MAX);
+        let mut request = self.build_request(&Method::GET, "/whoami", Bytes::new(), Uuid::new_v4())?;
+        request.headers_mut().insert(MIN_REVISION_HEADER, HeaderValue::from_static(LATEST));
+        set_until_served(&mut request, limit);
+        let exchange = tokio::time::timeout(ATTEMPT_TIMEOUT + limit, self.connect_and_send(request)).await;
+        let (status, revision, body) = exchange.map_err(|error| self.broken(error.to_string()))??;
+        let mut envelope = self.read_envelope(status, &body)?;
+        let served = envelope.served.take();
+        self.read_response(status, revision, envelope).map(|_| served)
+    }
+
+    fn served_report(&self) -> std::sync::MutexGuard<'_, ServedReport> {
+        self.served.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// The endpoint, for messages.
@@ -302,7 +357,7 @@ impl Client {
     /// Like [`Self::send`], for slow requests: each attempt can take up to `attempt_max`.
     ///
     /// # Errors
-    /// See [`ClientError`]. After several attempts, this is the last error.
+    /// See [`ClientError`]. After several attempts, this is the error with warnings, or else the last one.
     pub async fn send_within(
         &self,
         method: Method,
@@ -315,14 +370,24 @@ impl Client {
         let end = Instant::now() + self.deadline;
         let mut pause = PAUSE.first;
         let mut reached = false;
+        // Only the attempt that makes a change gets its warnings, and that one can still fail.
+        let mut warned: Option<FailedAttempt> = None;
         loop {
-            let error = match self.attempt(&method, path, body.clone(), request, attempt_max).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => error,
+            let failed = match self.attempt(&method, path, body.clone(), request, attempt_max).await {
+                Ok(mut answer) => {
+                    let mut earlier = warned.map(|warned| warned.warnings).unwrap_or_default();
+                    earlier.retain(|warning| !answer.warnings.contains(warning));
+                    answer.warnings.extend(earlier);
+                    return Ok(answer);
+                }
+                Err(failed) => failed,
             };
-            reached |= !matches!(error, ClientError::Unreachable { .. });
-            if !reached || !error.is_temporary() || Instant::now() + pause >= end {
-                return Err(error);
+            reached |= !matches!(failed.error, ClientError::Unreachable { .. });
+            if !reached || !failed.error.is_temporary() || Instant::now() + pause >= end {
+                return Err(warned.unwrap_or(failed).error);
+            }
+            if !failed.warnings.is_empty() {
+                warned = Some(failed);
             }
             tokio::time::sleep(pause).await;
             pause = PAUSE.after(pause);
@@ -336,15 +401,24 @@ impl Client {
         body: Bytes,
         request: Uuid,
         attempt_max: Duration,
-    ) -> Result<ClientResponse, ClientError> {
-        let request = self.build_request(method, path, body, request)?;
+    ) -> Result<ClientResponse, FailedAttempt> {
+        let mut request = self.build_request(method, path, body, request)?;
+        let wait = self.until_served.filter(|_| !method.is_safe() && !self.served_report().has_timed_out());
+        if let Some(limit) = wait {
+            set_until_served(&mut request, limit);
+        }
+        let attempt_max = attempt_max + wait.unwrap_or_default();
         let exchange = async {
             let (status, revision, body) = self.connect_and_send(request).await?;
-            self.read_response(status, revision, &body)
+            let mut envelope = self.read_envelope(status, &body)?;
+            if wait.is_some() && envelope.success {
+                self.served_report().add(envelope.served.take());
+            }
+            let warnings = envelope.warnings.clone();
+            self.read_response(status, revision, envelope).map_err(|error| FailedAttempt { error, warnings })
         };
-        tokio::time::timeout(attempt_max, exchange)
-            .await
-            .unwrap_or_else(|_| Err(self.broken(format!("no answer within {} s", attempt_max.as_secs()))))
+        let late = |_| self.broken(format!("no answer within {} s", attempt_max.as_secs()));
+        tokio::time::timeout(attempt_max, exchange).await.map_err(late)?
     }
 
     fn build_request(
@@ -394,18 +468,20 @@ impl Client {
         Ok((head.status, revision, body))
     }
 
+    fn read_envelope(&self, status: StatusCode, body: &[u8]) -> Result<Envelope<Value>, ClientError> {
+        serde_json::from_slice(body).map_err(|error| ClientError::Foreign {
+            endpoint: self.endpoint.clone(),
+            status: status.as_u16(),
+            reason: error.to_string(),
+        })
+    }
+
     fn read_response(
         &self,
         status: StatusCode,
         revision: Option<Revision>,
-        body: &[u8],
+        envelope: Envelope<Value>,
     ) -> Result<ClientResponse, ClientError> {
-        let envelope: Envelope<Value> =
-            serde_json::from_slice(body).map_err(|error| ClientError::Foreign {
-                endpoint: self.endpoint.clone(),
-                status: status.as_u16(),
-                reason: error.to_string(),
-            })?;
         if let Some(revision) = revision {
             let mut last = self.last_revision.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             *last = (*last).max(Some(revision));
@@ -423,6 +499,12 @@ impl Client {
 
     fn broken(&self, reason: String) -> ClientError {
         ClientError::Broken { endpoint: self.endpoint.clone(), reason }
+    }
+}
+
+fn set_until_served(request: &mut Request<Bytes>, limit: Duration) {
+    if let Ok(value) = HeaderValue::try_from(format!("{}ms", limit.as_millis())) {
+        request.headers_mut().insert(UNTIL_SERVED_HEADER, value);
     }
 }
 

@@ -53,6 +53,8 @@ type Ports = (BTreeSet<u16>, BTreeSet<u16>);
 struct Shared {
     namespace: Arc<Namespace>,
     ports: watch::Sender<Ports>,
+    /// The value of `ports` for which the sockets were last opened.
+    opened: watch::Sender<Ports>,
     accepted: mpsc::Sender<SiteFlow>,
     probe_socket: UdpSocket,
     probes: mpsc::Sender<(SocketAddrV4, Bytes)>,
@@ -87,6 +89,7 @@ impl Interface {
         let shared = Shared {
             namespace: Arc::new(namespace),
             ports: watch::Sender::default(),
+            opened: watch::Sender::default(),
             accepted,
             probe_socket: UdpSocket::from_std(probe_socket)?,
             probes,
@@ -109,6 +112,19 @@ impl Interface {
             *ports = wanted;
             changed
         });
+    }
+
+    /// Waits until [`Self::listen`] has taken effect.
+    pub(super) async fn wait_for_ports(&self) {
+        let mut opened = self.0.opened.subscribe();
+        let mut wanted = self.0.ports.subscribe();
+        while *wanted.borrow_and_update() != *opened.borrow_and_update() {
+            // These never fail, because this handle owns the senders.
+            tokio::select! {
+                _ = opened.changed() => {}
+                _ = wanted.changed() => {}
+            }
+        }
     }
 
     /// Sends a probe. If it is lost, the next one replaces it.
@@ -223,6 +239,7 @@ impl OpenPorts {
                 tracing::warn!(port, tcp = is_tcp, %error, "failed to open a tunnel port, trying again");
             }
         }
+        interface.0.opened.send_replace((tcp, udp));
     }
 
     async fn open_tcp(&mut self, interface: &Interface, port: u16) -> io::Result<()> {
