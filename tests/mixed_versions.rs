@@ -103,6 +103,10 @@ async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
             assert_eq!(move_rule(&clients[node], &name).await, if level < feature::FOURTH { 8 } else { 7 });
         }
         compare_states(&clients).await;
+        let at_new = pangolinctl(&cluster, 0, &["org", "create", &format!("new{upgraded}")]);
+        assert!(at_new.success && at_new.stderr.contains("node n3 (earlier version)"), "{at_new:?}");
+        let at_old = pangolinctl(&cluster, 2, &["org", "create", &format!("old{upgraded}")]);
+        assert!(at_old.success && at_old.stderr.contains("this node has an earlier version"), "{at_old:?}");
         pangolinctl(&cluster, 0, &["upgrade", "finish"]);
         assert_eq!(cluster.status().await.expect("a status").feature_level, level);
     }

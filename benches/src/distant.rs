@@ -39,6 +39,7 @@ pub(crate) async fn start(timing: Timing, delay: Duration) -> Result<DistantNode
     let names: Vec<String> = (1..=NODES).map(|number| format!("n{number}")).collect();
     let virtual_network = VirtualNetwork::new(&names)?;
     let mut cluster = pangolin::prepare(Options {
+        until_served: false,
         addresses: virtual_network.plugs.iter().map(|plug| plug.address).collect(),
         ports: PORTS,
         zone: "bench.test".to_owned(),

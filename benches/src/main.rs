@@ -20,6 +20,7 @@ mod processors;
 mod raft;
 mod reconnect;
 mod sample;
+mod served;
 mod storm;
 mod traffic;
 mod tunnel;
@@ -49,6 +50,8 @@ enum Command {
     Witness(witness::Options),
     /// Measure how long `pangolinctl apply` needs for a large file
     Apply(apply::Options),
+    /// Measure the time from a command until three nodes and the connector serve its change
+    Served(served::Options),
     /// Measure the access check with 20,000 resources and 50,000 rules
     Access,
     /// Compare DNS answers with NSD, Knot and gdnsd
@@ -123,6 +126,7 @@ fn run(command: Command) -> Result<bool> {
             Command::Raft(options) => raft::run(&options).await,
             Command::Failover(options) => failover::run(&options).await,
             Command::Witness(options) => witness::run(&options).await,
+            Command::Served(options) => served::run(&options).await,
             Command::Apply(options) => apply::run(&options).await,
             Command::Access => access::run(),
             Command::Dns(options) => dns::run(&options),

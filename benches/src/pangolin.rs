@@ -60,7 +60,15 @@ pub(crate) fn options(nodes: u8) -> Result<Options> {
     let ports = Ports::free(&addresses)?;
     let zone = "bench.test".to_owned();
     let log = Some("warn".to_owned());
-    Ok(Options { addresses, ports, zone, backend: Backend::InProcess, log, timing: Timing::default() })
+    Ok(Options {
+        addresses,
+        ports,
+        zone,
+        backend: Backend::InProcess,
+        log,
+        timing: Timing::default(),
+        until_served: false,
+    })
 }
 
 /// Writes the configuration of the nodes. Unlike in tests, leader leases have their default, which depends on the host.

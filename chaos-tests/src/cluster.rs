@@ -13,7 +13,9 @@ use pangolin_core::{
     NodeId,
     model::record::{NodeHealth, NodeRole},
 };
-use pangolin_wire::{Client, ClusterStatus, CreateToken, CreatedToken, Health, Issuer, RaftPart};
+use pangolin_wire::{
+    Client, ClusterStatus, CreateToken, CreatedToken, Health, Issuer, RaftPart, UNTIL_SERVED_MAX,
+};
 use tempfile::TempDir;
 
 use crate::{
@@ -64,6 +66,8 @@ pub struct Options {
     /// Log filter of the nodes (`tracing` syntax); none = the default.
     pub log: Option<String>,
     pub timing: Timing,
+    /// Whether clients and commands wait until their changes are served. Tests need that; measurements and faults don't.
+    pub until_served: bool,
 }
 
 impl Options {
@@ -90,6 +94,7 @@ impl Options {
             backend: Backend::InProcess,
             log,
             timing: Timing::default(),
+            until_served: true,
         })
     }
 }
@@ -104,6 +109,7 @@ pub struct Node {
     pub host: Host,
     dir: PathBuf,
     pangolind: PathBuf,
+    until_served: bool,
     process: Option<Process>,
 }
 
@@ -171,7 +177,7 @@ impl Node {
     /// Returns a client for the local socket that does not repeat requests.
     #[must_use]
     pub fn client(&self) -> Client {
-        Client::unix(self.socket())
+        Client::unix(self.socket()).until_served(self.until_served.then_some(UNTIL_SERVED_MAX))
     }
 
     /// Uses another program from the next start on.
@@ -344,6 +350,7 @@ impl Cluster {
                 ports: options.ports,
                 host: Host::default(),
                 pangolind: programs.pangolind.clone(),
+                until_served: options.until_served,
                 process: None,
             };
             std::fs::create_dir_all(node.disk())?;
@@ -441,6 +448,10 @@ impl Cluster {
     pub fn pangolinctl(&self, node: usize) -> Command {
         let mut command = Command::new(&self.programs.pangolinctl);
         command.arg("--socket").arg(self.nodes[node].socket());
+        if self.options.until_served {
+            // Unlike the option, earlier versions ignore the variable.
+            command.env("PANGOLIN_UNTIL_SERVED", "1");
+        }
         if let Some(network) = &self.nodes[node].host.network {
             network.enter(&mut command);
         }
@@ -461,6 +472,17 @@ impl Cluster {
     /// The node does not respond.
     pub async fn status(&self) -> Result<ClusterStatus> {
         Ok(self.any_node()?.client().get("/cluster/status").await?)
+    }
+
+    /// Waits until all reachable nodes serve all changes, also those that pages and the leader have made.
+    ///
+    /// # Errors
+    /// The node does not respond, or something is still behind after the longest wait.
+    pub async fn wait_until_served(&self) -> Result<()> {
+        let served = self.any_node()?.client().wait_until_served(UNTIL_SERVED_MAX).await?;
+        let served = served.context("the node has an earlier version")?;
+        ensure!(served.complete, "{served}");
+        Ok(())
     }
 
     /// Returns the position in [`Self::nodes`] of the node with this id.

@@ -201,6 +201,7 @@ async fn kill_repeatedly(
         backend: Backend::InProcess,
         log: None,
         timing: Timing::default(),
+        until_served: false,
     })
     .await?;
     let shared = Arc::<WriteResults>::default();

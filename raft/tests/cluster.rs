@@ -102,9 +102,8 @@ async fn without_a_majority_changes_fail_or_are_unknown() {
     let error = alone.read_barrier(Duration::from_millis(300)).await.expect_err("no majority");
     assert!(matches!(error, NotYet::Unconfirmed(_)), "{error}");
     assert!(alone.state().orgs().is_empty(), "the state can still be read");
-    let started = Instant::now();
-    assert!(!alone.catch_up(alone.state().revision()).await, "there is no newer state");
-    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
+    let caught_up = tokio::time::timeout(TIMEOUT, alone.catch_up(alone.state().revision())).await;
+    assert!(!caught_up.expect("it does not wait for a leader"), "there is no newer state");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

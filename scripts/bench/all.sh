@@ -6,8 +6,8 @@
 #     all.sh [--programs DIR] [--only PART,PART...] [--out DIR]
 #
 #     --programs DIR   the directory with the programs of a release build (default: build them)
-#     --only LIST      only these parts: edge, visitor, line, vpn, hardware, raft, apply, access, dns, tunnel, failover, traffic, reconnect, storm,
-#                      witness, dashboard, watching, host-loss
+#     --only LIST      only these parts: edge, visitor, line, vpn, hardware, raft, apply, served, access, dns, tunnel, failover, traffic, reconnect,
+#                      storm, witness, dashboard, watching, host-loss
 #     --out DIR        directory for the log of each run, and for result.json (default: target/bench)
 #
 # The last line is one JSON object with the result of each run. Its verdict is "ok", "missed" (a target) or "failed".
@@ -26,7 +26,7 @@ fi
 # shellcheck source=scripts/bench/programs.sh
 source "$bench/programs.sh"
 
-PARTS=(edge visitor line vpn hardware raft apply access dns tunnel failover traffic reconnect storm witness dashboard watching host-loss)
+PARTS=(edge visitor line vpn hardware raft apply served access dns tunnel failover traffic reconnect storm witness dashboard watching host-loss)
 parts=("${PARTS[@]}") out="$bench/../../target/bench"
 while [[ $# -gt 0 ]]; do
     case "$1" in
@@ -88,6 +88,11 @@ for part in "${parts[@]}"; do
         hardware) start hardware 180 hardware.sh --seconds 10 ;;
         raft) start raft 120 raft.sh --rounds 5 --seconds 1 ;;
         apply) start apply 15 apply ;;
+        served)
+            start served 40 served
+            finish
+            start served-20000 70 served --resources 20000
+            ;;
         access) start access 15 access ;;
         dns) start dns 90 dns.sh --rounds 9 --seconds 1 ;;
         tunnel)

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use pangolin_chaos::{cluster::START_TIMEOUT, https::Https, site::Site};
+use pangolin_chaos::https::Https;
 use pangolin_wire::{CreatedAccessKey, RequestPage, Resource, ResourceAccess, ResourceList};
 use serde_json::json;
 use tokio::{
@@ -10,7 +10,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::hosts::{TIMEOUT, shared, wait_for};
+use crate::hosts::{TIMEOUT, publish_site, shared, wait_for, wait_until_served};
 
 /// Sends a request and returns the response as text. `fields` are whole lines.
 pub(crate) async fn ask(
@@ -46,8 +46,7 @@ pub(super) fn cookie(response: &str) -> String {
 #[tokio::test]
 async fn a_visitor_who_enters_the_pin_at_one_node_has_access_at_all() {
     let cluster = shared().await;
-    let mut site = Site::publish(cluster, "access", "access", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+    let site = publish_site(cluster, "access").await;
     let https = cluster.https_client().await.expect("the authority");
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
     let host = site.host.as_str();
@@ -59,12 +58,9 @@ async fn a_visitor_who_enters_the_pin_at_one_node_has_access_at_all() {
 
     let page = "accept: text/html\r\n";
     for node in &cluster.nodes {
-        wait_for("the service is protected", || async {
-            let response = ask(&https, node.https(), (host, "GET /a?b=1"), page, "").await;
-            let is_page = response.contains("value=\"/a?b=1\"") && response.contains("name=\"pin\"");
-            (status(&response) == "401" && is_page).then_some(())
-        })
-        .await;
+        let response = ask(&https, node.https(), (host, "GET /a?b=1"), page, "").await;
+        let is_page = response.contains("value=\"/a?b=1\"") && response.contains("name=\"pin\"");
+        assert!(status(&response) == "401" && is_page, "{response}");
     }
     let origin = format!("origin: https://{host}\r\n");
     let sign_in = (host, "POST /.pangolin/sign-in");
@@ -94,39 +90,27 @@ async fn a_visitor_who_enters_the_pin_at_one_node_has_access_at_all() {
         client.put(&format!("/resource/{id}/access-key"), &link).await.expect("a link");
     let open = format!("/.pangolin/link/{}", link.key.expect("the link"));
     for node in &cluster.nodes {
-        wait_for("the link is known", || async {
-            let response = ask(&https, node.https(), (host, &format!("GET {open}")), page, "").await;
-            (status(&response) == "200" && response.contains("Open</button>")).then_some(())
-        })
-        .await;
+        let response = ask(&https, node.https(), (host, &format!("GET {open}")), page, "").await;
+        assert!(status(&response) == "200" && response.contains("Open</button>"), "{response}");
     }
     let opened = ask(&https, cluster.nodes[1].https(), (host, &format!("POST {open}")), &origin, "").await;
     assert_eq!(status(&opened), "303", "{opened}");
     let cookie_of_link = cookie(&opened);
     let page_after = ask(&https, cluster.nodes[1].https(), (host, "GET /"), &cookie_of_link, "").await;
     assert_eq!(status(&page_after), "200", "{page_after}");
+    wait_until_served(&client).await;
     for node in &cluster.nodes {
-        wait_for("the link is used up", || async {
-            let response = ask(&https, node.https(), (host, &format!("POST {open}")), &origin, "").await;
-            (status(&response) == "403").then_some(())
-        })
-        .await;
-        // The other nodes learn about a new link a moment later.
-        wait_for("the browser has access", || async {
-            let response = ask(&https, node.https(), (host, "GET /"), &cookie_of_link, "").await;
-            (status(&response) == "200").then_some(())
-        })
-        .await;
+        let response = ask(&https, node.https(), (host, &format!("POST {open}")), &origin, "").await;
+        assert_eq!(status(&response), "403", "the link is used up: {response}");
+        let response = ask(&https, node.https(), (host, "GET /"), &cookie_of_link, "").await;
+        assert_eq!(status(&response), "200", "{response}");
     }
 
     // A new PIN signs out those who know the former one, and nobody else.
     let _: ResourceAccess = client.post(&access, &json!({ "pin": "483921" })).await.expect("a new PIN");
     for node in &cluster.nodes {
-        wait_for("the former PIN is not accepted", || async {
-            let response = ask(&https, node.https(), (host, "GET /"), &cookie_of_pin, "").await;
-            (status(&response) == "401").then_some(())
-        })
-        .await;
+        let response = ask(&https, node.https(), (host, "GET /"), &cookie_of_pin, "").await;
+        assert_eq!(status(&response), "401", "the former PIN: {response}");
         let response = ask(&https, node.https(), (host, "GET /"), &cookie_of_link, "").await;
         assert_eq!(status(&response), "200", "{response}");
     }

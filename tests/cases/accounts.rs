@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pangolin_chaos::{
-    cluster::{Cluster, Options, START_TIMEOUT},
+    cluster::{Cluster, Options},
     site::Site,
 };
 use pangolin_wire::{
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use crate::hosts::{
     TIMEOUT,
     browser::{Browser, Page, origin},
-    shared,
+    publish_site, shared, wait_until_served,
 };
 
 pub(crate) struct Lab {
@@ -32,8 +32,7 @@ pub(crate) struct Lab {
 impl Lab {
     /// Publishes a service for all members of its organisation, one of whom has this email address and no password yet.
     pub(crate) async fn new(cluster: &Cluster, name: &str) -> Self {
-        let mut site = Site::publish(cluster, name, name, Some(1)).await.expect("a site");
-        site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+        let site = publish_site(cluster, name).await;
         let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
         let resources: ResourceList = client.get("/org/demo/resources?limit=1000").await.expect("resources");
         let is_own = |resource: &Resource| resource.full_domain.as_str() == site.host.as_str();
@@ -53,7 +52,7 @@ impl Lab {
         let service = format!("https://{}{port}", site.host);
         let mut browser = Browser::new(cluster).await;
         browser
-            .wait_at_each_node(&format!("{service}/"), |page| page.text.contains("name=\"password\""))
+            .expect_at_each_node(&format!("{service}/"), |page| page.text.contains("name=\"password\""))
             .await;
         browser.cookies.clear();
         Self { client, browser, user, service, resource, _site: site }
@@ -64,11 +63,12 @@ impl Lab {
         let link: CreatedAccountLink = self.client.put(&path, &json!({})).await.expect("a link");
         let browser = &mut self.browser;
         let email = self.user.email.clone();
-        browser.open_until(&link.url, |page| page.status == 200 && page.text.contains(&email)).await;
+        browser.expect(&link.url, |page| page.status == 200 && page.text.contains(&email)).await;
         let page = browser.send("POST", &link.url, &format!("password={password}")).await;
         assert!(!page.url.ends_with("/account"), "{page:?}");
         // The link works once.
-        browser.open_until(&link.url, |page| page.status == 404).await;
+        wait_until_served(&self.client).await;
+        browser.expect(&link.url, |page| page.status == 404).await;
         if page.url.ends_with("/applications") {
             browser.open(&format!("{}/account", origin(&page.url))).await
         } else {
@@ -111,11 +111,12 @@ async fn a_user_signs_in_across_nodes_until_the_session_ends() {
     assert_eq!((list.sessions.len(), list.password, list.second_factor), (2, true, false));
 
     lab.client.delete(&sessions).await.expect("ended");
-    let ended = Instant::now();
     for _ in 0..3 {
-        while lab.browser.request("GET", &service, "").await.0.status == 200 {
-            assert!(ended.elapsed() < Duration::from_secs(1), "a node accepts the session");
-        }
+        assert_ne!(
+            lab.browser.request("GET", &service, "").await.0.status,
+            200,
+            "a node accepts the session"
+        );
     }
     let page = lab.browser.open(&account).await;
     assert!(page.text.contains("name=\"password\""), "{page:?}");
@@ -129,7 +130,7 @@ async fn a_required_second_factor_is_set_up_during_sign_in() {
     let members = json!({ "signIn": { "members": true, "secondFactor": true } });
     let _: ResourceAccess = lab.client.post(&access, &members).await.expect("access with a second factor");
     let service = format!("{}/", lab.service);
-    let page = lab.browser.open_until(&service, |page| page.text.contains("name=\"secret\"")).await;
+    let page = lab.browser.expect(&service, |page| page.text.contains("name=\"secret\"")).await;
     let hidden = page.hidden();
     let secret = hidden.split("secret=").nth(1).expect("a secret").split('&').next().expect("a value");
     let secret = pangolin_identity::totp::read_secret(secret).expect("a secret");
@@ -203,7 +204,8 @@ async fn a_sign_in_continues_when_the_leader_fails_at_any_step() {
     }
 
     // A node alone can't store a new session. It still accepts those that it knows, so each node must know this one.
-    lab.browser.wait_at_each_node(&service, |page| page.status == 200).await;
+    cluster.wait_until_served().await.expect("served");
+    lab.browser.expect_at_each_node(&service, |page| page.status == 200).await;
     for node in &mut cluster.nodes[1..] {
         node.kill();
     }

@@ -29,7 +29,7 @@ pub(super) async fn add_pin(lab: &mut Lab) {
     let access = format!("/resource/{}/access", lab.resource.resource_id);
     let _: ResourceAccess = lab.client.post(&access, &json!({ "pin": PIN })).await.expect("a PIN");
     lab.browser.cookies.clear();
-    lab.browser.open_until(&format!("{}/", lab.service), |page| page.text.contains("name=\"pin\"")).await;
+    lab.browser.expect(&format!("{}/", lab.service), |page| page.text.contains("name=\"pin\"")).await;
 }
 
 /// Adds an identity provider. Also returns the claims of the user.

@@ -2,14 +2,11 @@
 
 use std::{os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
-use pangolin_chaos::{
-    cluster::{Cluster, START_TIMEOUT},
-    site::Site,
-};
+use pangolin_chaos::cluster::Cluster;
 use serde_json::{Value, json};
 
 use super::access::{ask, cookie, status};
-use crate::hosts::{TIMEOUT, pangolinctl, shared, wait_for};
+use crate::hosts::{TIMEOUT, pangolinctl, publish_site, shared, wait_for};
 
 /// Runs `pangolinctl`, and returns its output, followed by its messages.
 fn run(cluster: &Cluster, line: &str) -> String {
@@ -18,17 +15,17 @@ fn run(cluster: &Cluster, line: &str) -> String {
     format!("{}{}", output.stdout, output.stderr)
 }
 
-/// Waits until each node gives `curl` a response with this text. The status follows the body.
+/// Checks that each node gives `curl` a response with this text. The status follows the body.
 async fn expect(cluster: &Cluster, host: &str, options: &str, expected: &str) {
     for node in &cluster.nodes {
-        wait_for(&format!("{expected} for {options}"), || async {
-            let mut curl = tokio::process::Command::new("curl");
-            curl.args(["-sk", "--noproxy", "*", "-w", "status %{http_code}", "--connect-to"]);
-            curl.arg(format!("::{}", node.https())).args(options.split_whitespace());
-            let output = curl.arg(format!("https://{host}/")).output().await.expect("curl");
-            String::from_utf8_lossy(&output.stdout).contains(expected).then_some(())
-        })
-        .await;
+        let mut curl = tokio::process::Command::new("curl");
+        curl.args(["-sk", "--noproxy", "*", "-w", "status %{http_code}", "--connect-to"]);
+        curl.arg(format!("::{}", node.https())).args(options.split_whitespace());
+        let output = curl.arg(format!("https://{host}/")).output().await.expect("curl");
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains(expected),
+            "{expected} for {options}: {output:?}"
+        );
     }
 }
 
@@ -41,8 +38,7 @@ fn openssl(dir: &Path, line: &str) {
 #[tokio::test]
 async fn an_application_admits_known_devices_until_they_are_revoked() {
     let cluster = shared().await;
-    let mut site = Site::publish(cluster, "devices", "devices", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+    let site = publish_site(cluster, "devices").await;
     let (host, dir) = (site.host.as_str(), tempfile::tempdir().expect("a directory"));
     let (client, at) = (cluster.nodes[0].client().with_deadline(TIMEOUT), dir.path().display());
     let user: Value = client

@@ -2,11 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use pangolin_chaos::{
-    cluster::{Cluster, START_TIMEOUT},
-    https::Https,
-    site::{ORG, Site},
-};
+use pangolin_chaos::{cluster::Cluster, https::Https, site::ORG};
 use pangolin_core::SiteId;
 use pangolin_wire::{CreateResource, CreateTarget, Resource, Target};
 use tokio::{
@@ -15,7 +11,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::hosts::{TIMEOUT, pangolinctl, shared, wait_for};
+use crate::hosts::{TIMEOUT, pangolinctl, publish_site, shared, wait_for};
 
 /// Publishes an address behind a site as `LABEL.ZONE`.
 async fn publish(cluster: &Cluster, site: SiteId, label: &str, at: SocketAddr) -> String {
@@ -82,16 +78,11 @@ async fn upload(https: &Https, at: SocketAddr, host: &str) -> String {
 #[tokio::test]
 async fn an_early_answer_passes_a_connector_and_a_relay() {
     let cluster = shared().await;
-    let mut site = Site::publish(cluster, "edge-early", "edge-early", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+    let site = publish_site(cluster, "edge-early").await;
     let https = cluster.https_client().await.expect("the authority");
     let host = publish(cluster, site.id, "edge-rejecting", start_rejecting_backend().await).await;
     for node in &cluster.nodes {
-        wait_for("the name is served", || async {
-            let page = https.get(node.https(), &host, "/", TIMEOUT).await.ok()?;
-            (page.status == 413).then_some(())
-        })
-        .await;
+        assert_eq!(https.get(node.https(), &host, "/", TIMEOUT).await.expect("a response").status, 413);
         for round in 0..5 {
             let text = upload(&https, node.https(), &host).await;
             let id = text.lines().find_map(|line| line.strip_prefix("X-Request-Id: ")).unwrap_or("?");
@@ -105,8 +96,7 @@ async fn an_early_answer_passes_a_connector_and_a_relay() {
 #[tokio::test]
 async fn the_reason_for_a_failing_page_is_shown() {
     let cluster = shared().await;
-    let mut site = Site::publish(cluster, "edge-dead", "edge-dead", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+    let site = publish_site(cluster, "edge-dead").await;
     let https = cluster.https_client().await.expect("the authority");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let at = listener.local_addr().expect("an address");
@@ -114,11 +104,10 @@ async fn the_reason_for_a_failing_page_is_shown() {
     let host = publish(cluster, site.id, "edge-refused", at).await;
     let reason = format!("connection refused by {at}");
     for (position, node) in cluster.nodes.iter().enumerate() {
-        let page = wait_for("the name is served", || async {
-            let page = https.get(node.https(), &host, "/", TIMEOUT).await.ok()?;
-            // Until the connector knows the new target, it refuses the connection itself.
-            let log = std::fs::read_to_string(node.log()).expect("a log");
-            (page.status == 502 && log.contains(&reason)).then_some(page)
+        let page = https.get(node.https(), &host, "/", TIMEOUT).await.expect("a response");
+        assert_eq!(page.status, 502);
+        wait_for("the reason is logged", || async {
+            std::fs::read_to_string(node.log()).expect("a log").contains(&reason).then_some(())
         })
         .await;
         let text = page.text();

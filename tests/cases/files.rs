@@ -11,7 +11,7 @@ use pangolin_chaos::{
 };
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use crate::hosts::{pangolinctl, shared, wait_for};
+use crate::hosts::{pangolinctl, shared};
 
 const HOST: &str = "files.demo.test";
 
@@ -81,10 +81,9 @@ async fn an_imported_certificate_is_verified_by_visitors_however_the_file_was_sa
         let key = if key.is_empty() { chain.clone() } else { key.as_bytes().to_vec() };
         let imported = import(&chain, &key).ok(form).expect("imported");
         assert_eq!(imported.stderr, "", "{form}");
-        wait_for(form, || async { served(cluster, &root).await.filter(|served| *served == count) }).await;
+        assert_eq!(served(cluster, &root).await, Some(count), "{form}");
         pangolinctl(cluster, 0, &["cert", "delete", HOST]).ok("cert delete").expect("deleted");
-        wait_for("another certificate", || async { served(cluster, &root).await.is_none().then_some(()) })
-            .await;
+        assert_eq!(served(cluster, &root).await, None, "{form}");
     }
 
     let imported = import(server.as_bytes(), key.as_bytes()).ok("without the issuer").expect("imported");

@@ -28,6 +28,7 @@ mod requests;
 mod reverts;
 mod rights;
 mod routing;
+mod served;
 mod status;
 pub(crate) mod tenants;
 mod used_ports;

@@ -11,7 +11,7 @@ async fn the_control_host_shows_applications_and_signs_people_out() {
     let mut lab = Lab::new(shared().await, "portal").await;
     let path = format!("/user/{}/link", lab.user.user_id);
     let link: CreatedAccountLink = lab.client.put(&path, &json!({})).await.expect("a link");
-    lab.browser.open_until(&link.url, |page| page.status == 200).await;
+    lab.browser.expect(&link.url, |page| page.status == 200).await;
     let obvious = lab.browser.send("POST", &link.url, "password=Password1").await;
     assert!(obvious.status == 400 && obvious.text.contains("too easy"), "{obvious:?}");
     let control = origin(&lab.set_password("correct-horse").await.url).to_owned();
@@ -45,7 +45,8 @@ async fn the_control_host_shows_applications_and_signs_people_out() {
     assert_eq!(lab.browser.open(&service).await.status, 200, "opening the page changes nothing");
     let page = lab.browser.send("POST", &format!("{control}/sign-out"), &page.hidden()).await;
     assert!(page.text.contains("Sign in to portal.demo.test"), "{page:?}");
-    lab.browser.wait_at_each_node(&service, |page| page.text.contains("name=\"password\"")).await;
+    crate::hosts::wait_until_served(&lab.client).await;
+    lab.browser.expect_at_each_node(&service, |page| page.text.contains("name=\"password\"")).await;
     let page =
         lab.browser.send("POST", &format!("{control}/sign-in"), &format!("{}&{form}", page.hidden())).await;
     assert_eq!((page.status, &page.url), (200, &service), "{page:?}");
@@ -75,7 +76,7 @@ async fn a_passkey_is_the_second_factor_until_an_administrator_removes_it() {
     let access = format!("/resource/{}/access", lab.resource.resource_id);
     let members = json!({ "signIn": { "members": true, "secondFactor": true } });
     let _: ResourceAccess = lab.client.post(&access, &members).await.expect("access with a second factor");
-    lab.browser.wait_at_each_node(&service, |page| page.text.contains("Use your passkey")).await;
+    lab.browser.expect_at_each_node(&service, |page| page.text.contains("Use your passkey")).await;
     for (action, form) in [
         ("passkey", second),
         ("remove-credential", format!("id={id}")),
@@ -107,7 +108,7 @@ async fn a_passkey_is_the_second_factor_until_an_administrator_removes_it() {
 
     // The phone is lost.
     ctl(&format!("user credential remove phone@example.com {id} --yes"));
-    lab.browser.wait_at_each_node(&service, |page| page.text.contains("name=\"password\"")).await;
+    lab.browser.expect_at_each_node(&service, |page| page.text.contains("name=\"password\"")).await;
     let page = lab.browser.send("POST", &sign_in, &answer).await;
     assert!(page.text.contains("This passkey was not accepted"), "{page:?}");
     assert!(lab.sign_in("correct-horse").await.text.contains("requires a second factor"));

@@ -65,7 +65,7 @@ async fn compare(count: usize) {
     let first = json!({ "pin": "483920", "rules": { "10": "deny path /old/*", "20": "allow path /open/*" } });
     let _: Value = client.post(&access, &first).await.expect("settings");
     let old = format!("{}/old/x", lab.service);
-    lab.browser.wait_at_each_node(&old, |page| page.status == 403).await;
+    lab.browser.expect_at_each_node(&old, |page| page.status == 403).await;
     let (https, origin) =
         (cluster.https_client().await.expect("the authority"), format!("origin: https://{HOST}\r\n"));
     let credentials = [
@@ -116,7 +116,7 @@ async fn compare(count: usize) {
     assert!(device.refused == 0 && device.limits[0].ends_with("the log lacks the device."), "{device:?}");
 
     let _: Value = client.post(&access, &change).await.expect("changed");
-    lab.browser.wait_at_each_node(&old, |page| page.status == 200).await;
+    lab.browser.expect_at_each_node(&old, |page| page.status == 200).await;
     let after = admitted(&cluster, &requests).await;
     let changed = |to| {
         before.iter().zip(&after).filter(|(before, after)| **before != to && **after == to).count() as u64

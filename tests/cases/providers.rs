@@ -36,7 +36,7 @@ async fn a_user_signs_in_at_a_provider_until_it_ends_the_session() {
     let _: ResourceAccess = lab.client.post(&access, &editors).await.expect("access for editors");
 
     let service = format!("{}/a?b=1", lab.service);
-    let page = lab.browser.open_until(&service, |page| page.text.contains("Continue with Example")).await;
+    let page = lab.browser.expect(&service, |page| page.text.contains("Continue with Example")).await;
     let link =
         page.text.split("primary\" href=\"").nth(1).and_then(|rest| rest.split('"').next()).expect("a link");
     let start = format!("{}{}", origin(&page.url), link.replace("&amp;", "&"));
@@ -70,9 +70,13 @@ async fn a_user_signs_in_at_a_provider_until_it_ends_the_session() {
     assert_eq!(logout.status, 400, "{logout:?}");
     let logout = lab.browser.send("POST", &info.logout_url, &provider.logout("session 1")).await;
     assert_eq!(logout.status, 200, "{logout:?}");
-    let ended = Instant::now();
-    while lab.browser.request("GET", &service, "").await.0.status == 200 {
-        assert!(ended.elapsed() < Duration::from_secs(1), "a node accepts the session");
+    crate::hosts::wait_until_served(&lab.client).await;
+    for _ in 0..3 {
+        assert_ne!(
+            lab.browser.request("GET", &service, "").await.0.status,
+            200,
+            "a node accepts the session"
+        );
     }
 
     // A new person gets an account, others do not.
@@ -126,16 +130,14 @@ async fn invitations_new_passwords_and_codes_are_sent_by_mail() {
         found.unwrap_or_else(|| panic!("no link: {message}"))
     };
     let address = link(&server.message("mailed@example.com").await);
-    lab.browser.open_until(&address, |page| page.text.contains("mailed@example.com")).await;
+    lab.browser.expect(&address, |page| page.text.contains("mailed@example.com")).await;
     let page = lab.browser.send("POST", &address, "password=correct-horse").await;
     assert!(page.status == 200 && page.text.contains("Your applications"), "{page:?}");
 
     let control = origin(&address).to_owned();
     lab.browser.cookies.clear();
-    let page = lab
-        .browser
-        .open_until(&format!("{control}/sign-in"), |page| page.text.contains("/sign-in/reset"))
-        .await;
+    let page =
+        lab.browser.expect(&format!("{control}/sign-in"), |page| page.text.contains("/sign-in/reset")).await;
     assert!(page.text.contains("Forgot your password?"), "{page:?}");
     for email in ["nobody@example.com", "Mailed@example.com "] {
         let page =
@@ -160,7 +162,7 @@ async fn invitations_new_passwords_and_codes_are_sent_by_mail() {
     let _: ResourceAccess = lab.client.post(&access, &guests).await.expect("access for guests");
     lab.browser.cookies.clear();
     let (service, action) = (format!("{}/a?b=1", lab.service), format!("{}/.pangolin/sign-in", lab.service));
-    lab.browser.wait_at_each_node(&service, |page| page.text.contains("a code by mail")).await;
+    lab.browser.expect_at_each_node(&service, |page| page.text.contains("a code by mail")).await;
     let form = lab.browser.open(&service).await.hidden();
     let page = lab.browser.send("POST", &action, &format!("{form}&email=joe@other.example")).await;
     assert!(page.status == 200 && page.text.contains("If joe@other.example has access"), "{page:?}");

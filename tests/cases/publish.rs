@@ -83,10 +83,8 @@ async fn one_command_publishes_an_application_and_can_be_repeated() {
         .ok("import")
         .expect("done");
     let words = ["publish", &host, "--to", &to, "--public"];
-    wait_for("every node has the certificate", || async {
-        (pangolinctl(cluster, 0, &words).stderr.matches("was not checked").count() == 3).then_some(())
-    })
-    .await;
+    let untrusted = pangolinctl(cluster, 0, &words);
+    assert_eq!(untrusted.stderr.matches("was not checked").count(), 3, "{untrusted:?}");
     let trusted = pangolinctl(cluster, 0, &[&words[..], &["--ca-file", &chain]].concat());
     assert!(trusted.success && !trusted.stderr.contains("was not checked"), "{trusted:?}");
 

@@ -152,19 +152,15 @@ async fn requests_at_all_nodes_are_listed_counted_and_followed() {
     // Without the log, requests are only counted.
     ctl(cluster, &format!("resource update {host} --request-log false"));
     assert!(ctl(cluster, "export --org demo").contains("request_log: false"));
-    wait_for("a request is counted, but not logged", || async {
-        let before = usage("").await.total.requests;
-        let response = send(2, "GET /private", "").await;
-        wait_for("it is counted", || async { (usage("").await.total.requests > before).then_some(()) }).await;
-        list(&format!("id={}", request_id(&response))).await.requests.is_empty().then_some(())
-    })
-    .await;
+    let before = usage("").await.total.requests;
+    let response = send(2, "GET /private", "").await;
+    wait_for("it is counted", || async { (usage("").await.total.requests > before).then_some(()) }).await;
+    assert_eq!(list(&format!("id={}", request_id(&response))).await.requests, []);
     let _: Value =
         client.post(&format!("/resource/{id}"), &json!({ "enabled": false })).await.expect("disabled");
-    let unpublished = wait_for("the name is not published", || async {
-        Some(send(2, "GET /private", "").await).filter(|response| status(response) == "404")
-    });
-    let path = format!("/requests?id={}", request_id(&unpublished.await));
+    let unpublished = send(2, "GET /private", "").await;
+    assert_eq!(status(&unpublished), "404", "{unpublished}");
+    let path = format!("/requests?id={}", request_id(&unpublished));
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(client.get::<RequestPage>(&path).await.expect("requests").requests.is_empty());
 
@@ -199,7 +195,7 @@ async fn the_log_names_users_and_rules_but_no_keys() {
     assert_eq!(lab.browser.open(&format!("{}/notes", lab.service)).await.status, 200);
     let rules = json!({ "access": { "rules": ["10 deny path /admin/*"] } });
     let _: Value = lab.client.post(&format!("/resource/{id}/settings"), &rules).await.expect("a rule");
-    lab.browser.wait_at_each_node(&format!("{}/admin/x", lab.service), |page| page.status == 403).await;
+    lab.browser.expect_at_each_node(&format!("{}/admin/x", lab.service), |page| page.status == 403).await;
 
     let query = format!("/requests?resourceId={id}&user=LOGGED@example.com&outcome=refused");
     let refused = wait_for("the refusal is logged", || async {

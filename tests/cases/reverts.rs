@@ -1,19 +1,18 @@
 //! A restore gives no access that was withdrawn, and an undo reverts one change.
 
-use pangolin_chaos::{cluster::START_TIMEOUT, site::Site};
+use pangolin_chaos::site::Site;
 use pangolin_wire::{Backup, EventPage, Resource, ResourceList, User};
 use serde_json::{Value, json};
 
 use super::access::{ask, cookie, status};
-use crate::hosts::{TIMEOUT, back_up, create_org, has_org, pangolinctl, start_first_node, wait_for};
+use crate::hosts::{TIMEOUT, back_up, create_org, has_org, pangolinctl, publish_site, start_first_node};
 
 #[tokio::test]
 async fn a_restore_keeps_withdrawals_and_an_undo_reverts_one_change() {
     // A restore would affect other tests.
     let (cluster, _) = start_first_node(1).await;
     Site::create_org(&cluster).await.expect("an organisation and a domain");
-    let mut site = Site::publish(&cluster, "wiki", "wiki", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(&cluster, START_TIMEOUT).await.expect("a tunnel");
+    let site = publish_site(&cluster, "wiki").await;
     let https = cluster.https_client().await.expect("the authority");
     let (client, at) = (cluster.nodes[0].client().with_deadline(TIMEOUT), cluster.nodes[0].https());
     let host = site.host.as_str();
@@ -36,10 +35,8 @@ async fn a_restore_keeps_withdrawals_and_an_undo_reverts_one_change() {
         async |path: &str, body: Value| drop(client.post::<_, Value>(path, &body).await.expect(path));
     let name = async || client.get::<Resource>(&resource).await.expect("it exists").name;
     let expect = async |fields: &str, expected: &str| {
-        wait_for(&format!("a request with {fields:?} gets {expected}"), || async {
-            (status(&ask(&https, at, (host, "GET /"), fields, "").await) == expected).then_some(())
-        })
-        .await;
+        let response = ask(&https, at, (host, "GET /"), fields, "").await;
+        assert_eq!(status(&response), expected, "with {fields:?}: {response}");
     };
     let sign_in = async || {
         expect("", "401").await;

@@ -13,7 +13,7 @@ use tokio::{
 use crate::hosts::{
     TIMEOUT,
     browser::{Browser, origin},
-    create_org, shared, wait_for,
+    create_org, shared, wait_until_served,
 };
 
 /// Sends a request of a script at `from` to a node, and returns the whole response.
@@ -53,7 +53,7 @@ async fn an_administrator_of_an_organisation_calls_the_api_with_the_login_cookie
     let link: CreatedAccountLink =
         client.put(&format!("/user/{}/link", user.user_id), &json!({})).await.expect("a link");
     let (control, mut browser) = (origin(&link.url), Browser::new(cluster).await);
-    browser.wait_at_each_node(&link.url, |page| page.status == 200).await;
+    browser.expect_at_each_node(&link.url, |page| page.status == 200).await;
     browser.send("POST", &link.url, "password=correct-horse").await;
     let cookies = |browser: &Browser| {
         browser
@@ -79,9 +79,9 @@ async fn an_administrator_of_an_organisation_calls_the_api_with_the_login_cookie
     let call = async |from: &str, line: &str, body: &str| {
         fetch(cluster, (control, &cookies), from, line, body).await
     };
-    let has_rights =
-        || async { call(control, "GET /api/v1/whoami", "").await.contains("administer").then_some(()) };
-    wait_for("the node has the new session", has_rights).await;
+    wait_until_served(&client).await;
+    let caller = call(control, "GET /api/v1/whoami", "").await;
+    assert!(caller.contains("administer"), "{caller}");
     let created = call(control, create, role).await;
     assert!(
         created.starts_with("HTTP/1.1 201") && created.contains("strict-transport-security"),
@@ -100,7 +100,6 @@ async fn an_administrator_of_an_organisation_calls_the_api_with_the_login_cookie
     assert!(refused.starts_with("HTTP/1.1 401"), "{refused}");
 
     client.delete(&format!("/user/{}/sessions", user.user_id)).await.expect("ended");
-    let has_ended =
-        || async { call(control, "GET /api/v1/whoami", "").await.starts_with("HTTP/1.1 401").then_some(()) };
-    wait_for("the session has ended", has_ended).await;
+    let ended = call(control, "GET /api/v1/whoami", "").await;
+    assert!(ended.starts_with("HTTP/1.1 401"), "{ended}");
 }

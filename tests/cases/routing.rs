@@ -2,19 +2,14 @@
 
 use std::net::SocketAddr;
 
-use pangolin_chaos::{
-    cluster::{Cluster, START_TIMEOUT},
-    https::Https,
-    process::Output,
-    site::{ORG, Site},
-};
+use pangolin_chaos::{cluster::Cluster, https::Https, process::Output, site::ORG};
 use pangolin_wire::{Target, TargetList};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
 };
 
-use crate::hosts::{TIMEOUT, pangolinctl, shared, wait_for};
+use crate::hosts::{TIMEOUT, pangolinctl, publish_site, shared};
 
 /// A backend that returns its name and each request as it receives it.
 async fn echo(name: &'static str) -> SocketAddr {
@@ -48,23 +43,18 @@ fn ctl_ok(cluster: &Cluster, words: &[&str]) {
     assert!(output.success, "{words:?}: {output:?}");
 }
 
-/// Waits until every node returns a page at this path that is as expected.
-async fn wait_for_page(cluster: &Cluster, https: &Https, host: &str, path: &str, expected: &[&str]) {
+/// Checks that every node returns a page at this path that is as expected.
+async fn expect_page(cluster: &Cluster, https: &Https, host: &str, path: &str, expected: &[&str]) {
     for node in &cluster.nodes {
-        wait_for(&format!("{path} at {} returns {expected:?}", node.name), || async {
-            let page = https.get(node.https(), host, path, TIMEOUT).await.ok()?;
-            let text = page.text();
-            expected.iter().all(|part| text.contains(part)).then_some(())
-        })
-        .await;
+        let text = https.get(node.https(), host, path, TIMEOUT).await.expect("a response").text();
+        assert!(expected.iter().all(|part| text.contains(part)), "{path} at {}: {text}", node.name);
     }
 }
 
 #[tokio::test]
 async fn header_fields_and_redirects_are_set_at_every_node() {
     let cluster = shared().await;
-    let mut site = Site::publish(cluster, "routing-fields", "routing-fields", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+    let _site = publish_site(cluster, "routing-fields").await;
     let https = cluster.https_client().await.expect("the authority");
     let host = format!("routing-headers.{}", cluster.options.zone);
     let port = echo("web").await.port().to_string();
@@ -80,19 +70,13 @@ async fn header_fields_and_redirects_are_set_at_every_node() {
     let redirect = ["resource", "redirect", &host];
     let to = ["https://new.example.org/docs", "--path", "/old", "--status", "308", "--keep-path"];
     ctl_ok(cluster, &[&redirect[..], &to].concat());
-    wait_for_page(cluster, &https, &host, "/", &["web\nget / http", "x-env: prod\r\n"]).await;
+    expect_page(cluster, &https, &host, "/", &["web\nget / http", "x-env: prod\r\n"]).await;
     for node in &cluster.nodes {
-        let page = wait_for("the fields are set", || async {
-            let page = https.get(node.https(), &host, "/", TIMEOUT).await.ok()?;
-            (page.header("x-frame-options") == Some("DENY")).then_some(page)
-        })
-        .await;
+        let page = https.get(node.https(), &host, "/", TIMEOUT).await.expect("a response");
+        assert_eq!(page.header("x-frame-options"), Some("DENY"));
         assert_eq!(page.header("server"), None);
-        let page = wait_for("the path is redirected", || async {
-            let page = https.get(node.https(), &host, "/old/a?b=c", TIMEOUT).await.ok()?;
-            (page.status == 308).then_some(page)
-        })
-        .await;
+        let page = https.get(node.https(), &host, "/old/a?b=c", TIMEOUT).await.expect("a response");
+        assert_eq!(page.status, 308);
         assert_eq!(page.header("location"), Some("https://new.example.org/docs/a?b=c"));
     }
     let why = pangolinctl(cluster, 2, &["why", &host]).stdout;
@@ -110,7 +94,7 @@ async fn header_fields_and_redirects_are_set_at_every_node() {
     assert!(!refused.success && refused.stderr.contains("the edge itself"), "{refused:?}");
 
     ctl_ok(cluster, &[&redirect[..], &["--path", "/old", "--remove"]].concat());
-    wait_for_page(cluster, &https, &host, "/old/a", &["web\nget /old/a http"]).await;
+    expect_page(cluster, &https, &host, "/old/a", &["web\nget /old/a http"]).await;
 
     ctl_ok(cluster, &[&headers[..], &["--response", "Content-Type: text/plain"]].concat());
     ctl_ok(cluster, &["resource", "update", &host, "--compression", "true"]);
@@ -120,26 +104,20 @@ async fn header_fields_and_redirects_are_set_at_every_node() {
     // The backend returns the request, so a long field makes the response large enough.
     let long = format!("x-long: {}", "a".repeat(2000));
     for (node, coding) in cluster.nodes.iter().zip(["zstd", "gzip"]) {
-        wait_for(&format!("curl decodes {coding}"), || async {
-            let mut curl = tokio::process::Command::new("curl");
-            curl.args(["-sik", "--compressed", "--noproxy", "*", "-H", &long, "-H"]);
-            curl.arg(format!("accept-encoding: {coding}"))
-                .arg("--connect-to")
-                .arg(format!("::{}", node.https()));
-            let output = curl.arg(format!("https://{host}/")).output().await.expect("curl");
-            let text = String::from_utf8_lossy(&output.stdout);
-            let is_decoded = text.contains(&format!("content-encoding: {coding}")) && text.contains(&long);
-            (output.status.success() && is_decoded).then_some(())
-        })
-        .await;
+        let mut curl = tokio::process::Command::new("curl");
+        curl.args(["-sik", "--compressed", "--noproxy", "*", "-H", &long, "-H"]);
+        curl.arg(format!("accept-encoding: {coding}")).arg("--connect-to").arg(format!("::{}", node.https()));
+        let output = curl.arg(format!("https://{host}/")).output().await.expect("curl");
+        let text = String::from_utf8_lossy(&output.stdout);
+        let is_decoded = text.contains(&format!("content-encoding: {coding}")) && text.contains(&long);
+        assert!(output.status.success() && is_decoded, "{coding}: {output:?}");
     }
 }
 
 #[tokio::test]
 async fn paths_lead_to_their_own_targets() {
     let cluster = shared().await;
-    let mut site = Site::publish(cluster, "routing-paths", "routing-paths", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+    let _site = publish_site(cluster, "routing-paths").await;
     let https = cluster.https_client().await.expect("the authority");
     let host = format!("routing-app.{}", cluster.options.zone);
     let (web, api) = (echo("web").await.port().to_string(), echo("api").await.port().to_string());
@@ -156,8 +134,8 @@ async fn paths_lead_to_their_own_targets() {
 
     let rewritten =
         ["api\nget /users?a=1 http", "host: backend.internal:81\r\n", "x-forwarded-prefix: /api\r\n"];
-    wait_for_page(cluster, &https, &host, "/api/users?a=1", &rewritten).await;
-    wait_for_page(cluster, &https, &host, "/apis", &["web\nget /apis http", &format!("host: {host}")]).await;
+    expect_page(cluster, &https, &host, "/api/users?a=1", &rewritten).await;
+    expect_page(cluster, &https, &host, "/apis", &["web\nget /apis http", &format!("host: {host}")]).await;
 
     let why = pangolinctl(cluster, 1, &["why", &host]).stdout;
     assert!(why.contains("requests for /api/* go to target"), "{why}");
@@ -176,11 +154,8 @@ async fn paths_lead_to_their_own_targets() {
     for (option, expected) in [("--restore-prefix=false", "/docs/"), ("--restore-prefix", "/api/docs/")] {
         ctl_ok(cluster, &["target", "update", &id, option]);
         for node in &cluster.nodes {
-            wait_for(&format!("{} returns the location {expected}", node.name), || async {
-                let page = https.get(node.https(), &host, "/api/docs", TIMEOUT).await.ok()?;
-                (page.header("location") == Some(expected)).then_some(())
-            })
-            .await;
+            let page = https.get(node.https(), &host, "/api/docs", TIMEOUT).await.expect("a response");
+            assert_eq!(page.header("location"), Some(expected), "at {}", node.name);
         }
     }
     let shown = ctl(cluster, &["target", "show", &id]).stdout;
@@ -190,8 +165,8 @@ async fn paths_lead_to_their_own_targets() {
 
     // Settings that are not named stay.
     ctl_ok(cluster, &["target", "update", &id, "--path-match", "exact", "--host-header", ""]);
-    wait_for_page(cluster, &https, &host, "/api/users", &["web\nget /api/users http"]).await;
-    wait_for_page(cluster, &https, &host, "/api", &["api\nget / http", &format!("host: {host}")]).await;
+    expect_page(cluster, &https, &host, "/api/users", &["web\nget /api/users http"]).await;
+    expect_page(cluster, &https, &host, "/api", &["api\nget / http", &format!("host: {host}")]).await;
     for (words, reason) in [
         (["--path", "/a?b"], "without ? and #"),
         (["--host-header", "a b"], "invalid Host header"),
@@ -205,12 +180,11 @@ async fn paths_lead_to_their_own_targets() {
 #[tokio::test]
 async fn a_hidden_resource_answers_crawlers_itself() {
     let cluster = shared().await;
-    let mut site = Site::publish(cluster, "routing-robots", "routing-robots", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+    let _site = publish_site(cluster, "routing-robots").await;
     let https = cluster.https_client().await.expect("the authority");
     let (host, to) = (format!("routing-hidden.{}", cluster.options.zone), echo("web").await.to_string());
     ctl_ok(cluster, &["publish", &host, "--site", "routing-robots", "--to", &to, "--public", "--no-wait"]);
-    wait_for_page(cluster, &https, &host, "/robots.txt", &["get /robots.txt"]).await;
+    expect_page(cluster, &https, &host, "/robots.txt", &["get /robots.txt"]).await;
     let get =
         async |path| https.get(cluster.nodes[0].https(), &host, path, TIMEOUT).await.expect("a response");
     assert_eq!(get("/").await.header("x-robots-tag"), None);
@@ -220,7 +194,7 @@ async fn a_hidden_resource_answers_crawlers_itself() {
         &["access", "set", &host, "--rule", "10 deny path /robots.txt", "--rule", "20 deny path /a"],
     );
     ctl_ok(cluster, &["resource", "update", &host, "--hide-from-search"]);
-    wait_for_page(cluster, &https, &host, "/robots.txt", &["User-agent: *\nDisallow: /\n"]).await;
+    expect_page(cluster, &https, &host, "/robots.txt", &["User-agent: *\nDisallow: /\n"]).await;
     for (path, status) in [("/", 200), ("/a", 403)] {
         let page = get(path).await;
         assert!(page.status == status && page.header("x-robots-tag") == Some("noindex"), "{path}");

@@ -8,7 +8,7 @@ use pangolin_chaos::{
 use pangolin_wire::{Client, ClientError, CreatedApiKey, OrgLimits};
 use serde_json::{Value, json};
 
-use crate::hosts::{create_org, pangolinctl, shared, wait_for};
+use crate::hosts::{create_org, pangolinctl, shared};
 
 /// Returns a client with an API key of an organisation.
 pub(crate) async fn org_client(cluster: &Cluster, org: &str) -> Client {
@@ -21,6 +21,7 @@ pub(crate) async fn org_client(cluster: &Cluster, org: &str) -> Client {
     Client::https(&endpoint, &created.key.expect("its secret"), Some(authority.as_bytes()))
         .expect("a client")
         .at(node.https())
+        .until_served(Some(pangolin_wire::UNTIL_SERVED_MAX))
 }
 
 fn status(result: Result<Value, ClientError>) -> u16 {
@@ -53,11 +54,8 @@ async fn an_organisation_cannot_redirect_the_control_host() {
 
     let allowed = record("tenant-own.demo.test", "A", "192.0.2.66");
     assert_eq!(status(demo.put("/dns/record", &allowed).await), 200);
-    wait_for("the organisation's own record", async || {
-        let answer = ask(cluster.nodes[1].dns(), "tenant-own.demo.test", Kind::A).await.ok()?;
-        (answer.answers == 1).then_some(())
-    })
-    .await;
+    let answer = ask(cluster.nodes[1].dns(), "tenant-own.demo.test", Kind::A).await.expect("an answer");
+    assert_eq!(answer.answers, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

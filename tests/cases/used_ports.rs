@@ -86,7 +86,7 @@ async fn a_port_of_another_program_is_refused_and_never_taken() {
     for _ in 0..2 {
         expect(&cluster, leader, 0, &close, &[]);
         expect(&cluster, leader, 0, &open, &[]);
-        wait_for("the node opens the port", || async { TcpStream::connect(at).ok() }).await;
+        TcpStream::connect(at).expect("the node has opened the port");
     }
     wait_for("the problem ends", || is_reported(false)).await;
     cluster.nodes[host].kill();

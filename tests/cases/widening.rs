@@ -1,19 +1,18 @@
 //! Changes and neighbouring applications give no access that nobody has asked for.
 
-use pangolin_chaos::{cluster::START_TIMEOUT, site::Site};
+use pangolin_chaos::site::Site;
 use pangolin_wire::{Backup, CreatedAccessKey, Resource, ResourceList};
 use serde_json::{Value, json};
 
 use super::access::{ask, cookie, status};
-use crate::hosts::{TIMEOUT, back_up, pangolinctl, start_first_node, wait_for};
+use crate::hosts::{TIMEOUT, back_up, pangolinctl, publish_site, start_first_node};
 
 #[tokio::test]
 async fn a_protected_application_stays_closed() {
     // The requirement of the organisation, the wildcard and the restore would affect other tests.
     let (cluster, _) = start_first_node(1).await;
     Site::create_org(&cluster).await.expect("an organisation and a domain");
-    let mut site = Site::publish(&cluster, "wiki", "wiki", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(&cluster, START_TIMEOUT).await.expect("a tunnel");
+    let site = publish_site(&cluster, "wiki").await;
     let https = cluster.https_client().await.expect("the authority");
     let (client, at) = (cluster.nodes[0].client().with_deadline(TIMEOUT), cluster.nodes[0].https());
     let (host, zone) = (site.host.as_str(), &cluster.options.zone);
@@ -23,10 +22,8 @@ async fn a_protected_application_stays_closed() {
     let change =
         async |path: &str, body: Value| drop(client.post::<_, Value>(path, &body).await.expect(path));
     let expect = async |request: &str, fields: &str, expected: &str| {
-        wait_for(&format!("{request} with {fields:?} gets {expected}"), || async {
-            (status(&ask(&https, at, (host, request), fields, "").await) == expected).then_some(())
-        })
-        .await;
+        let response = ask(&https, at, (host, request), fields, "").await;
+        assert_eq!(status(&response), expected, "{request} with {fields:?}: {response}");
     };
     change(&access, json!({ "pin": "483920", "basic": { "ci": "correct horse" } })).await;
     let token: CreatedAccessKey =

@@ -3,7 +3,7 @@
 use pangolin_chaos::{cluster::Cluster, process::Output};
 use serde_json::Value;
 
-use crate::hosts::{pangolinctl, shared, wait_for};
+use crate::hosts::{pangolinctl, shared};
 
 fn ctl(cluster: &Cluster, words: &[&str]) -> Output {
     pangolinctl(cluster, 0, &[&["--org", "demo"], words].concat())
@@ -23,20 +23,15 @@ fn import(cluster: &Cluster, domain: &str, content: &[u8], options: &[&str]) -> 
     ctl(cluster, &[&words, options].concat())
 }
 
-/// Waits until DNS has these records, each as in a zone file.
-async fn wait_for_records(cluster: &Cluster, records: &[&str]) {
+/// Checks that DNS has these records, each as in a zone file.
+fn expect_records(cluster: &Cluster, records: &[&str]) {
     for record in records {
         let mut words = record.split(' ');
         let (name, kind) = (words.next().expect("a name"), words.nth(2).expect("a type"));
-        wait_for(record, async || {
-            let reply = ctl(cluster, &["-o", "json", "dns", "query", name, kind]);
-            let reply: Value = serde_json::from_str(&reply.stdout).expect("JSON");
-            reply["answer"]
-                .as_array()
-                .is_some_and(|lines| lines.iter().any(|line| line == record))
-                .then_some(())
-        })
-        .await;
+        let reply = ctl(cluster, &["-o", "json", "dns", "query", name, kind]);
+        let reply: Value = serde_json::from_str(&reply.stdout).expect("JSON");
+        let lines = reply["answer"].as_array().map(Vec::as_slice).unwrap_or_default();
+        assert!(lines.iter().any(|line| line == record), "{record}: {reply}");
     }
 }
 
@@ -57,7 +52,7 @@ async fn zone_files_of_other_name_servers_are_imported() {
         "{imported:?}"
     );
     assert!(imported.stderr.contains("old.zone, line 2: SOA of wool.test"), "{imported:?}");
-    wait_for_records(
+    expect_records(
         cluster,
         &[
             "wool.test. 5400 IN MX 10 mail.wool.test.",
@@ -66,16 +61,14 @@ async fn zone_files_of_other_name_servers_are_imported() {
             r"scan\032room._ipp._tcp.wool.test. 5400 IN SRV 0 0 631 mail.wool.test.",
             r#"scan\032room._ipp._tcp.wool.test. 5400 IN TXT "a=1" "b=2 3""#,
         ],
-    )
-    .await;
+    );
     // An export of a Windows server, as a Windows program saves it: UTF-16 with a byte-order mark.
     let file = "@ SOA dc admin 61 900 600 86400 1800\r\n_ldap._tcp 600 SRV 0 100 389 dc\r\ndc A 192.0.2.10\r\n\
                 pc [AGE:3714523] 1200 A 192.0.2.11\r\n";
     let file: Vec<u8> = [0xfeff].into_iter().chain(file.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     let imported = import(cluster, "wool.test", &file, &["--replace"]);
     assert!(imported.success, "{imported:?}");
-    wait_for_records(cluster, &["dc.wool.test. 1800 IN A 192.0.2.10", "pc.wool.test. 1200 IN A 192.0.2.11"])
-        .await;
+    expect_records(cluster, &["dc.wool.test. 1800 IN A 192.0.2.10", "pc.wool.test. 1200 IN A 192.0.2.11"]);
     assert!(!list_records(cluster, "wool.test").contains("mail"));
 }
 
@@ -90,7 +83,7 @@ async fn records_that_cannot_be_used_do_not_prevent_an_import() {
         imported.success && imported.stderr.contains("old.zone, line 1: CNAME of yarn.test"),
         "{imported:?}"
     );
-    wait_for_records(cluster, &["shop.yarn.test. 300 IN A 192.0.2.90"]).await;
+    expect_records(cluster, &["shop.yarn.test. 300 IN A 192.0.2.90"]);
     let before = list_records(cluster, "yarn.test");
 
     // Invalid records stop the import, unless the user skips them.
@@ -101,7 +94,7 @@ async fn records_that_cannot_be_used_do_not_prevent_an_import() {
     assert_eq!(list_records(cluster, "yarn.test"), before);
     let imported = import(cluster, "yarn.test", file, &["--skip-invalid"]);
     assert!(imported.success && imported.stderr.contains("left out: "), "{imported:?}");
-    wait_for_records(cluster, &["a.yarn.test. 3600 IN A 192.0.2.1"]).await;
+    expect_records(cluster, &["a.yarn.test. 3600 IN A 192.0.2.1"]);
 }
 
 #[tokio::test]
@@ -142,11 +135,10 @@ async fn a_large_zone_file_means_the_same_as_a_small_one() {
     let imported = import(cluster, "silk.test", file.as_bytes(), &["--replace"]);
     assert!(imported.stdout.contains("1501 record sets"), "{imported:?}");
     let last = "\"text 1499, in a record that makes the file larger than one command can be\"";
-    wait_for_records(
+    expect_records(
         cluster,
         &["first.silk.test. 7200 IN A 192.0.2.1", &format!("h1499.lab.silk.test. 7200 IN TXT {last}")],
-    )
-    .await;
+    );
 }
 
 #[tokio::test]
@@ -161,7 +153,7 @@ async fn texts_are_stored_as_they_are_typed() {
     add("Scan Room._ipp._tcp.hemp.demo.test", r#""txtvers=1" "ty=Laser 2000""#);
     let key = format!("v=DKIM1; k=rsa; p={}", "A".repeat(400));
     add("mail._domainkey.hemp.demo.test", &format!("\"{key}\""));
-    wait_for_records(
+    expect_records(
         cluster,
         &[
             r#"hemp.demo.test. 300 IN TXT "v=spf1 mx -all""#,
@@ -169,8 +161,7 @@ async fn texts_are_stored_as_they_are_typed() {
             r#"scan\032room._ipp._tcp.hemp.demo.test. 300 IN TXT "txtvers=1" "ty=Laser 2000""#,
             &format!("mail._domainkey.hemp.demo.test. 300 IN TXT \"{}\" \"{}\"", &key[..255], &key[255..]),
         ],
-    )
-    .await;
+    );
     // A value can be removed in the form in which it was typed.
     let removed = ctl(cluster, &["dns", "record", "remove", "hemp.demo.test", "TXT", "v=spf1 mx -all"]);
     assert!(removed.success, "{removed:?}");
@@ -188,5 +179,5 @@ async fn zone_files_with_locations_and_latin_1_are_imported() {
     let imported = import(cluster, "canal.test", b"b TXT \"B\xfcro\"\n", &[]);
     assert!(imported.success && imported.stderr.contains("their bytes unchanged"), "{imported:?}");
     let location = "a.canal.test. 3600 IN LOC 52 22 23.000 N 4 53 32.000 E -2.00m 1.00m 10000.00m 10.00m";
-    wait_for_records(cluster, &[location, r#"b.canal.test. 3600 IN TXT "B\252ro""#]).await;
+    expect_records(cluster, &[location, r#"b.canal.test. 3600 IN TXT "B\252ro""#]);
 }

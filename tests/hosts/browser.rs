@@ -57,7 +57,14 @@ impl Browser {
         self.send("GET", url, "").await
     }
 
-    /// Opens a page repeatedly until it is as expected, because nodes apply changes with a short delay.
+    /// Opens a page once, which must be as expected.
+    pub(crate) async fn expect(&mut self, url: &str, expected: impl Fn(&Page) -> bool) -> Page {
+        let page = self.open(url).await;
+        assert!(expected(&page), "{page:?}");
+        page
+    }
+
+    /// Opens a page repeatedly until it is as expected. This is for what no client waits for, such as a change by a page.
     pub(crate) async fn open_until(&mut self, url: &str, expected: impl Fn(&Page) -> bool) -> Page {
         let end = Instant::now() + TIMEOUT;
         loop {
@@ -70,12 +77,12 @@ impl Browser {
         }
     }
 
-    /// Opens a page until it is as expected at each node. Each edge applies a change at its own time.
-    pub(crate) async fn wait_at_each_node(&mut self, url: &str, expected: impl Fn(&Page) -> bool) {
+    /// Opens a page once at each node, where it must be as expected.
+    pub(crate) async fn expect_at_each_node(&mut self, url: &str, expected: impl Fn(&Page) -> bool) {
         let all = self.nodes.clone();
         for node in &all {
             self.nodes = vec![*node];
-            self.open_until(url, &expected).await;
+            self.expect(url, &expected).await;
         }
         self.nodes = all;
     }

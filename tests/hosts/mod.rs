@@ -16,8 +16,11 @@ use pangolin_chaos::{
     cluster::{COMMAND_TIMEOUT, Cluster, Options, Timing},
     ports::{self, Ports},
     process::{Output, run},
+    site::Site,
 };
-use pangolin_wire::{Backup, BackupKind, BackupList, Client, ClientError, ClusterStatus};
+use pangolin_wire::{
+    Backup, BackupKind, BackupList, Client, ClientError, ClusterStatus, ServedState, UNTIL_SERVED_MAX,
+};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -62,7 +65,19 @@ pub(crate) fn prepare_cluster(nodes: u8, more: impl Fn(&Path, usize) -> String) 
     (cluster, key)
 }
 
-/// Waits until `condition` returns a value.
+/// Publishes a backend as `NAME.ZONE` at the new site `NAME` with one tunnel, and waits until every node reaches it.
+pub(crate) async fn publish_site(cluster: &Cluster, name: &str) -> Site {
+    let mut site = Site::publish(cluster, name, name, Some(1)).await.expect("a site");
+    site.wait_for_tunnels(cluster, TIMEOUT).await.expect("a tunnel");
+    let https = cluster.https_client().await.expect("the authority");
+    for position in (0..cluster.nodes.len()).filter(|position| cluster.nodes[*position].runs()) {
+        site.wait_until_served_by(cluster, &https, position).await.expect("a path from this node");
+    }
+    site
+}
+
+/// Waits until `condition` returns a value. This is for what the cluster does automatically: clients and commands of tests
+/// already wait until their own changes are served.
 pub(crate) async fn wait_for<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut condition: impl FnMut() -> F,
@@ -94,6 +109,12 @@ pub(crate) fn pangolinctl(cluster: &Cluster, node: usize, arguments: &[&str]) ->
     let mut command = cluster.pangolinctl(node);
     command.args(arguments);
     run(command, "", COMMAND_TIMEOUT).expect("it runs and ends")
+}
+
+/// Waits until the changes of pages and of the leader are served, too.
+pub(crate) async fn wait_until_served(client: &Client) {
+    let served = client.wait_until_served(UNTIL_SERVED_MAX).await.expect("a response").expect("a report");
+    assert!(served.nodes.iter().all(|node| node.state != ServedState::Behind), "{served}");
 }
 
 pub(crate) async fn create_org(client: &Client, id: &str) {

@@ -125,9 +125,7 @@ async fn newts_and_users_of_an_imported_installation_keep_their_credentials() {
         newt::start(&program, &cluster, control, &[("NEWT_ID", NEWT_ID), ("NEWT_SECRET", NEWT_SECRET)]);
     let url = |number: u32, path: &str| format!("https://r{number}.old.test:{}{path}", at.port());
     let is_served = |page: &Page| page.status == 200 && page.text.contains("x-backend: hello");
-    browser
-        .wait_at_each_node(&url(1, "/"), |page| is_served(page) && page.text.contains("x-team: lab"))
-        .await;
+    browser.open_until(&url(1, "/"), |page| is_served(page) && page.text.contains("x-team: lab")).await;
     assert_eq!(secrets().await, (false, true));
     browser.open_until(&url(61, "/"), is_served).await;
     assert_eq!(browser.open(&url(61, "/admin/users")).await.status, 403);

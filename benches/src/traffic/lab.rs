@@ -96,6 +96,7 @@ impl Lab {
             backend,
             log: Some("info,openraft=warn,gotatun=warn".to_owned()),
             timing: Timing::default(),
+            until_served: false,
         };
         let mut cluster = pangolin::prepare(options)?;
         for node in &mut cluster.nodes {

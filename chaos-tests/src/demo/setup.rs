@@ -77,6 +77,7 @@ impl DemoCluster {
             backend: Backend::Auto,
             log: options.log.clone(),
             timing: Timing::default(),
+            until_served: false,
         };
 
         steps.begin("creating the cluster with the first node");

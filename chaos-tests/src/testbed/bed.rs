@@ -531,6 +531,7 @@ fn prepare(options: &BedOptions, plugs: &[VirtualHost]) -> Result<Cluster> {
         backend: Backend::Auto,
         log: options.log.clone(),
         timing: Timing::default(),
+        until_served: false,
     })
 }
 

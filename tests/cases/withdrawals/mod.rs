@@ -18,14 +18,13 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::accounts::Lab;
-use crate::hosts::{TIMEOUT, browser::origin, stable_leader_options, wait_for};
+use crate::hosts::{TIMEOUT, browser::origin, stable_leader_options, wait_until_served};
 
 const STEPS: usize = 100;
 const REQUESTS_PER_STEP: usize = 8;
 const OPEN_MAX: usize = 40;
 /// The promise is one second. This leaves room for a busy host.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-const MARKER: &str = "marker.demo.test";
 const PASSWORD: &str = "correct-horse";
 
 /// Reads a header section.
@@ -59,8 +58,6 @@ async fn serve(listener: TcpListener) {
 struct Target {
     /// ID of the role `editors`.
     role: Value,
-    /// ID of the resource [`MARKER`].
-    marker: Value,
     _server: AbortOnDropHandle<()>,
 }
 
@@ -76,10 +73,8 @@ impl Target {
         let _: Value = client.put(&format!("{resource}/target"), &own).await.expect("a target");
         client.delete(&format!("/target/{}", target["targetId"])).await.expect("deleted");
         let role: Value = client.put("/org/demo/role", &json!({ "name": "editors" })).await.expect("a role");
-        let marker: Value =
-            client.put("/org/demo/resource", &json!({ "fullDomain": MARKER })).await.expect("a resource");
         let server = AbortOnDropHandle::new(tokio::spawn(serve(listener)));
-        Self { role: role["roleId"].clone(), marker: marker["resourceId"].clone(), _server: server }
+        Self { role: role["roleId"].clone(), _server: server }
     }
 }
 
@@ -123,23 +118,8 @@ impl Trial {
         (head, AbortOnDropHandle::new(open))
     }
 
-    /// Changes another resource, and waits until the edge has this change and so all earlier ones.
-    async fn wait_for_edge(&self, mark: &str) {
-        let rule = json!({ "rules": { "1": format!("deny path /{mark}") } });
-        self.post(&format!("/resource/{}/access", self.target.marker), rule).await;
-        wait_for("the edge has the change", || async {
-            self.send(MARKER, &format!("GET /{mark}"), "", "")
-                .await
-                .0
-                .starts_with("HTTP/1.1 403")
-                .then_some(())
-        })
-        .await;
-    }
-
     /// Returns the visit cookie from a page of the cluster, as a line of a request.
-    async fn cookie(&self, step: usize, start: &str, form: &str) -> String {
-        self.wait_for_edge(&format!("before-{step}")).await;
+    async fn cookie(&self, start: &str, form: &str) -> String {
         let host = self.lab.resource.full_domain.as_str();
         let (head, _) = self.send(host, start, &format!("origin: https://{host}\r\n"), form).await;
         let cookie =
@@ -147,8 +127,7 @@ impl Trial {
         format!("cookie: __Host-pangolin_visit={}\r\n", cookie.unwrap_or_else(|| panic!("no cookie: {head}")))
     }
 
-    async fn sign_in(&mut self, step: usize) -> String {
-        self.wait_for_edge(&format!("before-{step}")).await;
+    async fn sign_in(&mut self) -> String {
         let Lab { browser, service, user, resource, .. } = &mut self.lab;
         browser.cookies.clear();
         let page = browser.open(&format!("{service}/.pangolin/account?path=/")).await;
@@ -164,7 +143,7 @@ impl Trial {
                 let pin = 500_000 + step;
                 self.set_access(json!({ "pin": pin.to_string() })).await;
                 self.model.withdraw(kind);
-                self.cookie(step, "POST /.pangolin/sign-in", &format!("pin={pin}")).await
+                self.cookie("POST /.pangolin/sign-in", &format!("pin={pin}")).await
             }
             Kind::Basic => {
                 self.set_access(json!({ "basic": { "ci": format!("password-{step}") } })).await;
@@ -177,7 +156,7 @@ impl Trial {
                 self.set_access(json!({ "signIn": { "roleIds": [self.target.role] } })).await;
                 self.model.is_role_listed = true;
                 self.set_role(true).await;
-                self.sign_in(step).await
+                self.sign_in().await
             }
             _ => {
                 self.set_access(json!({ "access": "protected" })).await;
@@ -187,7 +166,7 @@ impl Trial {
                 let key = created["key"].as_str().expect("its text");
                 self.keys.push(((kind, step), key.split('.').next().expect("an ID").to_owned()));
                 match kind {
-                    Kind::Link => self.cookie(step, &format!("GET /.pangolin/link/{key}"), "").await,
+                    Kind::Link => self.cookie(&format!("GET /.pangolin/link/{key}"), "").await,
                     _ => format!("pangolin-access-token: {key}\r\n"),
                 }
             }
@@ -295,10 +274,8 @@ async fn the_edge_admits_what_the_model_admits() {
     // With this rule, the resource always has access settings, and so the pages for signing in.
     trial.set_access(json!({ "access": "public", "rules": { "9": "off" } })).await;
     let host = trial.lab.resource.full_domain.clone();
-    wait_for("the new target responds", || async {
-        trial.send(host.as_str(), "GET /", "", "").await.0.contains("X-Seen").then_some(())
-    })
-    .await;
+    let (head, _) = trial.send(host.as_str(), "GET /", "", "").await;
+    assert!(head.contains("X-Seen"), "not the new target: {head}");
     trial.set_access(json!({ "access": "protected" })).await;
 
     let (mut dice, mut open) = (Dice(seed), Vec::<(Request, AbortOnDropHandle<()>)>::new());
@@ -312,7 +289,7 @@ async fn the_edge_admits_what_the_model_admits() {
             );
             closed += 1;
         }
-        trial.wait_for_edge(&format!("after-{step}")).await;
+        wait_until_served(&trial.lab.client).await;
         if step == STEPS {
             sleep(Duration::from_secs(1)).await;
         }

@@ -74,7 +74,8 @@ impl Trial {
         match (method, self.passkey.signature(&page)) {
             (Method::Password, _) => {
                 let form = format!("{}&email={}&password={PASSWORD}", page.hidden(), user.email);
-                browser.send("POST", &format!("{control}/sign-in"), &form).await;
+                let page = browser.send("POST", &format!("{control}/sign-in"), &form).await;
+                assert!(page.status < 500, "step {step}: {page:?}");
             }
             (Method::Passkey, Some(form)) => {
                 drop(browser.send("POST", &format!("{control}/sign-in/passkey"), &form).await)

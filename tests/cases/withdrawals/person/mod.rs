@@ -29,7 +29,7 @@ use self::{
     },
     model::{Person, Proof},
 };
-use super::{CLOSE_TIMEOUT, MARKER, Target, model::Dice, read_head};
+use super::{CLOSE_TIMEOUT, Target, model::Dice, read_head};
 use crate::{
     cases::accounts::Lab,
     hosts::{
@@ -38,7 +38,7 @@ use crate::{
         external_services::{CLIENT, IdentityProvider, MailServer, SECRET},
         pangolinctl,
         passkey::Passkey,
-        stable_leader_options, wait_for,
+        stable_leader_options, wait_for, wait_until_served,
     },
 };
 
@@ -58,7 +58,7 @@ struct Trial {
     roots: RootCertStore,
     provider: IdentityProvider,
     mail: MailServer,
-    target: Target,
+    _target: Target,
     person: Person,
     passkey: Passkey,
     /// The step in which the browser has last signed in.
@@ -109,22 +109,13 @@ impl Trial {
         (status < 500).then_some((status, open))
     }
 
-    /// Changes another resource, and waits until each edge has this change and so all earlier ones.
-    async fn wait_for_edges(&self, step: usize) {
-        let rules = json!({ "rules": { "1": format!("deny path /{step}") } });
-        let path = format!("/resource/{}", self.target.marker);
+    /// Waits until the changes of pages are served.
+    async fn finish_step(&self, step: usize) {
         // With the name, a restore always has something to change.
+        let path = format!("/resource/{}", self.lab.resource.resource_id);
         let _: Value =
             self.lab.client.post(&path, &json!({ "name": step.to_string() })).await.expect("a name");
-        let _: Value = self.lab.client.post(&format!("{path}/access"), &rules).await.expect("a rule");
-        let request =
-            Request { host: MARKER.to_owned(), path: format!("/{step}"), field: String::new(), device: None };
-        for node in self.running() {
-            wait_for("the edge has the change", || async {
-                self.send(node, &request).await.filter(|sent| sent.0 == 403).map(drop)
-            })
-            .await;
-        }
+        wait_until_served(&self.lab.client).await;
     }
 
     /// Records a proof. Without a field, the person can't present it to the application.
@@ -235,7 +226,7 @@ async fn start() -> Trial {
         roots,
         provider,
         mail,
-        target,
+        _target: target,
         person: Person::default(),
         passkey: Passkey::new(),
         session: 0,
@@ -249,7 +240,7 @@ async fn start() -> Trial {
 async fn follow_the_model(random_steps: usize) {
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let (mut dice, mut trial) = (Dice(seed), start().await);
-    trial.wait_for_edges(0).await;
+    trial.finish_step(0).await;
     trial.sign_in_as_guest(0).await;
     // First, a person with every kind of credential is removed, and tries every way back.
     let removal = [BackUp, ToggleSuspension, ToggleNode, Restore];
@@ -269,7 +260,7 @@ async fn follow_the_model(random_steps: usize) {
         let (has_worked, should_work) = trial.act(action, step, &mut dice).await;
         assert_eq!(has_worked, should_work, "{context}\n{:#?}", trial.person);
         trial.person.settle();
-        trial.wait_for_edges(step).await;
+        trial.finish_step(step).await;
         let ended = trial.compare(&context, &mut dice).await;
         // Three sessions, two tokens, the device and the guest.
         assert!(at != leaves || ended == 7, "{context}: {ended} streams have ended");
