@@ -1,6 +1,4 @@
-//! `scripts/test.sh` runs the tests in a network from which no packet can leave.
-
-#![expect(clippy::print_stdout, reason = "says why it is skipped")]
+//! No packet can leave the network of `scripts/test.sh`, or of a test that has isolated itself.
 
 use std::{
     io::ErrorKind,
@@ -8,12 +6,12 @@ use std::{
     time::Duration,
 };
 
+use crate::hosts::isolation::enter_isolation;
+
 #[test]
 fn a_connection_to_another_host_is_unreachable() {
-    if std::env::var_os("PANGOLIN_TESTS_ARE_ISOLATED").is_none() {
-        return println!(
-            "skipped: only scripts/test.sh isolates the tests, if it can create a network namespace"
-        );
+    if std::env::var_os("PANGOLIN_TESTS_ARE_ISOLATED").is_none() && !enter_isolation() {
+        return;
     }
     for address in ["192.0.2.1:9", "10.77.0.11:9"] {
         let address: SocketAddr = address.parse().expect("an address");

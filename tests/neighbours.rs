@@ -1,7 +1,5 @@
 //! Sites on a node that also runs Tailscale, whose firewall rule covers the addresses inside the tunnels.
 
-#![expect(clippy::print_stdout, reason = "a test that is skipped says so")]
-
 use std::process::Command;
 
 use pangolin_chaos::{
@@ -11,11 +9,11 @@ use pangolin_chaos::{
     ports::Ports,
     process::run,
     site::Site,
-    testbed::network::{VirtualNetwork, missing},
+    testbed::network::VirtualNetwork,
 };
 
 use crate::{
-    hosts::{TIMEOUT, pangolinctl, use_resolver, wait_for},
+    hosts::{TIMEOUT, isolation::enter_isolation, pangolinctl, use_resolver, wait_for},
     vpn::lab::nft,
 };
 
@@ -32,8 +30,7 @@ struct Lab {
 
 impl Lab {
     async fn start(backend: &str) -> Option<Self> {
-        if let Some(reason) = missing() {
-            println!("skipped: {reason}");
+        if !enter_isolation() {
             return None;
         }
         let network = VirtualNetwork::new(&["n1", "site"].map(str::to_owned)).expect("a network");

@@ -198,30 +198,9 @@ async fn two_rolled_back_nodes_continue_with_the_state_of_the_third() {
     }
 }
 
-/// Returns whether this process has its own network namespace. If not, it runs the test again in one.
-#[expect(clippy::print_stdout, reason = "reports a skipped test")]
-fn is_in_own_network() -> bool {
-    const MARK: &str = "PANGOLIN_TEST_OWN_NETWORK";
-    let works = |command: &mut Command| command.status().is_ok_and(|status| status.success());
-    if std::env::var_os(MARK).is_some() {
-        assert!(works(Command::new("ip").args(["link", "set", "lo", "up"])));
-        return true;
-    }
-    if !works(Command::new("unshare").args(["--net", "nft", "list", "tables"])) {
-        println!("skipped: this test needs root and nft");
-        return false;
-    }
-    let mut again = Command::new("unshare");
-    again.arg("--net").arg(std::env::current_exe().expect("this program")).env(MARK, "1");
-    let output = again.arg("--exact").args(std::thread::current().name()).output().expect("it runs");
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && printed.contains(" 1 passed"), "{printed}");
-    false
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_from_the_leader_does_not_count_in_the_failure_tolerance() {
-    if !is_in_own_network() {
+    if !crate::hosts::isolation::enter_own_network() {
         return;
     }
     let cluster = start(3, 3).await;

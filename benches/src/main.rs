@@ -116,6 +116,9 @@ fn run(command: Command) -> Result<bool> {
         }
         Command::Tunnel(options) => return tunnel::run(options),
         Command::StormConnectors(options) => return storm::connectors::run(options).map(|()| true),
+        Command::Failover(_) | Command::Visitor(_) | Command::Vpn | Command::Line(_) => {
+            pangolin_chaos::testbed::network::isolate_this_process()?;
+        }
         _ => {}
     }
     // A single thread, because the kernel kills child processes when the thread that started them ends. It also creates the

@@ -49,6 +49,14 @@ impl Network {
         }
     }
 
+    /// Moves the calling thread into the namespace, with the threads and programs that it starts later.
+    ///
+    /// # Errors
+    /// This process is not root.
+    pub fn enter_now(&self) -> Result<()> {
+        kernel::enter_network_namespace(self.namespace.as_fd()).context("entering a network namespace")
+    }
+
     /// Runs `work` on a thread in the namespace. All its sockets belong to the namespace.
     ///
     /// # Errors

@@ -10,6 +10,7 @@ use pangolin_chaos::{
     leftovers,
     run::{self, RunOptions},
     sim::batch::{SimOptions, simulate},
+    testbed::network::isolate_this_process,
     verdict::CheckResult,
 };
 
@@ -56,6 +57,11 @@ fn main() -> ExitCode {
             },
             CheckResult::exit_code,
         );
+    }
+    if matches!(cli.verb, Verb::Run(_))
+        && let Err(error) = isolate_this_process()
+    {
+        return unknown(error).exit_code();
     }
     // A single thread: the kernel ends child processes when the thread that started them ends.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -1,7 +1,5 @@
 //! Hosts in separate networks: new ones, and one behind a router.
 
-#![allow(clippy::print_stdout, reason = "a test that is skipped says so")]
-
 use std::{
     fs::{Permissions, create_dir_all, write},
     os::unix::fs::PermissionsExt as _,
@@ -15,11 +13,11 @@ use pangolin_chaos::{
     host::Network,
     process::{Output, Process, run},
     programs::Programs,
-    testbed::network::{missing, tool},
+    testbed::network::tool,
 };
 use pangolin_wire::{Client, ClusterStatus, CreateToken, CreatedToken, ProblemList};
 
-use crate::hosts::{TIMEOUT, wait_for};
+use crate::hosts::{TIMEOUT, isolation::enter_isolation, wait_for};
 
 /// Sets up addresses, links and routes in a network.
 pub(crate) fn ip(network: &Network, batch: &str) {
@@ -72,8 +70,7 @@ fn configure(dir: &Path, name: &str, public: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_behind_a_router_joins_under_the_public_address() {
-    if let Some(reason) = missing() {
-        println!("skipped: {reason}");
+    if !enter_isolation() {
         return;
     }
     let [first, router, second] = [(); 3].map(|()| Network::new().expect("a network"));
@@ -193,8 +190,7 @@ async fn install(network: &Network, folder: &Path, words: &[&str]) -> (Output, P
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_host_needs_one_command() {
-    if let Some(reason) = missing() {
-        println!("skipped: {reason}");
+    if !enter_isolation() {
         return;
     }
     let [first, second] = [(); 2].map(|()| Network::new().expect("a network"));

@@ -3,6 +3,7 @@
 pub(crate) mod browser;
 pub(crate) mod chromium;
 pub(crate) mod external_services;
+pub(crate) mod isolation;
 pub(crate) mod keys;
 pub(crate) mod passkey;
 mod shared;

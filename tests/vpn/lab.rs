@@ -20,7 +20,9 @@ use serde_json::Value;
 
 use crate::{
     cases::networks::{ip, link},
-    hosts::{TIMEOUT, pangolinctl, pangolind, stable_leader_options, use_resolver},
+    hosts::{
+        TIMEOUT, isolation::enter_isolation, pangolinctl, pangolind, stable_leader_options, use_resolver,
+    },
 };
 
 /// Positions of hosts, after the nodes.
@@ -115,6 +117,9 @@ impl Lab {
     ) -> Option<Self> {
         if let Some(reason) = VpnDevice::missing() {
             println!("skipped: {reason}");
+            return None;
+        }
+        if !enter_isolation() {
             return None;
         }
         let network = VirtualNetwork::new(&["n1", "n2", "n3", "site", "router", "site2"].map(str::to_owned))

@@ -183,6 +183,25 @@ pub fn missing() -> Option<String> {
     Network::new().err().map(|error| format!("{error:#}"))
 }
 
+/// Creates a network from which no packet can leave.
+///
+/// # Errors
+/// This process is not root, or `ip` is missing.
+pub fn with_only_loopback() -> Result<Network> {
+    let network = Network::new()?;
+    ip(&network, "link set lo up\n")?;
+    Ok(network)
+}
+
+/// Moves a program that controls a test bed into such a network, so that its own mistakes can't reach other hosts. Call it before
+/// the first thread starts. Without the right to do so, it does nothing: then there is no test bed either.
+///
+/// # Errors
+/// The network can't be prepared or entered.
+pub fn isolate_this_process() -> Result<()> {
+    if missing().is_some() { Ok(()) } else { with_only_loopback()?.enter_now() }
+}
+
 fn ip(network: &Network, batch: &str) -> Result<()> {
     let mut command = tool("ip");
     command.args(["-batch", "-"]);
