@@ -14,7 +14,10 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use pangolin_api::Confirmations;
-use pangolin_core::{NodeId, Revision, SiteId, model::record::NodeRole};
+use pangolin_core::{
+    NodeId, Revision, SiteId,
+    model::record::{NodeHealth, NodeRole},
+};
 use pangolin_peer::{Handler, PeerError, Service};
 use pangolin_tunnel::control::{Confirmation, ControlService};
 use pangolin_wire::ServedState;
@@ -25,7 +28,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::node::NodeContext;
+use crate::node::{NodeContext, clock};
 
 /// Longest wait of one query. It occupies one of the requests that Raft also needs, and can't be cancelled.
 const ROUND: Duration = Duration::from_millis(250);
@@ -33,6 +36,8 @@ const ROUND: Duration = Duration::from_millis(250);
 const ROUNDS_MAX: usize = 32;
 /// Most queries that wait at this node. Further ones get the current result.
 const ANSWERS_MAX: usize = 64;
+/// A node that has stopped responding is awaited until the leader marks it as down, but at most for this time.
+const STALL_MAX: Duration = Duration::from_secs(3);
 /// Time for the way to another node and back, in addition to the time in the query.
 const RESPONSE_TIME: Duration = Duration::from_secs(1);
 
@@ -120,16 +125,28 @@ impl ServedQueries {
             let confirmations = self.ask_all(&query).await;
             drop(slot);
             let mut states = confirmations.nodes.values().chain(confirmations.sites.values());
-            if !states.any(|state| *state == ServedState::Behind) || self.stopping.is_cancelled() {
+            let mut nodes = confirmations.nodes.iter();
+            let is_open = states.any(|state| *state == ServedState::Behind)
+                || nodes.any(|(node, state)| *state == ServedState::Unreachable && self.might_return(*node));
+            if !is_open || self.stopping.is_cancelled() {
                 return confirmations;
             }
-            // A node at its limit responds without waiting.
+            // The responses came without a wait if a node is at its limit, or can't be reached.
             sleep_until(round_end).await;
             match timeout_at(deadline, self.slots.later_rounds.acquire()).await {
                 Ok(next) if Instant::now() < deadline => slot = next,
                 _ => return confirmations,
             }
         }
+    }
+
+    /// Whether a node might only have stalled. It would then serve visitors with its old state for a moment.
+    fn might_return(&self, node: NodeId) -> bool {
+        let is_up =
+            self.ctx.cluster.state().nodes().get(&node).is_some_and(|node| node.verdict == NodeHealth::Up);
+        let seen = self.ctx.peers.seen().borrow().get(&node).copied();
+        let is_recent = seen.is_some_and(|seen| seen.alive || clock::steady().since(seen.since) < STALL_MAX);
+        is_up && is_recent && self.ctx.peers.is_suspect(node)
     }
 
     async fn ask_all(&self, query: &Query) -> Confirmations {

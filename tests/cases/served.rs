@@ -1,6 +1,10 @@
 //! A change can wait until it is served. Then the first request gets its result, or the response names what is missing.
 
-use std::{net::SocketAddr, process::Command};
+use std::{
+    net::SocketAddr,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use pangolin_chaos::{
     cluster::{COMMAND_TIMEOUT, Cluster},
@@ -8,7 +12,8 @@ use pangolin_chaos::{
     process::{Output, run},
     site::Site,
 };
-use pangolin_wire::{ServedReport, ServedState, UNTIL_SERVED_MAX};
+use pangolin_core::model::record::NodeHealth;
+use pangolin_wire::{ClusterStatus, ServedReport, ServedState, UNTIL_SERVED_MAX};
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::TcpListener};
 
@@ -121,6 +126,10 @@ async fn the_result_names_what_has_not_confirmed() {
     assert!(preview.code == Some(4) && !preview.stderr.contains("in effect"), "{preview:?}");
     let applied = ctl(&cluster, &apply);
     assert!(applied.code == Some(3) && applied.stderr.contains("site home (behind)"), "{applied:?}");
+    for again in [&apply, "status --until-served --timeout 1s"] {
+        let again = ctl(&cluster, again);
+        assert!(again.code == Some(3) && again.stderr.contains("site home (behind)"), "{again:?}");
+    }
     let in_terminal = ctl_in_terminal(&cluster, &format!("{target} --port 2"));
     assert!(in_terminal.success && in_terminal.stdout.contains("site home (behind)"), "{in_terminal:?}");
 
@@ -133,10 +142,14 @@ async fn the_result_names_what_has_not_confirmed() {
     site.connector().expect("it runs").thaw();
     cluster.wait_until_served().await.expect("the connector catches up");
 
-    // A node that is down is not awaited.
+    // A node is awaited while it might only have stalled, but no longer.
+    let killed = Instant::now();
     cluster.nodes[2].kill();
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
     let _: Value = client.put("/org/demo/role", &json!({ "name": "guests" })).await.expect("a role");
+    let waited = killed.elapsed();
+    let is_down = |status: ClusterStatus| status.nodes.iter().any(|node| node.verdict == NodeHealth::Down);
+    assert!(waited >= Duration::from_secs(3) || cluster.status().await.is_ok_and(is_down), "{waited:?}");
     let ServedReport::Reported(served) = client.served() else { panic!("no report") };
     let states: Vec<ServedState> = served.nodes.iter().map(|node| node.state).collect();
     assert_eq!(states, [ServedState::Served, ServedState::Served, ServedState::Unreachable], "{served:?}");
@@ -144,6 +157,9 @@ async fn the_result_names_what_has_not_confirmed() {
     let text = "warning: in effect on n1, n2; not confirmed by node n3 (not reachable)";
     let resumed = ctl(&cluster, "user resume ada@example.com");
     assert!(resumed.success && resumed.stderr.contains(text), "{resumed:?}");
+    let as_json = ctl(&cluster, "-o json role create readers");
+    let warning: Value = serde_json::from_str(&as_json.stderr).expect("JSON");
+    assert_eq!(warning["served"]["nodes"][2], json!({ "name": "n3", "state": "unreachable" }));
     let suspended = ctl_in_terminal(&cluster, "user suspend ada@example.com");
     assert!(suspended.success && suspended.stdout.contains(text), "{suspended:?}");
 

@@ -62,6 +62,9 @@ pub(crate) struct Global {
     /// Wait until all reachable nodes and the affected connectors serve the change. --timeout limits this wait, up to 30s
     #[arg(long, global = true, env = "PANGOLIN_UNTIL_SERVED", value_parser = FalseyValueParser::new())]
     pub(crate) until_served: bool,
+    /// Unlike its variable, the option also applies to commands that change nothing.
+    #[arg(skip)]
+    pub(crate) is_until_served_typed: bool,
     /// Organisation of the sites, domains, resources and roles. Required if there are several organisations
     #[arg(long, global = true, env = "PANGOLIN_ORG", value_name = "ORG", value_parser = short_name)]
     pub(crate) org: Option<Slug>,
@@ -330,6 +333,7 @@ pub(crate) fn parse() -> Result<Cli, Failure> {
     };
     // Environment variables are defaults: an option overrides a conflicting variable.
     let is_typed = |option| matches.value_source(option) == Some(ValueSource::CommandLine);
+    cli.global.is_until_served_typed = is_typed("until_served");
     if is_typed("socket") && is_typed("endpoint") {
         return Err(Failure::usage("--socket and --endpoint contradict each other: use one of them"));
     }

@@ -115,7 +115,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     let session = session.until_served(wait.map(|wait| wait.limit));
     let result = runtime.block_on(dispatch(cli.command, &session));
     if let Some(wait) = wait.filter(|_| result.as_ref().err().is_none_or(Failure::is_changes)) {
-        wait.finish(&session.served(), session.is_json())?;
+        runtime.block_on(wait.finish(&session))?;
     }
     result
 }

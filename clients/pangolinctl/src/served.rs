@@ -9,6 +9,7 @@ use crate::{
     escape,
     failure::Failure,
     print,
+    session::Session,
 };
 
 /// How long a command in a terminal waits without `--until-served`.
@@ -21,8 +22,10 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 pub(crate) struct ServedWait {
     /// Time limit for each change.
     pub(crate) limit: Duration,
-    /// `--until-served` was given, so the exit code depends on the result.
+    /// `--until-served` or its variable was given, so the exit code depends on the result.
     is_required: bool,
+    /// Without a change of its own, the command waits for the earlier ones.
+    includes_earlier: bool,
     /// A person reads the output, and also wants to know that all is well.
     is_watched: bool,
 }
@@ -30,55 +33,55 @@ pub(crate) struct ServedWait {
 impl ServedWait {
     /// Returns none if the command does not wait.
     pub(crate) fn of(cli: &Cli) -> Option<Self> {
+        let is_required = cli.global.until_served;
         let is_watched = print::on_terminal() && cli.global.output == Output::Table;
-        if cli.global.until_served {
-            return Some(Self {
-                limit: cli.global.timeout.unwrap_or(DEFAULT_WAIT),
-                is_required: true,
-                is_watched,
-            });
-        }
-        let wait = Self { limit: TERMINAL_WAIT, is_required: false, is_watched };
-        (is_watched && cli.command.can_withdraw_access()).then_some(wait)
+        let limit = if is_required { cli.global.timeout.unwrap_or(DEFAULT_WAIT) } else { TERMINAL_WAIT };
+        let wait =
+            Self { limit, is_required, includes_earlier: cli.global.is_until_served_typed, is_watched };
+        (is_required || is_watched && cli.command.can_withdraw_access()).then_some(wait)
     }
 
     /// Prints the result after the output of the command.
-    pub(crate) fn finish(self, report: &ServedReport, is_json: bool) -> Result<(), Failure> {
+    pub(crate) async fn finish(self, session: &Session) -> Result<(), Failure> {
+        let report = match session.served() {
+            ServedReport::NoChange if self.includes_earlier => session.wait_until_served(self.limit).await?,
+            report => report,
+        };
         match report {
-            ServedReport::NoChange => Ok(()),
             ServedReport::EarlierNode if self.is_required => {
-                warn("this node has an earlier version, which can't wait until a change is served", is_json);
+                let text = "this node has an earlier version, which can't wait until a change is served";
+                warn(session, text, None);
                 Ok(())
             }
-            ServedReport::EarlierNode => Ok(()),
-            ServedReport::Reported(served) => self.print(served, is_json),
+            ServedReport::NoChange | ServedReport::EarlierNode => Ok(()),
+            ServedReport::Reported(served) => self.print(session, &served),
         }
     }
 
-    fn print(self, served: &Served, is_json: bool) -> Result<(), Failure> {
+    fn print(self, session: &Session, served: &Served) -> Result<(), Failure> {
         let text = escape::line(&served.to_string());
         if self.is_required && !served.complete {
-            let stored = if served.changed { "the change is stored" } else { "the settings are unchanged" };
-            let hint = "They catch up automatically. To see why they are behind, run `pangolinctl status`.";
-            return Err(Failure::unavailable(format!("{stored}, and {text}")).code("not_served").hint(hint));
+            let subject = if served.changed { "the change is stored, but" } else { "the settings are" };
+            let hint = "It takes effect there later. To see the cause and wait again, run `pangolinctl status --until-served`.";
+            return Err(Failure::unavailable(format!("{subject} not served everywhere: {text}"))
+                .code("not_served")
+                .hint(hint));
         }
         if !served.changed && !self.is_required {
             return Ok(());
         }
-        if !served.is_in_effect() {
-            warn(&text, is_json);
-        } else if self.is_watched {
+        if self.is_watched && served.is_in_effect() {
             print::remark(&text);
         } else if !served.is_confirmed_by_all() {
-            warn(&text, is_json);
+            warn(session, &text, Some(served));
         }
         Ok(())
     }
 }
 
-fn warn(text: &str, is_json: bool) {
-    if is_json {
-        print::remark(&serde_json::json!({ "warnings": [text] }).to_string());
+fn warn(session: &Session, text: &str, served: Option<&Served>) {
+    if session.is_json() {
+        print::remark(&serde_json::json!({ "warnings": [text], "served": served }).to_string());
     } else {
         print::remark(&format!("warning: {text}"));
     }

@@ -72,6 +72,15 @@ impl Session {
         self.client.served()
     }
 
+    /// Waits until all earlier changes are served, at most for `limit`.
+    pub(crate) async fn wait_until_served(&self, limit: Duration) -> Result<ServedReport, Failure> {
+        Ok(self
+            .client
+            .wait_until_served(limit)
+            .await?
+            .map_or(ServedReport::EarlierNode, ServedReport::Reported))
+    }
+
     /// Whether to print JSON.
     pub(crate) fn is_json(&self) -> bool {
         self.output == Output::Json

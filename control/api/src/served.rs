@@ -48,12 +48,10 @@ pub(crate) fn without_wait(call: &Call) -> Served {
 pub(crate) async fn wait(call: &Call, limit: Duration) -> Served {
     let deadline = Instant::now() + limit;
     let state = call.app.cluster.state();
-    let first_change = call.first_change();
-    // A connector that hangs must not delay the changes of other sites.
-    let is_affected = |site: &Site| match first_change {
-        Some(first) => site.config_version >= first.index,
-        None => call.request.method.is_safe(),
-    };
+    // A connector that hangs must not delay the changes of other sites. But a request that changes no settings might repeat one
+    // whose connector was behind.
+    let first_change = call.first_change().filter(|_| call.state.spec_changes(&state).next().is_some());
+    let is_affected = |site: &Site| first_change.is_none_or(|first| site.config_version >= first.index);
     let has_connector = |site: &Site| site.enabled && state.connectors().contains_key(&site.id);
     let sites: Vec<SiteId> = state
         .sites()
@@ -62,7 +60,11 @@ pub(crate) async fn wait(call: &Call, limit: Duration) -> Served {
         .map(|site| site.id)
         .collect();
     let confirmations = call.app.node.wait_until_served(state.revision(), &sites, deadline).await;
-    describe(call, &state, &sites, &confirmations)
+    let mut served = describe(call, &state, &sites, &confirmations);
+    if first_change.is_none() && !call.request.method.is_safe() {
+        served.sites.retain(|site| site.state == ServedState::Behind);
+    }
+    served
 }
 
 fn describe(call: &Call, state: &ClusterState, affected: &[SiteId], confirmations: &Confirmations) -> Served {
