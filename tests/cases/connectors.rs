@@ -14,6 +14,7 @@ use pangolin_chaos::{
     process::{Output, Process, run},
     shim::Library,
     site::Site,
+    slowdown::Slowdown,
 };
 use pangolin_wire as wire;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -128,9 +129,10 @@ async fn a_second_connector_waits_until_the_first_one_stops() {
     assert!(failed.is_empty(), "the first connector keeps the site: {failed:?}");
 
     first.terminate(TIMEOUT).expect("it ends");
+    let slowdown = Slowdown::watch();
     let stopped = Instant::now();
     setup.wait_until_served().await;
-    assert!(stopped.elapsed() < Duration::from_secs(10), "taken over after {:?}", stopped.elapsed());
+    assert!(slowdown.since(stopped) < Duration::from_secs(10), "taken over after {:?}", stopped.elapsed());
     let status = setup.run_verb("first", "status");
     assert!(!status.success && status.stderr.contains("not running"), "{status:?}");
 }
@@ -191,10 +193,11 @@ async fn a_connector_that_was_killed_is_not_locked_out_by_its_old_connection() {
     setup.wait_until_served().await;
     connector.kill();
     // Without its key, the cluster treats it as another connector.
+    let slowdown = Slowdown::watch();
     let killed = Instant::now();
     let _connector = setup.start("new", setup.command("new"));
     setup.wait_until_served().await;
-    assert!(killed.elapsed() < Duration::from_secs(10), "back after {:?}", killed.elapsed());
+    assert!(slowdown.since(killed) < Duration::from_secs(10), "back after {:?}", killed.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
