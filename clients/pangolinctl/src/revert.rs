@@ -18,7 +18,7 @@ const QUESTION: &str = "This will make the changes above.";
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Point to restore: a log index, LINEAGE.INDEX, or a time such as 2026-11-21T06:49:05Z [default: the newest backup]
+    /// Point to restore: a log index, LINEAGE.INDEX, or a time such as 2026-11-21T06:49:05Z [default: the newest backup on this node]
     #[arg(long, value_name = "POINT")]
     at: Option<String>,
     /// List the changes, but do not make them
