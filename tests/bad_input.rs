@@ -205,14 +205,11 @@ async fn invalid_used_expired_and_foreign_tokens_are_rejected() {
 
 #[tokio::test]
 async fn the_api_says_what_is_wrong_with_a_request() {
-    let cluster = shared().await;
+    let cluster = &shared("refusing").await;
     let client = cluster.nodes[0].client().with_deadline(Duration::from_secs(10));
     let send = async |method: Method, path: &str, body: Value| {
         client.send(method, path, Some(body), Uuid::new_v4()).await
     };
-    send(Method::PUT, "/org", json!({ "orgId": "refusing", "name": "Refusing" }))
-        .await
-        .expect("an organisation");
 
     let long = "x".repeat(300);
     let long_host = format!("{}.demo.test", "a".repeat(64));

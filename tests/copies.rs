@@ -9,11 +9,11 @@ use pangolin_chaos::{
 };
 use pangolin_wire::ClusterStatus;
 
-use crate::hosts::{TIMEOUT, create_org, pangolinctl, stable_leader_options, wait_for, wait_for_org};
+use crate::hosts::{TIMEOUT, create_org, pangolinctl, test_options, wait_for, wait_for_org};
 
 /// Starts a cluster. Also returns a host without a node.
 async fn start(nodes: u8) -> (Cluster, Node) {
-    let mut cluster = Cluster::prepare(stable_leader_options(nodes + 1)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(nodes + 1)).expect("prepared");
     let spare = cluster.nodes.pop().expect("a host");
     cluster.init().await.expect("the first node");
     for node in 1..cluster.nodes.len() {

@@ -20,7 +20,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::hosts::{TIMEOUT, free_port, stable_leader_options, wait_for};
+use crate::hosts::{TIMEOUT, free_port, test_options, wait_for};
 
 /// Longest datagram that needs no fragments with the default MTU.
 const UNFRAGMENTED: usize = 1252;
@@ -113,7 +113,7 @@ async fn create_site(cluster: &Cluster, name: &str) -> Site {
 }
 
 async fn start_cluster() -> Cluster {
-    let cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     cluster
 }
@@ -131,8 +131,9 @@ async fn datagrams_of_any_length_pass_every_node_and_longer_ones_are_counted() {
     let (longest, too_long) = (content(DATAGRAM_MAX - 28), content(DATAGRAM_MAX - 27));
     let client = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     for at in addresses {
-        let has_header = |response: &Vec<u8>| response.len() == DATAGRAM_MAX;
-        wait_for("the header is added", || async { exchange(at, &longest).await.filter(has_header) }).await;
+        // A busy host can lose a fragment.
+        let response = wait_for("a response", || exchange(at, &longest)).await;
+        assert_eq!(response.len(), DATAGRAM_MAX, "the header is added");
         client.send_to(&too_long, at).await.expect("sent");
     }
     let text = "3 dropped: the limit is 65507 bytes, including a PROXY header";
@@ -200,7 +201,7 @@ async fn datagrams_pass_nodes_and_connectors_of_release_0_2() {
         println!("skipped: only applies to release 0.2");
         return;
     }
-    let mut cluster = Cluster::prepare(stable_leader_options(3)).expect("configuration files");
+    let mut cluster = Cluster::prepare(test_options(3)).expect("configuration files");
     cluster.nodes[0].set_program(&release.join("pangolind"));
     cluster.init().await.expect("the first node");
     for node in 1..3 {

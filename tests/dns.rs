@@ -10,10 +10,10 @@ use std::{
 };
 
 use pangolin_chaos::{
-    cluster::{Cluster, Node, Options, START_TIMEOUT},
+    cluster::{Cluster, Node, START_TIMEOUT},
     dns::{self, Kind},
     process::Process,
-    site::{ORG, Site},
+    site::Site,
 };
 use pangolin_core::{
     HostName,
@@ -27,27 +27,19 @@ use pangolin_dns::{DnsConfig, DnsServer};
 use pangolin_wire::ClusterStatus;
 
 use crate::{
-    hosts::{TIMEOUT, pangolinctl, shared, wait_for},
+    hosts::{SharedCluster, TIMEOUT, pangolinctl, shared, test_options, wait_for},
     mmdb,
 };
 
 async fn cluster(nodes: u8) -> Cluster {
-    let options = Options::with_nodes(nodes).expect("addresses and ports");
-    let cluster = Cluster::start(options).await.expect("a cluster");
+    let cluster = Cluster::start(test_options(nodes)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     cluster
 }
 
-/// Adds a domain to the shared cluster, which creates a zone for it.
-fn add_domain(cluster: &Cluster, domain: &str) {
-    let added = pangolinctl(cluster, 0, &["--org", ORG, "domain", "create", domain]);
-    added.ok("domain create").expect("a domain");
-}
-
 /// Publishes a name on the shared cluster.
-fn publish(cluster: &Cluster, host: &str) {
-    let published = pangolinctl(cluster, 0, &["--org", ORG, "resource", "create", host]);
-    published.ok("resource create").expect("a resource");
+fn publish(cluster: &SharedCluster, host: &str) {
+    cluster.ctl(0, &["resource", "create", host]).ok("resource create").expect("a resource");
 }
 
 /// Runs `pangolinctl dns …` on the host of a node, and returns the output.
@@ -66,28 +58,9 @@ fn dig(server: SocketAddr, arguments: &[&str]) -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Waits until `pangolinctl dns …` prints the expected text. Nodes apply a change shortly after it is acknowledged.
-async fn wait_for_output(
-    cluster: &Cluster,
-    node: usize,
-    arguments: &[&str],
-    expected: impl Fn(&str) -> bool,
-) {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        let output = ctl(cluster, node, arguments);
-        if expected(&output) {
-            return;
-        }
-        assert!(Instant::now() < end, "{arguments:?}: {output}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}
-
 #[tokio::test]
 async fn every_node_answers_with_the_records_of_the_operator() {
-    let cluster = shared().await;
-    add_domain(cluster, "records.test");
+    let cluster = &shared("records").await;
     ctl(cluster, 1, &["record", "add", "mail.records.test", "A", "192.0.2.25", "--ttl", "60"]);
     ctl(cluster, 1, &["record", "add", "mail.records.test", "A", "192.0.2.26"]);
     ctl(cluster, 2, &["record", "add", "records.test", "MX", "10", "mail"]);
@@ -104,42 +77,30 @@ async fn every_node_answers_with_the_records_of_the_operator() {
         assert!(listed.contains(line), "{line}:\n{listed}");
     }
     for node in &cluster.nodes {
-        let end = Instant::now() + TIMEOUT;
-        loop {
-            // A busy machine can lose a datagram.
-            let answer = dns::ask(node.dns(), "mail.records.test", Kind::A).await;
-            if answer.as_ref().is_ok_and(|answer| answer.addresses.len() == 2) {
-                break;
-            }
-            assert!(Instant::now() < end, "{answer:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let answer = dns::ask(node.dns(), "mail.records.test", Kind::A).await.expect("an answer");
+        assert_eq!(answer.addresses.len(), 2, "{answer:?}");
     }
     ctl(cluster, 0, &["record", "remove", "mail.records.test", "A", "192.0.2.26"]);
     let again = pangolinctl(cluster, 0, &["dns", "record", "remove", "mail.records.test", "A", "192.0.2.26"]);
     assert!(again.stderr.contains("has no such A record"), "{}", again.stderr);
-    wait_for_output(cluster, 0, &["query", "mail.records.test", "A"], |output| {
-        output.contains("NOERROR, authoritative")
-            && output.contains("192.0.2.25")
-            && !output.contains("192.0.2.26")
-    })
-    .await;
-    let lines = ["IN SOA n1.demo.test.", "records.test. 300 IN MX 10 mail.records.test."];
-    wait_for_output(cluster, 0, &["dump", "records.test"], |output| {
-        lines.iter().all(|line| output.contains(line))
-    })
-    .await;
-    wait_for_output(cluster, 0, &["dump", "demo.test"], |output| output.contains("n3.demo.test. 3600 IN A"))
-        .await;
+    let reply = ctl(cluster, 0, &["query", "mail.records.test", "A"]);
+    assert!(reply.contains("NOERROR, authoritative"), "{reply}");
+    assert!(reply.contains("192.0.2.25") && !reply.contains("192.0.2.26"), "{reply}");
+    for (zone, line) in [
+        ("records.test", "IN SOA n1.demo.test."),
+        ("records.test", "records.test. 300 IN MX 10 mail.records.test."),
+        ("demo.test", "n3.demo.test. 3600 IN A"),
+    ] {
+        let dumped = ctl(cluster, 0, &["dump", zone]);
+        assert!(dumped.contains(line), "{line}: {dumped}");
+    }
     for (arguments, expected) in [
         (["+short", "records.test", "CAA"], "0 issue \"ca.test; policy=ev\"\n"),
         (["+short", "silent.records.test", "MX"], "0 .\n"),
         (["+short", "_imap._tcp.records.test", "SRV"], "0 0 0 .\n"),
     ] {
-        let end = Instant::now() + TIMEOUT;
-        while let Some(shown) = dig(cluster.nodes[0].dns(), &arguments).filter(|shown| shown != expected) {
-            assert!(Instant::now() < end, "{arguments:?}: {shown}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
+        if let Some(shown) = dig(cluster.nodes[0].dns(), &arguments) {
+            assert_eq!(shown, expected, "{arguments:?}");
         }
     }
     let why = pangolinctl(cluster, 0, &["why", "mail.records.test"]).stdout;
@@ -150,9 +111,8 @@ async fn every_node_answers_with_the_records_of_the_operator() {
 
 #[tokio::test]
 async fn only_published_names_have_https_records() {
-    let cluster = shared().await;
-    add_domain(cluster, "bound.test");
-    for name in ["bound.demo.test", "*.bound.demo.test", "bound.test"] {
+    let cluster = &shared("bound").await;
+    for name in ["www.bound.test", "*.www.bound.test", "bound.test"] {
         publish(cluster, name);
     }
     let at = cluster.nodes[2].dns();
@@ -162,19 +122,10 @@ async fn only_published_names_have_https_records() {
     }
     let short = |name: &str, kind: &str| dig(at, &["+short", name, kind]).expect("dig");
     let port = cluster.nodes[0].https().port();
-    for name in ["control.demo.test", "bound.demo.test", "any.bound.demo.test", "bound.test"] {
-        let end = Instant::now() + TIMEOUT;
-        loop {
-            // The addresses can change between two queries until all nodes are up.
-            let addresses: Vec<String> = short(name, "A").lines().map(str::to_owned).collect();
-            let expected = format!("1 . alpn=\"h2,http/1.1\" port={port} ipv4hint={}\n", addresses.join(","));
-            let shown = short(name, "HTTPS");
-            if !addresses.is_empty() && shown == expected {
-                break;
-            }
-            assert!(Instant::now() < end, "{name}: {shown} {expected}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+    for name in ["control.demo.test", "www.bound.test", "any.www.bound.test", "bound.test"] {
+        let addresses: Vec<String> = short(name, "A").lines().map(str::to_owned).collect();
+        let expected = format!("1 . alpn=\"h2,http/1.1\" port={port} ipv4hint={}\n", addresses.join(","));
+        assert_eq!(short(name, "HTTPS"), expected, "{name}");
     }
     for (name, status) in
         [("n1.demo.test", "NOERROR"), ("demo.test", "NOERROR"), ("nothing.demo.test", "NXDOMAIN")]
@@ -201,8 +152,7 @@ async fn wait_for_nearest(server: &Node, nearest: &Node) -> bool {
 
 #[tokio::test]
 async fn a_new_region_database_is_used_without_a_restart() {
-    let mut cluster =
-        Cluster::prepare(Options::with_nodes(3).expect("addresses and ports")).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(3)).expect("prepared");
     let file = |node: &Node| cluster.dir().join(format!("{}.mmdb", node.name));
     let database =
         |country| mmdb::database(&[("172.16.0.0/12", serde_json::json!({"country": {"iso_code": country}}))]);
@@ -247,13 +197,10 @@ async fn a_new_region_database_is_used_without_a_restart() {
     }
 }
 
-/// Waits until the first node answers a name with one address.
-async fn wait_for_address(cluster: &Cluster, name: &str) {
-    let end = Instant::now() + TIMEOUT;
-    while dns::ask(cluster.nodes[0].dns(), name, Kind::A).await.expect("an answer").addresses.len() != 1 {
-        assert!(Instant::now() < end, "{name} is not served");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+/// Checks that the first node answers a name with one address.
+async fn expect_address(cluster: &Cluster, name: &str) {
+    let answer = dns::ask(cluster.nodes[0].dns(), name, Kind::A).await.expect("an answer");
+    assert_eq!(answer.addresses.len(), 1, "{name}: {answer:?}");
 }
 
 #[tokio::test]
@@ -272,20 +219,16 @@ async fn a_large_zone_file_is_imported_and_served() {
         &["--timeout", "2m", "record", "import", "demo.test", file.to_str().expect("a plain path")],
     );
     assert!(output.contains("imported into demo.test"), "{output}");
-    wait_for_address(&cluster, "host-9999.demo.test").await;
-    // Measure one more change in the large zone.
-    let began = Instant::now();
+    expect_address(&cluster, "host-9999.demo.test").await;
     ctl(&cluster, 0, &["record", "add", "late.demo.test", "A", "192.0.2.1"]);
-    wait_for_address(&cluster, "late.demo.test").await;
-    println!("a change in a zone of 10,000 names was served after {:.2} s", began.elapsed().as_secs_f32());
+    expect_address(&cluster, "late.demo.test").await;
     let zones = ctl(&cluster, 0, &["zones"]);
     assert!(zones.contains("demo.test"), "{zones}");
 }
 
 #[tokio::test]
 async fn every_node_signs_a_zone_with_the_same_key() {
-    let cluster = shared().await;
-    add_domain(cluster, "signed.test");
+    let cluster = &shared("signed").await;
     publish(cluster, "www.signed.test");
     let ds_record = ctl(cluster, 1, &["dnssec", "enable", "signed.test"]);
     assert!(ds_record.starts_with("signed.test. 3600 IN DS ") && ds_record.contains(" 13 2 "), "{ds_record}");
@@ -298,15 +241,8 @@ async fn every_node_signs_a_zone_with_the_same_key() {
     };
     let mut keys = Vec::new();
     for node in &cluster.nodes {
-        let end = Instant::now() + TIMEOUT;
-        let key = loop {
-            let key = dig(node.dns(), &["+short", "signed.test", "DNSKEY"]).expect("dig");
-            if !key.is_empty() {
-                break key;
-            }
-            assert!(Instant::now() < end, "{} does not sign", node.name);
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        };
+        let key = dig(node.dns(), &["+short", "signed.test", "DNSKEY"]).expect("dig");
+        assert!(!key.is_empty(), "{} does not sign", node.name);
         keys.push(key);
         let signed = dig(node.dns(), &["+dnssec", "www.signed.test", "A"]).expect("dig");
         assert!(signed.contains("RRSIG\tA 13 3"), "{signed}");
@@ -401,7 +337,7 @@ async fn dnssec_keys_change_only_if_the_parent_has_the_right_ds_records() {
 
 #[tokio::test]
 async fn dns_check_shows_the_records_that_the_parent_needs() {
-    let cluster = shared().await;
+    let cluster = &shared("parent").await;
     // The node itself takes the place of the parent, because it has the NS records of the zone.
     let parent = cluster.nodes[0].dns().to_string();
     let checked = pangolinctl(cluster, 0, &["dns", "check", "demo.test", "--server", &parent]);
@@ -417,26 +353,17 @@ const CHANGES: usize = 20;
 
 #[tokio::test]
 async fn all_nodes_apply_a_new_answer_policy() {
-    let cluster = shared().await;
-    let site = Site::publish(cluster, "decided", "decided", None).await.expect("a site");
-    let mut slowest = Duration::ZERO;
+    let cluster = &shared("policies").await;
+    let site = cluster.publish_site("decided", None).await;
     for round in 0..CHANGES {
         let policy = if round % 2 == 0 { "all" } else { "home" };
         let expected = if round % 2 == 0 { 3 } else { 1 };
         ctl(cluster, round % 3, &["answers", &site.host, policy]);
-        let began = Instant::now();
         for node in &cluster.nodes {
-            while dns::ask(node.dns(), &site.host, Kind::A).await.expect("an answer").addresses.len()
-                != expected
-            {
-                assert!(began.elapsed() < TIMEOUT, "{} does not apply the policy", node.name);
-                // The query rate must stay far below the limit for one network.
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            let answer = dns::ask(node.dns(), &site.host, Kind::A).await.expect("an answer");
+            assert_eq!(answer.addresses.len(), expected, "{policy} at {}", node.name);
         }
-        slowest = slowest.max(began.elapsed());
     }
-    println!("{CHANGES} policy changes: all nodes had the slowest one after {:.3} s", slowest.as_secs_f32());
 }
 
 /// Numbers of responses by server and response code.
@@ -511,8 +438,6 @@ async fn check_isolated_node(time: Duration) {
     let site = Site::publish(&cluster, "lab", "hello", None).await.expect("a site");
     ctl(&cluster, 0, &["record", "add", "_acme-challenge.demo.test", "TXT", "token"]);
     let isolated = cluster.nodes[0].dns();
-    wait_for_data(isolated, &site.host, Kind::A).await;
-    wait_for_data(isolated, "_acme-challenge.demo.test", Kind::Txt).await;
     cluster.nodes[1].kill();
     cluster.nodes[2].process().expect("it runs").freeze();
     let began = Instant::now();
@@ -596,10 +521,6 @@ async fn dns_answers_stay_correct_when_each_node_is_killed_in_turn() {
     let mut cluster = cluster(3).await;
     let site = Site::publish(&cluster, "lab", "hello", None).await.expect("a site");
     ctl(&cluster, 0, &["record", "add", "shown.demo.test", "TXT", "shown"]);
-    for node in &cluster.nodes {
-        wait_for_data(node.dns(), &site.host, Kind::A).await;
-        wait_for_data(node.dns(), "shown.demo.test", Kind::Txt).await;
-    }
     let codes = Codes::default();
     let mut queries = tokio::task::JoinSet::new();
     for node in &cluster.nodes {

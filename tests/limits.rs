@@ -9,7 +9,7 @@ use pangolin_wire::{CreatedApiKey, MANIFEST_MAX};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::hosts::stable_leader_options;
+use crate::hosts::test_options;
 
 /// The memory that a node must not exceed, in KiB.
 const MEMORY_MAX: u64 = 1 << 20;
@@ -81,7 +81,7 @@ async fn send_at_once(cluster: &mut Cluster, site: &Site, document: Vec<u8>) -> 
 }
 
 async fn node_with_application() -> (Cluster, Site) {
-    let cluster = Cluster::start(stable_leader_options(1)).await.expect("a cluster");
+    let cluster = Cluster::start(test_options(1)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let site = Site::publish(&cluster, "home", "hello", None).await.expect("an application");
     let https = cluster.https_client().await.expect("a client");

@@ -7,7 +7,7 @@ use pangolin_wire::AccessExplanation;
 use serde_json::json;
 
 use crate::{
-    hosts::{pangolinctl, pangolind, stable_leader_options, wait_for},
+    hosts::{pangolinctl, pangolind, test_options, wait_for},
     mmdb::database,
 };
 
@@ -20,7 +20,7 @@ fn deciding_rule(cluster: &Cluster, from: &str) -> Option<String> {
 
 #[tokio::test]
 async fn nodes_that_cannot_evaluate_rules_are_named_until_their_databases_are_repaired() {
-    let mut cluster = Cluster::prepare(stable_leader_options(2)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(2)).expect("prepared");
     let [both, countries, networks] =
         ["both.mmdb", "countries.tar.gz", "asn.mmdb"].map(|name| cluster.dir().join(name));
     let lite =
@@ -105,7 +105,7 @@ async fn nodes_that_cannot_evaluate_rules_are_named_until_their_databases_are_re
 
 #[tokio::test]
 async fn a_rule_that_refuses_everyone_without_a_database_is_a_problem() {
-    let cluster = Cluster::start(stable_leader_options(1)).await.expect("a cluster");
+    let cluster = Cluster::start(test_options(1)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let ctl = |words: &[&str]| pangolinctl(&cluster, 0, &[&["--org", "demo"], words].concat()).stdout;
     ctl(&["resource", "create", "wiki.demo.test"]);

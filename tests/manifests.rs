@@ -5,7 +5,7 @@ use pangolin_chaos::{cluster::Cluster, process::run};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::hosts::{TIMEOUT, pangolinctl, stable_leader_options};
+use crate::hosts::{TIMEOUT, pangolinctl, test_options};
 
 /// Runs `pangolinctl` on the second node, checks its exit code, and returns all of its output.
 fn expect(cluster: &Cluster, code: i32, arguments: &str, input: &str) -> String {
@@ -30,7 +30,7 @@ fn assert_contains(text: &str, parts: &[&str]) {
 
 #[tokio::test]
 async fn the_example_of_the_manual_is_applied_reviewed_and_exported() {
-    let mut cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let mut cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     let manual = include_str!("../docs/configuration-files.md");
     let example =
         manual.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("an example");

@@ -8,7 +8,7 @@ use pangolin_wire::{Client, Health};
 use serde_json::{Value, json};
 
 use crate::{
-    hosts::{TIMEOUT, pangolinctl, stable_leader_options, wait_for},
+    hosts::{TIMEOUT, pangolinctl, test_options, wait_for},
     releases::{finish_upgrade, start_release},
 };
 
@@ -75,7 +75,7 @@ async fn compare_states(clients: &[Client]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the programs of a release, which scripts/night.sh builds"]
 async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
-    let (mut cluster, release, level) = start_release(stable_leader_options(3)).await;
+    let (mut cluster, release, level) = start_release(test_options(3)).await;
     let current = cluster.programs.clone();
     let clients = [0, 1, 2].map(|node| cluster.nodes[node].client().with_deadline(TIMEOUT));
     for upgraded in 0..3 {

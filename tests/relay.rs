@@ -19,12 +19,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::hosts::{TIMEOUT, shared, stable_leader_options};
+use crate::hosts::{TIMEOUT, shared, test_options};
 
 #[tokio::test]
 async fn plain_requests_http2_and_websockets_pass_a_relay() {
-    let cluster = shared().await;
-    let mut site = Site::publish(cluster, "relay", "relay", Some(1)).await.expect("a site");
+    let cluster = &shared("relay").await;
+    let mut site = cluster.publish_site("relay", Some(1)).await;
     let settled = site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
     let https = cluster.https_client().await.expect("the authority");
 
@@ -34,7 +34,6 @@ async fn plain_requests_http2_and_websockets_pass_a_relay() {
     let mut relays = 0;
     for position in 0..cluster.nodes.len() {
         if cluster.nodes[position].name.as_str() != carrier.as_str() {
-            site.wait_until_served_by(cluster, &https, position).await.expect("served");
             check_protocols(cluster, &site, &https, position).await;
             relays += 1;
         }
@@ -77,7 +76,7 @@ async fn request_relay(peers: &Peers, by: NodeId, site: SiteId, port: u16) -> u8
 
 #[tokio::test]
 async fn another_node_reaches_only_published_targets_through_a_tunnel() {
-    let mut cluster = Cluster::prepare(stable_leader_options(2)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(2)).expect("prepared");
     cluster.init().await.expect("the first node");
     cluster.join(1).await.expect("the second node");
     Site::create_org(&cluster).await.expect("an organisation and a domain");

@@ -13,7 +13,7 @@ use pangolin_chaos::{
 use pangolin_wire::{ClusterStatus, Health, ProblemList};
 
 use crate::hosts::{
-    TIMEOUT, create_org, has_org, pangolinctl, pangolind, stable_leader_options, wait_for, wait_for_leader,
+    TIMEOUT, create_org, has_org, pangolinctl, pangolind, test_options, wait_for, wait_for_leader,
     wait_for_org,
 };
 
@@ -26,7 +26,7 @@ fn ctl(cluster: &Cluster, node: usize, line: &str) -> String {
 
 /// Starts the first of some nodes, or all of them.
 async fn start(nodes: u8, joined: usize) -> Cluster {
-    let mut cluster = Cluster::prepare(stable_leader_options(nodes)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(nodes)).expect("prepared");
     cluster.init().await.expect("the first node");
     for node in 1..joined {
         cluster.join(node).await.expect("joined");

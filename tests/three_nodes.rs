@@ -34,7 +34,7 @@ const REFUSAL_MAX: Duration = Duration::from_secs(2);
 const WRITTEN_MIN: usize = 200;
 
 async fn three_nodes() -> Cluster {
-    let options = Options::for_test().expect("addresses and ports");
+    let options = Options::with_fast_elections().expect("addresses and ports");
     Cluster::start(options).await.expect("a cluster of three nodes")
 }
 

@@ -25,7 +25,7 @@ use tokio::{
 
 use crate::{
     cases::tenants::org_client,
-    hosts::{TIMEOUT, free_port, pangolinctl, stable_leader_options, wait_for},
+    hosts::{TIMEOUT, free_port, pangolinctl, test_options, wait_for},
     traffic::tls_backend,
 };
 
@@ -142,7 +142,7 @@ async fn traefik_applies_middlewares_in_both_arrangements() {
         println!("skipped: traefik is not installed (set TRAEFIK_BIN, or add it to PATH)");
         return;
     };
-    let mut cluster = Cluster::prepare(stable_leader_options(3)).expect("configuration files");
+    let mut cluster = Cluster::prepare(test_options(3)).expect("configuration files");
     let mut traefiks = vec![start_traefik(&program, &cluster, 0), start_traefik(&program, &cluster, 1)];
     cluster.init().await.expect("a cluster");
     for position in [1, 2] {
@@ -233,7 +233,7 @@ async fn an_imported_certificate_cannot_take_the_name_of_another_organisation() 
         println!("skipped: traefik is not installed (set TRAEFIK_BIN, or add it to PATH)");
         return;
     };
-    let mut cluster = Cluster::prepare(stable_leader_options(1)).expect("configuration files");
+    let mut cluster = Cluster::prepare(test_options(1)).expect("configuration files");
     let _traefik = start_traefik(&program, &cluster, 0);
     cluster.init().await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
@@ -292,7 +292,7 @@ async fn each_name_keeps_its_trusted_certificate_through_reloads() {
         println!("skipped: traefik is not installed (set TRAEFIK_BIN, or add it to PATH)");
         return;
     };
-    let mut cluster = Cluster::prepare(stable_leader_options(1)).expect("configuration files");
+    let mut cluster = Cluster::prepare(test_options(1)).expect("configuration files");
     let traefik = start_traefik(&program, &cluster, 0);
     cluster.init().await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");

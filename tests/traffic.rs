@@ -9,10 +9,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_chaos::{
-    cluster::{Cluster, Node, START_TIMEOUT},
-    site::{ORG, Site},
-};
+use pangolin_chaos::{cluster::Node, site::Site};
 use pangolin_core::{
     SiteId,
     model::{record::Method, traffic::ProxyProtocol},
@@ -26,10 +23,10 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
     sync::watch,
-    time::{sleep, timeout},
+    time::timeout,
 };
 
-use crate::hosts::{TIMEOUT, free_port, shared, wait_for};
+use crate::hosts::{SharedCluster, TIMEOUT, free_port, shared, wait_for, wait_until_served};
 
 /// Starts a backend that returns all data that it receives.
 async fn tcp_echo() -> SocketAddr {
@@ -90,9 +87,10 @@ pub(crate) async fn tls_backend(host: &str) -> (SocketAddr, Vec<u8>) {
     (at, certificate.to_vec())
 }
 
-async fn create_resource(client: &Client, host: &str) -> Resource {
-    let request = json!({ "fullDomain": host });
-    client.put(&format!("/org/{ORG}/resource"), &request).await.expect("a resource")
+async fn create_resource(cluster: &SharedCluster, label: &str) -> Resource {
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let request = json!({ "fullDomain": cluster.host(label) });
+    client.put(&cluster.org_path("resource"), &request).await.expect("a resource")
 }
 
 async fn create_target(
@@ -137,14 +135,14 @@ async fn request_echo(at: SocketAddr) -> Option<String> {
         }
         Some(String::from_utf8_lossy(&read).into_owned())
     };
-    timeout(Duration::from_secs(5), exchange).await.ok().flatten()
+    timeout(TIMEOUT, exchange).await.ok().flatten()
 }
 
 async fn request_udp_echo(at: SocketAddr) -> Option<()> {
     let socket = UdpSocket::bind("127.0.0.1:0").await.ok()?;
     socket.send_to(b"hello", at).await.ok()?;
     let mut buffer = [0; 100];
-    let (length, from) = timeout(Duration::from_secs(2), socket.recv_from(&mut buffer)).await.ok()?.ok()?;
+    let (length, from) = timeout(TIMEOUT, socket.recv_from(&mut buffer)).await.ok()?.ok()?;
     (&buffer[..length] == b"hello" && from == at).then_some(())
 }
 
@@ -153,23 +151,23 @@ async fn request_udp_header(at: SocketAddr) -> Option<Vec<u8>> {
     let socket = UdpSocket::bind("127.0.0.1:0").await.ok()?;
     socket.send_to(b"hello", at).await.ok()?;
     let mut buffer = [0; 100];
-    let (length, _) = timeout(Duration::from_secs(2), socket.recv_from(&mut buffer)).await.ok()?.ok()?;
+    let (length, _) = timeout(TIMEOUT, socket.recv_from(&mut buffer)).await.ok()?.ok()?;
     let header = buffer[..length].strip_suffix(b"hello")?;
     (header.len() == 28).then(|| header.to_vec())
 }
 
 /// Returns the shared cluster, a client of its first node, and a site with tunnels to `tunnels` nodes; `None` means all.
-async fn with_site(name: &str, tunnels: Option<usize>) -> (&'static Cluster, Client, Site) {
-    let cluster = shared().await;
-    let mut site = Site::publish(cluster, name, name, tunnels).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("tunnels");
-    (cluster, cluster.nodes[0].client().with_deadline(TIMEOUT), site)
+async fn with_site(name: &str, tunnels: Option<usize>) -> (SharedCluster, Client, Site) {
+    let cluster = shared(name).await;
+    let site = cluster.publish_site(name, tunnels).await;
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    (cluster, client, site)
 }
 
 /// Creates a local site, which the second node reaches without a tunnel.
-async fn local_site(cluster: &Cluster, client: &Client, name: &str) -> SiteId {
+async fn local_site(cluster: &SharedCluster, client: &Client, name: &str) -> SiteId {
     let site: CreatedSite =
-        client.put(&format!("/org/{ORG}/site"), &json!({ "name": name })).await.expect("a site");
+        client.put(&cluster.org_path("site"), &json!({ "name": name })).await.expect("a site");
     let site = site.site.site_id;
     let status = cluster.status().await.expect("a status");
     let second = status.nodes.iter().find(|node| node.name.as_str() == cluster.nodes[1].name).expect("known");
@@ -182,9 +180,8 @@ async fn local_site(cluster: &Cluster, client: &Client, name: &str) -> SiteId {
 #[tokio::test]
 async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     let (cluster, client, site) = with_site("ports", Some(1)).await;
-    let zone = &cluster.options.zone;
-    let (number, second) = (free_port(cluster), free_port(cluster));
-    let game = create_resource(&client, &format!("game.{zone}")).await;
+    let (number, second) = (free_port(&cluster), free_port(&cluster));
+    let game = create_resource(&cluster, "game").await;
 
     // TCP, from every node, with the client's address.
     create_target(&client, &game, site.id, tcp_echo().await, Method::Tcp).await;
@@ -192,7 +189,7 @@ async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     open_port(&client, &game, &format!("{number}/tcp"), options).await.expect("opened");
     for node in &cluster.nodes {
         let at = SocketAddr::new(node.address, number);
-        let text = wait_for("the port leads to the backend", || request_echo(at)).await;
+        let text = request_echo(at).await.expect("the port leads to the backend");
         let has_header = text.starts_with("PROXY TCP4 127.") && text.contains(&format!(" {} ", node.address));
         assert!(has_header && text.ends_with(&format!(" {number}\r\nhello\n")), "{text:?}");
     }
@@ -202,7 +199,7 @@ async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     open_port(&client, &game, &format!("{number}/udp"), json!({})).await.expect("opened");
     for node in &cluster.nodes {
         let at = SocketAddr::new(node.address, number);
-        wait_for("datagrams come back", || request_udp_echo(at)).await;
+        request_udp_echo(at).await.expect("datagrams come back");
     }
     // With the client's address in a PROXY header, which the backend returns, too.
     let options = json!({ "proxyProtocol": "v2" });
@@ -210,7 +207,7 @@ async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     assert_eq!(shown.proxy_protocol, Some(ProxyProtocol::V2));
     for node in &cluster.nodes {
         let at = SocketAddr::new(node.address, number);
-        let header = wait_for("datagrams come back with a header", || request_udp_header(at)).await;
+        let header = request_udp_header(at).await.expect("datagrams come back with a header");
         assert_eq!(header[12..16], [0x21, 0x12, 0, 12], "version 2, of a datagram over IPv4");
         let IpAddr::V4(address) = node.address else { panic!("{} is not IPv4", node.address) };
         assert_eq!(header[20..24], address.octets());
@@ -218,7 +215,7 @@ async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     }
 
     // Invalid ports are rejected with the reason.
-    let other = create_resource(&client, &format!("other.{zone}")).await;
+    let other = create_resource(&cluster, "other").await;
     let ports = cluster.options.ports;
     for (port, reason) in [
         (format!("{number}/tcp"), format!("taken by resource {}", game.resource_id)),
@@ -239,15 +236,14 @@ async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
 
     // Closing a port does not affect the other one.
     open_port(&client, &game, &format!("{second}/tcp"), json!({})).await.expect("opened");
-    let list: PortList = client.get(&format!("/org/{ORG}/ports")).await.expect("listed");
+    let list: PortList = client.get(&cluster.org_path("ports")).await.expect("listed");
     assert_eq!(list.ports.iter().filter(|port| port.resource_id == game.resource_id).count(), 3);
     let close = json!({ "port": format!("{number}/tcp") });
     let _: Value =
         client.post(&format!("/resource/{}/port/close", game.resource_id), &close).await.expect("closed");
     let at = SocketAddr::new(cluster.nodes[2].address, number);
-    wait_for("it is closed", || async { TcpStream::connect(at).await.is_err().then_some(()) }).await;
-    wait_for("the other port stays open", || request_echo(SocketAddr::new(cluster.nodes[2].address, second)))
-        .await;
+    assert!(TcpStream::connect(at).await.is_err(), "the port is open");
+    request_echo(SocketAddr::new(cluster.nodes[2].address, second)).await.expect("the other port stays open");
 }
 
 /// A web server that returns its name. Tests can set its status for health checks.
@@ -325,20 +321,12 @@ async fn wait_for_state(what: &str, node: &Node, target: &Target, condition: Tar
 async fn a_node_checks_a_target_until_the_connector_reports_its_state() {
     let (cluster, client, site) = with_site("quiet", Some(1)).await;
     let web = Web::start("quiet").await;
-    let quiet = create_resource(&client, &format!("unchecked.{}", cluster.options.zone)).await;
+    let quiet = create_resource(&cluster, "unchecked").await;
     let target = create_target(&client, &quiet, site.id, web.at, Method::Http).await;
     // The connector waits up to an hour for a response.
     enable_checks(&client, &target, 3600).await;
-    let mut waited = 0;
     // A node waits for a report of the connector before it checks the target itself.
-    while state(&cluster.nodes[0], &target)
-        .await
-        .is_none_or(|state| state.standing != TargetCondition::Healthy)
-    {
-        assert!(waited < 90, "no node has checked the target");
-        waited += 1;
-        sleep(Duration::from_secs(1)).await;
-    }
+    wait_for_state("a node checks the target", &cluster.nodes[0], &target, TargetCondition::Healthy).await;
     web.set_health(503);
     let mut checking = 0;
     for node in &cluster.nodes {
@@ -357,10 +345,10 @@ async fn a_node_checks_a_target_until_the_connector_reports_its_state() {
 
 #[tokio::test]
 async fn targets_of_a_local_site_are_checked_by_the_node_that_reaches_them() {
-    let cluster = shared().await;
+    let cluster = &shared("checked").await;
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
     let site = local_site(cluster, &client, "Checked rack").await;
-    let shop = create_resource(&client, &format!("shop.{}", cluster.options.zone)).await;
+    let shop = create_resource(cluster, "shop").await;
     let servers = [Web::start("one").await, Web::start("two").await];
     let mut targets = Vec::new();
     for web in &servers {
@@ -417,32 +405,32 @@ async fn targets_of_a_local_site_are_checked_by_the_node_that_reaches_them() {
 
 #[tokio::test]
 async fn every_node_serves_a_local_site() {
-    let cluster = shared().await;
+    let cluster = &shared("rack").await;
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
     let site = local_site(cluster, &client, "Rack").await;
     let number = free_port(cluster);
-    let rack = create_resource(&client, &format!("rack.{}", cluster.options.zone)).await;
+    let rack = create_resource(cluster, "rack").await;
     create_target(&client, &rack, site, tcp_echo().await, Method::Tcp).await;
     create_target(&client, &rack, site, udp_echo().await, Method::Udp).await;
     open_port(&client, &rack, &format!("{number}/tcp"), json!({})).await.expect("opened");
     open_port(&client, &rack, &format!("{number}/udp"), json!({})).await.expect("opened");
     for node in &cluster.nodes {
         let at = SocketAddr::new(node.address, number);
-        wait_for("the node reaches the backend, directly or through a relay", || request_echo(at)).await;
-        wait_for("datagrams come back", || request_udp_echo(at)).await;
+        request_echo(at).await.expect("the node reaches the backend, directly or through a relay");
+        request_udp_echo(at).await.expect("datagrams come back");
     }
 }
 
 #[tokio::test]
 async fn a_repeated_registration_with_a_provisioning_key_creates_only_one_site() {
-    let cluster = shared().await;
+    let cluster = &shared("branches").await;
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
-    let path = format!("/org/{ORG}/provisioning-key");
+    let path = cluster.org_path("provisioning-key");
     let created: CreatedProvisioningKey =
         client.put(&path, &json!({ "name": "Branch" })).await.expect("a key");
     let key = created.key.expect("shown once");
     let site: CreatedSite =
-        client.put(&format!("/org/{ORG}/site"), &json!({ "name": "Asks where" })).await.expect("a site");
+        client.put("/org/branches/site", &json!({ "name": "Asks where" })).await.expect("a site");
     let host = site.endpoint.trim_start_matches("https://").split(':').next().expect("a host").to_owned();
     let https = cluster.https_client().await.expect("the authority");
     let ask = async |node: usize, path: &str, body: Value| {
@@ -467,12 +455,9 @@ async fn a_repeated_registration_with_a_provisioning_key_creates_only_one_site()
     assert_eq!((status, &first["success"]), (201, &json!(true)), "{first}");
     let credentials =
         |answer: &Value| json!({ "newtId": answer["data"]["newtId"], "secret": answer["data"]["secret"] });
-    // All nodes accept the credentials after a short time.
+    wait_until_served(&client).await;
     for node in 0..3 {
-        wait_for("the credentials are valid", || async {
-            (ask(node, "get-token", credentials(&first)).await.0 == 200).then_some(())
-        })
-        .await;
+        assert_eq!(ask(node, "get-token", credentials(&first)).await.0, 200, "at node {node}");
     }
     let (status, again) = ask(2, "register", json!({ "provisioningKey": key })).await;
     assert_eq!(
@@ -480,20 +465,18 @@ async fn a_repeated_registration_with_a_provisioning_key_creates_only_one_site()
         (201, &first["data"]["newtId"]),
         "no connector has registered for the site yet"
     );
-    wait_for("the first secret is invalid", || async {
-        (ask(0, "get-token", credentials(&first)).await.0 == 400).then_some(())
-    })
-    .await;
-    let sites: SiteList = client.get(&format!("/org/{ORG}/sites")).await.expect("the sites");
+    wait_until_served(&client).await;
+    assert_eq!(ask(0, "get-token", credentials(&first)).await.0, 400, "the first secret is invalid");
+    let sites: SiteList = client.get("/org/branches/sites").await.expect("the sites");
     assert_eq!(sites.sites.iter().filter(|site| site.name == "Branch 1").count(), 1);
 }
 
 #[tokio::test]
 async fn tls_passthrough_for_one_name_does_not_affect_other_names() {
     let (cluster, client, site) = with_site("tls", Some(1)).await;
-    let host = format!("vault.{}", cluster.options.zone);
+    let host = cluster.host("vault");
     let (at, certificate) = tls_backend(&host).await;
-    let vault = create_resource(&client, &host).await;
+    let vault = create_resource(&cluster, "vault").await;
     create_target(&client, &vault, site.id, at, Method::Tcp).await;
     open_port(&client, &vault, "tls", json!({})).await.expect("opened");
     let mut roots = rustls::RootCertStore::empty();
@@ -506,33 +489,26 @@ async fn tls_passthrough_for_one_name_does_not_affect_other_names() {
         .with_no_client_auth();
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
     for node in &cluster.nodes {
-        let (name, connector) = (host.clone(), &connector);
-        let answer = wait_for("the backend's own TLS answers", || async {
-            let name = rustls::pki_types::ServerName::try_from(name.clone()).ok()?;
-            let stream = TcpStream::connect(node.https()).await.ok()?;
-            let exchange = async {
-                let mut stream = connector.connect(name, stream).await.ok()?;
-                stream.write_all(b"hello").await.ok()?;
-                let mut text = String::new();
-                stream.read_to_string(&mut text).await.ok()?;
-                Some(text)
-            };
-            timeout(Duration::from_secs(5), exchange).await.ok()?
-        })
-        .await;
+        let name = rustls::pki_types::ServerName::try_from(host.clone()).expect("a name");
+        let stream = TcpStream::connect(node.https()).await.expect("a connection");
+        let mut stream = connector.connect(name, stream).await.expect("the backend's own certificate");
+        stream.write_all(b"hello").await.expect("sent");
+        let mut answer = String::new();
+        timeout(TIMEOUT, stream.read_to_string(&mut answer)).await.expect("the end").expect("a text");
         assert_eq!(answer, "from the backend");
     }
     let https = cluster.https_client().await.expect("the authority");
-    for position in 0..cluster.nodes.len() {
-        site.wait_until_served_by(cluster, &https, position).await.expect("other names are still served");
+    for node in &cluster.nodes {
+        let page = https.get(node.https(), &site.host, "/", TIMEOUT).await.expect("a response");
+        assert_eq!(page.status, 200, "other names are still served");
     }
 }
 
 #[tokio::test]
 async fn a_resource_with_two_sites_stays_available_when_one_fails() {
     let (cluster, client, mut one) = with_site("one", None).await;
-    let (_, _, two) = with_site("two", None).await;
-    let both = create_resource(&client, &format!("both.{}", cluster.options.zone)).await;
+    let two = cluster.publish_site("two", None).await;
+    let both = create_resource(&cluster, "both").await;
     let first = create_target(&client, &both, one.id, one.backend_at, Method::Http).await;
     let second = create_target(&client, &both, two.id, two.backend_at, Method::Http).await;
 
@@ -543,7 +519,7 @@ async fn a_resource_with_two_sites_stays_available_when_one_fails() {
         async move {
             let mut names = Vec::new();
             for _ in 0..count {
-                let page = https.get(at, host, "/", Duration::from_secs(5)).await.ok()?;
+                let page = https.get(at, host, "/", TIMEOUT).await.ok()?;
                 names.push(page.header("x-backend")?.to_owned());
             }
             names.sort();
@@ -551,7 +527,7 @@ async fn a_resource_with_two_sites_stays_available_when_one_fails() {
             Some(names)
         }
     };
-    wait_for("both sites serve", || async { answers(8).await.filter(|names| names.len() == 2) }).await;
+    assert_eq!(answers(8).await.expect("responses"), ["one", "two"]);
 
     // The second target becomes the backup. It gets no requests while the first one works, although only the second one is
     // checked and known to be healthy.
@@ -560,10 +536,7 @@ async fn a_resource_with_two_sites_stays_available_when_one_fails() {
     let _: Target = client.post(&format!("/target/{}", second.target_id), &checked).await.expect("checked");
     let share = serde_json::json!({ "priority": 1 });
     let _: Target = client.post(&format!("/target/{}/share", second.target_id), &share).await.expect("set");
-    wait_for("only the first target gets requests", || async {
-        answers(8).await.filter(|names| names == &["one"])
-    })
-    .await;
+    assert_eq!(answers(8).await.expect("responses"), ["one"]);
     let state = |id| {
         let (client, path) = (&client, format!("/resource/{}/targets", both.resource_id));
         async move {

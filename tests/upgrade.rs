@@ -28,7 +28,7 @@ use serde_json::json;
 use tokio::{io::AsyncReadExt as _, net::TcpStream, process::Command, task::JoinHandle, time::sleep};
 use uuid::Uuid;
 
-use crate::hosts::{TIMEOUT, stable_leader_options, wait_for};
+use crate::hosts::{TIMEOUT, test_options, wait_for};
 
 /// Time limit for one run of `pangolinctl upgrade`.
 const RUN_PATIENCE: Duration = Duration::from_secs(600);
@@ -48,7 +48,7 @@ fn next_version(cluster: &Cluster) -> Option<PathBuf> {
 }
 
 fn prepared() -> Option<(Cluster, PathBuf)> {
-    let cluster = Cluster::prepare(stable_leader_options(3)).expect("prepared");
+    let cluster = Cluster::prepare(test_options(3)).expect("prepared");
     let next = next_version(&cluster)?;
     Some((cluster, next))
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::hosts::{
     TIMEOUT,
     browser::{Browser, Page, origin},
-    create_org, pangolinctl, pangolind, stable_leader_options, wait_for, wait_for_org,
+    create_org, pangolinctl, pangolind, test_options, wait_for, wait_for_org,
 };
 
 const YEAR: i64 = 365 * 86_400;
@@ -20,7 +20,7 @@ const PASSWORD: &str = "correct-horse";
 
 /// Prepares nodes, and returns the controls of the clock that some of them share.
 fn prepare(nodes: u8, shifted: &[usize]) -> (Cluster, Controls) {
-    let mut cluster = Cluster::prepare(stable_leader_options(nodes)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(nodes)).expect("prepared");
     let shim = Library::build(cluster.dir()).expect("a C compiler");
     let controls = shim.controls(&cluster.dir().join("clock")).expect("a page");
     for node in shifted {

@@ -5,6 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
     process::Command,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -25,6 +26,7 @@ use crate::{
     ports::Ports,
     process::{self, Process},
     programs::Programs,
+    turns::{Turn, wait_for_turn},
 };
 
 /// Time limit for the start of a node on a very busy machine.
@@ -79,7 +81,16 @@ impl Options {
         Self::with_nodes(3)
     }
 
-    /// Options for a test with `count` nodes, on addresses and ports that no other test uses.
+    /// Like [`Self::for_test`], for a test that stops leaders and should not wait long for the next one.
+    ///
+    /// # Errors
+    /// There are no free ports.
+    pub fn with_fast_elections() -> Result<Self> {
+        Ok(Self { timing: Timing::Lan, ..Self::for_test()? })
+    }
+
+    /// Options for a test with `count` nodes, on addresses and ports that no other test uses. The cluster keeps its leader,
+    /// even if the leader gets no CPU time for a second.
     ///
     /// # Errors
     /// There are no free ports.
@@ -93,7 +104,7 @@ impl Options {
             zone: "demo.test".to_owned(),
             backend: Backend::InProcess,
             log,
-            timing: Timing::default(),
+            timing: Timing::Wan,
             until_served: true,
         })
     }
@@ -330,14 +341,16 @@ pub struct Cluster {
     pub options: Options,
     // Fields are dropped in order: the nodes end before their files are deleted.
     dir: TempDir,
+    _turn: Arc<Turn>,
 }
 
 impl Cluster {
-    /// Writes the configuration of all nodes without starting them.
+    /// Writes the configuration of all nodes without starting them. It first waits if too many other tests run clusters.
     ///
     /// # Errors
     /// The programs are not built, or the files can't be written.
     pub fn prepare(options: Options) -> Result<Self> {
+        let turn = wait_for_turn();
         let programs = Programs::find()?;
         let dir = leftovers::create_folder()?;
         let mut nodes = Vec::new();
@@ -357,7 +370,7 @@ impl Cluster {
             node.write_config(&options)?;
             nodes.push(node);
         }
-        Ok(Self { nodes, programs, options, dir })
+        Ok(Self { nodes, programs, options, dir, _turn: turn })
     }
 
     /// Creates the cluster with its first node, and starts this node.

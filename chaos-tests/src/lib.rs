@@ -38,6 +38,7 @@ pub mod sim;
 pub mod site;
 pub mod slowdown;
 pub mod testbed;
+mod turns;
 pub mod verdict;
 pub mod vpn_device;
 pub mod wire;

@@ -16,12 +16,47 @@ use pangolin_wire::{
 
 use crate::{cluster::Cluster, connector::Connector, host::Host, https::Https, prober, process::Process};
 
-/// The organisation of all sites and resources.
+/// The organisation of sites and resources that have no other [`Owner`].
 pub const ORG: &str = "demo";
 /// Time limit for a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause between two checks while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// An organisation, and the domain in which it publishes.
+#[derive(Clone, Debug)]
+pub struct Owner {
+    /// ID of the organisation.
+    pub org: String,
+    pub domain: String,
+}
+
+impl Owner {
+    /// Returns [`ORG`] with the zone of the cluster.
+    #[must_use]
+    pub fn of_zone(cluster: &Cluster) -> Self {
+        Self { org: ORG.to_owned(), domain: cluster.options.zone.clone() }
+    }
+
+    /// Returns the host name `LABEL.DOMAIN`.
+    #[must_use]
+    pub fn host(&self, label: &str) -> String {
+        format!("{label}.{}", self.domain)
+    }
+
+    /// Creates the organisation with this name, and its domain.
+    ///
+    /// # Errors
+    /// The API returns an error.
+    pub async fn create(&self, cluster: &Cluster, name: &str) -> Result<()> {
+        let client = cluster.any_node()?.client().with_deadline(STEP_TIMEOUT);
+        let org = CreateOrg { org_id: self.org.parse()?, name: Some(name.to_owned()) };
+        let _: Org = client.put("/org", &org).await?;
+        let domain = CreateDomain { base_domain: self.domain.parse()? };
+        let _: Domain = client.put(&format!("/org/{}/domain", self.org), &domain).await?;
+        Ok(())
+    }
+}
 
 /// A site with a published backend.
 #[derive(Debug)]
@@ -48,12 +83,7 @@ impl Site {
     /// # Errors
     /// The API returns an error.
     pub async fn create_org(cluster: &Cluster) -> Result<()> {
-        let client = cluster.any_node()?.client().with_deadline(STEP_TIMEOUT);
-        let org = CreateOrg { org_id: ORG.parse()?, name: Some("Demo".to_owned()) };
-        let _: Org = client.put("/org", &org).await?;
-        let domain = CreateDomain { base_domain: cluster.options.zone.parse()? };
-        let _: Domain = client.put(&format!("/org/{ORG}/domain"), &domain).await?;
-        Ok(())
+        Owner::of_zone(cluster).create(cluster, "Demo").await
     }
 
     /// Creates the site `name` with one backend, which is published as `LABEL.ZONE`, and starts both programs. They
@@ -77,20 +107,36 @@ impl Site {
         connector: &Connector,
         host: Host,
     ) -> Result<Self> {
+        Self::publish_for(cluster, &Owner::of_zone(cluster), name, label, connector, host).await
+    }
+
+    /// Does the same as [`Self::publish_on`] for another organisation and domain.
+    ///
+    /// # Errors
+    /// The API returns an error, or a program does not start.
+    pub async fn publish_for(
+        cluster: &Cluster,
+        owner: &Owner,
+        name: &str,
+        label: &str,
+        connector: &Connector,
+        host: Host,
+    ) -> Result<Self> {
+        let org = &owner.org;
         let client = cluster.any_node()?.client().with_deadline(STEP_TIMEOUT);
         let (backend, at) = start_backend(cluster, label, &host).await?;
         // The client repeats a request after a timeout, and then gets only a secret that it has sent.
         let (newt_id, secret) = (Some(random_id()), Some(random_secret()));
         let site = CreateSite { name: name.to_owned(), newt_id, secret, ..CreateSite::default() };
-        let created: CreatedSite = client.put(&format!("/org/{ORG}/site"), &site).await?;
-        let full_domain = format!("{label}.{}", cluster.options.zone);
+        let created: CreatedSite = client.put(&format!("/org/{org}/site"), &site).await?;
+        let full_domain = owner.host(label);
         let resource = CreateResource {
             name: Some(label.to_owned()),
             nice_id: None,
             full_domain: Some(full_domain.parse()?),
             ..CreateResource::default()
         };
-        let resource: Resource = client.put(&format!("/org/{ORG}/resource"), &resource).await?;
+        let resource: Resource = client.put(&format!("/org/{org}/resource"), &resource).await?;
         let target = CreateTarget {
             site_id: created.site.site_id,
             ip: at.ip().to_string(),

@@ -14,9 +14,7 @@ use pangolin_wire::{AlertChannelList, KeyringStatus};
 use receiver::{Receiver, SECRET_PATH};
 use serde_json::{Value, json};
 
-use crate::hosts::{
-    TIMEOUT, external_services::MailServer, stable_leader_options, wait_for, wait_for_leader,
-};
+use crate::hosts::{TIMEOUT, external_services::MailServer, test_options, wait_for, wait_for_leader};
 
 const TOKEN: &str = "tk_s3cr3t-token";
 
@@ -44,7 +42,7 @@ async fn leader(cluster: &Cluster) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn channels_get_starts_and_ends_although_a_receiver_and_the_leader_fail() {
-    let mut cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let mut cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     let leader = leader(&cluster).await;
     let other = (leader + 1) % 3;
     let client = cluster.nodes[other].client().with_deadline(TIMEOUT);
@@ -160,7 +158,7 @@ async fn channels_get_starts_and_ends_although_a_receiver_and_the_leader_fail() 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for more than a minute"]
 async fn a_node_without_a_leader_sends_the_alert_itself() {
-    let mut cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let mut cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     let hook = Receiver::start("http").await;
     let left = leader(&cluster).await;
     ctl(&cluster, left, 0, "alert add hook --webhook json --url-file - --severity critical", &hook.url);

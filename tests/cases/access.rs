@@ -10,7 +10,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::hosts::{TIMEOUT, publish_site, shared, wait_for, wait_until_served};
+use crate::hosts::{TIMEOUT, shared, wait_for, wait_until_served};
 
 /// Sends a request and returns the response as text. `fields` are whole lines.
 pub(crate) async fn ask(
@@ -45,12 +45,12 @@ pub(super) fn cookie(response: &str) -> String {
 
 #[tokio::test]
 async fn a_visitor_who_enters_the_pin_at_one_node_has_access_at_all() {
-    let cluster = shared().await;
-    let site = publish_site(cluster, "access").await;
+    let cluster = &shared("access").await;
+    let site = cluster.publish_site("access", Some(1)).await;
     let https = cluster.https_client().await.expect("the authority");
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
     let host = site.host.as_str();
-    let resources: ResourceList = client.get("/org/demo/resources?limit=1000").await.expect("resources");
+    let resources: ResourceList = client.get("/org/access/resources?limit=1000").await.expect("resources");
     let is_own = |resource: &&Resource| resource.full_domain.as_str() == host;
     let id = resources.resources.iter().find(is_own).expect("the resource").resource_id;
     let access = format!("/resource/{id}/access");

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pangolin_chaos::{
     cluster::{Cluster, Options},
-    site::Site,
+    site::{Owner, Site},
 };
 use pangolin_wire::{
     Client, CreatedAccountLink, Membership, OrgSignIn, Resource, ResourceAccess, ResourceList, User,
@@ -14,9 +14,9 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::hosts::{
-    TIMEOUT,
+    SharedCluster, TIMEOUT,
     browser::{Browser, Page, origin},
-    publish_site, shared, wait_until_served,
+    publish_site_for, shared, wait_until_served,
 };
 
 pub(crate) struct Lab {
@@ -30,11 +30,22 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// Publishes a service for all members of its organisation, one of whom has this email address and no password yet.
+    /// Publishes the service `NAME` for all members of its organisation. The member `NAME@example.com` has no password yet.
     pub(crate) async fn new(cluster: &Cluster, name: &str) -> Self {
-        let site = publish_site(cluster, name).await;
+        Self::start(cluster, &Owner::of_zone(cluster), name).await
+    }
+
+    /// Like [`Self::new`], with the name of the test's organisation.
+    pub(crate) async fn shared(cluster: &SharedCluster) -> Self {
+        Self::start(cluster, &cluster.owner, &cluster.owner.org).await
+    }
+
+    async fn start(cluster: &Cluster, owner: &Owner, name: &str) -> Self {
+        let org = &owner.org;
+        let site = publish_site_for(cluster, owner, name, Some(1)).await;
         let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
-        let resources: ResourceList = client.get("/org/demo/resources?limit=1000").await.expect("resources");
+        let resources: ResourceList =
+            client.get(&format!("/org/{org}/resources?limit=1000")).await.expect("resources");
         let is_own = |resource: &Resource| resource.full_domain.as_str() == site.host.as_str();
         let resource = resources.resources.into_iter().find(is_own).expect("the resource");
         let access = format!("/resource/{}/access", resource.resource_id);
@@ -42,9 +53,9 @@ impl Lab {
         let _: ResourceAccess = client.post(&access, &members).await.expect("access for members");
         let user = json!({ "email": format!("{name}@example.com"), "name": "Ada" });
         let user: User = client.put("/user", &user).await.expect("a user");
-        let path = format!("/org/demo/user/{}", user.user_id);
+        let path = format!("/org/{org}/user/{}", user.user_id);
         let user: User = client.post(&path, &json!({ "roleIds": [] })).await.expect("a member");
-        assert!(user.memberships.iter().any(|Membership { org_id, .. }| org_id.as_str() == "demo"));
+        assert!(user.memberships.iter().any(|Membership { org_id, .. }| org_id.as_str() == org));
         let port = match cluster.nodes[0].https().port() {
             443 => String::new(),
             port => format!(":{port}"),
@@ -92,7 +103,7 @@ fn seconds() -> u64 {
 
 #[tokio::test]
 async fn a_user_signs_in_across_nodes_until_the_session_ends() {
-    let mut lab = Lab::new(shared().await, "accounts").await;
+    let mut lab = Lab::shared(&shared("accounts").await).await;
     let page = lab.set_password("correct-horse").await;
     assert!(page.status == 200 && page.text.contains("Sessions"), "{page:?}");
     let account = format!("{}/account", origin(&page.url));
@@ -124,7 +135,7 @@ async fn a_user_signs_in_across_nodes_until_the_session_ends() {
 
 #[tokio::test]
 async fn a_required_second_factor_is_set_up_during_sign_in() {
-    let mut lab = Lab::new(shared().await, "factors").await;
+    let mut lab = Lab::shared(&shared("factors").await).await;
     lab.set_password("correct-horse").await;
     let access = format!("/resource/{}/access", lab.resource.resource_id);
     let members = json!({ "signIn": { "members": true, "secondFactor": true } });
@@ -159,13 +170,14 @@ async fn a_required_second_factor_is_set_up_during_sign_in() {
     let repeated = lab.browser.send("POST", &action, &format!("{hidden}&code={recovery_code}")).await;
     assert!(repeated.status == 401, "{repeated:?}");
 
-    let rules: OrgSignIn = lab.client.get("/org/demo/sign-in").await.expect("requirements");
+    let rules: OrgSignIn = lab.client.get("/org/factors/sign-in").await.expect("requirements");
     assert_eq!((rules.second_factor, rules.session_limit_seconds), (false, None));
 }
 
 #[tokio::test]
 async fn a_sign_in_continues_when_the_leader_fails_at_any_step() {
-    let mut cluster = Cluster::start(Options::for_test().expect("addresses")).await.expect("three nodes");
+    let mut cluster =
+        Cluster::start(Options::with_fast_elections().expect("addresses")).await.expect("three nodes");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut lab = Lab::new(&cluster, "failures").await;
     lab.set_password("correct-horse").await;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use pangolin_chaos::{
-    cluster::{COMMAND_TIMEOUT, Cluster},
+    cluster::COMMAND_TIMEOUT,
     host::NO_NAME_SERVERS,
     prober::{Prober, probe},
     process::{Output, Process, run},
@@ -19,19 +19,19 @@ use pangolin_chaos::{
 use pangolin_wire as wire;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::hosts::{TIMEOUT, pangolinctl, shared, wait_for};
+use crate::hosts::{SharedCluster, TIMEOUT, pangolinctl, shared, wait_for};
 
 /// A published site without a connector, and the options to start one.
 struct Setup {
-    cluster: &'static Cluster,
+    cluster: SharedCluster,
     site: Site,
     arguments: Vec<String>,
 }
 
 impl Setup {
     async fn publish(name: &str) -> Self {
-        let cluster = shared().await;
-        let mut site = Site::publish(cluster, name, name, None).await.expect("a site");
+        let cluster = shared(name).await;
+        let mut site = cluster.start_site(name).await;
         site.kill_connector();
         let known: wire::Site =
             cluster.nodes[0].client().get(&format!("/site/{}", site.id)).await.expect("the site");
@@ -81,10 +81,10 @@ impl Setup {
 
     /// Waits until `status` names a connector with the tunnels and a waiting one.
     async fn wait_until_one_waits(&self, name: &str) {
-        let note = format!("site demo/{name} has several connectors: the one at 127.");
+        let note = format!("site {name}/{name} has several connectors: the one at 127.");
         let line = wait_for("the status names both connectors", || async {
             tokio::time::sleep(Duration::from_millis(500)).await;
-            let status = pangolinctl(self.cluster, 2, &["status"]).stdout;
+            let status = pangolinctl(&self.cluster, 2, &["status"]).stdout;
             status.lines().find(|line| line.contains(&note)).map(str::to_owned)
         })
         .await;
@@ -121,7 +121,7 @@ async fn a_second_connector_waits_until_the_first_one_stops() {
     assert!(!doctor.stdout.contains("blocked"), "{doctor:?}");
     let log = std::fs::read_to_string(second.log()).expect("a log");
     assert!(log.contains("another connector at 127."), "{log}");
-    let why = pangolinctl(setup.cluster, 2, &["why", &setup.site.host]);
+    let why = pangolinctl(&setup.cluster, 2, &["why", &setup.site.host]);
     assert!(why.stdout.contains("2 connectors use the credentials of site"), "{why:?}");
     // Long enough for another attempt of the second one.
     tokio::time::sleep(Duration::from_secs(3)).await;
@@ -148,7 +148,7 @@ async fn a_cloned_connector_waits_until_the_original_stops() {
     setup.wait_until_served().await;
 
     let https = setup.cluster.https_client().await.expect("the authority");
-    setup.site.wait_until_served_by(setup.cluster, &https, 1).await.expect("served");
+    setup.site.wait_until_served_by(&setup.cluster, &https, 1).await.expect("served");
     let prober = Prober::start(https, setup.cluster.nodes[1].https(), &setup.site.host);
     let clone = setup.start_copy("original", "clone");
     setup.wait_until_one_waits("chalet").await;
@@ -252,10 +252,10 @@ async fn a_secret_that_could_not_be_printed_replaces_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_provisioning_key_is_known_to_every_node() {
-    let cluster = shared().await;
+    let cluster = &shared("fresh").await;
     for attempt in 0..6 {
         let name = format!("fresh-{attempt}");
-        let words = ["-o", "json", "--org", "demo", "provisioning-key", "create", &name];
+        let words = ["-o", "json", "--org", "fresh", "provisioning-key", "create", &name];
         let created = pangolinctl(cluster, attempt % 3, &words).ok("create").expect("a key");
         let created: wire::CreatedProvisioningKey = serde_json::from_str(&created.stdout).expect("JSON");
         let host = format!("control.{}", cluster.options.zone);

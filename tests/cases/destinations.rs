@@ -9,7 +9,7 @@ use crate::hosts::{
     browser::origin,
     chromium::Chromium,
     external_services::{CLIENT, IdentityProvider, SECRET},
-    pangolinctl, stable_leader_options,
+    pangolinctl, test_options,
 };
 
 pub(super) const PIN: &str = "483920";
@@ -17,7 +17,7 @@ pub(super) const PASSWORD: &str = "correct-horse";
 
 /// Starts a node with a service for members, one of whom has a password. Also returns the origin of the control host.
 pub(super) async fn start() -> (Cluster, Lab, String) {
-    let cluster = Cluster::start(stable_leader_options(1)).await.expect("a node");
+    let cluster = Cluster::start(test_options(1)).await.expect("a node");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut lab = Lab::new(&cluster, "wiki").await;
     let control = origin(&lab.set_password(PASSWORD).await.url).to_owned();

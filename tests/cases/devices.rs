@@ -6,12 +6,12 @@ use pangolin_chaos::cluster::Cluster;
 use serde_json::{Value, json};
 
 use super::access::{ask, cookie, status};
-use crate::hosts::{TIMEOUT, pangolinctl, publish_site, shared, wait_for};
+use crate::hosts::{SharedCluster, TIMEOUT, shared};
 
 /// Runs `pangolinctl`, and returns its output, followed by its messages.
-fn run(cluster: &Cluster, line: &str) -> String {
-    let arguments: Vec<&str> = line.split_whitespace().chain(["--org", "demo"]).collect();
-    let output = pangolinctl(cluster, 0, &arguments);
+fn run(cluster: &SharedCluster, line: &str) -> String {
+    let arguments: Vec<&str> = line.split_whitespace().collect();
+    let output = cluster.ctl(0, &arguments);
     format!("{}{}", output.stdout, output.stderr)
 }
 
@@ -37,8 +37,8 @@ fn openssl(dir: &Path, line: &str) {
 
 #[tokio::test]
 async fn an_application_admits_known_devices_until_they_are_revoked() {
-    let cluster = shared().await;
-    let site = publish_site(cluster, "devices").await;
+    let cluster = &shared("devices").await;
+    let site = cluster.publish_site("devices", Some(1)).await;
     let (host, dir) = (site.host.as_str(), tempfile::tempdir().expect("a directory"));
     let (client, at) = (cluster.nodes[0].client().with_deadline(TIMEOUT), dir.path().display());
     let user: Value = client
@@ -47,7 +47,7 @@ async fn an_application_admits_known_devices_until_they_are_revoked() {
         .expect("a user");
     let id = &user["userId"];
     let _: Value =
-        client.post(&format!("/org/demo/user/{id}"), &json!({ "roleIds": [] })).await.expect("a member");
+        client.post(&format!("/org/devices/user/{id}"), &json!({ "roleIds": [] })).await.expect("a member");
     let token: Value =
         client.put(&format!("/user/{id}/token"), &json!({ "name": "git" })).await.expect("a token");
     let token = format!("--anyauth --user git:{}", token["token"].as_str().expect("its text"));
@@ -73,7 +73,9 @@ async fn an_application_admits_known_devices_until_they_are_revoked() {
     expect(cluster, host, &format!("--tls-max 1.2 {phone}"), "status 200").await;
     assert!(run(cluster, &format!("device revoke {device}")).contains("revoked"));
     expect(cluster, host, &phone, "device_required").await;
-    assert!(run(cluster, "events --kind user --limit 1000").contains(&format!("device {device} (phone)")));
+    assert!(
+        run(cluster, "events --object dora@devices.example").contains(&format!("device {device} (phone)"))
+    );
 
     let new = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
     openssl(dir.path(), &format!("{new} -subj /CN=company -keyout ca.key -out ca.pem"));
@@ -94,20 +96,17 @@ async fn an_application_admits_known_devices_until_they_are_revoked() {
 
 #[tokio::test]
 async fn a_visitor_signs_out_with_a_form_of_the_same_origin() {
-    let cluster = shared().await;
-    let (client, host) = (cluster.nodes[0].client().with_deadline(TIMEOUT), "sign-out.demo.test");
+    let cluster = &shared("sign-out").await;
+    let (client, host) = (cluster.nodes[0].client().with_deadline(TIMEOUT), "sign-out.sign-out.test");
     let resource: Value =
-        client.put("/org/demo/resource", &json!({ "fullDomain": host })).await.expect("a resource");
+        client.put("/org/sign-out/resource", &json!({ "fullDomain": host })).await.expect("a resource");
     let access = format!("/resource/{}/access", resource["resourceId"]);
     let _: Value = client.post(&access, &json!({ "pin": "483920" })).await.expect("a PIN");
     let (https, at) = (cluster.https_client().await.expect("the authority"), cluster.nodes[0].https());
     let origin = format!("origin: https://{host}\r\n");
-    let entered = wait_for("the PIN is accepted", || async {
-        https.connect(at, host).await.ok()?;
-        let response = ask(&https, at, (host, "POST /.pangolin/sign-in"), &origin, "pin=483920").await;
-        (status(&response) == "303").then_some(response)
-    });
-    let cookie = cookie(&entered.await);
+    let entered = ask(&https, at, (host, "POST /.pangolin/sign-in"), &origin, "pin=483920").await;
+    assert_eq!(status(&entered), "303", "{entered}");
+    let cookie = cookie(&entered);
     let sign_out = async |method: &str, fields: &str| {
         ask(&https, at, (host, &format!("{method} /.pangolin/sign-out")), &format!("{cookie}{fields}"), "")
             .await

@@ -1,8 +1,8 @@
 //! Requests and responses as browsers, programs and back ends send them.
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
 
-use pangolin_chaos::{cluster::Cluster, https::Https, site::ORG};
+use pangolin_chaos::https::Https;
 use pangolin_core::SiteId;
 use pangolin_wire::{CreateResource, CreateTarget, Resource, Target};
 use tokio::{
@@ -11,12 +11,12 @@ use tokio::{
     time::timeout,
 };
 
-use crate::hosts::{TIMEOUT, pangolinctl, publish_site, shared, wait_for};
+use crate::hosts::{SharedCluster, TIMEOUT, pangolinctl, shared, wait_for};
 
-/// Publishes an address behind a site as `LABEL.ZONE`.
-async fn publish(cluster: &Cluster, site: SiteId, label: &str, at: SocketAddr) -> String {
+/// Publishes an address behind a site as `LABEL.DOMAIN`.
+async fn publish(cluster: &SharedCluster, site: SiteId, label: &str, at: SocketAddr) -> String {
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
-    let host = format!("{label}.{}", cluster.options.zone);
+    let host = cluster.host(label);
     let resource = CreateResource {
         name: Some(label.to_owned()),
         nice_id: None,
@@ -27,8 +27,7 @@ async fn publish(cluster: &Cluster, site: SiteId, label: &str, at: SocketAddr) -
         enabled: None,
         access: None,
     };
-    let resource: Resource =
-        client.put(&format!("/org/{ORG}/resource"), &resource).await.expect("a resource");
+    let resource: Resource = client.put(&cluster.org_path("resource"), &resource).await.expect("a resource");
     let target =
         CreateTarget { site_id: site, ip: at.ip().to_string(), port: at.port(), ..CreateTarget::default() };
     let path = format!("/resource/{}/target", resource.resource_id);
@@ -77,8 +76,8 @@ async fn upload(https: &Https, at: SocketAddr, host: &str) -> String {
 
 #[tokio::test]
 async fn an_early_answer_passes_a_connector_and_a_relay() {
-    let cluster = shared().await;
-    let site = publish_site(cluster, "edge-early").await;
+    let cluster = &shared("edge-early").await;
+    let site = cluster.publish_site("edge-early", Some(1)).await;
     let https = cluster.https_client().await.expect("the authority");
     let host = publish(cluster, site.id, "edge-rejecting", start_rejecting_backend().await).await;
     for node in &cluster.nodes {
@@ -95,8 +94,8 @@ async fn an_early_answer_passes_a_connector_and_a_relay() {
 
 #[tokio::test]
 async fn the_reason_for_a_failing_page_is_shown() {
-    let cluster = shared().await;
-    let site = publish_site(cluster, "edge-dead").await;
+    let cluster = &shared("edge-dead").await;
+    let site = cluster.publish_site("edge-dead", Some(1)).await;
     let https = cluster.https_client().await.expect("the authority");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let at = listener.local_addr().expect("an address");
@@ -118,8 +117,8 @@ async fn the_reason_for_a_failing_page_is_shown() {
         let logged = wait_for("the request is in the log", || async {
             let log = std::fs::read_to_string(node.log()).expect("a log");
             log.lines().find(|line| line.contains(id)).map(str::to_owned)
-        });
-        let logged = timeout(Duration::from_secs(5), logged).await.expect("soon");
+        })
+        .await;
         assert!(logged.contains(&reason), "{logged}");
         // On a busy machine, a probe can time out instead.
         let why = wait_for("why names the reason", || async {
@@ -134,8 +133,11 @@ async fn the_reason_for_a_failing_page_is_shown() {
         // The list shows the last failure. On a busy machine, the connector's reason can be too late for one of them.
         wait_for("the list names the reason", || async {
             https.get(node.https(), &host, "/", TIMEOUT).await.ok()?;
-            let targets =
-                pangolinctl(cluster, position, &["--org", ORG, "target", "list", "--resource", &host]);
+            let targets = pangolinctl(
+                cluster,
+                position,
+                &["--org", "edge-dead", "target", "list", "--resource", &host],
+            );
             targets.stdout.contains(&reason).then_some(())
         })
         .await;

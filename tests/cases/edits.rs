@@ -1,10 +1,7 @@
 //! Changes through several nodes: every node uses an acknowledged change immediately, and no update is lost.
 
 use futures_util::future::{join, join_all};
-use pangolin_chaos::{
-    cluster::{Cluster, Node},
-    site::ORG,
-};
+use pangolin_chaos::cluster::{Cluster, Node};
 use pangolin_core::{SiteId, model::record::Method};
 use pangolin_wire::{
     Client, CreateSite, CreateTarget, CreatedApiKey, CreatedSite, Domain, OrgList, Resource, Role, Settings,
@@ -12,7 +9,7 @@ use pangolin_wire::{
 };
 use serde_json::{Value, json};
 
-use crate::hosts::{TIMEOUT, pangolinctl, shared};
+use crate::hosts::{SharedCluster, TIMEOUT, pangolinctl, shared};
 
 /// How often a test tries each pair of nodes.
 const ROUNDS: usize = 10;
@@ -33,11 +30,12 @@ fn client_of(node: &Node) -> Client {
 }
 
 /// Creates a site and a resource with this name.
-async fn create_site_and_resource(client: &Client, name: &str) -> (SiteId, Resource) {
+async fn create_site_and_resource(cluster: &SharedCluster, name: &str) -> (SiteId, Resource) {
+    let client = client_of(&cluster.nodes[0]);
     let site = CreateSite { name: name.to_owned(), ..CreateSite::default() };
-    let site: CreatedSite = client.put(&format!("/org/{ORG}/site"), &site).await.expect("a site");
-    let wanted = json!({ "fullDomain": format!("{name}.demo.test") });
-    let resource = client.put(&format!("/org/{ORG}/resource"), &wanted).await.expect("a resource");
+    let site: CreatedSite = client.put(&cluster.org_path("site"), &site).await.expect("a site");
+    let wanted = json!({ "fullDomain": cluster.host(name) });
+    let resource = client.put(&cluster.org_path("resource"), &wanted).await.expect("a resource");
     (site.site.site_id, resource)
 }
 
@@ -49,12 +47,12 @@ async fn create_target(client: &Client, site_id: SiteId, resource: &Resource) ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_object_is_used_on_the_next_node_at_once() {
-    let cluster = shared().await;
+    let cluster = &shared("next").await;
     for (position, (one, two)) in pairs(cluster).enumerate() {
         for round in 0..ROUNDS {
             let name = format!("next-{position}-{round}");
             let role: Role =
-                client_of(one).put("/org/demo/role", &json!({ "name": name })).await.expect("a role");
+                client_of(one).put("/org/next/role", &json!({ "name": name })).await.expect("a role");
             let path = format!("/role/{}", role.role_id);
             assert_eq!(
                 Role { settings: None, ..client_of(two).get(&path).await.expect("known there") },
@@ -65,16 +63,16 @@ async fn a_new_object_is_used_on_the_next_node_at_once() {
         // Objects that depend on a new one work as well. If it is missing, the error is not 404.
         let base = format!("next-{position}.test");
         let domain: Domain =
-            client_of(one).put("/org/demo/domain", &json!({ "baseDomain": base })).await.expect("a domain");
+            client_of(one).put("/org/next/domain", &json!({ "baseDomain": base })).await.expect("a domain");
         let wanted = json!({ "fullDomain": format!("www.{base}") });
-        let resource: Resource = client_of(two).put("/org/demo/resource", &wanted).await.expect("a resource");
+        let resource: Resource = client_of(two).put("/org/next/resource", &wanted).await.expect("a resource");
         assert_eq!(resource.domain_id, domain.domain_id);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_api_key_is_valid_on_the_next_node_at_once() {
-    let cluster = shared().await;
+    let cluster = &shared("next-key").await;
     let authority = cluster.authority().await.expect("an authority");
     let settings: Settings = client_of(&cluster.nodes[0]).get("/cluster/settings").await.expect("settings");
     for (one, two) in pairs(cluster) {
@@ -84,7 +82,7 @@ async fn a_new_api_key_is_valid_on_the_next_node_at_once() {
             client.at(two.https())
         };
         for _ in 0..ROUNDS {
-            let wanted = json!({ "name": "next", "scope": { "org": ORG } });
+            let wanted = json!({ "name": "next", "scope": { "org": "next-key" } });
             let created: CreatedApiKey = client_of(one).put("/api-key", &wanted).await.expect("a key");
             let key = created.key.expect("it is shown");
             key_client(&key).get::<OrgList>("/orgs").await.expect("valid there");
@@ -96,9 +94,9 @@ async fn a_new_api_key_is_valid_on_the_next_node_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn updates_through_different_nodes_all_remain() {
-    let cluster = shared().await;
+    let cluster = &shared("edits").await;
     let client = client_of(&cluster.nodes[0]);
-    let (site_id, resource) = create_site_and_resource(&client, "edits").await;
+    let (site_id, resource) = create_site_and_resource(cluster, "edits").await;
     let target = create_target(&client, site_id, &resource).await;
     let user: User =
         client.put("/user", &json!({ "email": "edits@demo.test", "name": "x" })).await.expect("a user");
@@ -144,9 +142,9 @@ async fn updates_through_different_nodes_all_remain() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changing_one_setting_of_a_target_keeps_the_others() {
-    let cluster = shared().await;
+    let cluster = &shared("edits-keep").await;
     let client = client_of(&cluster.nodes[0]);
-    let (site_id, resource) = create_site_and_resource(&client, "edits-keep").await;
+    let (site_id, resource) = create_site_and_resource(cluster, "edits-keep").await;
     let id = create_target(&client, site_id, &resource).await.target_id.to_string();
     let update = |node: usize, options: &[&str]| {
         let words = [&["target", "update", &id], options].concat();
@@ -167,9 +165,9 @@ async fn changing_one_setting_of_a_target_keeps_the_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_command_changes_nothing_and_an_accepted_one_sets_everything() {
-    let cluster = shared().await;
+    let cluster = &shared("edits-whole").await;
     let client = client_of(&cluster.nodes[0]);
-    let (site_id, resource) = create_site_and_resource(&client, "edits-whole").await;
+    let (site_id, resource) = create_site_and_resource(cluster, "edits-whole").await;
     let (site, host) = (site_id.to_string(), resource.full_domain.to_string());
     let create = |options: &[&str]| {
         let words =
@@ -195,9 +193,7 @@ async fn a_rejected_command_changes_nothing_and_an_accepted_one_sets_everything(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_list_is_complete() {
     const ROLES: usize = 1001;
-    let cluster = shared().await;
-    let client = client_of(&cluster.nodes[0]);
-    let _: Value = client.put("/org", &json!({ "orgId": "edits-many" })).await.expect("an organisation");
+    let cluster = &shared("edits-many").await;
     for first in (0..ROLES).step_by(100) {
         let create = |n: usize| {
             let client = client_of(&cluster.nodes[n % 3]);

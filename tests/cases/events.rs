@@ -2,13 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::hosts::{create_org, pangolinctl, shared, wait_for};
+use crate::hosts::{pangolinctl, shared, wait_for};
 
 #[tokio::test]
 async fn a_change_and_its_request_are_in_one_list() {
-    let cluster = shared().await;
+    let cluster = &shared("listed").await;
     let second = cluster.nodes[1].client();
-    create_org(&second, "listed").await;
     let _: Value = second.post("/org/listed", &json!({ "name": "Listed" })).await.expect("renamed");
     let events = |words: &[&str]| {
         let output = pangolinctl(cluster, 0, &[&["events", "--limit", "1000"], words].concat());

@@ -13,7 +13,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 use crate::hosts::{pangolinctl, shared};
 
-const HOST: &str = "files.demo.test";
+const HOST: &str = "www.files.test";
 
 /// PEM texts of a root, an intermediate and a server certificate, and of the server's key.
 struct Chain {
@@ -56,7 +56,7 @@ async fn served(cluster: &pangolin_chaos::cluster::Cluster, root: &str) -> Optio
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_imported_certificate_is_verified_by_visitors_however_the_file_was_saved() {
-    let cluster = shared().await;
+    let cluster = &shared("files").await;
     let dir = tempfile::tempdir().expect("a directory");
     let import = |chain: &[u8], key: &[u8]| -> Output {
         let (chain_file, key_file): (PathBuf, PathBuf) = (dir.path().join("chain"), dir.path().join("key"));
@@ -66,7 +66,7 @@ async fn an_imported_certificate_is_verified_by_visitors_however_the_file_was_sa
             ["--chain", chain_file.to_str().expect("text"), "--key", key_file.to_str().expect("text")];
         pangolinctl(cluster, 0, &[&["cert", "import"], &files[..]].concat())
     };
-    let created = pangolinctl(cluster, 0, &["resource", "create", HOST, "--org", "demo"]);
+    let created = pangolinctl(cluster, 0, &["resource", "create", HOST, "--org", "files"]);
     created.ok("resource create").expect("created");
     let Chain { root, intermediate, server, key } = Chain::create();
     let windows = format!("\u{feff}{server}{intermediate}").replace('\n', "\r\n");
@@ -104,7 +104,7 @@ async fn an_imported_certificate_is_verified_by_visitors_however_the_file_was_sa
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_file_of_a_newt_can_come_from_windows() {
-    let cluster = shared().await;
+    let cluster = &shared("windows").await;
     let dir = tempfile::tempdir().expect("a directory");
     let (file, authority) = (dir.path().join("newt.json"), dir.path().join("ca.pem"));
     std::fs::write(&authority, pangolinctl(cluster, 0, &["ca"]).ok("ca").expect("printed").stdout)

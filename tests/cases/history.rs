@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     alerts::receiver::Receiver,
-    hosts::{TIMEOUT, create_org, stable_leader_options, start_first_node, wait_for, wait_for_leader},
+    hosts::{TIMEOUT, create_org, start_first_node, test_options, wait_for, wait_for_leader},
     newt,
 };
 
@@ -115,7 +115,7 @@ async fn targets_are_tried_without_visitors_and_the_history_outlasts_a_restart()
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes five minutes"]
 async fn outages_without_visitors_cause_alerts_and_count_although_the_leader_is_killed() {
-    let mut cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let mut cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     let status = wait_for_leader(&cluster, 0).await;
     let leader =
         cluster.position(&status, status.leader.as_ref().expect("a leader").node_id).expect("a node");

@@ -6,7 +6,7 @@ use pangolin_chaos::{
 };
 use pangolin_wire::ClusterStatus;
 
-use crate::hosts::{TIMEOUT, pangolinctl, pangolind, stable_leader_options, wait_for};
+use crate::hosts::{TIMEOUT, pangolinctl, pangolind, test_options, wait_for};
 
 /// Runs `pangolinctl leave` for a node that does not run, as the message of `join` says.
 fn leave_stopped(cluster: &Cluster, node: usize, more: &[&str]) -> Output {
@@ -18,7 +18,7 @@ fn leave_stopped(cluster: &Cluster, node: usize, more: &[&str]) -> Output {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_on_which_init_was_run_by_mistake_can_join() {
-    let mut cluster = Cluster::prepare(stable_leader_options(3)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(3)).expect("prepared");
     cluster.init().await.expect("a first node");
     let solo = ["--cluster", "solo", "--zone", "solo.test"];
     for node in [1, 2] {
@@ -56,7 +56,7 @@ async fn a_host_on_which_init_was_run_by_mistake_can_join() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_node_does_not_fail_the_check_of_its_replacement() {
-    let mut cluster = Cluster::prepare(stable_leader_options(4)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(4)).expect("prepared");
     cluster.init().await.expect("a first node");
     for node in [1, 2] {
         cluster.join(node).await.expect("joined");

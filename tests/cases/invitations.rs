@@ -19,7 +19,7 @@ use pangolin_wire as wire;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::hosts::{TIMEOUT, pangolinctl, shared, stable_leader_options, wait_for};
+use crate::hosts::{TIMEOUT, pangolinctl, shared, test_options, wait_for};
 
 /// A host in a private network.
 struct SiteHost {
@@ -74,9 +74,8 @@ async fn wait_until_served(cluster: &Cluster, host: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invitation_connects_one_host_in_place_of_the_former_one() {
-    let cluster = shared().await;
-    let site = Site::publish(cluster, "lodge", "lodge", None).await.expect("a site");
-    wait_until_served(cluster, &site.host).await;
+    let cluster = &shared("lodge").await;
+    let site = cluster.publish_site("lodge", None).await;
     let invitation = invite(cluster, 1, &site.id.to_string());
 
     let site_host = SiteHost::new(cluster);
@@ -104,10 +103,9 @@ async fn an_invitation_connects_one_host_in_place_of_the_former_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
-    let cluster = shared().await;
+    let cluster = &shared("twin-hosts").await;
     let ctl = |line: &str| pangolinctl(cluster, 0, &line.split(' ').collect::<Vec<_>>());
-    let site = Site::publish(cluster, "twin-hosts", "twin-hosts", None).await.expect("a site");
-    wait_until_served(cluster, &site.host).await;
+    let site = cluster.publish_site("twin-hosts", None).await;
     let invited = ctl(&format!("site invite {}", site.id));
     assert!(invited.stderr.contains("replaces the current one"), "{invited:?}");
     let [first_host, spare_host] = [(); 2].map(|()| SiteHost::new(cluster));
@@ -133,7 +131,7 @@ async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
         );
     }
     assert!(invite_spare().stderr.contains("limit of 3 spare connectors"));
-    assert!(ctl("events --limit 200").stdout.contains("spare connectors"));
+    assert!(ctl(&format!("events --kind site --object {}", site.id)).stdout.contains("spare connectors"));
 
     first.terminate(TIMEOUT).expect("it ends");
     spare_host.wait_until_connected(&spare).await;
@@ -173,10 +171,10 @@ async fn exchange(cluster: &Cluster, invitation: &str, secret: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connector_that_did_not_receive_the_answer_gets_it_again() {
-    let cluster = shared().await;
+    let cluster = &shared("cottage").await;
     let client = cluster.nodes[0].client();
     let site: wire::CreatedSite =
-        client.put(&format!("/org/{ORG}/site"), &json!({ "name": "Cottage" })).await.expect("a site");
+        client.put("/org/cottage/site", &json!({ "name": "Cottage" })).await.expect("a site");
     let invitation = invite(cluster, 0, &site.site.site_id.to_string());
     let site_host = SiteHost::new(cluster);
     let folder = site_host.home.path().join(".local/state/pangolin-connector");
@@ -193,10 +191,10 @@ async fn a_connector_that_did_not_receive_the_answer_gets_it_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invitation_expires() {
-    let cluster = shared().await;
+    let cluster = &shared("tent").await;
     let client = cluster.nodes[0].client();
     let site: wire::CreatedSite =
-        client.put(&format!("/org/{ORG}/site"), &json!({ "name": "Tent" })).await.expect("a site");
+        client.put("/org/tent/site", &json!({ "name": "Tent" })).await.expect("a site");
     let path = format!("/site/{}/invitation", site.site.site_id);
     let created: wire::CreatedInvitation =
         client.put(&path, &json!({ "lifetimeSeconds": 1 })).await.expect("an invitation");
@@ -208,7 +206,7 @@ async fn an_invitation_expires() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invitations_work_before_and_after_the_control_host_gets_a_public_certificate() {
-    let cluster = Cluster::start(stable_leader_options(1)).await.expect("a cluster");
+    let cluster = Cluster::start(test_options(1)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let client = cluster.nodes[0].client();
     for name in ["Early", "Late"] {
@@ -230,10 +228,7 @@ async fn invitations_work_before_and_after_the_control_host_gets_a_public_certif
     let imported = pangolinctl(&cluster, 0, &["cert", "import", "--chain", chain, "--key", key_file]);
     imported.ok("cert import").expect("imported");
     let visitor = pangolin_chaos::https::Https::trusting(&public).expect("a client");
-    wait_for("the control host has the new certificate", || async {
-        visitor.connect(cluster.nodes[0].https(), &host).await.ok()
-    })
-    .await;
+    visitor.connect(cluster.nodes[0].https(), &host).await.expect("the new certificate");
 
     connector.terminate(TIMEOUT).expect("it ends");
     for (site_host, arguments) in

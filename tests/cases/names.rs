@@ -40,7 +40,7 @@ fn shell(cluster: &Cluster, line: &str, input: &str) -> Output {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_is_not_looked_up_outside_the_organisation() {
-    let cluster = shared().await;
+    let cluster = &shared("names").await;
     ctl_ok(cluster, "org create names-a");
     ctl_ok(cluster, "org create names-b");
     let site = json(cluster, "site create Shop --org names-a")["siteId"].clone();
@@ -59,9 +59,9 @@ async fn an_id_is_not_looked_up_outside_the_organisation() {
     let kept = json(cluster, &format!("site show {site} --org names-a"));
     assert_eq!((&kept["name"], &kept["niceId"]), (&"Shop".into(), &"shop".into()));
 
-    ctl_ok(cluster, "resource create ids.demo.test --org demo");
-    let at = "target create --resource ids.demo.test --ip 127.0.0.1 --port 80 --org demo --site";
-    let lab = json(cluster, "site create Ids --org demo")["siteId"].clone();
+    ctl_ok(cluster, "resource create ids.names.test --org names");
+    let at = "target create --resource ids.names.test --ip 127.0.0.1 --port 80 --org names --site";
+    let lab = json(cluster, "site create Ids --org names")["siteId"].clone();
     let target = json(cluster, &format!("{at} {lab}"))["targetId"].clone();
     for line in [
         format!("target show {target}"),
@@ -70,7 +70,7 @@ async fn an_id_is_not_looked_up_outside_the_organisation() {
     ] {
         assert_refused(&ctl(cluster, &format!("{line} --org names-b")), 1, "in the organisation names-b");
     }
-    assert_eq!(json(cluster, &format!("target show {target} --org demo"))["port"], 80);
+    assert_eq!(json(cluster, &format!("target show {target} --org names"))["port"], 80);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,19 +93,19 @@ async fn the_commands_of_the_readme_work_as_they_are_written() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn addresses_copied_from_a_browser_are_accepted_or_corrected() {
-    let cluster = shared().await;
+    let cluster = &shared("copied").await;
     for (typed, host) in [
-        (" t1.demo.test", "t1.demo.test"),
-        ("https://T2.demo.test/", "t2.demo.test"),
-        ("bücher.demo.test", "xn--bcher-kva.demo.test"),
+        (" t1.copied.test", "t1.copied.test"),
+        ("https://T2.copied.test/", "t2.copied.test"),
+        ("bücher.copied.test", "xn--bcher-kva.copied.test"),
     ] {
-        let created = pangolinctl(cluster, 0, &["--org", "demo", "resource", "create", typed]);
+        let created = pangolinctl(cluster, 0, &["--org", "copied", "resource", "create", typed]);
         assert!(created.ok(typed).expect("created").stdout.contains(host));
     }
-    let create = |host: &str| ctl(cluster, &format!("resource create {host} --org demo"));
-    assert_refused(&create("t3.demo.test:443"), 2, "write t3.demo.test, without :443");
-    assert_refused(&create("t4"), 1, "use t4.demo.test");
-    ctl_ok(cluster, "site create Copied --org demo");
+    let create = |host: &str| ctl(cluster, &format!("resource create {host} --org copied"));
+    assert_refused(&create("t3.copied.test:443"), 2, "write t3.copied.test, without :443");
+    assert_refused(&create("t4"), 1, "use t4.copied.test");
+    ctl_ok(cluster, "site create Copied --org copied");
     for (typed, expected) in [
         (" 127.0.0.1", Ok("127.0.0.1")),
         ("[::1]", Ok("::1")),
@@ -113,8 +113,16 @@ async fn addresses_copied_from_a_browser_are_accepted_or_corrected() {
         ("http://127.0.0.1:18080/", Err("write 127.0.0.1, and enter the method http and the port 18080")),
         ("10.0.0.300", Err("four numbers from 0 to 255")),
     ] {
-        let words =
-            ["-o", "json", "--org", "demo", "target", "create", "--resource", "https://t1.demo.test:8443/x"];
+        let words = [
+            "-o",
+            "json",
+            "--org",
+            "copied",
+            "target",
+            "create",
+            "--resource",
+            "https://t1.copied.test:8443/x",
+        ];
         let output = pangolinctl(
             cluster,
             0,
@@ -129,15 +137,15 @@ async fn addresses_copied_from_a_browser_are_accepted_or_corrected() {
             Err(part) => assert_refused(&output, 1, part),
         }
     }
-    assert!(ctl_ok(cluster, "why https://t1.demo.test:8443/start").contains("t1.demo.test"));
-    assert!(ctl_ok(cluster, "resource show BÜCHER --org demo").contains("xn--bcher-kva.demo.test"));
+    assert!(ctl_ok(cluster, "why https://t1.copied.test:8443/start").contains("t1.copied.test"));
+    assert!(ctl_ok(cluster, "resource show BÜCHER --org copied").contains("xn--bcher-kva.copied.test"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn values_that_cannot_work_are_rejected_with_a_reason() {
-    let cluster = shared().await;
-    assert_refused(&ctl(cluster, "domain create 192.0.2.1 --org demo"), 1, "it is an IP address");
-    assert_refused(&ctl(cluster, "domain create lab --org demo"), 1, "at least two labels");
+    let cluster = &shared("values").await;
+    assert_refused(&ctl(cluster, "domain create 192.0.2.1 --org values"), 1, "it is an IP address");
+    assert_refused(&ctl(cluster, "domain create lab --org values"), 1, "at least two labels");
     assert_refused(
         &pangolinctl(cluster, 0, &["user", "create", "a b@example.com"]),
         1,
@@ -150,8 +158,7 @@ async fn values_that_cannot_work_are_rejected_with_a_reason() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn options_that_contradict_each_other_are_rejected() {
-    let cluster = shared().await;
-    ctl_ok(cluster, "org create scopes");
+    let cluster = &shared("scopes").await;
     assert_refused(&ctl(cluster, "key create ci --cluster --org scopes"), 2, "contradict");
     assert_refused(&ctl(cluster, "--endpoint https://control.demo.test org list"), 2, "contradict");
     // The variable is a default, which the option replaces.
@@ -165,24 +172,24 @@ async fn options_that_contradict_each_other_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn irreversible_commands_need_confirmation_only_in_a_terminal() {
-    let cluster = shared().await;
+    let cluster = &shared("asking").await;
     let in_terminal = |line: &str, answer: &str| {
-        shell(cluster, &format!("script -qec 'pangolinctl --org demo {line}' /dev/null"), answer)
+        shell(cluster, &format!("script -qec 'pangolinctl --org asking {line}' /dev/null"), answer)
     };
     for name in ["ask", "tell", "script"] {
-        ctl_ok(cluster, &format!("resource create {name}.demo.test --org demo"));
+        ctl_ok(cluster, &format!("resource create {name}.asking.test --org asking"));
     }
-    let kept = in_terminal("resource delete ask.demo.test", "n\n");
+    let kept = in_terminal("resource delete ask.asking.test", "n\n");
     assert!(kept.code == Some(1) && kept.stdout.contains("Continue?"), "{kept:?}");
-    ctl_ok(cluster, "resource show ask.demo.test --org demo");
-    let gone = in_terminal("resource delete ask.demo.test", "y\n").ok("yes").expect("deleted");
+    ctl_ok(cluster, "resource show ask.asking.test --org asking");
+    let gone = in_terminal("resource delete ask.asking.test", "y\n").ok("yes").expect("deleted");
     assert!(gone.stdout.contains("deleted"), "{gone:?}");
-    let gone = in_terminal("resource delete tell.demo.test --yes", "").ok("--yes").expect("deleted");
+    let gone = in_terminal("resource delete tell.asking.test --yes", "").ok("--yes").expect("deleted");
     assert!(!gone.stdout.contains("Continue?"), "{gone:?}");
-    assert_eq!(ctl(cluster, "resource delete script.demo.test --org demo").stderr, "");
+    assert_eq!(ctl(cluster, "resource delete script.asking.test --org asking").stderr, "");
     assert_refused(&ctl(cluster, "backup restore"), 2, "--yes");
 
-    ctl_ok(cluster, "domain create ask.test --org demo");
+    ctl_ok(cluster, "domain create ask.test --org asking");
     ctl_ok(cluster, "dns record add note.ask.test TXT kept");
     let records = || ctl_ok(cluster, "dns record list ask.test");
     for line in [
@@ -203,13 +210,13 @@ async fn irreversible_commands_need_confirmation_only_in_a_terminal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_can_rely_on_errors_variables_and_pipes() {
-    let cluster = shared().await;
+    let cluster = &shared("programs").await;
     for (line, exit, code) in [
         ("-o json org show nope", 1, "not_found"),
-        ("-o json org create demo", 1, "exists"),
-        ("-o json site show nope --org demo", 1, "not_found"),
+        ("-o json org create programs", 1, "exists"),
+        ("-o json site show nope --org programs", 1, "not_found"),
         ("-o json org show", 2, "usage"),
-        ("-o json key create ci --cluster --org demo", 2, "usage"),
+        ("-o json key create ci --cluster --org programs", 2, "usage"),
         ("-o json --socket /nonexistent org list", 3, "unreachable"),
     ] {
         let mut words: Vec<&str> = line.split(' ').collect();
@@ -235,22 +242,22 @@ async fn programs_can_rely_on_errors_variables_and_pipes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_port_without_a_suitable_target_is_reported() {
-    let cluster = shared().await;
-    ctl_ok(cluster, "resource create arcade.demo.test --org demo");
-    ctl_ok(cluster, "site create Arcade --org demo");
-    let open = || ctl(cluster, "port open tls --resource arcade --org demo");
-    let list = || ctl(cluster, "port list --org demo");
-    let missing = "arcade.demo.test has no target with the method tcp";
+    let cluster = &shared("arcade").await;
+    ctl_ok(cluster, "resource create arcade.arcade.test --org arcade");
+    ctl_ok(cluster, "site create Arcade --org arcade");
+    let open = || ctl(cluster, "port open tls --resource arcade --org arcade");
+    let list = || ctl(cluster, "port list --org arcade");
+    let missing = "arcade.arcade.test has no target with the method tcp";
     for output in [open(), list()] {
         assert!(output.success && output.stderr.contains(missing), "{output:?}");
         assert!(
-            output.stderr.contains("pangolinctl target create --resource arcade.demo.test"),
+            output.stderr.contains("pangolinctl target create --resource arcade.arcade.test"),
             "{output:?}"
         );
     }
     ctl_ok(
         cluster,
-        "target create --resource arcade --site arcade --ip 127.0.0.1 --port 443 --method tcp --org demo",
+        "target create --resource arcade --site arcade --ip 127.0.0.1 --port 443 --method tcp --org arcade",
     );
     for output in [open(), list()] {
         assert!(output.success && !output.stderr.contains(missing), "{output:?}");

@@ -8,7 +8,7 @@ use crate::hosts::{browser::origin, pangolinctl, passkey::Passkey, shared};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_control_host_shows_applications_and_signs_people_out() {
-    let mut lab = Lab::new(shared().await, "portal").await;
+    let mut lab = Lab::shared(&shared("portal").await).await;
     let path = format!("/user/{}/link", lab.user.user_id);
     let link: CreatedAccountLink = lab.client.put(&path, &json!({})).await.expect("a link");
     lab.browser.expect(&link.url, |page| page.status == 200).await;
@@ -44,7 +44,7 @@ async fn the_control_host_shows_applications_and_signs_people_out() {
     let page = lab.browser.open(&format!("{control}/sign-out?host={}", lab.resource.full_domain)).await;
     assert_eq!(lab.browser.open(&service).await.status, 200, "opening the page changes nothing");
     let page = lab.browser.send("POST", &format!("{control}/sign-out"), &page.hidden()).await;
-    assert!(page.text.contains("Sign in to portal.demo.test"), "{page:?}");
+    assert!(page.text.contains("Sign in to portal.portal.test"), "{page:?}");
     crate::hosts::wait_until_served(&lab.client).await;
     lab.browser.expect_at_each_node(&service, |page| page.text.contains("name=\"password\"")).await;
     let page =
@@ -54,8 +54,8 @@ async fn the_control_host_shows_applications_and_signs_people_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_passkey_is_the_second_factor_until_an_administrator_removes_it() {
-    let cluster = shared().await;
-    let mut lab = Lab::new(cluster, "phone").await;
+    let cluster = &shared("phone").await;
+    let mut lab = Lab::shared(cluster).await;
     let ctl = |line: &str| {
         let output = pangolinctl(cluster, 0, &line.split(' ').collect::<Vec<_>>());
         assert!(output.success, "{line}: {output:?}");
@@ -69,8 +69,8 @@ async fn a_passkey_is_the_second_factor_until_an_administrator_removes_it() {
     assert!(page.text.contains("The passkey was added"), "{page:?}");
     let shown = ctl("user show phone@example.com");
     let id = shown.split_whitespace().find(|word| word.starts_with("passkey-")).expect(&shown);
-    assert!(shown.contains("phone.demo.test") && shown.contains("with a password"), "{shown}");
-    assert!(ctl("events --limit 200").contains(id));
+    assert!(shown.contains("phone.phone.test") && shown.contains("with a password"), "{shown}");
+    assert!(ctl("events --object phone@example.com").contains(id));
 
     // The password alone neither opens the application, nor changes the credentials.
     let access = format!("/resource/{}/access", lab.resource.resource_id);

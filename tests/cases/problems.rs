@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use super::tenants::org_client;
-use crate::hosts::{TIMEOUT, pangolinctl, stable_leader_options, wait_for};
+use crate::hosts::{TIMEOUT, pangolinctl, test_options, wait_for};
 
 pub(super) const WORKING: &str = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 pub(super) const BUSY: &str = "HTTP/1.1 503 Busy\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
@@ -98,7 +98,7 @@ async fn expect(cluster: &Cluster, nodes: &[usize], expected: &[(&str, &str)]) -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn everyday_faults_are_shown_on_every_node_until_they_are_repaired() {
-    let mut cluster = Cluster::prepare(stable_leader_options(3)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(3)).expect("prepared");
     let share = cluster.dir().join("share");
     std::fs::write(&share, "a file, where the mounted share should be").expect("written");
     let config = std::fs::read_to_string(cluster.nodes[1].config()).expect("read");

@@ -14,7 +14,7 @@ use crate::hosts::{
     TIMEOUT,
     browser::{Browser, Page, origin},
     external_services::{CLIENT, IdentityProvider, SECRET},
-    pangolinctl, stable_leader_options, wait_for,
+    pangolinctl, test_options, wait_for,
 };
 
 /// Adds a provider whose group `editors` gives a role.
@@ -41,7 +41,7 @@ fn query(address: &str) -> BTreeMap<String, String> {
 
 #[tokio::test]
 async fn sessions_follow_their_provider_across_a_leader_change_and_outlast_its_failure() {
-    let cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut lab = Lab::new(&cluster, "wiki").await;
     let (corp, other) = (add(&lab, "corp").await, add(&lab, "other").await);

@@ -14,11 +14,11 @@ use crate::hosts::{
 
 #[tokio::test]
 async fn a_user_signs_in_at_a_provider_until_it_ends_the_session() {
-    let cluster = shared().await;
-    let mut lab = Lab::new(cluster, "provider").await;
+    let cluster = &shared("provider").await;
+    let mut lab = Lab::shared(cluster).await;
     let provider = IdentityProvider::start().await;
     let role: Role =
-        lab.client.put("/org/demo/role", &json!({ "name": "Provider editors" })).await.expect("a role");
+        lab.client.put("/org/provider/role", &json!({ "name": "Provider editors" })).await.expect("a role");
     let set = json!({
         "providerId": "example",
         "name": "Example",
@@ -27,7 +27,7 @@ async fn a_user_signs_in_at_a_provider_until_it_ends_the_session() {
         "clientSecret": SECRET,
         "roots": provider.roots,
         "domains": ["example.com"],
-        "orgId": "demo",
+        "orgId": "provider",
         "roles": [{ "claim": "groups", "value": "editors", "roleId": role.role_id }],
     });
     let info: IdentityProviderInfo = lab.client.put("/identity-provider", &set).await.expect("a provider");
@@ -115,13 +115,13 @@ async fn a_user_signs_in_at_a_provider_until_it_ends_the_session() {
 // Commands block a thread, while the mail server needs another one.
 #[tokio::test(flavor = "multi_thread")]
 async fn invitations_new_passwords_and_codes_are_sent_by_mail() {
-    let cluster = shared().await;
-    let mut lab = Lab::new(cluster, "mail").await;
+    let cluster = &shared("mail").await;
+    let mut lab = Lab::shared(cluster).await;
     let server = MailServer::start().await;
     let set = json!({ "host": "127.0.0.1", "port": server.port, "encryption": "none", "from": "Lab <lab@example.com>" });
     let _: MailServerInfo = lab.client.put("/mail-server", &set).await.expect("a mail server");
     let invited =
-        pangolinctl(cluster, 1, &["--org", "demo", "user", "invite", "mailed@example.com", "--mail"]);
+        pangolinctl(cluster, 1, &["--org", "mail", "user", "invite", "mailed@example.com", "--mail"]);
     assert!(invited.success && invited.stdout.contains("link sent to mailed@example.com"), "{invited:?}");
     assert!(!invited.stdout.contains("/set-password/"), "{invited:?}");
     let link = |message: &str| {

@@ -39,10 +39,9 @@ fn url(cluster: &Cluster, host: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_publishes_an_application_and_can_be_repeated() {
-    let cluster = shared().await;
-    let mut site = Site::publish(cluster, "loft", "loft", None).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("tunnels");
-    let host = format!("loft-wiki.{}", cluster.options.zone);
+    let cluster = &shared("loft").await;
+    let _site = cluster.publish_site("loft", None).await;
+    let host = cluster.host("loft-wiki");
     let to = format!("http://{}", start_rejecting_application().await);
     let words = ["publish", &host, "--site", "loft", "--to", &to];
     let published = pangolinctl(cluster, 0, &[&words[..], &["--public"]].concat());
@@ -57,10 +56,10 @@ async fn one_command_publishes_an_application_and_can_be_repeated() {
     assert!(nodes.len() == 3 && nodes.iter().all(|node| node["status"] == 401), "{again}");
 
     // The command sees the application behind its protection.
-    let members = format!("loft-members.{}", cluster.options.zone);
+    let members = cluster.host("loft-members");
     let published = pangolinctl(cluster, 0, &["publish", &members, "--site", "loft", "--to", &to]);
     assert!(published.success && published.stderr.contains("Members of the organisation"), "{published:?}");
-    let hidden = format!("loft-pin.{}", cluster.options.zone);
+    let hidden = cluster.host("loft-pin");
     let words = ["publish", &hidden, "--site", "loft", "--to", &to, "--pin"];
     let published = pangolinctl(cluster, 0, &words);
     assert!(published.success && published.stderr.contains("PIN for visitors: "), "{published:?}");
@@ -88,7 +87,7 @@ async fn one_command_publishes_an_application_and_can_be_repeated() {
     let trusted = pangolinctl(cluster, 0, &[&words[..], &["--ca-file", &chain]].concat());
     assert!(trusted.success && !trusted.stderr.contains("was not checked"), "{trusted:?}");
 
-    let dead = format!("loft-dead.{}", cluster.options.zone);
+    let dead = cluster.host("loft-dead");
     let words = ["publish", &dead, "--site", "loft", "--to", "127.0.0.1:1", "--public", "--wait", "1s"];
     let dead = wait_for("the connector knows the target, and reports the reason", || async {
         Some(pangolinctl(cluster, 0, &words))
@@ -100,8 +99,8 @@ async fn one_command_publishes_an_application_and_can_be_repeated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_site_gets_an_invitation() {
-    let cluster = shared().await;
-    let host = format!("garage-door.{}", cluster.options.zone);
+    let cluster = &shared("garage").await;
+    let host = cluster.host("garage-door");
     let words = ["publish", &host, "--site", "Garage", "--to", "http://10.0.0.5", "--public"];
     let published =
         pangolinctl(cluster, 0, &[&["-o", "json"], &words[..]].concat()).ok("publish").expect("done");
@@ -135,8 +134,8 @@ async fn a_new_site_gets_an_invitation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_on_a_node_is_published_but_no_other_port() {
-    let cluster = shared().await;
-    let host = format!("own-app.{}", cluster.options.zone);
+    let cluster = &shared("own-app").await;
+    let host = cluster.host("own-app");
     let to = format!("http://localhost:{}", start_rejecting_application().await.port());
     let words = ["publish", &host, "--here", "--to", &to, "--public"];
     for _ in 0..2 {
@@ -146,15 +145,15 @@ async fn a_service_on_a_node_is_published_but_no_other_port() {
     }
     let client = cluster.nodes[1].client().with_deadline(TIMEOUT);
     let name = &cluster.nodes[1].name;
-    let site: WireSite = client.get(&format!("/org/demo/site/{name}")).await.expect("a site");
+    let site: WireSite = client.get(&format!("/org/own-app/site/{name}")).await.expect("a site");
 
     let other = start_rejecting_application().await;
-    let full = format!("own-other.{}", cluster.options.zone);
-    pangolinctl(cluster, 1, &["--org", "demo", "resource", "create", &full])
+    let full = cluster.host("own-other");
+    pangolinctl(cluster, 1, &["--org", "own-app", "resource", "create", &full])
         .ok("create")
         .expect("a resource");
     let resource: pangolin_wire::ResourceList =
-        client.get("/org/demo/resources?limit=1000").await.expect("resources");
+        client.get("/org/own-app/resources?limit=1000").await.expect("resources");
     let resource =
         resource.resources.iter().find(|known| known.full_domain.as_str() == full).expect("the resource");
     let target = CreateTarget {
@@ -166,16 +165,13 @@ async fn a_service_on_a_node_is_published_but_no_other_port() {
     let path = format!("/resource/{}/target", resource.resource_id);
     let _: Target = client.put(&path, &target).await.expect("a target");
     let https = cluster.https_client().await.expect("the authority");
-    wait_for("the page is refused", || async {
-        let page = https.get(cluster.nodes[1].https(), &full, "/", TIMEOUT).await.ok()?;
-        (page.status == 502).then_some(())
-    })
-    .await;
+    let page = https.get(cluster.nodes[1].https(), &full, "/", TIMEOUT).await.expect("a response");
+    assert_eq!(page.status, 502);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_names_unlikely_records_and_those_that_hide_an_application() {
-    let cluster = Cluster::start(crate::hosts::stable_leader_options(1)).await.expect("a cluster");
+    let cluster = Cluster::start(crate::hosts::test_options(1)).await.expect("a cluster");
     for words in [["org", "create", "demo"], ["domain", "create", "demo.test"]] {
         assert!(pangolinctl(&cluster, 0, &words).success, "{words:?}");
     }
@@ -209,8 +205,7 @@ async fn a_move_names_unlikely_records_and_those_that_hide_an_application() {
         );
     }
     run(&format!("{remove} --yes"));
-    wait_for("no hidden name", || async {
-        commands.map(run).iter().all(|text| !text.contains(remove)).then_some(())
-    })
-    .await;
+    for text in commands.map(run) {
+        assert!(!text.contains(remove), "{text}");
+    }
 }

@@ -1,11 +1,8 @@
 //! `publish` with TCP and UDP services, and with HTTPS applications whose certificates are verified.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc};
 
-use pangolin_chaos::{
-    cluster::{Cluster, START_TIMEOUT},
-    site::Site,
-};
+use pangolin_chaos::cluster::Cluster;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -14,12 +11,6 @@ use tokio::{
 };
 
 use crate::hosts::{TIMEOUT, free_port, free_ports, pangolinctl, shared, wait_for};
-
-async fn start_site(cluster: &Cluster, name: &str) -> Site {
-    let mut site = Site::publish(cluster, name, name, None).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("tunnels");
-    site
-}
 
 /// Runs a command with JSON output. Returns its result, or its error.
 fn run(cluster: &Cluster, line: &str) -> Result<Value, String> {
@@ -65,16 +56,13 @@ async fn start_udp_range() -> u16 {
     port
 }
 
-/// Waits until a TCP port of every node reaches the service with this name.
-async fn wait_for_tcp(cluster: &Cluster, port: u16, name: &str) {
+/// Checks that a TCP port of every node reaches the service with this name.
+async fn expect_tcp(cluster: &Cluster, port: u16, name: &str) {
     for node in &cluster.nodes {
-        wait_for(name, || async {
-            let (mut stream, mut text) =
-                (TcpStream::connect((node.address, port)).await.ok()?, String::new());
-            timeout(TIMEOUT, stream.read_to_string(&mut text)).await.ok()?.ok()?;
-            (text == name).then_some(())
-        })
-        .await;
+        let mut stream = TcpStream::connect((node.address, port)).await.expect("an open port");
+        let mut text = String::new();
+        timeout(TIMEOUT, stream.read_to_string(&mut text)).await.expect("the end").expect("a text");
+        assert_eq!(text, name, "at {}", node.name);
     }
 }
 
@@ -82,15 +70,15 @@ async fn wait_for_tcp(cluster: &Cluster, port: u16, name: &str) {
 async fn udp_position(at: SocketAddr) -> Option<u8> {
     let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").await.ok()?, [0]);
     socket.send_to(b"?", at).await.ok()?;
-    timeout(Duration::from_secs(2), socket.recv_from(&mut answer)).await.ok()?.ok()?;
+    timeout(TIMEOUT, socket.recv_from(&mut answer)).await.ok()?.ok()?;
     Some(answer[0])
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tcp_and_udp_services_are_published_replaced_and_unpublished() {
-    let cluster = shared().await;
-    let _site = start_site(cluster, "pinball").await;
-    let host = format!("pinball-games.{}", cluster.options.zone);
+    let cluster = &shared("pinball").await;
+    let _site = cluster.publish_site("pinball", None).await;
+    let host = cluster.host("pinball-games");
     let (port, taken, range) = (free_port(cluster), free_port(cluster), free_ports(cluster, 2));
     let (first, second) = (start_tcp("first").await, start_tcp("second").await);
 
@@ -107,7 +95,7 @@ async fn tcp_and_udp_services_are_published_replaced_and_unpublished() {
     assert_eq!(published["url"], format!("tcp://{host}:{port}"));
     assert_eq!(published["created"], json!(["resource", "target", "port"]));
     assert_eq!(published["nodes"].as_array().map(Vec::len), Some(3), "{published}");
-    wait_for_tcp(cluster, port, "first").await;
+    expect_tcp(cluster, port, "first").await;
 
     // Each port of a range has its own target. The name already has a site.
     let own = start_udp_range().await;
@@ -118,14 +106,14 @@ async fn tcp_and_udp_services_are_published_replaced_and_unpublished() {
     for (node, position) in cluster.nodes.iter().flat_map(|node| [(node, 0), (node, 1), (node, 1), (node, 0)])
     {
         let at = SocketAddr::new(node.address, range + u16::from(position));
-        assert_eq!(wait_for("an answer", || udp_position(at)).await, position);
+        assert_eq!(udp_position(at).await, Some(position));
     }
 
     let line = format!("publish {host} --to tcp://{second} --port {port} --public");
     assert_fails(cluster, &line, &format!("already points to tcp://{first} at the site pinball"));
     let replaced = run(cluster, &format!("{line} --replace")).expect("replaced");
     assert_eq!(replaced["targetId"], published["targetId"]);
-    wait_for_tcp(cluster, port, "second").await;
+    expect_tcp(cluster, port, "second").await;
 
     let removed =
         run(cluster, &format!("unpublish {host} --port {range}-{}/udp", range + 1)).expect("closed");
@@ -137,7 +125,7 @@ async fn tcp_and_udp_services_are_published_replaced_and_unpublished() {
     let removed = run(cluster, &format!("unpublish {host}")).expect("removed");
     assert_eq!((&removed["resourceId"], &removed["domain"]), (&published["resourceId"], &Value::Null));
     let at = (cluster.nodes[2].address, port);
-    wait_for("the port is closed", || async { TcpStream::connect(at).await.is_err().then_some(()) }).await;
+    assert!(TcpStream::connect(at).await.is_err(), "the port is open");
 }
 
 /// Starts an HTTPS application for `app.internal` with a certificate of a new authority. Returns the authority in PEM form.
@@ -175,8 +163,8 @@ async fn start_https() -> (SocketAddr, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_certificate_of_a_target_is_verified_for_requests_and_health_checks() {
-    let cluster = shared().await;
-    let host = format!("safe-app.{}", cluster.options.zone);
+    let cluster = &shared("safe").await;
+    let host = cluster.host("safe-app");
     let ((at, authority), (_, other)) = (start_https().await, start_https().await);
     let dir = tempfile::tempdir().expect("a directory");
     let [authority, other] = [("ca.pem", authority), ("other.pem", other)].map(|(name, pem)| {

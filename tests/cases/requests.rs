@@ -6,10 +6,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_chaos::{
-    cluster::{Cluster, START_TIMEOUT},
-    site::Site,
-};
+use pangolin_chaos::cluster::Cluster;
 use pangolin_wire::{
     Client, ClientError, CreatedAccessKey, CreatedApiKey, Explanation, NodeLoadList, RequestPage, Resource,
     ResourceList, SitePathList, Usage, VisitorRequest,
@@ -45,23 +42,20 @@ async fn entry(client: &Client, response: &str) -> VisitorRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_at_all_nodes_are_listed_counted_and_followed() {
-    let cluster = shared().await;
-    let mut site = Site::publish(cluster, "counted", "counted", Some(1)).await.expect("a site");
-    site.wait_for_tunnels(cluster, START_TIMEOUT).await.expect("a tunnel");
+    let cluster = &shared("counted").await;
+    let mut site = cluster.publish_site("counted", Some(1)).await;
     let (https, host) = (cluster.https_client().await.expect("the authority"), site.host.clone());
     let client = cluster.nodes[2].client().with_deadline(TIMEOUT);
-    let resources: ResourceList = client.get("/org/demo/resources?limit=1000").await.expect("resources");
+    let resources: ResourceList = client.get("/org/counted/resources?limit=1000").await.expect("resources");
     let is_own = |resource: &&Resource| resource.full_domain.as_str() == host;
     let id = resources.resources.iter().find(is_own).expect("the resource").resource_id;
     let send = async |node: usize, request: &str, body: &str| {
         ask(&https, cluster.nodes[node].https(), (&host, request), "", body).await
     };
     for node in 0..3 {
-        let ready = wait_for("the node serves the name", || async {
-            https.connect(cluster.nodes[node].https(), &host).await.ok()?;
-            Some(send(node, "GET /ready", "").await).filter(|response| status(response) == "200")
-        });
-        entry(&client, &ready.await).await;
+        let ready = send(node, "GET /ready", "").await;
+        assert_eq!(status(&ready), "200", "{ready}");
+        entry(&client, &ready).await;
     }
     let list = async |query: &str| -> RequestPage {
         client.get(&format!("/requests?resourceId={id}&{query}")).await.expect("requests")
@@ -101,7 +95,7 @@ async fn requests_at_all_nodes_are_listed_counted_and_followed() {
     assert_eq!((counted.total.requests, counted.total.bytes_in), (before.requests + 3, 5));
     assert!(counted.groups.len() == 3 && counted.total.median_us <= counted.total.p95_us, "{counted:?}");
     assert_eq!(usage("since=86400").await.total, counted.total);
-    assert!(ctl(cluster, "usage --by site").contains("demo/counted"));
+    assert!(ctl(cluster, "usage --by site").contains("counted/counted"));
     assert!(ctl(cluster, "usage --by target").contains(&format!("{host} -> ")));
     let shown = ctl(cluster, &format!("resource show {host}"));
     assert!(shown.contains(&format!("{} requests", counted.total.requests)), "{shown}");
@@ -132,7 +126,7 @@ async fn requests_at_all_nodes_are_listed_counted_and_followed() {
     for path in [
         format!("/why?name={}", first.id),
         format!("/requests?resourceId={id}"),
-        "/usage?orgId=demo".to_owned(),
+        "/usage?orgId=counted".to_owned(),
     ] {
         let refused = other.get::<Value>(&path).await;
         assert!(
@@ -151,7 +145,7 @@ async fn requests_at_all_nodes_are_listed_counted_and_followed() {
 
     // Without the log, requests are only counted.
     ctl(cluster, &format!("resource update {host} --request-log false"));
-    assert!(ctl(cluster, "export --org demo").contains("request_log: false"));
+    assert!(ctl(cluster, "export --org counted").contains("request_log: false"));
     let before = usage("").await.total.requests;
     let response = send(2, "GET /private", "").await;
     wait_for("it is counted", || async { (usage("").await.total.requests > before).then_some(()) }).await;
@@ -188,8 +182,8 @@ async fn requests_at_all_nodes_are_listed_counted_and_followed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_names_users_and_rules_but_no_keys() {
-    let cluster = shared().await;
-    let mut lab = Lab::new(cluster, "logged").await;
+    let cluster = &shared("logged").await;
+    let mut lab = Lab::shared(cluster).await;
     lab.set_password("correct-horse").await;
     let (id, host) = (lab.resource.resource_id, lab.resource.full_domain.to_string());
     assert_eq!(lab.browser.open(&format!("{}/notes", lab.service)).await.status, 200);

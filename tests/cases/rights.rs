@@ -41,9 +41,9 @@ async fn fetch(
 
 #[tokio::test]
 async fn an_administrator_of_an_organisation_calls_the_api_with_the_login_cookie() {
-    let cluster = shared().await;
+    let cluster = &shared("cookies").await;
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
-    create_org(&client, "cookies").await;
+    create_org(&client, "other-cookies").await;
     let roles: RoleList = client.get("/org/cookies/roles").await.expect("roles");
     let user: User =
         client.put("/user", &json!({ "email": "cookies@example.com", "name": "Ada" })).await.expect("a user");
@@ -88,9 +88,9 @@ async fn an_administrator_of_an_organisation_calls_the_api_with_the_login_cookie
         "{created}"
     );
     for (from, line, status) in [
-        ("https://wiki.demo.test", create, 403),
+        ("https://wiki.cookies.test", create, 403),
         (control, "GET /api/v1/users", 403),
-        (control, "GET /api/v1/org/demo", 404),
+        (control, "GET /api/v1/org/other-cookies", 404),
     ] {
         let response = call(from, line, "").await;
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{line}: {response}");

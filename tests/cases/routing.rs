@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use pangolin_chaos::{cluster::Cluster, https::Https, process::Output, site::ORG};
+use pangolin_chaos::{https::Https, process::Output};
 use pangolin_wire::{Target, TargetList};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
 };
 
-use crate::hosts::{TIMEOUT, pangolinctl, publish_site, shared};
+use crate::hosts::{SharedCluster, TIMEOUT, pangolinctl, shared};
 
 /// A backend that returns its name and each request as it receives it.
 async fn echo(name: &'static str) -> SocketAddr {
@@ -34,17 +34,17 @@ async fn echo(name: &'static str) -> SocketAddr {
     at
 }
 
-fn ctl(cluster: &Cluster, words: &[&str]) -> Output {
-    pangolinctl(cluster, 0, &[&["--org", ORG][..], words].concat())
+fn ctl(cluster: &SharedCluster, words: &[&str]) -> Output {
+    cluster.ctl(0, words)
 }
 
-fn ctl_ok(cluster: &Cluster, words: &[&str]) {
+fn ctl_ok(cluster: &SharedCluster, words: &[&str]) {
     let output = ctl(cluster, words);
     assert!(output.success, "{words:?}: {output:?}");
 }
 
 /// Checks that every node returns a page at this path that is as expected.
-async fn expect_page(cluster: &Cluster, https: &Https, host: &str, path: &str, expected: &[&str]) {
+async fn expect_page(cluster: &SharedCluster, https: &Https, host: &str, path: &str, expected: &[&str]) {
     for node in &cluster.nodes {
         let text = https.get(node.https(), host, path, TIMEOUT).await.expect("a response").text();
         assert!(expected.iter().all(|part| text.contains(part)), "{path} at {}: {text}", node.name);
@@ -53,10 +53,10 @@ async fn expect_page(cluster: &Cluster, https: &Https, host: &str, path: &str, e
 
 #[tokio::test]
 async fn header_fields_and_redirects_are_set_at_every_node() {
-    let cluster = shared().await;
-    let _site = publish_site(cluster, "routing-fields").await;
+    let cluster = &shared("fields").await;
+    let _site = cluster.publish_site("routing-fields", Some(1)).await;
     let https = cluster.https_client().await.expect("the authority");
-    let host = format!("routing-headers.{}", cluster.options.zone);
+    let host = cluster.host("routing-headers");
     let port = echo("web").await.port().to_string();
     ctl_ok(cluster, &["resource", "create", &host]);
     let target = ["target", "create", "--resource", &host, "--site", "routing-fields", "--ip", "127.0.0.1"];
@@ -116,10 +116,10 @@ async fn header_fields_and_redirects_are_set_at_every_node() {
 
 #[tokio::test]
 async fn paths_lead_to_their_own_targets() {
-    let cluster = shared().await;
-    let _site = publish_site(cluster, "routing-paths").await;
+    let cluster = &shared("paths").await;
+    let _site = cluster.publish_site("routing-paths", Some(1)).await;
     let https = cluster.https_client().await.expect("the authority");
-    let host = format!("routing-app.{}", cluster.options.zone);
+    let host = cluster.host("routing-app");
     let (web, api) = (echo("web").await.port().to_string(), echo("api").await.port().to_string());
     ctl_ok(cluster, &["resource", "create", &host]);
     let create = |port: &str, more: &[&str]| {
@@ -142,8 +142,7 @@ async fn paths_lead_to_their_own_targets() {
     assert!(why.contains("without /api, with the Host header backend.internal:81"), "{why}");
 
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
-    let resources: pangolin_wire::ResourceList =
-        client.get(&format!("/org/{ORG}/resources")).await.expect("resources");
+    let resources: pangolin_wire::ResourceList = client.get("/org/paths/resources").await.expect("resources");
     let resource = resources.resources.iter().find(|known| known.full_domain.as_str() == host);
     let path = format!("/resource/{}/targets", resource.expect("the resource").resource_id);
     let targets: TargetList = client.get(&path).await.expect("targets");
@@ -179,10 +178,10 @@ async fn paths_lead_to_their_own_targets() {
 
 #[tokio::test]
 async fn a_hidden_resource_answers_crawlers_itself() {
-    let cluster = shared().await;
-    let _site = publish_site(cluster, "routing-robots").await;
+    let cluster = &shared("robots").await;
+    let _site = cluster.publish_site("routing-robots", Some(1)).await;
     let https = cluster.https_client().await.expect("the authority");
-    let (host, to) = (format!("routing-hidden.{}", cluster.options.zone), echo("web").await.to_string());
+    let (host, to) = (cluster.host("routing-hidden"), echo("web").await.to_string());
     ctl_ok(cluster, &["publish", &host, "--site", "routing-robots", "--to", &to, "--public", "--no-wait"]);
     expect_page(cluster, &https, &host, "/robots.txt", &["get /robots.txt"]).await;
     let get =

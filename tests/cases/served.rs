@@ -18,17 +18,16 @@ use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::TcpListener};
 
 use super::tenants::org_client;
-use crate::hosts::{TIMEOUT, create_org, pangolinctl, publish_site, shared, stable_leader_options, wait_for};
+use crate::hosts::{TIMEOUT, create_org, pangolinctl, publish_site, shared, test_options, wait_for};
 
 /// Runs a command at a node. A tab in `line` stands for a space inside an argument.
 fn ctl_at(cluster: &Cluster, node: usize, line: &str) -> Output {
-    let words: Vec<String> =
-        format!("--org demo {line}").split(' ').map(|word| word.replace('\t', " ")).collect();
+    let words: Vec<String> = line.split(' ').map(|word| word.replace('\t', " ")).collect();
     pangolinctl(cluster, node, &words.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 fn ctl(cluster: &Cluster, line: &str) -> Output {
-    ctl_at(cluster, 0, line)
+    ctl_at(cluster, 0, &format!("--org demo {line}"))
 }
 
 /// Runs a command as a person does, without `--until-served`.
@@ -54,13 +53,13 @@ async fn start_service() -> SocketAddr {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_request_after_a_change_gets_its_result_at_every_node() {
-    let cluster = shared().await;
-    let site = publish_site(cluster, "served").await;
+    let cluster = &shared("served").await;
+    let site = cluster.publish_site("served", Some(1)).await;
     let https = cluster.https_client().await.expect("the authority");
     for round in 0..6 {
         let writer = round % 3;
         let change = |line: &str| {
-            let output = ctl_at(cluster, writer, line);
+            let output = ctl_at(cluster, writer, &format!("--org served {line}"));
             assert!(output.success && !output.stderr.contains("not confirmed"), "{line}: {output:?}");
         };
         let is_open = round % 2 == 1;
@@ -76,7 +75,7 @@ async fn the_first_request_after_a_change_gets_its_result_at_every_node() {
 
         // The edges open a port, DNS gets a name, and the connector gets a target.
         let service = start_service().await;
-        let host = format!("served-{round}.{}", cluster.options.zone);
+        let host = cluster.host(&format!("served-{round}"));
         let port = crate::hosts::free_port(cluster);
         change(&format!(
             "publish {host} --site served --to tcp://{service} --port {port} --public --no-wait"
@@ -93,7 +92,7 @@ async fn the_first_request_after_a_change_gets_its_result_at_every_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_result_names_what_has_not_confirmed() {
-    let mut cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let mut cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut site = publish_site(&cluster, "home").await;
     ctl(&cluster, "user create ada@example.com").ok("user create").expect("a user");

@@ -9,7 +9,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::hosts::{free_port, pangolinctl, shared, stable_leader_options, wait_for};
+use crate::hosts::{free_port, pangolinctl, shared, test_options, wait_for};
 
 /// Waits until the cluster status has a remark with this text.
 async fn wait_for_remark(cluster: &Cluster, text: &str) {
@@ -22,13 +22,13 @@ async fn wait_for_remark(cluster: &Cluster, text: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_port_without_a_target_is_reported() {
-    let cluster = shared().await;
-    let (host, port) = (format!("portless.{}", cluster.options.zone), free_port(cluster));
-    pangolinctl(cluster, 0, &["--org", "demo", "resource", "create", &host])
+    let cluster = &shared("portless").await;
+    let (host, port) = (cluster.host("portless"), free_port(cluster));
+    pangolinctl(cluster, 0, &["--org", "portless", "resource", "create", &host])
         .ok("create")
         .expect("a resource");
     let port = format!("{port}/tcp");
-    pangolinctl(cluster, 0, &["--org", "demo", "port", "open", &port, "--resource", &host])
+    pangolinctl(cluster, 0, &["--org", "portless", "port", "open", &port, "--resource", &host])
         .ok("open")
         .expect("a port");
     wait_for_remark(cluster, &format!("{port} of {host} has no target")).await;
@@ -36,7 +36,7 @@ async fn an_open_port_without_a_target_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_clock_is_reported() {
-    let mut cluster = Cluster::prepare(stable_leader_options(2)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(2)).expect("prepared");
     cluster.init().await.expect("the first node");
     cluster.join(1).await.expect("joined");
     let shim = Library::build(cluster.dir()).expect("a C compiler");
@@ -61,7 +61,7 @@ async fn a_wrong_clock_is_reported() {
 
 #[tokio::test]
 async fn the_address_of_a_node_shows_that_it_runs() {
-    let cluster = shared().await;
+    let cluster = &shared("node-page").await;
     let node = &cluster.nodes[2];
     let mut stream = TcpStream::connect(node.http()).await.expect("a connection");
     let request = format!("GET / HTTP/1.1\r\nhost: {}\r\nconnection: close\r\n\r\n", node.http());

@@ -3,7 +3,6 @@
 use pangolin_chaos::{
     cluster::Cluster,
     dns::{Kind, ask},
-    site::ORG,
 };
 use pangolin_wire::{Client, ClientError, CreatedApiKey, OrgLimits};
 use serde_json::{Value, json};
@@ -34,9 +33,9 @@ fn status(result: Result<Value, ClientError>) -> u16 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_organisation_cannot_redirect_the_control_host() {
-    let cluster = shared().await;
-    // The cluster's own zone is its domain.
-    let demo = org_client(cluster, ORG).await;
+    let cluster = &shared("zone-owner").await;
+    cluster.ctl(0, &["domain", "create", "demo.test"]).ok("domain create").expect("the cluster's own zone");
+    let demo = org_client(cluster, "zone-owner").await;
     let record = |name: &str, kind: &str, value: &str| json!({ "name": name, "kind": kind, "value": value });
     for refused in [
         record("control.demo.test", "A", "192.0.2.66"),
@@ -60,11 +59,9 @@ async fn an_organisation_cannot_redirect_the_control_host() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_organisation_cannot_lock_out_another_one() {
-    let cluster = shared().await;
+    let cluster = &shared("tenant-a").await;
     let operator = cluster.nodes[0].client();
-    for id in ["tenant-a", "tenant-b"] {
-        create_org(&operator, id).await;
-    }
+    create_org(&operator, "tenant-b").await;
     let (a, b) = (org_client(cluster, "tenant-a").await, org_client(cluster, "tenant-b").await);
     let limits = json!({ "provisioningKeys": 2 });
     let set: OrgLimits = operator.post("/org/tenant-a/limits", &limits).await.expect("limits");

@@ -12,7 +12,7 @@ use pangolin_chaos::{
 use pangolin_wire::{ClientError, ProblemList};
 use serde_json::{Value, json};
 
-use crate::hosts::{TIMEOUT, free_port, pangolinctl, stable_leader_options, wait_for, wait_for_leader};
+use crate::hosts::{TIMEOUT, free_port, pangolinctl, test_options, wait_for, wait_for_leader};
 
 /// Runs `pangolinctl` on a node, and checks its exit code and its output.
 #[track_caller]
@@ -25,7 +25,7 @@ fn expect(cluster: &Cluster, node: usize, code: i32, line: &str, parts: &[&str])
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_port_of_another_program_is_refused_and_never_taken() {
-    let mut cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let mut cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation");
     let status = wait_for_leader(&cluster, 0).await;
     let leader =

@@ -1,21 +1,16 @@
 //! DNS records and zone files as people write them.
 
-use pangolin_chaos::{cluster::Cluster, process::Output};
+use pangolin_chaos::process::Output;
 use serde_json::Value;
 
-use crate::hosts::{pangolinctl, shared};
+use crate::hosts::{SharedCluster, shared};
 
-fn ctl(cluster: &Cluster, words: &[&str]) -> Output {
-    pangolinctl(cluster, 0, &[&["--org", "demo"], words].concat())
-}
-
-fn create(cluster: &Cluster, domain: &str) {
-    let created = ctl(cluster, &["domain", "create", domain]);
-    assert!(created.success, "{created:?}");
+fn ctl(cluster: &SharedCluster, words: &[&str]) -> Output {
+    cluster.ctl(0, words)
 }
 
 /// Imports a file with this content, named `old.zone`.
-fn import(cluster: &Cluster, domain: &str, content: &[u8], options: &[&str]) -> Output {
+fn import(cluster: &SharedCluster, domain: &str, content: &[u8], options: &[&str]) -> Output {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("old.zone");
     std::fs::write(&file, content).expect("a file");
@@ -24,7 +19,7 @@ fn import(cluster: &Cluster, domain: &str, content: &[u8], options: &[&str]) -> 
 }
 
 /// Checks that DNS has these records, each as in a zone file.
-fn expect_records(cluster: &Cluster, records: &[&str]) {
+fn expect_records(cluster: &SharedCluster, records: &[&str]) {
     for record in records {
         let mut words = record.split(' ');
         let (name, kind) = (words.next().expect("a name"), words.nth(2).expect("a type"));
@@ -35,14 +30,13 @@ fn expect_records(cluster: &Cluster, records: &[&str]) {
     }
 }
 
-fn list_records(cluster: &Cluster, domain: &str) -> String {
+fn list_records(cluster: &SharedCluster, domain: &str) -> String {
     ctl(cluster, &["dns", "record", "list", domain]).stdout
 }
 
 #[tokio::test]
 async fn zone_files_of_other_name_servers_are_imported() {
-    let cluster = shared().await;
-    create(cluster, "wool.test");
+    let cluster = &shared("wool").await;
     // Times with units, the zone itself as a value, and separate strings.
     let file = "$TTL 90m\n@ IN SOA ns admin (\n 7 3h 15M 2w 1h ) ; times\n IN NS ns\n IN MX 10 mail\nmail 5m A 192.0.2.25\n\
                 www IN 1d CNAME @\nScan\\032Room._ipp._tcp SRV 0 0 631 mail\nScan\\032Room._ipp._tcp TXT \"a=1\" \"b=2 3\"\n";
@@ -74,8 +68,7 @@ async fn zone_files_of_other_name_servers_are_imported() {
 
 #[tokio::test]
 async fn records_that_cannot_be_used_do_not_prevent_an_import() {
-    let cluster = shared().await;
-    create(cluster, "yarn.test");
+    let cluster = &shared("yarn").await;
     // A CNAME record at the top, and "automatic" as the TTL, as in exports of Cloudflare.
     let file = "yarn.test.\t1\tIN\tCNAME\tpages.else.test.\nshop.yarn.test.\t1\tIN\tA\t192.0.2.90\n";
     let imported = import(cluster, "yarn.test", file.as_bytes(), &[]);
@@ -99,8 +92,7 @@ async fn records_that_cannot_be_used_do_not_prevent_an_import() {
 
 #[tokio::test]
 async fn an_import_without_records_changes_nothing() {
-    let cluster = shared().await;
-    create(cluster, "felt.test");
+    let cluster = &shared("felt").await;
     assert!(import(cluster, "felt.test", b"; from an old Mac\rwww A 192.0.2.1\r", &[]).success);
     let before = list_records(cluster, "felt.test");
     assert!(before.contains("192.0.2.1"), "{before}");
@@ -115,8 +107,7 @@ async fn an_import_without_records_changes_nothing() {
 
 #[tokio::test]
 async fn a_large_zone_file_means_the_same_as_a_small_one() {
-    let cluster = shared().await;
-    create(cluster, "silk.test");
+    let cluster = &shared("silk").await;
     let mut file = String::from("first 7200 A 192.0.2.1\n$ORIGIN lab\n");
     for n in 0..1500 {
         file.push_str(&format!(
@@ -143,36 +134,35 @@ async fn a_large_zone_file_means_the_same_as_a_small_one() {
 
 #[tokio::test]
 async fn texts_are_stored_as_they_are_typed() {
-    let cluster = shared().await;
+    let cluster = &shared("hemp").await;
     let add = |name: &str, text: &str| {
         let added = ctl(cluster, &["dns", "record", "add", name, "TXT", text]);
         assert!(added.success, "{added:?}");
     };
-    add("hemp.demo.test", "v=spf1 mx -all");
-    add("_dmarc.hemp.demo.test", "v=DMARC1; p=reject");
-    add("Scan Room._ipp._tcp.hemp.demo.test", r#""txtvers=1" "ty=Laser 2000""#);
+    add("hemp.test", "v=spf1 mx -all");
+    add("_dmarc.hemp.test", "v=DMARC1; p=reject");
+    add("Scan Room._ipp._tcp.hemp.test", r#""txtvers=1" "ty=Laser 2000""#);
     let key = format!("v=DKIM1; k=rsa; p={}", "A".repeat(400));
-    add("mail._domainkey.hemp.demo.test", &format!("\"{key}\""));
+    add("mail._domainkey.hemp.test", &format!("\"{key}\""));
     expect_records(
         cluster,
         &[
-            r#"hemp.demo.test. 300 IN TXT "v=spf1 mx -all""#,
-            r#"_dmarc.hemp.demo.test. 300 IN TXT "v=DMARC1; p=reject""#,
-            r#"scan\032room._ipp._tcp.hemp.demo.test. 300 IN TXT "txtvers=1" "ty=Laser 2000""#,
-            &format!("mail._domainkey.hemp.demo.test. 300 IN TXT \"{}\" \"{}\"", &key[..255], &key[255..]),
+            r#"hemp.test. 300 IN TXT "v=spf1 mx -all""#,
+            r#"_dmarc.hemp.test. 300 IN TXT "v=DMARC1; p=reject""#,
+            r#"scan\032room._ipp._tcp.hemp.test. 300 IN TXT "txtvers=1" "ty=Laser 2000""#,
+            &format!("mail._domainkey.hemp.test. 300 IN TXT \"{}\" \"{}\"", &key[..255], &key[255..]),
         ],
     );
     // A value can be removed in the form in which it was typed.
-    let removed = ctl(cluster, &["dns", "record", "remove", "hemp.demo.test", "TXT", "v=spf1 mx -all"]);
+    let removed = ctl(cluster, &["dns", "record", "remove", "hemp.test", "TXT", "v=spf1 mx -all"]);
     assert!(removed.success, "{removed:?}");
-    let refused = ctl(cluster, &["dns", "record", "add", "scan room.hemp.demo.test", "A", "192.0.2.1"]);
+    let refused = ctl(cluster, &["dns", "record", "add", "scan room.hemp.test", "A", "192.0.2.1"]);
     assert!(!refused.success && refused.stderr.contains("host name"), "{refused:?}");
 }
 
 #[tokio::test]
 async fn zone_files_with_locations_and_latin_1_are_imported() {
-    let cluster = shared().await;
-    create(cluster, "canal.test");
+    let cluster = &shared("canal").await;
     let file = b"; B\xfcro\na IN LOC 52 22 23.000 N 4 53 32.000 E -2m ; S\xfcd\n";
     let imported = import(cluster, "canal.test", file, &[]);
     assert!(imported.success && imported.stderr.is_empty(), "{imported:?}");

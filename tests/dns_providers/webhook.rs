@@ -59,7 +59,7 @@ impl Provider {
 }
 
 async fn start(nodes: u8) -> (Cluster, Arc<Mutex<Provider>>) {
-    let cluster = Cluster::start(hosts::stable_leader_options(nodes)).await.expect("a cluster");
+    let cluster = Cluster::start(hosts::test_options(nodes)).await.expect("a cluster");
     let (listener, provider) =
         (TcpListener::bind("127.0.0.1:0").await.expect("a port"), Arc::<Mutex<Provider>>::default());
     let (address, shared) = (listener.local_addr().expect("an address"), provider.clone());

@@ -14,10 +14,12 @@ use std::{
 };
 
 use pangolin_chaos::{
-    cluster::{COMMAND_TIMEOUT, Cluster, Options, Timing},
+    cluster::{COMMAND_TIMEOUT, Cluster, Options},
+    connector::Connector,
+    host::Host,
     ports::{self, Ports},
     process::{Output, run},
-    site::Site,
+    site::{Owner, Site},
 };
 use pangolin_wire::{
     Backup, BackupKind, BackupList, Client, ClientError, ClusterStatus, ServedState, UNTIL_SERVED_MAX,
@@ -25,15 +27,14 @@ use pangolin_wire::{
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-pub(crate) use self::shared::{free_port, free_ports, shared};
+pub(crate) use self::shared::{SharedCluster, free_port, free_ports, shared};
 
 /// Time limit for anything that happens automatically, on a very busy machine. Only tests that fail wait this long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Options of a cluster that keeps its leader, even if the leader gets no CPU time for a second. For tests that do not
-/// measure the time of an election.
-pub(crate) fn stable_leader_options(nodes: u8) -> Options {
-    Options { timing: Timing::Wan, ..Options::with_nodes(nodes).expect("addresses and ports") }
+/// Returns the usual options of a cluster with this number of nodes.
+pub(crate) fn test_options(nodes: u8) -> Options {
+    Options::with_nodes(nodes).expect("addresses and ports")
 }
 
 /// Prepares nodes and starts the first one as a new cluster. Also returns the recovery key.
@@ -68,7 +69,24 @@ pub(crate) fn prepare_cluster(nodes: u8, more: impl Fn(&Path, usize) -> String) 
 
 /// Publishes a backend as `NAME.ZONE` at the new site `NAME` with one tunnel, and waits until every node reaches it.
 pub(crate) async fn publish_site(cluster: &Cluster, name: &str) -> Site {
-    let mut site = Site::publish(cluster, name, name, Some(1)).await.expect("a site");
+    publish_site_for(cluster, &Owner::of_zone(cluster), name, Some(1)).await
+}
+
+async fn start_site_for(cluster: &Cluster, owner: &Owner, name: &str, tunnels: Option<usize>) -> Site {
+    let connector = Connector::Pangolin(tunnels);
+    Site::publish_for(cluster, owner, name, name, &connector, Host::without_name_servers())
+        .await
+        .expect("a site")
+}
+
+/// Like [`publish_site`], for any organisation and number of tunnels.
+pub(crate) async fn publish_site_for(
+    cluster: &Cluster,
+    owner: &Owner,
+    name: &str,
+    tunnels: Option<usize>,
+) -> Site {
+    let mut site = start_site_for(cluster, owner, name, tunnels).await;
     site.wait_for_tunnels(cluster, TIMEOUT).await.expect("a tunnel");
     let https = cluster.https_client().await.expect("the authority");
     for position in (0..cluster.nodes.len()).filter(|position| cluster.nodes[*position].runs()) {

@@ -1,7 +1,8 @@
 //! One cluster for all tests that only read or add their own objects, because starting three nodes takes seconds of CPU
-//! time.
+//! time. Each test has its own organisation and domain there.
 
 use std::{
+    ops::Deref,
     os::unix::process::CommandExt,
     path::Path,
     process::{Command, Stdio},
@@ -13,20 +14,69 @@ use std::{
     thread,
 };
 
-use pangolin_chaos::{cluster::Cluster, site::Site};
+use pangolin_chaos::{
+    cluster::Cluster,
+    process::Output,
+    site::{Owner, Site},
+};
 
-use super::{stable_leader_options, wait_for};
+use super::{pangolinctl, publish_site_for, start_site_for, test_options, wait_for};
 
 /// Removes the directory of a cluster when standard input closes, which happens when the test process ends. It repeats
 /// this, because the nodes are killed at the same time and might still write.
 const CLEANUP: &str = "cat; while [ -e \"$0\" ]; do sleep 0.2; rm -rf \"$0\"; done";
 
-/// Returns three healthy nodes with the organisation `demo` and the domain `demo.test`. Tests share them, so use your
-/// own names, and do not change nodes, cluster settings and objects of other tests.
-pub(crate) async fn shared() -> &'static Cluster {
+/// The shared cluster, with the organisation and the domain of one test.
+pub(crate) struct SharedCluster {
+    cluster: &'static Cluster,
+    pub(crate) owner: Owner,
+}
+
+impl Deref for SharedCluster {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        self.cluster
+    }
+}
+
+impl SharedCluster {
+    /// Returns a host name in the domain of the test.
+    pub(crate) fn host(&self, label: &str) -> String {
+        self.owner.host(label)
+    }
+
+    /// Returns a path of the API below the organisation of the test.
+    pub(crate) fn org_path(&self, rest: &str) -> String {
+        format!("/org/{}/{rest}", self.owner.org)
+    }
+
+    /// Runs `pangolinctl` at a node, for the organisation of the test.
+    pub(crate) fn ctl(&self, node: usize, words: &[&str]) -> Output {
+        pangolinctl(self, node, &[&["--org", &self.owner.org], words].concat())
+    }
+
+    /// Publishes a backend as `NAME.DOMAIN` at the new site `NAME`, and waits until every node reaches it. With `None`, the
+    /// site has tunnels to all nodes.
+    pub(crate) async fn publish_site(&self, name: &str, tunnels: Option<usize>) -> Site {
+        publish_site_for(self, &self.owner, name, tunnels).await
+    }
+
+    /// Like [`Self::publish_site`] with tunnels to all nodes, but does not wait for the connector.
+    pub(crate) async fn start_site(&self, name: &str) -> Site {
+        start_site_for(self, &self.owner, name, None).await
+    }
+}
+
+/// Returns three healthy nodes with the new organisation `org`, and its domain `ORG.test`. Tests share the nodes, so don't
+/// change nodes and cluster settings, and filter the lists that contain objects of all organisations.
+pub(crate) async fn shared(org: &str) -> SharedCluster {
     static CLUSTER: OnceLock<Cluster> = OnceLock::new();
     let starting = || CLUSTER.get_or_init(|| start(3));
-    tokio::task::spawn_blocking(starting).await.expect("a cluster")
+    let cluster = tokio::task::spawn_blocking(starting).await.expect("a cluster");
+    let owner = Owner { org: org.to_owned(), domain: format!("{org}.test") };
+    owner.create(cluster, org).await.expect("an organisation that no other test has");
+    SharedCluster { cluster, owner }
 }
 
 /// Returns a port that no other test of the shared cluster opens. Other clusters have other addresses, or ports that are
@@ -46,11 +96,7 @@ fn start(nodes: u8) -> Cluster {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let cluster = runtime.block_on(async {
-            let cluster = Cluster::start(stable_leader_options(nodes)).await.expect("a cluster");
-            Site::create_org(&cluster).await.expect("an organisation and a domain");
-            cluster
-        });
+        let cluster = runtime.block_on(Cluster::start(test_options(nodes))).expect("a cluster");
         sender.send(cluster).expect("received");
         loop {
             thread::park();

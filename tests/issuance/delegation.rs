@@ -52,7 +52,7 @@ pub(super) fn records(node: &Node) -> [String; 2] {
 
 /// Starts nodes that query only this server.
 pub(super) async fn start_cluster(nodes: u8, parent: &DnsProcess) -> Cluster {
-    let mut cluster = Cluster::prepare(hosts::stable_leader_options(nodes)).expect("configuration files");
+    let mut cluster = Cluster::prepare(hosts::test_options(nodes)).expect("configuration files");
     hosts::use_resolver(&cluster, parent.address);
     cluster.init().await.expect("the first node");
     for position in 1..cluster.nodes.len() {

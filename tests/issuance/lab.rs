@@ -39,7 +39,7 @@ pub(crate) fn skipped() -> bool {
 
 impl Lab {
     pub(crate) async fn start(nodes: u8, behaviour: Behaviour) -> Self {
-        let cluster = Cluster::start(hosts::stable_leader_options(nodes)).await.expect("a cluster");
+        let cluster = Cluster::start(hosts::test_options(nodes)).await.expect("a cluster");
         Self::with_cluster(cluster, behaviour).await
     }
 

@@ -226,7 +226,7 @@ fn control_clock(cluster: &mut Cluster, position: usize) -> Controls {
 
 #[tokio::test]
 async fn a_node_with_a_wrong_clock_creates_and_accepts_valid_join_tokens() {
-    let mut cluster = Cluster::prepare(stable_leader_options(4)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(4)).expect("prepared");
     let clock = control_clock(&mut cluster, 1);
     cluster.init().await.expect("the first node");
     for node in [1, 2] {

@@ -9,11 +9,11 @@ use pangolin_wire::{ClientError, ClusterStatus, Code, Failure, RaftPart};
 use serde_json::json;
 use uuid::Uuid;
 
-pub(crate) use crate::hosts::{TIMEOUT, stable_leader_options, wait_for};
+pub(crate) use crate::hosts::{TIMEOUT, test_options, wait_for};
 
 /// Starts a cluster with the first `joined` of `count` prepared nodes, and waits until an odd number of them vote.
 pub(crate) async fn start_cluster(joined: usize, count: u8) -> Cluster {
-    let mut cluster = Cluster::prepare(stable_leader_options(count)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(count)).expect("prepared");
     cluster.init().await.expect("the first node");
     for node in 1..joined {
         cluster.join(node).await.expect("joined");

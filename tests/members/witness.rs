@@ -18,7 +18,7 @@ const WITNESS_MEMORY_MAX_KIB: u64 = 64 * 1024;
 const WITNESS: usize = 2;
 
 async fn start_with_witness() -> Cluster {
-    let mut cluster = Cluster::prepare(stable_leader_options(3)).expect("prepared");
+    let mut cluster = Cluster::prepare(test_options(3)).expect("prepared");
     cluster.init().await.expect("the first node");
     cluster.join(1).await.expect("the second node");
     cluster.join_as(WITNESS, NodeRole::Witness).await.expect("the witness");

@@ -6,7 +6,7 @@ use pangolin_chaos::{cluster::Cluster, process::Output};
 use pangolin_wire::ClusterStatus;
 
 use super::{lab::Postgres, servers};
-use crate::hosts::{TIMEOUT, pangolinctl, pangolind, stable_leader_options, wait_for};
+use crate::hosts::{TIMEOUT, pangolinctl, pangolind, test_options, wait_for};
 
 pub(super) fn text(path: PathBuf) -> String {
     path.display().to_string()
@@ -22,7 +22,7 @@ pub(super) async fn wait_for_output(cluster: &Cluster, arguments: &[&str], expec
 
 /// Starts a leader and a learner.
 pub(super) async fn two_nodes() -> Cluster {
-    let mut cluster = Cluster::prepare(stable_leader_options(2)).expect("configuration files");
+    let mut cluster = Cluster::prepare(test_options(2)).expect("configuration files");
     cluster.init().await.expect("a cluster");
     cluster.join(1).await.expect("it joins");
     wait_for("the nodes reach each other", || async {
@@ -121,7 +121,7 @@ async fn a_connection_is_tested_stored_watched_and_removed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn init_connects_the_cluster_and_join_checks_the_services() {
     let Some((postgres, mut valkey)) = servers() else { return };
-    let mut cluster = Cluster::prepare(stable_leader_options(2)).expect("configuration files");
+    let mut cluster = Cluster::prepare(test_options(2)).expect("configuration files");
     let init = |password: &str| {
         let options = [
             format!("--postgres={}", postgres.url()),

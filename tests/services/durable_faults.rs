@@ -151,7 +151,8 @@ fn stored_lines(postgres: &Postgres) -> BTreeSet<String> {
 /// Makes changes. The faults kill the database, the leader, or both, or pause the leader until another one leads.
 async fn check(changes: usize, faults: usize) {
     let Some(mut postgres) = start_postgres() else { return };
-    let mut cluster = Cluster::start(Options::for_test().expect("options")).await.expect("a cluster");
+    let mut cluster =
+        Cluster::start(Options::with_fast_elections().expect("options")).await.expect("a cluster");
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
     connect(&cluster, &postgres, "");
     wait_for_tables(&client, &postgres).await;
@@ -255,7 +256,8 @@ async fn tables_and_events_are_complete_after_many_faults() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_short_loss_of_the_leadership_stores_no_new_copy() {
     let Some(postgres) = start_postgres() else { return };
-    let mut cluster = Cluster::start(Options::for_test().expect("options")).await.expect("a cluster");
+    let mut cluster =
+        Cluster::start(Options::with_fast_elections().expect("options")).await.expect("a cluster");
     connect(&cluster, &postgres, "");
     let mut rounds_with_one_leader = 0;
     for round in 0..10 {

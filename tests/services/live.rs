@@ -14,7 +14,7 @@ use crate::{
         access::{ask, status},
         accounts::Lab,
     },
-    hosts::{TIMEOUT, pangolinctl, stable_leader_options, wait_for},
+    hosts::{TIMEOUT, pangolinctl, test_options, wait_for},
 };
 
 const PIN: &str = "483920";
@@ -116,7 +116,7 @@ async fn wait_for_open(cluster: &Cluster, lab: &Lab, open: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_valkey_the_nodes_share_limits_and_sessions() {
-    let mut cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let mut cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     check_rate(&cluster, "rate").await;
 

@@ -20,9 +20,7 @@ use serde_json::Value;
 
 use crate::{
     cases::networks::{ip, link},
-    hosts::{
-        TIMEOUT, isolation::enter_isolation, pangolinctl, pangolind, stable_leader_options, use_resolver,
-    },
+    hosts::{TIMEOUT, isolation::enter_isolation, pangolinctl, pangolind, test_options, use_resolver},
 };
 
 /// Positions of hosts, after the nodes.
@@ -130,8 +128,7 @@ impl Lab {
         };
         let addresses = network.plugs[..SITE].iter().map(|plug| plug.address).collect();
         let ports = Ports { https: 443, http: 80, dns: 53, peers: 7420, tunnel: 51820 };
-        let mut cluster =
-            Cluster::prepare(Options { addresses, ports, ..stable_leader_options(3) }).expect("files");
+        let mut cluster = Cluster::prepare(Options { addresses, ports, ..test_options(3) }).expect("files");
         (0..SITE).for_each(|position| cluster.nodes[position].host = host(position));
         use_resolver(&cluster, cluster.nodes[0].dns());
         configure(&cluster);

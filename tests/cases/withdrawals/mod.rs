@@ -18,7 +18,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::accounts::Lab;
-use crate::hosts::{TIMEOUT, browser::origin, stable_leader_options, wait_until_served};
+use crate::hosts::{TIMEOUT, browser::origin, test_options, wait_until_served};
 
 const STEPS: usize = 100;
 const REQUESTS_PER_STEP: usize = 8;
@@ -257,7 +257,7 @@ impl Trial {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_edge_admits_what_the_model_admits() {
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    let cluster = Cluster::start(stable_leader_options(1)).await.expect("a cluster");
+    let cluster = Cluster::start(test_options(1)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut lab = Lab::new(&cluster, "model").await;
     lab.set_password(PASSWORD).await;

@@ -38,7 +38,7 @@ use crate::{
         external_services::{CLIENT, IdentityProvider, MailServer, SECRET},
         pangolinctl,
         passkey::Passkey,
-        stable_leader_options, wait_for, wait_until_served,
+        test_options, wait_for, wait_until_served,
     },
 };
 
@@ -188,7 +188,7 @@ impl Trial {
 }
 
 async fn start() -> Trial {
-    let cluster = Cluster::start(stable_leader_options(3)).await.expect("a cluster");
+    let cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut lab = Lab::new(&cluster, "person").await;
     let (provider, mail, target) =
