@@ -145,7 +145,6 @@ fn a_site_stays_within_its_permission_and_one_mistake_stops_no_other_container()
         ("new", "auth.pincode=012345 full-domain=www.acme.example", "--allow"),
         ("new", "mode=tcp proxy-port=2222", "--port"),
         ("new", "auth.sso-enabled=true auth.sso-roles[0]=staff", "--role"),
-        ("new", "auth.sso-enabled=true auth.sso-users[0]=joe@example.com", "has no user"),
         ("new", "auth.pincode=012345 targets[0].site=a", "its own targets"),
         ("new", "auth.pincode=012345 full-domain=blog.apps.acme.example", "is taken"),
         ("blog", PIN, "the manifest m1"),

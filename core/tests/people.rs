@@ -24,6 +24,7 @@ use crate::facts::{
     sealed, slug,
 };
 
+mod creators;
 pub(crate) mod vpn;
 
 const NOW: u64 = 1_000_000;
@@ -264,7 +265,7 @@ fn a_suspended_user_has_no_way_back() {
         // Only what belongs to the other key is left.
         let left = [state.api_keys().len(), state.accesses().keys.len(), state.accounts().links.len()];
         assert_eq!((left, lab.sessions(eve), state.people().tokens.len()), ([1, 1, 1], 0, 0));
-        assert!(state.invitations().is_empty() && state.people().origins.len() == 1);
+        assert!(state.invitations().is_empty() && state.people().origins.len() == 2);
         assert!(!state.allows_reset_by_mail(eve) && state.people().refresh_tokens.is_empty());
         let passkey = lab.opening(eve, Some(SecondFactor::Passkey { id: vec![eve.0 as u8], signatures: 0 }));
         let link = lab.link(Some(eve));

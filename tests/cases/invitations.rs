@@ -19,6 +19,7 @@ use pangolin_wire as wire;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::tenants::key_client;
 use crate::hosts::{TIMEOUT, pangolinctl, shared, test_options, wait_for};
 
 /// A host in a private network.
@@ -152,11 +153,53 @@ async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
     assert!(invite_spare().stderr.contains("no connector yet"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_administrator_connects_no_host() {
+    let cluster = &shared("leavers").await;
+    let run_ok = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>()).ok(line).expect("done");
+    let site = cluster.publish_site("leavers", None).await;
+    run_ok("user create eve@leavers.test");
+    run_ok("user assign eve@leavers.test --role Admin");
+    let operator = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let users: wire::UserList = operator.get(&cluster.org_path("users")).await.expect("members");
+    let key = json!({ "name": "eve", "scope": { "org": "leavers" }, "userId": users.users[0].user_id });
+    let eve = key_client(cluster, &key).await;
+    let path = format!("/site/{}/invitation", site.id);
+    let mut invitations = Vec::new();
+    for spare in [true, true, false] {
+        let created: wire::CreatedInvitation =
+            eve.put(&path, &json!({ "spare": spare })).await.expect("an invitation");
+        invitations.push(created.invitation);
+    }
+    let created: wire::CreatedProvisioningKey =
+        eve.put(&cluster.org_path("provisioning-key"), &json!({ "name": "Eve's" })).await.expect("a key");
+    let provisioning_key = created.key.expect("its secret");
+    assert_eq!(exchange(cluster, &invitations[0], &"a".repeat(40)).await, "HTTP/1.1 201");
+
+    let removed = run_ok("user unassign eve@leavers.test --yes");
+    for expected in ["an invitation for the site leavers", "`pangolinctl site secret leavers/leavers`"] {
+        assert!(removed.stderr.contains(expected), "{removed:?}");
+    }
+    for node in 0..cluster.nodes.len() {
+        for text in [&invitations[1], &invitations[2], &provisioning_key] {
+            assert_eq!(exchange_at(cluster, node, text, &"b".repeat(40)).await, "HTTP/1.1 401");
+        }
+    }
+    let refused = SiteHost::new(cluster).run(&["run", &invitations[1]]);
+    assert!(!refused.success && refused.stderr.contains("is not valid"), "{refused:?}");
+    let https = cluster.https_client().await.expect("the authority");
+    probe(&https, cluster.nodes[1].https(), &site.host).await.result.expect("the site's own connector works");
+}
+
 /// Exchanges an invitation without a connector. Returns the status line of the answer.
 async fn exchange(cluster: &Cluster, invitation: &str, secret: &str) -> String {
+    exchange_at(cluster, 2, invitation, secret).await
+}
+
+async fn exchange_at(cluster: &Cluster, node: usize, invitation: &str, secret: &str) -> String {
     let host = format!("control.{}", cluster.options.zone);
     let https = cluster.https_client().await.expect("the authority");
-    let mut stream = https.connect(cluster.nodes[2].https(), &host).await.expect("a connection");
+    let mut stream = https.connect(cluster.nodes[node].https(), &host).await.expect("a connection");
     let body = json!({ "provisioningKey": invitation, "secret": secret }).to_string();
     let length = body.len();
     let request = format!(

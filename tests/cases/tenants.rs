@@ -11,9 +11,12 @@ use crate::hosts::{create_org, pangolinctl, shared};
 
 /// Returns a client with an API key of an organisation.
 pub(crate) async fn org_client(cluster: &Cluster, org: &str) -> Client {
-    let operator = cluster.nodes[0].client();
-    let request = json!({ "name": org, "scope": { "org": org } });
-    let created: CreatedApiKey = operator.put("/api-key", &request).await.expect("a key");
+    key_client(cluster, &json!({ "name": org, "scope": { "org": org } })).await
+}
+
+/// Creates an API key with this request, and returns a client that uses it.
+pub(super) async fn key_client(cluster: &Cluster, request: &Value) -> Client {
+    let created: CreatedApiKey = cluster.nodes[0].client().put("/api-key", request).await.expect("a key");
     let authority = cluster.authority().await.expect("a certificate");
     let node = &cluster.nodes[0];
     let endpoint = format!("https://control.{}:{}", cluster.options.zone, node.ports.https);

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use pangolin_core::{
     Body, ClusterState, Refusal,
     edit::{
+        credential_warnings::credential_warnings,
         openings::{Judgement, Opening, judge},
         restriction::{record_changes, site_warnings},
     },
@@ -93,6 +94,7 @@ impl Call {
             let after =
                 before.preview_settings(&batch, actor).map_err(|refusal| refused(&before, refusal))?;
             notes.extend(shortened(site_warnings(&before, &after)));
+            notes.extend(credential_warnings(&before, &after));
             let judgement = judge(&before, &after);
             judgement.add_conditions(&before, &mut batch);
             Ok((batch, after, judgement, notes))

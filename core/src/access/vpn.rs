@@ -101,7 +101,9 @@ pub enum ProfileState {
     Active,
     /// It lacks a gateway, or names one that is gone.
     Outdated,
-    /// Its person must unlock it, at least for one organisation.
+    /// It works, but its person must unlock it for some organisations.
+    PartlyLocked,
+    /// Its person must unlock it.
     Locked,
     /// It must be replaced.
     Expired,
@@ -112,7 +114,7 @@ impl ProfileState {
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Active => "active",
+            Self::Active | Self::PartlyLocked => "active",
             Self::Outdated => "outdated",
             Self::Locked => "locked",
             Self::Expired => "expired",
@@ -137,17 +139,22 @@ impl ClusterState {
     #[must_use]
     pub fn profile_state(&self, profile: &VpnProfile, now: Timestamp) -> ProfileState {
         let is_locked = |org: &Slug| self.profile_end(profile, org) <= now;
-        let has_locked = |user| {
+        let has_locked = |user: &User| {
             self.vpn_resources_of(user).any(|resource| is_locked(&resource.org))
                 || user.memberships.keys().any(is_locked)
         };
+        let user = self.users().get(&profile.user);
+        let locked_user = user.filter(|user| self.orgs().keys().any(is_locked) && has_locked(user));
         if profile.until <= now {
             ProfileState::Expired
-        } else if self.orgs().keys().any(is_locked) && self.users().get(&profile.user).is_some_and(has_locked)
+        } else if locked_user
+            .is_some_and(|user| self.vpn_resources_of(user).all(|resource| is_locked(&resource.org)))
         {
             ProfileState::Locked
         } else if self.vpn().setup.as_ref().is_some_and(|setup| setup.endpoints() != profile.endpoints) {
             ProfileState::Outdated
+        } else if locked_user.is_some() {
+            ProfileState::PartlyLocked
         } else {
             ProfileState::Active
         }

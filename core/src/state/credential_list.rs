@@ -93,6 +93,17 @@ impl ClusterState {
             .collect()
     }
 
+    /// Returns whether a user has a credential that works without the password.
+    #[must_use]
+    pub fn has_more_than_a_password(&self, user: UserId) -> bool {
+        let is_independent = |own: &Credential| {
+            matches!(own.id, CredentialId::Passkey(_) | CredentialId::Token(_) | CredentialId::Vpn(_))
+        };
+        self.credentials_of(user).iter().any(is_independent)
+            || self.api_keys_of(user).next().is_some()
+            || self.devices_of(user).next().is_some()
+    }
+
     /// Returns the settings of a user.
     #[must_use]
     pub fn user_spec(&self, user: UserId) -> Option<&UserSpec> {

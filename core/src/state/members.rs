@@ -2,16 +2,18 @@
 //!
 //! Its administrator can open the link of a new account, so the address proves nothing. [`UserSpec::only_org`] limits such an account.
 
+use std::collections::BTreeSet;
+
 use super::{
-    ClusterState, SpecChange,
+    ClusterState, SpecChange, retain,
     rights::{Right, Rights},
 };
 use crate::{
     model::{
-        Actor, Key, OfKind as _, Refusal, UserSpec,
+        Actor, Key, OfKind as _, Refusal, RoleSpec, Spec, UserSpec,
         access::{AccountRefusal, Grant},
     },
-    values::{Slug, UserId},
+    values::{RoleId, Slug, UserId, feature},
 };
 
 /// Starts the ID of an organisation's link that only the mailbox of the person has received.
@@ -64,6 +66,91 @@ impl ClusterState {
             [None, None] => false,
         };
         is_allowed && self.orgs_can_invite()
+    }
+
+    /// Refuses a change by an organisation that gives a member of another one their first rights. People with rights have
+    /// stricter rules for signing in, also to the applications of their other organisations.
+    pub(super) fn check_first_rights(&self, after: &Self, org: &Slug) -> Result<(), Refusal> {
+        let mut users = BTreeSet::new();
+        for change in self.spec_changes(after).filter(|change| change.before.is_some()) {
+            match (change.key, change.after) {
+                (Key::User(id), Some(_)) => drop(users.insert(*id)),
+                (Key::Role(id), Some(Spec::Role(role))) if role.viewers => {
+                    let has_role = |roles: &imbl::OrdSet<RoleId>| roles.contains(id);
+                    let holders =
+                        after.users.values().filter(|user| user.memberships.get(org).is_some_and(has_role));
+                    users.extend(holders.map(|user| user.id));
+                }
+                _ => {}
+            }
+        }
+        let gains_rights = |id: &UserId| !self.has_rights(*id) && after.has_rights(*id);
+        let mut promoted = users.into_iter().filter(gains_rights).filter_map(|id| after.user_spec(id));
+        match promoted.find(|user| user.memberships.keys().any(|own| own != org)) {
+            Some(user) => Err(Refusal::Forbidden(format!(
+                "only an administrator of the cluster can make {} an administrator or viewer",
+                user.email
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether a user has rights in the API, or has them again after a suspension.
+    fn has_rights(&self, user: UserId) -> bool {
+        let gives_rights = |id: &RoleId| {
+            self.get::<RoleSpec>(&Key::Role(*id)).is_some_and(|role| role.administrators || role.viewers)
+        };
+        self.user_spec(user).is_some_and(|user| {
+            user.administrator || user.viewer || user.memberships.values().flatten().any(gives_rights)
+        })
+    }
+
+    /// Ends all credentials of the unconfirmed accounts that could otherwise count in another organisation: after their address
+    /// is confirmed, or their organisation is deleted, whose ID a later one can get. A stranger might have added them.
+    pub(super) fn reset_unconfirmed_accounts(&mut self, before: &Self, keys: &mut BTreeSet<Key>) {
+        let only_org = |state: &Self, user| state.user_spec(user).map(|spec| spec.only_org.clone());
+        let mut users = BTreeSet::new();
+        let mut deletes_org = before.feature_level < feature::SIXTH;
+        for key in keys.iter() {
+            match key {
+                Key::User(id) => match (only_org(before, *id), only_org(self, *id)) {
+                    (Some(old), Some(new)) if old.is_some() && old != new => drop(users.insert(*id)),
+                    _ => {}
+                },
+                Key::Org(org) => deletes_org |= !self.orgs.contains_key(org),
+                _ => {}
+            }
+        }
+        if deletes_org {
+            let has_no_org = |user: &&UserId| {
+                only_org(self, **user).flatten().is_some_and(|org| !self.orgs.contains_key(&org))
+            };
+            users.extend(self.users.keys().filter(has_no_org).copied());
+        }
+        users.retain(|user| !before.is_unused(*user));
+        if !users.is_empty() {
+            let applied = self.clone();
+            self.end_all_credentials(&users, &applied);
+            keys.extend(self.update_specs(&applied));
+        }
+    }
+
+    /// Makes accounts unused again, and ends the grants that their users have created.
+    fn end_all_credentials(&mut self, users: &BTreeSet<UserId>, applied: &Self) {
+        for (key, _) in applied.identity.subjects.iter().filter(|(_, subject)| users.contains(&subject.user))
+        {
+            self.unlink(key);
+        }
+        self.end_access_of(users, applied);
+        self.end_grants(users, &BTreeSet::new());
+        retain(&mut self.accounts.credentials, |user, _| !users.contains(user));
+        retain(&mut self.accounts.links, |_, link| link.user.is_none_or(|user| !users.contains(&user)));
+        retain(&mut self.identity.passkeys, |_, passkey| !users.contains(&passkey.user));
+        retain(&mut self.devices.issued, |_, device| !users.contains(&device.user));
+        retain(&mut self.vpn.profiles, |_, profile| !users.contains(&profile.user));
+        for user in users {
+            self.account_record(*user).last_sign_in = None;
+        }
     }
 
     /// Lets an account count everywhere, because the owner of its address is its first user.

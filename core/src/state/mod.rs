@@ -11,6 +11,7 @@ mod batch_builder;
 mod certificates;
 pub(crate) mod changes;
 mod control_host;
+pub(crate) mod creators;
 pub mod credential_list;
 mod databases;
 mod decisions;
@@ -18,6 +19,7 @@ mod devices;
 pub(crate) mod dns;
 mod dns_providers;
 mod encoding;
+mod grant_origins;
 pub(crate) mod identity;
 mod index;
 mod issuance;
@@ -444,6 +446,7 @@ impl ClusterState {
         self.follow_earlier_restrictions(before, command)?;
         self.follow_restrictions(before, command, &changed)?;
         self.follow_vpn(before, &changed)?;
+        self.forget_ended_profiles(before);
         tenancy::check(before, self, command)?;
         Ok(made)
     }

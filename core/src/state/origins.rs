@@ -1,7 +1,8 @@
 //! Ends everything whose origin has ended, after each command.
 //!
 //! This compares the states before and after the command. So it covers every way in which a user, a credential or a provider
-//! can change, including restores.
+//! can change, including restores. `grant_origins.rs` records who has created a grant, and `creators.rs` decides what ends with
+//! the rights of this creator.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +17,7 @@ use super::{
 use crate::{
     model::{
         Actor, Body, Command, Key, Refusal, Spec, UserSpec,
-        access::{AccountChange, Credentials, Grant, Origin, Subject},
-        record::Digest,
+        access::{AccountChange, Credentials, Grant, Subject},
     },
     values::{Slug, UserId, feature},
 };
@@ -64,6 +64,10 @@ impl ClusterState {
             let applied = self.clone();
             self.follow_settings(before, &applied, command)?;
             keys.extend(self.update_specs(&applied));
+        }
+        if self.feature_level >= feature::SIXTH {
+            self.reset_unconfirmed_accounts(before, keys);
+            self.end_grants_without_right(before, keys);
         }
         self.follow_credentials(before, command, keys);
         self.record_origins(before, command);
@@ -129,7 +133,7 @@ impl ClusterState {
     }
 
     /// Ends the sessions, tokens and API keys of users who were suspended or deleted, and the devices of deleted ones.
-    fn end_access_of(&mut self, users: &BTreeSet<UserId>, applied: &Self) {
+    pub(super) fn end_access_of(&mut self, users: &BTreeSet<UserId>, applied: &Self) {
         retain(&mut self.accounts.sessions, |(user, _), _| !users.contains(user));
         retain(&mut self.identity.sessions, |(user, _), _| !users.contains(user));
         retain(&mut self.people.tokens, |_, token| !users.contains(&token.user));
@@ -142,24 +146,17 @@ impl ClusterState {
 
     /// Ends the grants of users who are `gone`, and the one-time links of deleted API keys. Former administrators lose the
     /// grants that only administrators can create.
-    fn end_grants(&mut self, gone: &BTreeSet<UserId>, demoted: &BTreeSet<UserId>) {
+    pub(super) fn end_grants(&mut self, gone: &BTreeSet<UserId>, demoted: &BTreeSet<UserId>) {
         for (grant, origin) in self.people.origins.clone() {
             let is_in = |users: &BTreeSet<UserId>| origin.user.is_some_and(|user| users.contains(&user));
             let has_lost_key = origin.api_key.as_ref().is_some_and(|key| !self.api_keys.contains_key(key));
-            match grant {
-                Grant::AccountLink(id) if is_in(gone) || is_in(demoted) || has_lost_key => {
-                    self.accounts.links.remove(&id);
-                }
-                Grant::JoinToken(id) if is_in(gone) || is_in(demoted) => drop(self.tokens.remove(&id)),
-                Grant::PersonalToken(id) if is_in(gone) => drop(self.people.tokens.remove(&id)),
-                Grant::Invitation(site, secret) if is_in(gone) => {
-                    let mut left = self.invitations.remove(&site).unwrap_or_default();
-                    left.retain(|invitation| invitation.secret != secret);
-                    self.invitations.extend(Some((site, left)).filter(|(_, left)| !left.is_empty()));
-                }
-                Grant::AccessKey(id) if is_in(gone) => drop(self.accesses.keys.remove(&id)),
-                Grant::ProvisioningKey(id) if is_in(gone) => drop(self.tunnels.provisioning_keys.remove(&id)),
-                _ => {}
+            let ends = match grant {
+                Grant::AccountLink(_) => is_in(gone) || is_in(demoted) || has_lost_key,
+                Grant::JoinToken(_) => is_in(gone) || is_in(demoted),
+                _ => is_in(gone),
+            };
+            if ends {
+                self.end_grant(&grant);
             }
         }
     }
@@ -240,50 +237,6 @@ impl ClusterState {
             retain(&mut self.people.tokens, |_, token| {
                 token.by_administrator || !users.contains(&token.user)
             });
-        }
-    }
-
-    /// Records who has created new grants.
-    fn record_origins(&mut self, before: &Self, command: &Command) {
-        fn grants<K: Ord + Clone, V: PartialEq>(
-            (before, after): (&OrdMap<K, V>, &OrdMap<K, V>),
-            grant: fn(K) -> Grant,
-        ) -> Vec<(Grant, bool)> {
-            added_or_removed(before, after).map(|(id, _, is_added)| (grant(id.clone()), is_added)).collect()
-        }
-        let provisioning_keys = (&before.tunnels.provisioning_keys, &self.tunnels.provisioning_keys);
-        let invitations = differences(&before.invitations, &self.invitations).flat_map(|change| {
-            let [old, new]: [BTreeSet<_>; 2] = [change.old, change.new]
-                .map(|list| list.into_iter().flatten().map(|one| one.secret).collect());
-            let grant = |secret: &Digest| (Grant::Invitation(*change.key, *secret), new.contains(secret));
-            old.symmetric_difference(&new).map(grant).collect::<Vec<_>>()
-        });
-        let all = [
-            invitations.collect(),
-            grants((&before.accounts.links, &self.accounts.links), Grant::AccountLink),
-            grants((&before.accesses.keys, &self.accesses.keys), Grant::AccessKey),
-            grants(provisioning_keys, Grant::ProvisioningKey),
-            grants((&before.people.tokens, &self.people.tokens), Grant::PersonalToken),
-            grants((&before.tokens, &self.tokens), Grant::JoinToken),
-        ];
-        let actor = &command.cause.actor;
-        for (grant, is_added) in all.into_iter().flatten() {
-            let api_key = match (actor, &grant) {
-                (Actor::ApiKey(id), Grant::AccountLink(_)) => Some(id.clone()),
-                _ => None,
-            };
-            let origin = Origin { user: before.person_of(actor), api_key };
-            // A batch adds only the grants that a restore brings back, and those belong to the cluster.
-            let is_own = is_added && !matches!(command.body, Body::Batch(_));
-            let holder = match &grant {
-                Grant::PersonalToken(id) => self.people.tokens.get(id).map(|token| token.user),
-                _ => None,
-            };
-            match is_own && (origin.user.is_some_and(|user| Some(user) != holder) || origin.api_key.is_some())
-            {
-                true => drop(self.people.origins.insert(grant, origin)),
-                false => drop(self.people.origins.remove(&grant)),
-            }
         }
     }
 }

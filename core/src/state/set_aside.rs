@@ -111,7 +111,9 @@ impl ClusterState {
         // These would return without their owner or their restrictions.
         let (aside, origins) = (&mut self.set_aside, &before.people.origins);
         retain(&mut aside.api_keys, |id, _| !before.named_fields.contains_key(&Key::ApiKey(id.clone())));
-        retain(&mut aside.access_keys, |id, _| !origins.contains_key(&Grant::AccessKey(id.clone())));
+        retain(&mut aside.access_keys, |id, _| {
+            origins.get(&Grant::AccessKey(id.clone())).is_none_or(|origin| origin.user.is_none())
+        });
         retain(&mut aside.provisioning_keys, |id, _| {
             !origins.contains_key(&Grant::ProvisioningKey(id.clone()))
         });

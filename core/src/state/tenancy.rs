@@ -93,6 +93,9 @@ fn check_counting(
     if let Body::Batch(batch) = &command.body {
         let keys = batch.changes().map(|operation| &operation.key);
         self::claims::check((before, after), &org, keys).map_err(Refusal::Batch)?;
+        if before.feature_level() >= feature::SIXTH {
+            before.check_first_rights(after, &org)?;
+        }
     }
     if !(counting::might_grow(before, after) || (with_sizes && sizes::might_grow(before, after))) {
         return Ok(());

@@ -8,9 +8,10 @@ mod lists;
 mod moment;
 mod name;
 pub mod pem;
+mod shell;
 mod text;
 mod time;
 pub mod toml_error;
 pub mod typed;
 
-pub use self::{id::*, lists::*, moment::*, name::*, text::*, time::*};
+pub use self::{id::*, lists::*, moment::*, name::*, shell::*, text::*, time::*};

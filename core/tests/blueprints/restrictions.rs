@@ -369,6 +369,29 @@ fn a_private_name_gets_no_public_port_and_returns_as_it_was() {
 }
 
 #[test]
+fn a_port_with_networks_does_not_move_to_an_open_one() {
+    for list in ["allow", "deny"] {
+        let mut state = permissive(cluster());
+        edit(&mut state, Kind::Site, "a", &json!({ "blueprints": { "ports": ["2222/tcp", "2223/tcp"] } }));
+        declare_git(&mut state, Some(2222));
+        edit(
+            &mut state,
+            Kind::Resource,
+            "git",
+            &json!({ "ports": { "2222/tcp": { list: ["192.0.2.0/24"] } } }),
+        );
+        // With the resource, and after its removal.
+        for _ in 0..2 {
+            let errors = declare_git(&mut state, Some(2223));
+            assert!(errors.concat().contains("port 2223/tcp would be public"), "{list}: {errors:?}");
+            assert!(state.open_ports().all(|(_, _, port)| port.allow.len() + port.deny.len() == 1), "{list}");
+            remove_git(&mut state);
+        }
+        assert_eq!(declare_git(&mut state, Some(2222)), [""; 0]);
+    }
+}
+
+#[test]
 fn a_closed_private_port_returns_neither_with_its_resource_nor_with_a_restore() {
     let mut state = permissive(cluster());
     declare_git(&mut state, Some(2222));

@@ -229,9 +229,64 @@ fn a_person_or_secret_ends_when_its_author_withdraws_it() {
         "site ann bob; backup; site ann; delete; restore; warns Restart its connector; site ann; = ann",
         "site ann; set ann cy; site public; delete-user cy; site public; =",
         "hand-over ann bob; = ann bob; site ann cy; = ann; set ann cy; site bob; = bob cy",
+        "site public; set members; site ann; = ann; site sso; =; site sso 111111; site sso; =; set members; = members",
+        "site public; set members; backup; site ann; site sso; restore; =",
+        "site ann bob 111111; delete-user bob; site bob 222222; = 222222; problem has no user",
+        "site public; set members; delete-user bob; site bob; =; problem has no user",
     ] {
         run(feature::NEWEST, story);
     }
+}
+
+#[test]
+fn no_removal_by_the_site_admits_anybody() {
+    let declarations =
+        ["sso", "ann", "bob", "ann bob", "111111", "sso 111111", "ann 111111", "ann bob 111111"];
+    let is_part = |part: &str, whole: &str| {
+        let has_accounts = whole != "111111";
+        part.split(' ').all(|word| whole.contains(word) || (word == "sso" && has_accounts))
+    };
+    for operator in ["members", "members 222222", "cy", "ann cy", "members secondFactor", "222222"] {
+        for start in ["public", "sso", "ann bob"] {
+            let mut protected = with_people(feature::NEWEST);
+            labels(&mut protected, "a", &[("wiki", &declaration(start))], &[]);
+            set_access(&mut protected, operator);
+            for whole in declarations {
+                let mut before = protected.clone();
+                labels(&mut before, "a", &[("wiki", &declaration(whole))], &[]);
+                let earlier = admitted(&before);
+                for part in declarations.into_iter().filter(|part| *part != whole && is_part(part, whole)) {
+                    let mut after = before.clone();
+                    labels(&mut after, "a", &[("wiki", &declaration(part))], &[]);
+                    let now = admitted(&after);
+                    let was_admitted = |word| {
+                        earlier.contains(word) || (PEOPLE.contains(&word) && earlier.contains("members"))
+                    };
+                    assert!(
+                        now.split_whitespace().all(was_admitted),
+                        "site {start}; set {operator}; site {whole}; = {earlier}; site {part}; = {now}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn an_unknown_person_in_a_file_delays_no_other_change() {
+    let file = |state: &mut ClusterState, users: Value, others: &[&str]| {
+        let auth = json!({ "sso-enabled": true, "sso-users": users });
+        let mut resources = json!({ "wiki": { "full-domain": WIKI, "auth": auth } });
+        for name in others {
+            resources[name] = json!({ "full-domain": format!("{name}.apps.acme.example") });
+        }
+        send(state, "a", Input::Text(&json!({ "public-resources": resources }).to_string()), &[]).errors
+    };
+    let mut state = with_people(feature::NEWEST);
+    assert_eq!(file(&mut state, json!(["ann@example.com", "bob@example.com"]), &["shop"]), [""; 0]);
+    let errors = file(&mut state, json!(["joe@example.com", "bob@example.com"]), &[]);
+    assert_eq!(errors, ["wiki: org acme has no user \"joe@example.com\", so it is skipped"]);
+    assert_eq!((admitted(&state).as_str(), enabled(&state, "shop")), ("bob", None));
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(crate) fn setup() -> VpnSetup {
 }
 
 impl Lab {
-    fn with_vpn() -> Self {
+    pub(super) fn with_vpn() -> Self {
         let mut lab = Self::new();
         lab.apply(Body::Vpn(VpnChange::Enabled(setup().into()).into())).expect("enabled");
         lab.set(
@@ -46,7 +46,7 @@ impl Lab {
     }
 
     /// Without a session, an administrator adds it.
-    fn profile(&self, user: UserId, key: u8) -> Body {
+    pub(super) fn profile(&self, user: UserId, key: u8) -> Body {
         let (name, public_key, until) =
             (format!("device {key}"), TunnelKey([key; 32]), Timestamp(NOW + 90 * DAY));
         Body::Vpn(
@@ -84,6 +84,17 @@ fn a_profile_needs_a_session_with_a_limit_or_a_provider() {
     assert_eq!([0, 2].map(|days| lab.states(ADA, days)[0]), [Active, Locked]);
     let theirs = VpnChange::ProfileUnlocked(eve, lab.session(eve).expect("a session"), "01".repeat(6));
     assert_eq!(lab.apply(Body::Vpn(theirs.into())), refused(AccountRefusal::NoCredential));
+}
+
+#[test]
+fn the_session_limit_of_one_organisation_locks_a_profile_only_there() {
+    let mut lab = Lab::with_vpn();
+    lab.sign_in(ADA).expect("a session");
+    lab.apply_as(Actor::User(ADA), lab.profile(ADA, 1));
+    lab.set(&Key::User(ADA), json!({ "memberships": { "lab": [] } }));
+    lab.set(&Key::Org(slug("lab")), json!({ "sessionLimitSeconds": 1 }));
+    assert_eq!(lab.states(ADA, 1), [ProfileState::PartlyLocked]);
+    assert_eq!(ProfileState::PartlyLocked.as_str(), "active");
 }
 
 #[test]

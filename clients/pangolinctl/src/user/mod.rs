@@ -292,7 +292,8 @@ async fn invite(
     if is_new && org.is_none() {
         session.warn([&format!(
             "{} is not a member of an organisation yet: pangolinctl --org ORG user assign {} --role ROLE",
-            user.email, user.email
+            user.email,
+            pangolin_core::values::shell_word(&user.email)
         )]);
     }
     if mail || session.is_json() {

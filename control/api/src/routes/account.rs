@@ -9,7 +9,7 @@ use pangolin_core::{
         access::{AccountChange, AccountLink, read_access_key, sessions_of},
         record::User,
     },
-    values::{ClientId, without_layout_controls},
+    values::{ClientId, shell_word, without_layout_controls},
 };
 use pangolin_wire::{
     Code, CreateAccountLink, CreatedAccountLink, OrgSignIn, Update as _, UserSession, UserSessionList,
@@ -55,38 +55,53 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
     let (state, email) = (&call.state, &user.email);
     if state.is_suspended(id) {
         let failure = ApiFailure::new(Code::Conflict, format!("{email} is suspended"));
-        return Err(
-            failure.hint(format!("To let the person sign in again, run `pangolinctl user resume {email}`."))
-        );
+        return Err(failure.hint(format!(
+            "To let the person sign in again, run `pangolinctl user resume {}`.",
+            shell_word(email)
+        )));
     }
     let (revision, link) = link(&call, Some(id), "").await?;
-    let warning = (!state.allows_local_credentials(id))
+    let at_provider = (!state.allows_local_credentials(id))
         .then(|| person::outlasts_provider("password from this link", email));
+    let remaining =
+        person::remaining_credentials(state, id).map(|text| format!("with a new password, {text}"));
+    let warning = at_provider.into_iter().chain(remaining);
     if !mail {
         return Ok(
             ApiResponse::new(revision, format!("link for {email} created"), link).with_warnings(warning)
         );
     }
-    send_invitation(&call, user, &link).await?;
+    send_invitation(&call, user, None, &link).await?;
     Ok(ApiResponse::new(revision, format!("link sent to {email}"), link).with_warnings(warning))
 }
 
+/// Mails a link. The text starts with facts that its sender can't choose, because an organisation can write to any address.
 pub(super) async fn send_invitation(
     call: &Call,
     user: &User,
+    org: Option<&Slug>,
     link: &CreatedAccountLink,
 ) -> Result<(), ApiFailure> {
     let state = &call.state;
-    let sender = state.person_of(&call.actor()).and_then(|id| state.users().get(&id));
+    let endpoint = site::endpoint(state);
+    let sender = call.email();
+    let opening = match org {
+        Some(org) => {
+            let sender = sender.map(|email| format!("\nThe sender is {email}.")).unwrap_or_default();
+            format!("The organisation {org} has invited you to its applications at {endpoint}{sender}")
+        }
+        None => {
+            let sender = state.person_of(&call.actor()).and_then(|id| state.users().get(&id));
+            format!(
+                "Hello {},\n\n{} has invited you to the applications at {endpoint}",
+                without_layout_controls(&user.name),
+                without_layout_controls(sender.map_or("an administrator", |sender| &sender.name)),
+            )
+        }
+    };
     let until = link.expires_at.to_string().replace('T', " ");
-    let text = format!(
-        "Hello {},\n\n{} has invited you to the applications at {}\nTo choose a password, open this link by {} UTC:\n\n{}\n",
-        without_layout_controls(&user.name),
-        without_layout_controls(sender.map_or("an administrator", |sender| &sender.name)),
-        site::endpoint(state),
-        until.get(..16).unwrap_or(&until),
-        link.url
-    );
+    let until = until.get(..16).unwrap_or(&until);
+    let text = format!("{opening}\nTo choose a password, open this link by {until} UTC:\n\n{}\n", link.url);
     identity::send(call, &user.email, "Your invitation", text).await
 }
 
@@ -134,7 +149,8 @@ async fn end_sessions(call: CallTo<DeleteUserSessions>) -> Reply<DeleteUserSessi
     let DeleteUserSessions(user) = call.path();
     let email = &call.view().user(user)?.email;
     let changed = propose(&call, AccountChange::SessionsEnded { user, id: None }).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("all sessions of {email} ended")))
+    Ok(ApiResponse::without_data(changed.revision, format!("all sessions of {email} ended"))
+        .with_warnings(person::remaining_credentials(&changed.state, user)))
 }
 
 async fn remove_second_factor(call: CallTo<DeleteSecondFactor>) -> Reply<DeleteSecondFactor> {
@@ -146,13 +162,7 @@ async fn remove_second_factor(call: CallTo<DeleteSecondFactor>) -> Reply<DeleteS
     let passkeys = before.iter().filter(|own| own.id.kind() == "passkey" && !after.contains(own)).count();
     let passkeys = if passkeys == 0 { String::new() } else { format!(", with the passkeys ({passkeys})") };
     let message = format!("second factor of {email} removed{passkeys}");
-    let left =
-        super::person::account(&changed.state, call.view_of(&changed).user(user)?).credentials.into_iter();
-    let left = left.filter(|own| ["passkey", "token", "key", "device"].contains(&own.kind.as_str()));
-    let left: Vec<String> = left.map(|own| format!("{} ({})", own.credential_id, own.name)).collect();
-    let remedy = format!("run `pangolinctl user credential remove {email} ID`");
-    let warning =
-        (!left.is_empty()).then(|| format!("these still work: {}. To remove one, {remedy}", left.join(", ")));
+    let warning = person::remaining_credentials(&changed.state, user);
     Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
 }
 

@@ -58,7 +58,7 @@ async fn admit_mail(call: &Call, org: &Slug) -> Result<(), ApiFailure> {
     Ok(())
 }
 
-/// People with rights have stricter rules for signing in, also to the applications of their other organisations.
+/// Checks what `apply` checks from feature level 6 on, and names the field.
 fn check_first_rights(call: &Call, user: &User, org: &Slug, roles: &[RoleId]) -> Result<(), ApiFailure> {
     let has_rights = |id: &RoleId| {
         call.state.get::<RoleSpec>(&Key::Role(*id)).is_some_and(|role| role.administrators || role.viewers)
@@ -106,7 +106,7 @@ async fn add(call: CallTo<PutMember>) -> Reply<PutMember> {
                 "the person was added, but the mail was not sent: try again, or pass a link on yourself",
             )
         };
-        account::send_invitation(&call, user, &link).await.map_err(failed)?;
+        account::send_invitation(&call, user, Some(&org), &link).await.map_err(failed)?;
     }
     Ok(ApiResponse::new(
         revision,

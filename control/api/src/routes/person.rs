@@ -13,7 +13,7 @@ use pangolin_core::{
         },
         record,
     },
-    values::ClientId,
+    values::{ClientId, shell_word},
 };
 use pangolin_wire::{
     AccountLinkInfo, AccountLinkList, Code, CreatePersonalToken, CreatedPersonalToken, LastSignIn,
@@ -164,6 +164,18 @@ fn credentials(state: &ClusterState, user: UserId) -> Vec<(UserCredential, Remov
     own.chain(keys).chain(devices).chain(links).collect()
 }
 
+/// Warns about the credentials of a user that work without the password and the sessions.
+pub(super) fn remaining_credentials(state: &ClusterState, user: UserId) -> Option<String> {
+    let is_independent =
+        |own: &UserCredential| ["passkey", "token", "key", "device", "vpn"].contains(&own.kind.as_str());
+    let all = credentials(state, user).into_iter().map(|(listed, _)| listed).filter(is_independent);
+    let all = pangolin_core::values::listed(all.map(|own| format!("{} ({})", own.credential_id, own.name)))?;
+    let email = shell_word(&state.users().get(&user)?.email);
+    Some(format!(
+        "these still work: {all}. To remove one, run `pangolinctl user credential remove {email} ID`"
+    ))
+}
+
 fn session_count(state: &ClusterState, user: UserId) -> usize {
     state.accounts().sessions.range(sessions_of(user)).filter(|(_, session)| session.until > now()).count()
 }
@@ -215,7 +227,9 @@ async fn remove_credential(call: CallTo<DeleteUserCredential>) -> Reply<DeleteUs
         }
         (None, None) => {
             let failure = ApiFailure::new(Code::NotFound, format!("{email} has no credential with this ID"));
-            return Err(failure.hint(format!("To list them, run `pangolinctl user show {email}`.")));
+            return Err(
+                failure.hint(format!("To list them, run `pangolinctl user show {}`.", shell_word(email)))
+            );
         }
     };
     let warnings = removal_warnings(&call, &changed, (user, email), &kind);
@@ -239,7 +253,8 @@ fn removal_warnings(
     };
     let returns = returns.map(|how| {
         format!(
-            "{email} can {how}. To lock the person out, suspend them (`pangolinctl user suspend {email}`)"
+            "{email} can {how}. To lock the person out, suspend them (`pangolinctl user suspend {}`)",
+            shell_word(email)
         )
     });
     let tunnel = (kind == "vpn")
@@ -327,7 +342,8 @@ async fn create_token(call: CallTo<PutUserToken>) -> Reply<PutUserToken> {
 pub(super) fn outlasts_provider(credential: &str, email: &str) -> String {
     format!(
         "{email} signs in with an identity provider. The {credential} still works if the account there is disabled: then \
-         suspend the person (`pangolinctl user suspend {email}`)"
+         suspend the person (`pangolinctl user suspend {}`)",
+        shell_word(email)
     )
 }
 

@@ -3,7 +3,7 @@
 use pangolin_core::{
     ClusterState, Object, Slug, UserId,
     model::{Key, UserSpec, record},
-    values::{listed, without_layout_controls},
+    values::{listed, shell_word, without_layout_controls},
 };
 use pangolin_wire::{
     CreateUser, Membership, SetMembership, User, UserList,
@@ -100,7 +100,8 @@ pub(super) fn warnings(
         }
         Some(false) if has_link && state.has_password(id) => Some(format!(
             "{email} still has a password, and so can have passkeys and tokens. To remove it, run `pangolinctl user credential \
-             remove {email} password`"
+             remove {} password`",
+            shell_word(email)
         )),
         _ => person::lost_local_credentials(before, state, id),
     };
@@ -110,6 +111,13 @@ pub(super) fn warnings(
     let confirmed = is_confirmed.then(|| {
         format!("all passkeys, tokens and other credentials of {email} now count in every organisation, also if someone else has added them")
     });
+    let reset = (!before.is_unused(id) && state.is_unused(id) && old.only_org.is_some()).then(|| {
+        format!(
+            "all credentials of {email} have ended, because someone else might have added them. For a new link, run \
+             `pangolinctl user invite {}`",
+            shell_word(email)
+        )
+    });
     let left = old.memberships.keys().filter(|org| !memberships.contains_key(org));
     let remaining = left.filter_map(|org| remaining_access(state, org, id));
     local
@@ -117,6 +125,7 @@ pub(super) fn warnings(
         .chain(person::ended_tokens_of_others(before, state, id))
         .chain(shared)
         .chain(confirmed)
+        .chain(reset)
         .chain(remaining)
         .collect()
 }
@@ -127,10 +136,11 @@ async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
     let email = call.state.users().get(&id).map_or("", |user| user.email.as_str());
     let mut providers = changed.state.identity().providers.iter();
     let creator = providers.find(|(_, provider)| provider.org.is_some() && provider.confirms_address(email));
+    let word = shell_word(email);
     let warning = creator.map(|(provider, _)| {
         format!(
             "{email} gets a new account by signing in with {provider}. To prevent this, disable the account there, or add \
-             the person again (`pangolinctl user create {email}`) and suspend them (`pangolinctl user suspend {email}`)"
+             the person again (`pangolinctl user create {word}`) and suspend them (`pangolinctl user suspend {word}`)"
         )
     });
     let ended = person::ended_tokens_of_others(&call.state, &changed.state, id);

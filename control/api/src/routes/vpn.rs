@@ -198,17 +198,19 @@ async fn create_profile(call: CallTo<PutVpnProfile>) -> Reply<PutVpnProfile> {
         )
         .hint("Remove it, and add it again. To find its id, run `pangolinctl vpn list`."));
     };
-    let warnings = [
-        state
-            .vpn_resources_of(user)
-            .next()
-            .is_none()
-            .then(|| format!("the profile opens nothing until {email} gets access to a resource in the VPN")),
-        (state.profile_state(stored, now()) == ProfileState::Locked).then(|| {
-            format!("the profile is locked by a session limit: {email} must unlock it on the account page")
-        }),
-        (!state.allows_local_credentials(id)).then(|| super::person::outlasts_provider("profile", email)),
-    ];
+    let warnings =
+        [
+            state.vpn_resources_of(user).next().is_none().then(|| {
+                format!("the profile opens nothing until {email} gets access to a resource in the VPN")
+            }),
+            matches!(state.profile_state(stored, now()), ProfileState::Locked | ProfileState::PartlyLocked)
+                .then(|| {
+                    format!(
+                        "the profile is locked by a session limit: {email} must unlock it on the account page"
+                    )
+                }),
+            (!state.allows_local_credentials(id)).then(|| super::person::outlasts_provider("profile", email)),
+        ];
     let configuration =
         setup.configuration(stored, private_key.as_deref().map(String::as_str), dns != Some(false));
     let created = CreatedVpnProfile {

@@ -4,11 +4,11 @@ use pangolin_core::{
     Actor, Body, Refusal, UserId,
     access::sign_in::applications_of,
     model::access::{AccountChange, AccountLink},
-    state::members::MAILED_PREFIX,
+    state::{members::MAILED_PREFIX, rights::Rights},
 };
 use serde_json::{Value, json};
 
-use crate::{Server, callers::TestCaller};
+use crate::{Server, callers::TestCaller, server::TestResponse};
 
 /// Returns a cluster with the organisations `home` and `work`, and an administrator of the first.
 async fn start() -> (Server, TestCaller) {
@@ -31,6 +31,11 @@ async fn start() -> (Server, TestCaller) {
 async fn invite(server: &Server, caller: &TestCaller, email: &str) -> (UserId, bool) {
     let added = caller.ok(server, "PUT /org/home/member", json!({ "email": email })).await;
     (UserId(added["userId"].as_u64().expect("an ID")), !added["link"].is_null())
+}
+
+fn warnings(response: &TestResponse) -> String {
+    let all = response.body["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    all.collect::<Vec<_>>().join("\n")
 }
 
 fn only_link(server: &Server) -> (String, AccountLink) {
@@ -98,7 +103,10 @@ async fn a_new_account_counts_elsewhere_only_after_its_address_is_confirmed() {
         let refused = TestCaller::operator().call(&server, &line, body).await;
         assert!(refused.body.to_string().contains("is not confirmed"), "{}", refused.body);
     }
-    server.ok(&format!("POST /user/{kim}"), json!({ "onlyOrg": null })).await;
+    let confirmed =
+        TestCaller::operator().call(&server, &format!("POST /user/{kim}"), json!({ "onlyOrg": null })).await;
+    assert!(warnings(&confirmed).contains("`pangolinctl user invite kim@example.com`"), "{}", confirmed.body);
+    assert!(!server.cluster.state().has_password(kim), "a stranger might have set it");
     assert_eq!(applications(), 1);
 
     let (lee, _) = invite(&server, &ada, "lee@example.com").await;
@@ -111,4 +119,56 @@ async fn a_new_account_counts_elsewhere_only_after_its_address_is_confirmed() {
         .await;
     use_link(&server, id).await;
     assert_eq!(server.cluster.state().user_spec(lee).expect("a user").only_org, None);
+}
+
+#[tokio::test]
+async fn no_route_gives_a_member_of_another_organisation_their_first_rights() {
+    let (server, ada) = start().await;
+    let role = ada.ok(&server, "PUT /org/home/role", json!({ "name": "guests" })).await["roleId"].take();
+    let own = server.user("kim", json!({ "memberships": { "home": [role] } })).await;
+    let shared = server.user("vic", json!({ "memberships": { "work": [], "home": [role] } })).await;
+    let routes = [format!("POST /role/{role}"), format!("POST /settings/role:{role}")];
+    for line in &routes {
+        let refused = ada.call(&server, line, json!({ "viewers": true })).await;
+        assert_eq!(refused.status, 403, "{line}: {}", refused.body);
+        assert!(refused.body.to_string().contains("vic@example.com"), "{}", refused.body);
+    }
+    ada.ok(&server, &format!("DELETE /org/home/member/{shared}"), Value::Null).await;
+    ada.ok(&server, &routes[0], json!({ "viewers": true })).await;
+    assert!(!Rights::of(&server.cluster.state(), &Actor::User(own)).is_empty());
+}
+
+#[tokio::test]
+async fn deleting_a_key_lists_what_it_has_created_with_commands_that_are_safe_to_paste() {
+    let (server, ada) = start().await;
+    let (kim, _) = invite(&server, &ada, "x`id`y$(id)@example.net").await;
+    let refused =
+        TestCaller::operator().call(&server, &format!("POST /user/{kim}"), json!({ "viewer": true })).await;
+    assert!(
+        refused.body.to_string().contains("user update 'x`id`y$(id)@example.net' --only"),
+        "{}",
+        refused.body
+    );
+
+    let created = server.ok("PUT /api-key", json!({ "name": "script", "scope": "cluster" })).await;
+    let script = TestCaller::with_key(&created);
+    let second = script.ok(&server, "PUT /api-key", json!({ "name": "second", "scope": "cluster" })).await;
+    script.ok(&server, &format!("PUT /user/{kim}/token"), json!({ "name": "git" })).await;
+    script.ok(&server, "PUT /org/home/site", json!({ "name": "Barn" })).await;
+    script.ok(&server, "PUT /org/home/provisioning-key", json!({ "name": "Branches" })).await;
+    let line = format!("DELETE /api-key/{}", created["apiKeyId"].as_str().expect("an ID"));
+    let text = warnings(&TestCaller::operator().call(&server, &line, Value::Null).await);
+    for expected in [
+        "because the API key \"script\" has created them: the provisioning key \"Branches\"",
+        &format!("`pangolinctl key delete {}`", second["apiKeyId"].as_str().expect("an ID")),
+        "`pangolinctl user credential remove 'x`id`y$(id)@example.net' token-",
+        "`pangolinctl site secret home/barn`",
+    ] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+    for line in [format!("PUT /user/{kim}/link"), format!("DELETE /user/{kim}/sessions")] {
+        let body = if line.starts_with("PUT") { json!({}) } else { Value::Null };
+        let text = warnings(&TestCaller::operator().call(&server, &line, body).await);
+        assert!(text.contains("these still work: token-") && text.contains("(git)"), "{line}: {text}");
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Display};
 
+use pangolin_core::values::shell_word;
 use pangolin_wire::value_at;
 use serde_json::Value;
 
@@ -13,15 +14,6 @@ pub(crate) struct CommandLine {
     body: Value,
     /// The fields that the user has changed.
     changed: BTreeSet<String>,
-}
-
-/// Returns a text as one word of a shell.
-pub(crate) fn quote(text: &str) -> String {
-    if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@,=+%".contains(c)) {
-        return text.to_owned();
-    }
-    // A terminal would act on control characters.
-    format!("'{}'", text.replace(char::is_control, " ").replace('\'', r"'\''"))
 }
 
 impl CommandLine {
@@ -39,7 +31,7 @@ impl CommandLine {
     pub(crate) fn word(mut self, word: impl Display) -> Self {
         if let Some(line) = self.lines.last_mut() {
             line.push(' ');
-            line.push_str(&quote(&word.to_string()));
+            line.push_str(&shell_word(word));
         }
         self
     }

@@ -13,7 +13,7 @@ mod view;
 
 use std::{future::Future, sync::Arc};
 
-pub(super) use command::{CommandLine, quote};
+pub(super) use command::CommandLine;
 pub(super) use field::Field;
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
@@ -240,5 +240,5 @@ pub(super) fn fuzz(bytes: &[u8]) {
             let _ = field.read(&values);
         }
     }
-    assert!(!command::quote(&String::from_utf8_lossy(bytes)).contains(char::is_control));
+    assert!(!pangolin_core::values::shell_word(String::from_utf8_lossy(bytes)).contains(char::is_control));
 }

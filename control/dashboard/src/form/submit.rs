@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use maud::html;
 use pangolin_core::Revision;
+use pangolin_core::values::shell_word;
 use pangolin_edge::RequestBody;
 use pangolin_web::gate::response::see_other;
 use pangolin_wire::{AccessPreview, BASE_PATH, Code, Failure, endpoints::Endpoint, set_value, value_at};
@@ -16,7 +17,6 @@ use uuid::Uuid;
 
 use super::{
     ChangeForm, CommandLine, Field, Values,
-    command::quote,
     conflict::{digest, request_id},
     field::text_of,
     second_factor,
@@ -304,13 +304,14 @@ impl ChangeForm {
     }
 
     fn curl(&self, ctx: &PageContext, body: &Value) -> String {
-        let url =
-            quote(&format!("https://{}{}{BASE_PATH}{}", ctx.dashboard.control_host(), ctx.port, self.uri));
-        let body = if self.declaration.has_body {
-            format!(" --json {}", quote(&body.to_string()))
-        } else {
-            String::new()
-        };
+        let url = shell_word(format!(
+            "https://{}{}{BASE_PATH}{}",
+            ctx.dashboard.control_host(),
+            ctx.port,
+            self.uri
+        ));
+        let body =
+            if self.declaration.has_body { format!(" --json {}", shell_word(body)) } else { String::new() };
         format!("curl --request {} --header @authorization.txt {url}{body}", self.declaration.method)
     }
 

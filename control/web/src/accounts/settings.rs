@@ -129,7 +129,13 @@ impl AccountPages {
         let password = self.hash_new_password(request).await.map_err(Failure::Text)?;
         let change = AccountChange::PasswordSet { user: login.user.id, password, keep: Some(login.id) };
         self.change_own(request, login, "changed the password", Body::Account(Box::new(change))).await?;
-        Ok("Your password was changed. All other sessions were ended.")
+        Ok(match state.has_more_than_a_password(login.user.id) {
+            true => {
+                "Your password was changed. All other sessions were ended. Your passkeys, tokens, API keys, devices and VPN \
+                 profiles still work: remove those that you don’t know."
+            }
+            false => "Your password was changed. All other sessions were ended.",
+        })
     }
 
     /// Hashes the new password of a form.

@@ -82,14 +82,19 @@ impl AccountPages {
         })
     }
 
-    /// The limit of an organisation can end a session that is still recent. A profile would then stay locked.
-    fn need_current_session(&self, login: &Login) -> Result<(), Failure> {
+    /// Returns for each application in the VPN whether the limit of its organisation has ended a session.
+    fn ended_by_limits(&self, login: &Login) -> Vec<bool> {
         let state = self.cluster.state();
         let has_ended = |resource| {
             state.access_end((login.user.id, login.id), resource).is_some_and(|end| end <= clock::now())
         };
-        let is_current =
-            self.need_proof(login).is_ok() && !state.vpn_resources_of(&login.user).any(has_ended);
+        state.vpn_resources_of(&login.user).map(has_ended).collect()
+    }
+
+    /// Limits can end a session that is still recent. If they do so for all applications, a profile would open nothing.
+    fn need_current_session(&self, login: &Login) -> Result<(), Failure> {
+        let ended = self.ended_by_limits(login);
+        let is_current = self.need_proof(login).is_ok() && (ended.is_empty() || ended.contains(&false));
         is_current.then_some(()).ok_or_else(|| Failure::text("First sign in again."))
     }
 
@@ -138,7 +143,10 @@ impl AccountPages {
             request.form.get("id").chars().take(64).collect(),
         );
         self.change_own(request, login, "unlocked a VPN profile", Body::Vpn(change.into())).await?;
-        Ok("The device is unlocked, until this session ends.")
+        Ok(match self.ended_by_limits(login).contains(&true) {
+            true => "Some applications need a newer session. Sign out, sign in, and unlock the device again.",
+            false => "The device is unlocked, until this session ends.",
+        })
     }
 
     /// Admits only the address of the request itself, so that no link or form can name another one.

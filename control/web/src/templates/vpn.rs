@@ -96,10 +96,11 @@ impl Devices<'_> {
                 @for (id, profile, state) in &self.profiles { li {
                     div { (profile.name) small { @match state {
                         ProfileState::Active => span .state { "VPN, until " (time(profile.until)) },
+                        ProfileState::PartlyLocked => span .state { "VPN, until " (time(profile.until)) ", but locked for some applications" },
                         ProfileState::Locked => span .state .part { "VPN, locked" },
                         other => span .state .part { "VPN, " (other.as_str()) ": remove it, and add it again" },
                     } } }
-                    @if *state == ProfileState::Locked && self.sign_in.is_none() { (button("unlock", id, "Unlock", &profile.name)) }
+                    @if matches!(state, ProfileState::Locked | ProfileState::PartlyLocked) && self.sign_in.is_none() { (button("unlock", id, "Unlock", &profile.name)) }
                     (button("remove", &CredentialId::Vpn((*id).clone()), "Remove", &profile.name))
                 } }
                 @for network in &self.networks { li {

@@ -10,6 +10,7 @@ mod hand_over;
 mod labels;
 mod names;
 mod owners;
+mod people;
 mod permission;
 mod plan;
 mod refusals;

@@ -71,9 +71,16 @@ impl<'a> Planner<'a> {
         // Clients reach a port under any name, so another name must not free it from its restrictions.
         let ports = needs.ports.iter().filter_map(|port| PortName::try_from(port.clone()).ok());
         for port in ports.filter(|port| old.is_none_or(|(_, spec)| !spec.ports.contains_key(port))) {
-            if self.state.restriction(org, host).is_some_and(|own| own.is_private() && !own.has_port(port)) {
+            let own = self.state.restriction(org, host).filter(|own| !own.has_port(port));
+            if own.as_ref().is_some_and(|own| own.is_private()) {
                 return Err(format!(
                     "port {port} would be public, but an operator has made {host} private: {}",
+                    self.advise_lift(host)
+                ));
+            }
+            if own.is_some_and(|own| own.limits_networks()) {
+                return Err(format!(
+                    "port {port} would be public, but an operator has limited the networks of {host}: {}",
                     self.advise_lift(host)
                 ));
             }

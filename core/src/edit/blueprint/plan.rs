@@ -92,6 +92,8 @@ pub(super) struct Planner<'a> {
     refused: BTreeMap<Slug, (Objection, String)>,
     /// The accepted resources that keep their earlier key, host name and port, with the reason.
     unmoved: BTreeMap<Slug, String>,
+    /// The warnings about the users and roles that were skipped in accepted resources.
+    pub(super) unknown_people: BTreeMap<Slug, Vec<String>>,
     /// The host names of the resources that have a conflict.
     waiting_for: BTreeSet<HostName>,
     /// The resources from this source that the input no longer contains.
@@ -107,9 +109,19 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     let (site, allowed) = (state.site_spec(request.site)?, permission(state, request.site)?);
     let of_org = state.resource_specs().filter(|(_, spec)| spec.org_id == site.org_id);
     let existing = of_org.filter_map(|(id, spec)| Some((spec.nice_id.as_ref()?, (id, spec)))).collect();
-    let (declared, accepted, refused, unmoved, waiting_for, absent) = Default::default();
-    let mut planner =
-        Planner { state, request, site, existing, declared, accepted, refused, unmoved, waiting_for, absent };
+    let mut planner = Planner {
+        state,
+        request,
+        site,
+        existing,
+        declared: BTreeSet::new(),
+        accepted: BTreeMap::new(),
+        refused: BTreeMap::new(),
+        unmoved: BTreeMap::new(),
+        unknown_people: BTreeMap::new(),
+        waiting_for: BTreeSet::new(),
+        absent: Vec::new(),
+    };
     let (mut mistakes, mut skipped) = (Vec::new(), Vec::new());
     let defaults = Defaults { site: site.nice_id.as_ref(), domain: allowed.domains.first() };
     let blueprint = read(request.input, defaults).map(|blueprint| blueprint.at_level(state.feature_level()));
@@ -120,16 +132,12 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     }
     let planned = blueprint.and_then(|blueprint| {
         (mistakes, skipped) = (blueprint.mistakes, blueprint.warnings);
-for (name, entry) in &blueprint.resources {
-let provider = entry.as_ref().ok().and_then(|entry| entry["sign_in_provider"].as_str());
-if let Some(provider) = provider.filter(|provider| state.provider_called(provider).is_none()) {
-skipped.push(format!("{name}.auth.auto-login-idp: there is no provider {provider}, so visitors choose how to sign in"));
-}
-}
+        skipped.extend(unknown_providers(state, &blueprint.resources));
         planner.sort(blueprint.resources);
         planner.publish(services).and_then(|planned| check_size(&planned.0).map(|()| planned))
     });
     let reasons = planner.refused.values().map(|(_, reason)| reason).chain(planner.unmoved.values());
+    let reasons = reasons.chain(planner.unknown_people.values().flatten());
     let mut errors: Vec<String> = planned.as_ref().err().into_iter().chain(reasons).cloned().collect();
     let (mut batch, conflicts) = planned.unwrap_or_default();
     let (missing, watched) = (planner.unpublish(&mut batch), planner.watched());
@@ -147,6 +155,17 @@ skipped.push(format!("{name}.auth.auto-login-idp: there is no provider {provider
     batch.operations.retain(|operation| operation.key != key);
     batch.put(state, key, &site.into());
     Some(Outcome { batch, errors, missing, watched })
+}
+
+/// Returns a warning for each resource whose identity provider does not exist.
+fn unknown_providers(state: &ClusterState, resources: &BTreeMap<Slug, Result<Value>>) -> Vec<String> {
+    let warning = |(name, entry): (&Slug, &Result<Value>)| {
+        let provider = entry.as_ref().ok()?["sign_in_provider"].as_str()?;
+        state.provider_called(provider).is_none().then(|| {
+            format!("{name}.auth.auto-login-idp: there is no provider {provider}, so visitors choose how to sign in")
+        })
+    };
+    resources.iter().filter_map(warning).collect()
 }
 
 pub(super) fn refusal_of(name: &Slug, reason: String) -> ManifestError {
@@ -210,12 +229,18 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn consider(&mut self, name: Slug, entry: Value) {
+    fn consider(&mut self, name: Slug, mut entry: Value) {
         let permitted = self.check_permission(&entry).map_err(|reason| (Objection::Mistake, reason));
         match permitted
             .and_then(|()| self.check_owners(&name, &entry).map_err(|reason| (Objection::Conflict, reason)))
         {
-            Ok(()) => drop(self.accepted.insert(name, entry)),
+            Ok(()) => {
+                let warnings = self.skip_unknown_people(&name, &mut entry);
+                if !warnings.is_empty() {
+                    self.unknown_people.insert(name.clone(), warnings);
+                }
+                self.accepted.insert(name, entry);
+            }
             Err((objection, reason)) => self.object_to(&name, &entry, objection, format!("{name}: {reason}")),
         }
     }

@@ -37,6 +37,7 @@ fn put(
     batch: &mut Batch,
     key: Key,
     mut spec: ResourceSpec,
+    names_unknown: bool,
 ) -> Result<Option<String>, InvalidSetting> {
     let (old, own) = (state.get::<ResourceSpec>(&key), spec.restriction_key());
     let mut conflict = None;
@@ -49,7 +50,7 @@ fn put(
         spec = old.into_iter().fold(spec, ResourceSpec::with_operator_fields);
         let mut restriction = state.get::<RestrictionSpec>(&own).cloned();
         if let Some(restriction) = &mut restriction {
-            restriction.declare(state, &spec);
+            restriction.declare(state, &spec, names_unknown);
             // Rules keep their numbers and IDs.
             if let Some(old) = old {
                 (spec.access, spec.rule_ids) = (old.access.clone(), old.rule_ids.clone());
@@ -92,8 +93,14 @@ impl Planner<'_> {
             match name.filter(|name| self.accepted.contains_key(name)).zip(declared) {
                 Some((name, spec)) => {
                     conflicts.extend(
-                        put(self.state, &mut batch, operation.key, spec)
-                            .map_err(|error| contradiction(&name, error))?,
+                        put(
+                            self.state,
+                            &mut batch,
+                            operation.key,
+                            spec,
+                            self.unknown_people.contains_key(&name),
+                        )
+                        .map_err(|error| contradiction(&name, error))?,
                     );
                 }
                 None => batch.operations.push(operation),

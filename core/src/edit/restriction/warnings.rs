@@ -134,8 +134,8 @@ pub fn site_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String>
                  connector, so that it sends the current one")
     }));
     texts.extend(listed(orphaned).map(|hosts| {
-        format!("a site names the deleted user or role for {hosts}: remove the name there. Until then, its next declaration disables \
-                 the resource, and other changes in the same file are not applied")
+        format!("a site names the deleted user or role for {hosts}: remove the name there. Until then, it is skipped, and a \
+                 later one with this name gets access")
     }));
     texts.extend(freed.into_iter().flat_map(|(org, hosts)| waiting_sites(after, org, &hosts)));
     texts

@@ -35,7 +35,7 @@ pub(crate) fn hiding_records(state: &ClusterState, name: &HostName) -> Option<(S
     let found = foreign_records(state, name, ALIASES_MAX);
     let texts = found.iter().map(|(owner, data)| {
         let kind = data.kind();
-        let word = if owner.is_wildcard() { format!("'{owner}'") } else { owner.to_string() };
+        let word = crate::values::shell_word(owner);
         (format!("{owner} {kind} {data}"), format!("pangolinctl dns record remove {word} {kind}"))
     });
     let (records, commands): (Vec<_>, Vec<_>) = texts.unzip();

@@ -121,7 +121,7 @@ pub struct RefreshToken {
     pub checked: Timestamp,
 }
 
-/// A secret that gives access, and that a person or an API key can create. API keys name their owner in their settings.
+/// A secret that gives access, and that a person or an API key can create. Variants are only appended.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Grant {
     /// A one-time link for an account.
@@ -136,6 +136,14 @@ pub enum Grant {
     PersonalToken(String),
     /// The invitation with this secret for the connector of a site.
     Invitation(SiteId, Digest),
+    /// An API key that another key has created. This variant and the following ones need feature level 6.
+    ApiKey(String),
+    /// This secret of a connector. One from an invitation or a provisioning key has their creator.
+    Connector(SiteId, Digest),
+    /// The certificate of a device of another user, by its key.
+    Device(Digest),
+    /// A VPN profile for another user.
+    VpnProfile(String),
 }
 
 /// The creator of a grant.
@@ -143,7 +151,7 @@ pub enum Grant {
 pub struct Origin {
     /// The user, or the owner of the API key. The grant ends when this user is suspended or deleted.
     pub user: Option<UserId>,
-    /// The API key. Only one-time links end with it, because programs replace their keys.
+    /// The API key. Below feature level 6, it is only recorded for one-time links.
     pub api_key: Option<String>,
 }
 

@@ -41,7 +41,8 @@ pub struct Declaration {
     pub public: bool,
     /// The site's methods and people.
     pub grants: Grants,
-    /// Whether the site has named users or roles, even if they were deleted since.
+    /// Whether the site has named users or roles, even if they were deleted since. If an operator has admitted all members, this
+    /// also stays after the site has removed the last one.
     pub names_people: bool,
     /// The site's earlier methods that stay in service, because the limits refuse their successors.
     pub fallback: Grants,

@@ -11,7 +11,9 @@ use super::{
 };
 use crate::{
     model::record::Digest,
-    values::{RoleId, Slug, UserId, check_title, feature, is_layout_control, typed::mail_address},
+    values::{
+        RoleId, Slug, UserId, check_title, feature, is_layout_control, shell_word, typed::mail_address,
+    },
 };
 
 /// A person.
@@ -78,8 +80,10 @@ impl UserSpec {
         }
         let email = &self.email;
         let reason = format!(
-            "the address {email} is not confirmed, so its account counts only in the organisation that has invited it. If the right \
-             person uses it, an administrator of the cluster can run `pangolinctl user update {email} --only-org ''`"
+            "the address {email} is not confirmed, so its account counts only in the organisation that has invited it. An \
+             administrator of the cluster can confirm it with `pangolinctl user update {} --only-org ''`, and then send its owner \
+             a new link",
+            shell_word(email)
         );
         Err(InvalidSetting::new("onlyOrg", reason))
     }

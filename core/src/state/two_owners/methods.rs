@@ -86,6 +86,10 @@ impl RestrictionSpec {
 
     pub(super) fn record_methods(&mut self, members: Members<'_>, old: &AccessSpec, new: &AccessSpec) {
         let (was, wanted) = (old.grants(), new.grants());
+        if wanted.contains_key(&Grant::Members) && !was.contains_key(&Grant::Members) {
+            // People whom the site has named earlier don't count against a new decision.
+            self.declared.names_people &= self.declared.grants.keys().any(|grant| grant.key().is_some());
+        }
         if new.public {
             self.added.grants.clear();
             (self.added.public, self.limits.grants) = (!self.declared.public, None);

@@ -9,7 +9,7 @@ mod rules;
 
 use crate::{
     model::{
-        AccessSpec, Declaration, InvalidSetting, MaintenanceSpec, PortName, PortSpec, ResourceSpec,
+        AccessSpec, Declaration, Grant, InvalidSetting, MaintenanceSpec, PortName, PortSpec, ResourceSpec,
         RestrictionSpec, Settings as _, access::VpnAccess, rules::ListedRule, traffic::PortKind,
         without_numbers,
     },
@@ -116,8 +116,8 @@ impl RestrictionSpec {
         served.prepare(&base.restriction_key(), Some(base)).map(|()| served)
     }
 
-    /// Replaces the site's declaration.
-    pub(crate) fn declare(&mut self, state: &ClusterState, spec: &ResourceSpec) {
+    /// Replaces the site's declaration. `names_unknown`: it has named users or roles that were skipped.
+    pub(crate) fn declare(&mut self, state: &ClusterState, spec: &ResourceSpec, names_unknown: bool) {
         let members = Members(state, &spec.org_id);
         let (mut working, mut new) = (self.working_grants_of_site(members), Declaration::of(spec));
         // Within a method that the site still declares, the missing people are withdrawn.
@@ -127,6 +127,9 @@ impl RestrictionSpec {
         if new.public || !new.grants.is_empty() {
             new.fallback = working;
         }
+        // Otherwise the removal of the last person would admit all members.
+        let hides_members = self.declared.names_people && self.added.grants.contains_key(&Grant::Members);
+        new.names_people |= names_unknown || (hides_members && !new.public);
         self.added.public &= new.grants == self.declared.grants && !self.declared.provisional;
         self.declared = new;
         self.declared.fallback = self.needed_fallback(members);
@@ -253,6 +256,11 @@ impl RestrictionSpec {
         self.limits.vpn == VpnAccess::Only
             || !self.added.private_ports.is_empty()
             || self.limits.ports.values().any(|port| port.admit_seconds.is_some())
+    }
+
+    /// Returns whether a port is only for some networks.
+    pub(crate) fn limits_networks(&self) -> bool {
+        self.limits.ports.values().any(|port| !port.allow.is_empty() || !port.deny.is_empty())
     }
 
     /// Returns whether it closes or limits a port.

@@ -100,7 +100,7 @@ async fn show(ctx: PageContext) -> Shown {
         (crumbs(&[("People", "/people")]))
         (title(&user.email, summary, buttons))
         @if let Some(org) = serde_json::json!(user.settings)["onlyOrg"].as_str() {
-            p.note.warn { "The address is not confirmed, so this account counts only in " (org) ". To confirm it, edit the person." }
+            p.note.warn { "The address is not confirmed, so this account counts only in " (org) ". To confirm it, edit the person. That ends all credentials, so they need a new link." }
         }
         .two {
             div {

@@ -1,13 +1,13 @@
 //! The commands that start a connector.
 
 use maud::{Markup, html};
+use pangolin_core::values::shell_word;
 use pangolin_wire::{CreatedInvitation, CreatedProvisioningKey, CreatedSite, endpoints::GetInternalIssuer};
 
 use crate::{
     components::{copy, with_code},
     content::{PageError, Shown},
     context::PageContext,
-    form::quote,
     routes::Routes,
     text,
 };
@@ -48,7 +48,7 @@ pub(super) fn with_invitation(
     CreatedInvitation { invitation, install_command, expires_at }: &CreatedInvitation,
 ) -> Markup {
     let expiry = html! { p.soft { "The invitation works once, and expires in " (text::duration(expires_at.0.since(pangolin_host::clock::now()))) "." } };
-    let invitation = quote(invitation);
+    let invitation = shell_word(invitation);
     let without_root = choice(
         "Linux without root",
         false,
@@ -89,7 +89,8 @@ pub(super) fn with_invitation(
 /// Returns nothing for a repeated request, whose response has no secret.
 pub(super) fn with_secret(created: &CreatedSite, is_open: bool) -> Markup {
     let Some(secret) = &created.secret else { return html! {} };
-    let (id, secret, endpoint) = (quote(&created.site.newt_id), quote(secret), quote(&created.endpoint));
+    let (id, secret, endpoint) =
+        (shell_word(&created.site.newt_id), shell_word(secret), shell_word(&created.endpoint));
     let (newt_trust, option, note) = trust(created.internal_certificate);
     let file = format!("{}.secret", created.site.nice_id);
     html! {
@@ -114,7 +115,7 @@ pub(super) fn with_secret(created: &CreatedSite, is_open: bool) -> Markup {
 }
 
 pub(super) fn with_provisioning_key(created: &CreatedProvisioningKey, key: &str) -> Markup {
-    let (key, endpoint) = (quote(key), quote(&created.endpoint));
+    let (key, endpoint) = (shell_word(key), shell_word(&created.endpoint));
     let (newt_trust, option, note) = trust(created.internal_certificate);
     html! {
         (choice(

@@ -3,6 +3,7 @@
 mod what_if;
 
 use maud::{Markup, html};
+use pangolin_core::values::shell_word;
 use pangolin_core::{explain::why::EARLIER, values::typed::visited_host};
 use pangolin_wire::{
     Code, Explanation, Failure, Step,
@@ -17,7 +18,6 @@ use crate::{
     components::{copy, section, time, title, with_code},
     content::{Content, Shown},
     context::PageContext,
-    form::quote,
     routes::Routes,
     text,
 };
@@ -61,7 +61,7 @@ async fn show(ctx: PageContext) -> Shown {
         }
         None => text::sentence(&format!("{about} {state}")).trim_end_matches('.').to_owned(),
     };
-    let kind = query.kind.map(|kind| format!("{} ", quote(&kind))).unwrap_or_default();
+    let kind = query.kind.map(|kind| format!("{} ", shell_word(kind))).unwrap_or_default();
     let (earlier, facts): (Vec<_>, Vec<_>) = facts.iter().partition(|fact| fact.text == EARLIER);
     let route = html! {
         ol.route.plain-route[state != "works"] { @for fact in facts {
@@ -82,7 +82,7 @@ async fn show(ctx: PageContext) -> Shown {
             (section("Facts and their causes", "", route))
             div {
                 @for fact in earlier { (section("Earlier changes", "newest first", steps(&fact.steps))) }
-                (section("In a terminal", "", copy(&format!("pangolinctl why {kind}{}", quote(&query.name)))))
+                (section("In a terminal", "", copy(&format!("pangolinctl why {kind}{}", shell_word(&query.name)))))
             }
         }
     };

@@ -1,0 +1,131 @@
+//! Says what becomes of the credentials that a person or an API key has created, when a change removes their rights.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    model::{
+        Key,
+        access::{CredentialId, Grant, Origin, device_id},
+    },
+    state::{ClusterState, creators::Fate},
+    values::{Timestamp, feature, listed, shell_word, shortened},
+};
+
+/// A credential that still works.
+struct Remaining {
+    description: String,
+    /// The arguments of `pangolinctl` that end it.
+    command: String,
+}
+
+/// Returns the warnings about a change: first what has ended, then each credential that still works.
+#[must_use]
+pub fn credential_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
+    let changes = before.spec_changes(after).filter(|change| change.before.is_some());
+    let creators: BTreeSet<&Key> =
+        changes.map(|change| change.key).filter(|key| matches!(key, Key::User(_) | Key::ApiKey(_))).collect();
+    if creators.is_empty() || after.feature_level() < feature::SIXTH {
+        return Vec::new();
+    }
+    let has_changed = |origin: &Origin| {
+        origin.user.is_some_and(|user| creators.contains(&Key::User(user)))
+            || origin.api_key.clone().is_some_and(|id| creators.contains(&Key::ApiKey(id)))
+    };
+    let mut ended: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut remaining = BTreeSet::new();
+    for (grant, origin) in before.people().origins.iter().filter(|(_, origin)| has_changed(origin)) {
+        let org = before.org_of_grant(grant);
+        let has_lost_right = before.has_right(origin, org) && !after.has_right(origin, org);
+        if !has_lost_right || org.is_some_and(|org| !after.orgs().contains_key(org)) {
+            continue;
+        }
+        let creator = name_of(before, origin);
+        match grant.fate() {
+            Fate::Ends => ended.entry(creator).or_default().extend(describe_unused(before, grant)),
+            Fate::Stays => remaining.extend(find_remaining(after, grant).map(|found| {
+                let Remaining { description, command } = found;
+                format!("{description}, which {creator} has set up, still works. To end it, run `pangolinctl {command}`")
+            })),
+        }
+    }
+    let ended = ended.into_iter().filter_map(|(creator, all)| {
+        Some(format!("these have ended, because {creator} has created them: {}", listed(all)?))
+    });
+    shortened(ended.chain(remaining).collect())
+}
+
+fn name_of(state: &ClusterState, origin: &Origin) -> String {
+    let user = origin.user.and_then(|id| state.users().get(&id));
+    let key = origin.api_key.as_ref().and_then(|id| state.api_keys().get(id));
+    match (user, key) {
+        (Some(user), _) => user.email.clone(),
+        (None, Some(key)) => format!("the API key {:?}", key.name),
+        (None, None) => "a deleted API key".to_owned(),
+    }
+}
+
+/// Describes a grant that ends with its creator's right, if it can still be used.
+fn describe_unused(state: &ClusterState, grant: &Grant) -> Option<String> {
+    match grant {
+        Grant::AccountLink(id) => {
+            let link = state.accounts().links.get(id).filter(|link| link.until > state.time())?;
+            let user = link.user.and_then(|id| state.users().get(&id));
+            Some(format!("a link for {}", user.map_or("a new administrator", |user| &user.email)))
+        }
+        Grant::Invitation(site, secret) => {
+            let invitation = state.invitations().get(site)?.iter().find(|known| known.secret == *secret)?;
+            let is_open = !invitation.used && invitation.expires_at > state.time();
+            let site = state.sites().get(site).filter(|_| is_open)?;
+            Some(format!("an invitation for the site {}", site.nice_id))
+        }
+        Grant::JoinToken(id) => Some(format!("the join token {id}")),
+        Grant::ProvisioningKey(id) => {
+            Some(format!("the provisioning key {:?}", state.tunnels().provisioning_keys.get(id)?.name))
+        }
+        _ => None,
+    }
+}
+
+/// Describes a grant that stays, if it exists and has not expired.
+fn find_remaining(state: &ClusterState, grant: &Grant) -> Option<Remaining> {
+    let is_valid = |until: Option<Timestamp>| until.is_none_or(|until| until > state.time());
+    let email = |user| Some(&state.users().get(user)?.email);
+    let (description, command) = match grant {
+        Grant::AccessKey(id) => {
+            let key = state.accesses().keys.get(id).filter(|key| is_valid(key.until))?;
+            let host = &state.resources().get(&key.resource)?.host;
+            (format!("the link or token {id} for {host}"), format!("access key delete {id}"))
+        }
+        Grant::ApiKey(id) => {
+            (format!("the API key {:?}", state.api_keys().get(id)?.name), format!("key delete {id}"))
+        }
+        Grant::Connector(id, _) => {
+            let has_secret = state.site_spec(*id)?.connector_secret.is_some();
+            let site =
+                state.sites().get(id).filter(|_| has_secret && state.people().origins.contains_key(grant))?;
+            let name = format!("{}/{}", site.org, site.nice_id);
+            (format!("the secret of a connector of the site {name}"), format!("site secret {name}"))
+        }
+        Grant::Device(key) => {
+            let device = state.devices().issued.get(key).filter(|device| is_valid(Some(device.until)))?;
+            let description = format!("the device {:?} of {}", device.name, email(&device.user)?);
+            (description, format!("device revoke {}", device_id(key)))
+        }
+        Grant::PersonalToken(id) => {
+            let token = state.people().tokens.get(id).filter(|token| is_valid(token.until))?;
+            let email = email(&token.user)?;
+            let credential = CredentialId::Token(id.clone());
+            let command = format!("user credential remove {} {credential}", shell_word(email));
+            (format!("the personal token {:?} of {email}", token.name), command)
+        }
+        Grant::VpnProfile(id) => {
+            let profile = state.vpn().profiles.get(id).filter(|profile| is_valid(Some(profile.until)))?;
+            let description = format!("the VPN profile {:?} of {}", profile.name, email(&profile.user)?);
+            (description, format!("vpn remove {id}"))
+        }
+        Grant::AccountLink(_) | Grant::Invitation(..) | Grant::JoinToken(_) | Grant::ProvisioningKey(_) => {
+            return None;
+        }
+    };
+    Some(Remaining { description, command })
+}
