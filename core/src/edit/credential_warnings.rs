@@ -8,8 +8,11 @@ use crate::{
         access::{CredentialId, Grant, Origin, device_id},
     },
     state::{ClusterState, creators::Fate},
-    values::{Timestamp, feature, listed, shell_word, shortened},
+    values::{Timestamp, UserId, feature, listed, shell_word},
 };
+
+/// Most working credentials that one response lists. It can't be shown again, so this is more than in other lists.
+const REMAINING_MAX: usize = 1000;
 
 /// A credential that still works.
 struct Remaining {
@@ -21,12 +24,41 @@ struct Remaining {
 /// Returns the warnings about a change: first what has ended, then each credential that still works.
 #[must_use]
 pub fn credential_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
+    if after.feature_level() < feature::SIXTH {
+        return Vec::new();
+    }
+    let mut warnings = about_grants(before, after);
+    warnings.extend(about_accounts_of_deleted_orgs(before, after));
+    warnings
+}
+
+/// Returns whether a change has ended all credentials of an unconfirmed account.
+fn was_reset(before: &ClusterState, after: &ClusterState, user: UserId) -> bool {
+    before.user_spec(user).is_some_and(|spec| spec.only_org.is_some())
+        && after.user_spec(user).is_some()
+        && !before.is_unused(user)
+        && after.is_unused(user)
+}
+
+fn about_accounts_of_deleted_orgs(before: &ClusterState, after: &ClusterState) -> Option<String> {
+    before.spec_changes(after).find(|change| matches!(change.key, Key::Org(_)) && change.after.is_none())?;
+    let emails = listed(
+        after.users().values().filter(|user| was_reset(before, after, user.id)).map(|user| &user.email),
+    )?;
+    Some(format!(
+        "all credentials of these accounts have ended, because their addresses are not confirmed: {emails}"
+    ))
+}
+
+fn about_grants(before: &ClusterState, after: &ClusterState) -> Vec<String> {
     let changes = before.spec_changes(after).filter(|change| change.before.is_some());
     let creators: BTreeSet<&Key> =
         changes.map(|change| change.key).filter(|key| matches!(key, Key::User(_) | Key::ApiKey(_))).collect();
-    if creators.is_empty() || after.feature_level() < feature::SIXTH {
+    if creators.is_empty() {
         return Vec::new();
     }
+    let is_reset = |key: &&&Key| matches!(key, Key::User(user) if was_reset(before, after, *user));
+    let reset: BTreeSet<u64> = creators.iter().filter(is_reset).filter_map(|key| key.id()).collect();
     let has_changed = |origin: &Origin| {
         origin.user.is_some_and(|user| creators.contains(&Key::User(user)))
             || origin.api_key.clone().is_some_and(|id| creators.contains(&Key::ApiKey(id)))
@@ -35,33 +67,38 @@ pub fn credential_warnings(before: &ClusterState, after: &ClusterState) -> Vec<S
     let mut remaining = BTreeSet::new();
     for (grant, origin) in before.people().origins.iter().filter(|(_, origin)| has_changed(origin)) {
         let org = before.org_of_grant(grant);
-        let has_lost_right = before.has_right(origin, org) && !after.has_right(origin, org);
-        if !has_lost_right || org.is_some_and(|org| !after.orgs().contains_key(org)) {
+        // The person counts also after the key was deleted.
+        let person = Origin { user: origin.user, api_key: None };
+        let has_lost_right = |creator| before.has_right(creator, org) && !after.has_right(creator, org);
+        let creator = if has_lost_right(&person) || origin.user.is_some_and(|user| reset.contains(&user.0)) {
+            origin.user.and_then(|user| Some(before.users().get(&user)?.email.clone()))
+        } else {
+            let key = origin.api_key.as_ref().filter(|id| !after.api_keys().contains_key(*id));
+            key.and_then(|id| Some(format!("the API key {:?}", before.api_keys().get(id)?.name)))
+        };
+        let Some(creator) = creator.filter(|_| org.is_none_or(|org| after.orgs().contains_key(org))) else {
             continue;
-        }
-        let creator = name_of(before, origin);
+        };
+        // These give the most access, so the limit must not hide them.
+        let is_minor = !matches!(grant, Grant::Connector(..) | Grant::ApiKey(_));
         match grant.fate() {
             Fate::Ends => ended.entry(creator).or_default().extend(describe_unused(before, grant)),
+            // They end when their creator is suspended or deleted.
+            Fate::Stays if matches!(grant, Grant::AccessKey(id) if !after.accesses().keys.contains_key(id)) => {
+                ended.entry(creator).or_default().extend(find_remaining(before, grant).map(|key| key.description));
+            }
             Fate::Stays => remaining.extend(find_remaining(after, grant).map(|found| {
                 let Remaining { description, command } = found;
-                format!("{description}, which {creator} has set up, still works. To end it, run `pangolinctl {command}`")
+                (is_minor, format!("{description}, which {creator} has set up, still works. To end it, run `pangolinctl {command}`"))
             })),
         }
     }
     let ended = ended.into_iter().filter_map(|(creator, all)| {
         Some(format!("these have ended, because {creator} has created them: {}", listed(all)?))
     });
-    shortened(ended.chain(remaining).collect())
-}
-
-fn name_of(state: &ClusterState, origin: &Origin) -> String {
-    let user = origin.user.and_then(|id| state.users().get(&id));
-    let key = origin.api_key.as_ref().and_then(|id| state.api_keys().get(id));
-    match (user, key) {
-        (Some(user), _) => user.email.clone(),
-        (None, Some(key)) => format!("the API key {:?}", key.name),
-        (None, None) => "a deleted API key".to_owned(),
-    }
+    let more = remaining.len().checked_sub(REMAINING_MAX).filter(|more| *more > 0);
+    let remaining = remaining.into_iter().take(REMAINING_MAX).map(|(_, text)| text);
+    ended.chain(remaining).chain(more.map(|more| format!("{more} more still work"))).collect()
 }
 
 /// Describes a grant that ends with its creator's right, if it can still be used.
@@ -99,10 +136,10 @@ fn find_remaining(state: &ClusterState, grant: &Grant) -> Option<Remaining> {
         Grant::ApiKey(id) => {
             (format!("the API key {:?}", state.api_keys().get(id)?.name), format!("key delete {id}"))
         }
-        Grant::Connector(id, _) => {
-            let has_secret = state.site_spec(*id)?.connector_secret.is_some();
-            let site =
-                state.sites().get(id).filter(|_| has_secret && state.people().origins.contains_key(grant))?;
+        Grant::Connector(id, secret) => {
+            let own = state.site_spec(*id)?.connector_secret.as_ref();
+            let works = own.is_some_and(|own| own.0 == *secret) || state.is_spare_secret(*id, *secret);
+            let site = state.sites().get(id).filter(|_| works)?;
             let name = format!("{}/{}", site.org, site.nice_id);
             (format!("the secret of a connector of the site {name}"), format!("site secret {name}"))
         }

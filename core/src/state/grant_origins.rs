@@ -54,7 +54,14 @@ fn changed_secrets<K: Ord + Copy, V: PartialEq>(
 impl ClusterState {
     /// Completes a command that has changed the state `before`.
     pub(super) fn record_origins(&mut self, before: &Self, command: &Command) {
-        for GrantChange { grant, is_added } in self.changed_grants(before) {
+        let mut changes = self.changed_grants(before);
+        // The secret of a spare can become that of its site.
+        changes.sort_by_key(|change| change.is_added);
+        if matches!(&command.body, Body::Batch(batch) if batch.restores.is_some()) {
+            // A site that one restore removes can return with the next, with its connector.
+            changes.retain(|change| !matches!(change.grant, Grant::Connector(..)));
+        }
+        for GrantChange { grant, is_added } in changes {
             match is_added.then(|| self.origin_of_new(before, command, &grant)).flatten() {
                 Some(origin) => drop(self.people.origins.insert(grant, origin)),
                 None => drop(self.people.origins.remove(&grant)),

@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ClusterState, SpecChange, retain,
+    ClusterState, SpecChange,
+    creators::Fate,
+    retain,
     rights::{Right, Rights},
 };
 use crate::{
@@ -135,14 +137,18 @@ impl ClusterState {
         }
     }
 
-    /// Makes accounts unused again, and ends the grants that their users have created.
+    /// Makes accounts unused again, and ends the invitations, links and provisioning keys that their users have created.
     fn end_all_credentials(&mut self, users: &BTreeSet<UserId>, applied: &Self) {
         for (key, _) in applied.identity.subjects.iter().filter(|(_, subject)| users.contains(&subject.user))
         {
             self.unlink(key);
         }
         self.end_access_of(users, applied);
-        self.end_grants(users, &BTreeSet::new());
+        for (grant, origin) in &applied.people.origins {
+            if grant.fate() == Fate::Ends && origin.user.is_some_and(|user| users.contains(&user)) {
+                self.end_grant(grant);
+            }
+        }
         retain(&mut self.accounts.credentials, |user, _| !users.contains(user));
         retain(&mut self.accounts.links, |_, link| link.user.is_none_or(|user| !users.contains(&user)));
         retain(&mut self.identity.passkeys, |_, passkey| !users.contains(&passkey.user));

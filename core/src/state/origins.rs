@@ -146,7 +146,7 @@ impl ClusterState {
 
     /// Ends the grants of users who are `gone`, and the one-time links of deleted API keys. Former administrators lose the
     /// grants that only administrators can create.
-    pub(super) fn end_grants(&mut self, gone: &BTreeSet<UserId>, demoted: &BTreeSet<UserId>) {
+    fn end_grants(&mut self, gone: &BTreeSet<UserId>, demoted: &BTreeSet<UserId>) {
         for (grant, origin) in self.people.origins.clone() {
             let is_in = |users: &BTreeSet<UserId>| origin.user.is_some_and(|user| users.contains(&user));
             let has_lost_key = origin.api_key.as_ref().is_some_and(|key| !self.api_keys.contains_key(key));

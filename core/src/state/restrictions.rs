@@ -143,7 +143,9 @@ impl ClusterState {
         let mut new = if self.orgs.contains_key(org) { old.clone() } else { RestrictionSpec::default() };
         new.retain_people(|key| self.spec(key).is_some());
         if self.site_resource(org, host).is_none() {
+            let hides_members = self.feature_level >= feature::SIXTH && new.hides_members();
             new.end_declaration();
+            new.declared.names_people = hides_members;
         }
         (new != *old).then_some((key, new))
     }

@@ -231,6 +231,7 @@ fn a_person_or_secret_ends_when_its_author_withdraws_it() {
         "hand-over ann bob; = ann bob; site ann cy; = ann; set ann cy; site bob; = bob cy",
         "site public; set members; site ann; = ann; site sso; =; site sso 111111; site sso; =; set members; = members",
         "site public; set members; backup; site ann; site sso; restore; =",
+        "site public; set members; site ann; delete; site sso; =; site public; = members",
         "site ann bob 111111; delete-user bob; site bob 222222; = 222222; problem has no user",
         "site public; set members; delete-user bob; site bob; =; problem has no user",
     ] {

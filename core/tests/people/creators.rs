@@ -74,7 +74,7 @@ impl Lab {
     fn assert_ended_since(&self, before: &Self) {
         assert!(before.can_use_invitation());
         let warnings = credential_warnings(&before.state, &self.state);
-        let [ended, token, spare] = &warnings[..] else { panic!("{warnings:?}") };
+        let [ended, spare, token] = &warnings[..] else { panic!("{warnings:?}") };
         assert!(ended.contains("the provisioning key \"branches\", an invitation for the site"), "{ended}");
         assert!(token.contains("`pangolinctl access key delete 0"), "{token}");
         assert!(spare.contains("`pangolinctl site secret acme/"), "{spare}");
@@ -181,6 +181,7 @@ fn a_strangers_credentials_end_before_the_account_counts_elsewhere() {
             batch.delete(&lab.state, Key::Role(beta));
             batch.delete(&lab.state, Key::Org(slug("beta")));
             commit(&mut lab.state, batch).expect("deleted");
+            assert!(credential_warnings(&used.state, &lab.state).concat().contains("cfo@next.test"));
         } else {
             lab.set(&Key::User(EVE), json!({ "onlyOrg": null }));
         }
@@ -191,4 +192,46 @@ fn a_strangers_credentials_end_before_the_account_counts_elsewhere() {
             lab.restore(&used);
         }
     }
+}
+
+#[test]
+fn a_connector_is_listed_first_also_if_its_secret_was_that_of_a_spare() {
+    let mut lab = Lab::with_eve();
+    lab.create_grants(&Actor::User(EVE));
+    let used =
+        TunnelsChange::InvitationUsed { site: SITE, secret: INVITATION, connector_secret: Digest([4; 32]) };
+    lab.apply(tunnels(used)).expect("the main connector");
+    let before = lab.clone();
+    lab.set(&Key::User(EVE), json!({ "memberships": { "acme": null } }));
+    let warnings = credential_warnings(&before.state, &lab.state);
+    assert!(warnings[1].contains("`pangolinctl site secret acme/"), "{warnings:?}");
+}
+
+#[test]
+fn confirming_an_administrator_lists_what_the_account_has_created() {
+    let mut lab = Lab::with_eve();
+    lab.set(&Key::User(EVE), json!({ "onlyOrg": "acme" }));
+    lab.set_password(EVE, HASH).expect("a password");
+    lab.create_grants(&Actor::User(EVE));
+    let before = lab.clone();
+    lab.set(&Key::User(EVE), json!({ "onlyOrg": null }));
+    lab.assert_ended_since(&before);
+}
+
+#[test]
+fn a_person_answers_for_what_her_deleted_key_has_created() {
+    let mut lab = Lab::with_eve();
+    let actor = lab.add_key(Some(EVE)).expect("a key");
+    lab.create_grants(&actor);
+    let Actor::ApiKey(id) = actor else { unreachable!() };
+    let mut warnings_of = |key: Key, change: Value| {
+        let before = lab.state.clone();
+        lab.set(&key, change);
+        credential_warnings(&before, &lab.state).concat()
+    };
+    let deleted_key = warnings_of(Key::ApiKey(id), Value::Null);
+    assert!(deleted_key.contains("because the API key \"key\" has created them"), "{deleted_key}");
+    let deleted_user = warnings_of(Key::User(EVE), Value::Null);
+    assert!(deleted_user.contains("eve@corp.test has created them: the link or token"), "{deleted_user}");
+    assert!(deleted_user.contains("`pangolinctl site secret acme/"), "{deleted_user}");
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use pangolin_core::{
     Cause, ClusterState, Revision,
     edit::{
+        credential_warnings::credential_warnings,
         openings::{Opening, OpeningKind, judge},
         restriction::site_warnings,
     },
@@ -174,7 +175,8 @@ fn warnings([before, after]: [&ClusterState; 2], openings: Vec<Opening>) -> Vec<
         paused.filter(|zone| before.dns_provider(zone).is_none_or(|one| !one.is_paused())).map(|zone| {
             format!("failover of {zone} is paused until you run `pangolinctl dns provider resume {zone}`")
         });
-    [opened, shortened(site_warnings(before, after)), paused.collect()].concat()
+    [opened, credential_warnings(before, after), shortened(site_warnings(before, after)), paused.collect()]
+        .concat()
 }
 
 async fn new_key(call: CallTo<PostRecoveryKey>) -> Reply<PostRecoveryKey> {

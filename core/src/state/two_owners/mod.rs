@@ -116,6 +116,11 @@ impl RestrictionSpec {
         served.prepare(&base.restriction_key(), Some(base)).map(|()| served)
     }
 
+    /// Returns whether an operator has admitted all members, and the people of the site have replaced that.
+    pub(crate) fn hides_members(&self) -> bool {
+        self.declared.names_people && self.added.grants.contains_key(&Grant::Members)
+    }
+
     /// Replaces the site's declaration. `names_unknown`: it has named users or roles that were skipped.
     pub(crate) fn declare(&mut self, state: &ClusterState, spec: &ResourceSpec, names_unknown: bool) {
         let members = Members(state, &spec.org_id);
@@ -128,8 +133,7 @@ impl RestrictionSpec {
             new.fallback = working;
         }
         // Otherwise the removal of the last person would admit all members.
-        let hides_members = self.declared.names_people && self.added.grants.contains_key(&Grant::Members);
-        new.names_people |= names_unknown || (hides_members && !new.public);
+        new.names_people |= names_unknown || (self.hides_members() && !new.public);
         self.added.public &= new.grants == self.declared.grants && !self.declared.provisional;
         self.declared = new;
         self.declared.fallback = self.needed_fallback(members);
