@@ -16,7 +16,7 @@ use pangolin_wire::{
     User,
     endpoints::{
         Endpoint, GetAccessKey, GetCertificates, GetDomains, GetNodes, GetOrgs, GetProvisioningKeys,
-        GetResource, GetResources, GetRoles, GetSite, GetSites, GetTarget, GetUsers,
+        GetResource, GetResourceByName, GetResources, GetRoles, GetSite, GetSites, GetTarget, GetUsers,
     },
 };
 use serde::de::DeserializeOwned;
@@ -160,6 +160,9 @@ pub(crate) async fn domain(session: &Session, text: &str) -> Result<DomainId, Fa
 
 /// Id of the resource with this id, host, short name, ORG/SHORT-NAME or first label of its host.
 pub(crate) async fn resource(session: &Session, text: &str) -> Result<ResourceId, Failure> {
+    if let Some(id) = resource_without_list(session, text.trim()).await? {
+        return Ok(id);
+    }
     let candidate = |resource: Resource| {
         let host = resource.full_domain.as_str();
         let first = host.split('.').next().unwrap_or_default();
@@ -167,6 +170,35 @@ pub(crate) async fn resource(session: &Session, text: &str) -> Result<ResourceId
         Candidate::new(resource.resource_id.0, host.to_owned(), &names, &[first, &resource.name])
     };
     within_orgs(session, "resource", GetResources, text, candidate).await.map(ResourceId)
+}
+
+/// Finds a resource by its exact short name or host, if that needs no list. With 20,000 resources, the list takes a second.
+async fn resource_without_list(session: &Session, text: &str) -> Result<Option<ResourceId>, Failure> {
+    if text.parse::<u64>().is_ok() {
+        return Ok(None);
+    }
+    let (orgs, name) = scope(session, text).await?;
+    let [org] = &orgs[..] else { return Ok(None) };
+    for short_name in likely_short_names(name) {
+        let found: Resource = match session.call(GetResourceByName(org.clone(), short_name)).await {
+            Ok(response) => session.parse(&response)?,
+            Err(failure) if failure.is_unreachable() || failure.is_temporary() => return Err(failure),
+            Err(_) => continue,
+        };
+        if [found.nice_id.as_str(), found.full_domain.as_str()].contains(&name) {
+            return Ok(Some(found.resource_id));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the short names that the resource with this short name or host usually has.
+fn likely_short_names(name: &str) -> Vec<Slug> {
+    let first_label = name.split('.').next().and_then(|label| label.parse().ok());
+    let mut names: Vec<Slug> = Slug::from_title(name).into_iter().chain(first_label).collect();
+    names.dedup();
+    names.retain(|name| name.as_str().parse::<u64>().is_err());
+    names
 }
 
 /// Id of the role with this id or name.
@@ -309,6 +341,20 @@ pub(crate) async fn certificate(session: &Session, text: &str) -> Result<Certifi
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_short_name_of_a_host_is_usually_its_first_label_or_all_of_them() {
+        for (name, expected) in [
+            ("wiki", "wiki"),
+            ("wiki.a.test", "wiki-a-test wiki"),
+            ("7.a.test", "7-a-test"),
+            ("7", ""),
+            ("", ""),
+        ] {
+            let names: Vec<String> = likely_short_names(name).iter().map(ToString::to_string).collect();
+            assert_eq!(names.join(" "), expected, "{name}");
+        }
+    }
 
     #[test]
     fn objects_are_found_by_name_unless_it_is_ambiguous() {
