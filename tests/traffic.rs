@@ -138,22 +138,18 @@ async fn request_echo(at: SocketAddr) -> Option<String> {
     timeout(TIMEOUT, exchange).await.ok().flatten()
 }
 
-async fn request_udp_echo(at: SocketAddr) -> Option<()> {
-    let socket = UdpSocket::bind("127.0.0.1:0").await.ok()?;
-    socket.send_to(b"hello", at).await.ok()?;
-    let mut buffer = [0; 100];
-    let (length, from) = timeout(TIMEOUT, socket.recv_from(&mut buffer)).await.ok()?.ok()?;
-    (&buffer[..length] == b"hello" && from == at).then_some(())
-}
-
-/// Returns the PROXY header that comes back with a datagram, if there is one.
-async fn request_udp_header(at: SocketAddr) -> Option<Vec<u8>> {
-    let socket = UdpSocket::bind("127.0.0.1:0").await.ok()?;
-    socket.send_to(b"hello", at).await.ok()?;
-    let mut buffer = [0; 100];
-    let (length, _) = timeout(TIMEOUT, socket.recv_from(&mut buffer)).await.ok()?.ok()?;
-    let header = buffer[..length].strip_suffix(b"hello")?;
-    (header.len() == 28).then(|| header.to_vec())
+/// Returns the first response to a datagram. Like any client, this repeats a datagram that was lost.
+async fn request_udp(at: SocketAddr) -> Vec<u8> {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+    wait_for("a datagram comes back", || async {
+        socket.send_to(b"hello", at).await.expect("sent");
+        let mut buffer = [0; 100];
+        let (length, from) =
+            timeout(Duration::from_secs(2), socket.recv_from(&mut buffer)).await.ok()?.ok()?;
+        assert_eq!(from, at);
+        Some(buffer[..length].to_vec())
+    })
+    .await
 }
 
 /// Returns the shared cluster, a client of its first node, and a site with tunnels to `tunnels` nodes; `None` means all.
@@ -199,7 +195,7 @@ async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     open_port(&client, &game, &format!("{number}/udp"), json!({})).await.expect("opened");
     for node in &cluster.nodes {
         let at = SocketAddr::new(node.address, number);
-        request_udp_echo(at).await.expect("datagrams come back");
+        assert_eq!(request_udp(at).await, b"hello");
     }
     // With the client's address in a PROXY header, which the backend returns, too.
     let options = json!({ "proxyProtocol": "v2" });
@@ -207,7 +203,8 @@ async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     assert_eq!(shown.proxy_protocol, Some(ProxyProtocol::V2));
     for node in &cluster.nodes {
         let at = SocketAddr::new(node.address, number);
-        let header = request_udp_header(at).await.expect("datagrams come back with a header");
+        let header = request_udp(at).await;
+        assert_eq!(header.get(28..), Some(&b"hello"[..]), "{header:?}");
         assert_eq!(header[12..16], [0x21, 0x12, 0, 12], "version 2, of a datagram over IPv4");
         let IpAddr::V4(address) = node.address else { panic!("{} is not IPv4", node.address) };
         assert_eq!(header[20..24], address.octets());
@@ -417,7 +414,7 @@ async fn every_node_serves_a_local_site() {
     for node in &cluster.nodes {
         let at = SocketAddr::new(node.address, number);
         request_echo(at).await.expect("the node reaches the backend, directly or through a relay");
-        request_udp_echo(at).await.expect("datagrams come back");
+        assert_eq!(request_udp(at).await, b"hello");
     }
 }
 

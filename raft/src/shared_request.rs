@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn waiting_callers_share_the_next_request() {
         let shared = SharedRequest::default();
         let started = Arc::new(AtomicU64::new(0));
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(result().await, 3);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_dropped_caller_does_not_affect_the_others() {
         let shared = SharedRequest::default();
         let slow = || async {

@@ -1,6 +1,6 @@
 //! `publish` with TCP and UDP services, and with HTTPS applications whose certificates are verified.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use pangolin_chaos::cluster::Cluster;
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ async fn expect_tcp(cluster: &Cluster, port: u16, name: &str) {
 async fn udp_position(at: SocketAddr) -> Option<u8> {
     let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").await.ok()?, [0]);
     socket.send_to(b"?", at).await.ok()?;
-    timeout(TIMEOUT, socket.recv_from(&mut answer)).await.ok()?.ok()?;
+    timeout(Duration::from_secs(2), socket.recv_from(&mut answer)).await.ok()?.ok()?;
     Some(answer[0])
 }
 
@@ -106,7 +106,8 @@ async fn tcp_and_udp_services_are_published_replaced_and_unpublished() {
     for (node, position) in cluster.nodes.iter().flat_map(|node| [(node, 0), (node, 1), (node, 1), (node, 0)])
     {
         let at = SocketAddr::new(node.address, range + u16::from(position));
-        assert_eq!(udp_position(at).await, Some(position));
+        // Like any client, this repeats a datagram that was lost.
+        assert_eq!(wait_for("an answer", || udp_position(at)).await, position);
     }
 
     let line = format!("publish {host} --to tcp://{second} --port {port} --public");

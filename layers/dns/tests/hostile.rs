@@ -1,6 +1,6 @@
 //! Malformed and random messages: no panic, no amplification, valid replies.
 
-use std::{cell::RefCell, collections::BTreeMap, net::UdpSocket, time::Instant};
+use std::{cell::RefCell, collections::BTreeMap, net::UdpSocket, time::Duration};
 
 use domain::base::{
     Message, Rtype,
@@ -174,14 +174,21 @@ fn compression_loops_are_cheap() {
         count += 1;
     }
     bomb[10..12].copy_from_slice(&count.to_be_bytes());
-    let begun = Instant::now();
+    let begun = processor_time();
     for _ in 0..100 {
         check(&store, &bomb);
     }
-    assert!(begun.elapsed().as_secs() < 5, "{:?}", begun.elapsed());
+    let used = processor_time() - begun;
+    assert!(used.as_secs() < 5, "{used:?}");
     assert!(
         zone::reply_to(&store, Transport::Udp, &bomb).is_some_and(|r| zone::show(&r).starts_with("NOERROR"))
     );
+}
+
+/// Returns for how long this thread has run. Unlike the time on a clock, this does not grow on a busy host.
+fn processor_time() -> Duration {
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("statistics of the scheduler");
+    Duration::from_nanos(text.split(' ').next().and_then(|time| time.parse().ok()).expect("nanoseconds"))
 }
 
 /// Creates a TSIG record. `key` and `algorithm` are names, which can be compressed.

@@ -4,10 +4,10 @@ use std::{
     pin::Pin,
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     task::{Context, Poll},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 /// How long an exchange can be silent in each phase.
 #[derive(Clone, Copy, Debug)]
@@ -150,7 +150,7 @@ impl SilenceTimer {
             if left.is_zero() {
                 return Poll::Ready(());
             }
-            timer.as_mut().reset(tokio::time::Instant::now() + left);
+            timer.as_mut().reset(Instant::now() + left);
         }
         Poll::Pending
     }
@@ -167,7 +167,7 @@ mod tests {
     const LIMITS: SilenceLimits =
         SilenceLimits { request: Duration::from_millis(60), stream: Duration::from_secs(60) };
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn data_in_either_direction_restarts_the_timer() {
         let progress = Progress::new(LIMITS);
         let moving = async {
@@ -182,7 +182,7 @@ mod tests {
         assert!(start.elapsed() >= Duration::from_millis(240), "{:?}", start.elapsed());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn slow_clients_do_not_use_up_the_response_timeout() {
         let progress = Progress::new(LIMITS);
         progress.needs_request_data();
@@ -212,7 +212,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn responses_have_a_longer_timeout_than_requests() {
         let progress = Progress::new(LIMITS);
         progress.answered();

@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(order, nodes(&[1, 4, 3, 2]));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_next_path_is_tried_if_one_does_not_respond() {
         let (now, never) = (Duration::ZERO, Duration::from_secs(3600));
         /// Response of each path, and the time until then. None: a path appears later.
