@@ -176,7 +176,7 @@ async fn a_removed_administrator_connects_no_host() {
     let provisioning_key = created.key.expect("its secret");
     assert_eq!(exchange(cluster, &invitations[0], &"a".repeat(40)).await, "HTTP/1.1 201");
 
-    let removed = run_ok("user unassign eve@leavers.test --yes");
+    let removed = run_ok("user unassign eve@leavers.test");
     for expected in ["an invitation for the site leavers", "`pangolinctl site secret leavers/leavers`"] {
         assert!(removed.stderr.contains(expected), "{removed:?}");
     }
