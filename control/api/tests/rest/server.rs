@@ -4,6 +4,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
@@ -40,6 +41,9 @@ use crate::{
     backups::RecordedStates, no_dns::NoDns, no_keyring::NoKeyring,
     unchecked_certificates::UncheckedCertificates, unchecked_identity::UncheckedIdentity,
 };
+
+/// All tests share one thread for the hashes of passwords, whose low priority makes it very slow on a busy host.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running API. It stops when this is dropped.
 pub(crate) struct Server {
@@ -118,13 +122,16 @@ impl Server {
 
     /// A client with the rights of an operator.
     pub(crate) fn operator(&self) -> Client {
-        Client::unix(&self.socket)
+        Client::unix(&self.socket).with_attempt_timeout(RESPONSE_TIMEOUT)
     }
 
     /// A client with an API key, over TLS.
     pub(crate) fn client_with_key(&self, key: &str) -> Client {
         let endpoint = format!("https://localhost:{}", self.tls.port());
-        Client::https(&endpoint, key, Some(self.ca.as_bytes())).expect("a client").at(self.tls)
+        Client::https(&endpoint, key, Some(self.ca.as_bytes()))
+            .expect("a client")
+            .at(self.tls)
+            .with_attempt_timeout(RESPONSE_TIMEOUT)
     }
 
     /// Sends a request as an operator, and returns any response.

@@ -162,6 +162,7 @@ pub struct Client {
     authority: String,
     endpoint: String,
     deadline: Duration,
+    attempt_timeout: Duration,
     prefers_latest: bool,
     if_match: Option<String>,
     until_served: Option<Duration>,
@@ -197,6 +198,7 @@ impl Client {
             endpoint: format!("https://{authority}"),
             transport: Transport::Tls { tls, key: bearer, at: None },
             deadline: Duration::ZERO,
+            attempt_timeout: ATTEMPT_TIMEOUT,
             prefers_latest: false,
             if_match: None,
             until_served: None,
@@ -214,6 +216,7 @@ impl Client {
             endpoint: socket.display().to_string(),
             transport: Transport::Unix(socket),
             deadline: Duration::ZERO,
+            attempt_timeout: ATTEMPT_TIMEOUT,
             prefers_latest: false,
             if_match: None,
             until_served: None,
@@ -236,6 +239,13 @@ impl Client {
     #[must_use]
     pub fn with_deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
+        self
+    }
+
+    /// Waits this long for the response to each attempt, instead of 10 seconds.
+    #[must_use]
+    pub fn with_attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.attempt_timeout = timeout;
         self
     }
 
@@ -277,7 +287,8 @@ impl Client {
         let mut request = self.build_request(&Method::GET, "/whoami", Bytes::new(), Uuid::new_v4())?;
         request.headers_mut().insert(MIN_REVISION_HEADER, HeaderValue::from_static(LATEST));
         set_until_served(&mut request, limit);
-        let exchange = tokio::time::timeout(ATTEMPT_TIMEOUT + limit, self.connect_and_send(request)).await;
+        let exchange =
+            tokio::time::timeout(self.attempt_timeout + limit, self.connect_and_send(request)).await;
         let (status, revision, body) = exchange.map_err(|error| self.broken(error.to_string()))??;
         let mut envelope = self.read_envelope(status, &body)?;
         let served = envelope.served.take();
@@ -351,7 +362,7 @@ impl Client {
         body: Option<Value>,
         request: Uuid,
     ) -> Result<ClientResponse, ClientError> {
-        self.send_within(method, path, body, request, ATTEMPT_TIMEOUT).await
+        self.send_within(method, path, body, request, self.attempt_timeout).await
     }
 
     /// Like [`Self::send`], for slow requests: each attempt can take up to `attempt_max`.
