@@ -27,15 +27,15 @@ pub(crate) struct Options {
 }
 
 /// Returns a manifest with this number of resources below `all.test`, whose targets have this port.
-pub(crate) fn manifest(org: &str, resources: u32, port: u16) -> Result<String> {
+pub(crate) fn manifest(org: &str, name: &str, resources: u32, port: u16) -> Result<String> {
     let mut text = format!(
-        "version: 1\nmanifest: all\norg: {org}\ndomains: {{all.test: {{}}}}\nsites: {{home: {{}}}}\nresources:\n"
+        "version: 1\nmanifest: {name}\norg: {org}\ndomains: {{{name}.test: {{}}}}\nsites: {{{name}: {{}}}}\nresources:\n"
     );
     for number in 0..resources {
         writeln!(
             text,
-            "  r{number}:\n    host: r{number}.all.test\n    access: public\n    rules: [\"deny path /admin/*\"]\n    \
-             targets: [{{site: home, url: \"http://10.0.0.5:{port}\"}}]"
+            "  {name}-{number}:\n    host: r{number}.{name}.test\n    access: public\n    rules: [\"deny path /admin/*\"]\n    \
+             targets: [{{site: {name}, url: \"http://10.0.0.5:{port}\"}}]"
         )?;
     }
     Ok(text)
@@ -52,7 +52,7 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
     let limit = SECONDS_MAX * f64::from(options.resources.max(1000)) / 1000.0;
     let mut checks = Vec::new();
     for (step, port) in [("create all", 80), ("change nothing", 80), ("replace all targets", 81)] {
-        std::fs::write(&file, manifest("bench", options.resources, port)?)?;
+        std::fs::write(&file, manifest("bench", "all", options.resources, port)?)?;
         let mut command = Command::new(&cluster.programs.pangolinctl);
         command.arg("--socket").arg(node.socket()).args(["apply", "--delete-many", "-f"]).arg(&file);
         let started = Instant::now();

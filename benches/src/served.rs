@@ -8,7 +8,8 @@ use pangolin_chaos::{
     process,
     site::{ORG, Site},
 };
-use serde_json::json;
+use pangolin_wire::{Resource, UNTIL_SERVED_MAX};
+use serde_json::{Value, json};
 
 use crate::{apply, check::Check, pangolin, print_line, sample::median};
 
@@ -16,7 +17,9 @@ use crate::{apply, check::Check, pangolin, print_line, sample::median};
 const MEDIAN_MAX: f64 = 20.0;
 /// Pause between two commands. In a series without pauses, nodes apply several changes together.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Time for the nodes to finish their work on the large manifest.
+/// Resources in each manifest, which has a limit for its objects.
+const MANIFEST_RESOURCES: u16 = 5000;
+/// Time for the nodes to finish their work on the manifests.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 /// Options of `served`.
@@ -48,6 +51,24 @@ async fn measure(cluster: &Cluster, line: &str, numbers: std::ops::Range<usize>)
     median(times).context("--count must be at least 1")
 }
 
+/// Like [`measure`] for a new rule, without the start of `pangolinctl` and its requests that find the resource.
+async fn measure_requests(cluster: &Cluster, host: &str, count: usize) -> Result<f64> {
+    let label = host.split('.').next().unwrap_or_default();
+    let resource: Resource =
+        cluster.any_node()?.client().get(&format!("/org/{ORG}/resource/{label}")).await?;
+    let path = format!("/resource/{}/settings", resource.resource_id);
+    let mut times = Vec::new();
+    for (number, node) in cluster.nodes.iter().cycle().take(count).enumerate() {
+        let client = node.client().until_served(Some(UNTIL_SERVED_MAX));
+        let change = json!({ "access": { "rules": [format!("1 deny path /request/{number}")] } });
+        tokio::time::sleep(PAUSE).await;
+        let started = Instant::now();
+        let _: Value = client.post(&path, &change).await?;
+        times.push(started.elapsed().as_secs_f64() * 1000.0);
+    }
+    median(times).context("--count must be at least 1")
+}
+
 /// Measures, prints the results, and returns whether they are within the limit.
 ///
 /// # Errors
@@ -57,14 +78,15 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
     Site::create_org(&cluster).await?;
     let mut site = Site::publish(&cluster, "office", "wiki", None).await?;
     site.wait_for_tunnels(&cluster, START_TIMEOUT).await?;
-    if options.resources > 0 {
+    for first in (0..options.resources).step_by(MANIFEST_RESOURCES.into()) {
         let file = cluster.dir().join("manifest.yaml");
-        std::fs::write(&file, apply::manifest(ORG, options.resources, 80)?)?;
+        let count = (options.resources - first).min(MANIFEST_RESOURCES.into());
+        std::fs::write(&file, apply::manifest(ORG, &format!("part{first}"), count, 80)?)?;
         let mut command = cluster.pangolinctl(0);
         command.args(["apply", "--until-served", "-f"]).arg(&file);
         process::run(command, "", COMMAND_TIMEOUT)?.ok("pangolinctl apply")?;
-        tokio::time::sleep(SETTLE_TIME).await;
     }
+    tokio::time::sleep(SETTLE_TIME).await;
     let host = &site.host;
     let commands = [
         ("a rule", format!("access set {host} --rule 1\tdeny\tpath\t/N")),
@@ -78,6 +100,12 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
         print_line(&format!("{change}: {stored:.1} ms without --until-served, ratio {:.2}", served / stored));
         checks.push(Check::at_most(format!("{change} until it is served, median, ms"), served, MEDIAN_MAX));
     }
+    let request = measure_requests(&cluster, host, count).await?;
+    checks.push(Check::at_most(
+        "a request of the API until it is served, median, ms".to_owned(),
+        request,
+        MEDIAN_MAX,
+    ));
     checks.iter().for_each(|check| print_line(&check.line()));
     let ok = checks.iter().all(|check| check.ok);
     print_line(
