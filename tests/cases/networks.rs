@@ -126,8 +126,8 @@ async fn a_host_behind_a_router_joins_under_the_public_address() {
     let explained = run(command(&second, "n2", "config"), "", COMMAND_TIMEOUT).expect("it runs").stdout;
     assert!(explained.contains("https = [\"10.0.0.5:443\"]"), "{explained}");
 
-    // The router starts to drop HTTPS.
-    let block = "table ip block { chain out { type filter hook forward priority 0; tcp dport 443 drop; }; }";
+    // The router starts to drop incoming HTTPS. Without `iifname`, the port of n1 would look blocked, too.
+    let block = "table ip block { chain out { type filter hook forward priority 0; iifname wan tcp dport 443 drop; }; }";
     for (change, expected) in
         [(block, &["port 443/tcp (https) of n2 is blocked"][..]), ("delete table ip block", &[])]
     {
