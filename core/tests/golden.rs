@@ -16,8 +16,9 @@ use pangolin_core::{
         access::{
             AccessChange, AccessKey, AccessKeyKind, AccessSettings, AccountChange, AccountLink, Confirmation,
             CredentialId, Device, DeviceChange, IdentityChange, IdentityProvider, MailEncryption, MailServer,
-            NewProfile, Passkey, PeopleChange, PersonalToken, Profile, ProviderAnswer, RevokedCertificate,
-            SecondFactor, Session, SessionCheck, SharedSecret, SignIn, SignInRules, Totp, VpnChange,
+            MembershipChange, NewProfile, Passkey, PeopleChange, PersonalToken, Profile, ProviderAnswer,
+            RevokedCertificate, SecondFactor, Session, SessionCheck, SharedSecret, SignIn, SignInRules, Totp,
+            VpnChange,
         },
         alerts::{AlertsChange, ChannelProgress},
         certificates::{CertificatesChange, Issuer, OrderStep, Window},
@@ -26,7 +27,7 @@ use pangolin_core::{
             keyring::{KeyringChange, Rewrapped, SealedPlace},
             node_authority::{AuthorityChange, AuthorityStep},
             rollover::{KeptKey, ParentRecords},
-            tunnels::{Capacity, TunnelsChange},
+            tunnels::{Capacity, ConnectorHost, TunnelsChange},
         },
         database::DatabaseChange,
         decision::Subject,
@@ -161,7 +162,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 150;
+const VARIANTS: usize = 157;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -255,6 +256,30 @@ fn all_commands() -> Vec<Command> {
         connector_secret: Digest([7; 32]),
     };
     list.push(command(at, Body::Tunnels(Box::new(spare))));
+    let site = SiteId(2);
+    let secret = Digest([7; 32]);
+    let host = ConnectorHost::new("barn", [192, 0, 2, 1].into());
+    for change in [
+        TunnelsChange::ConnectorReported { site, secret, host, tunnel_key: TunnelKey([9; 32]) },
+        TunnelsChange::ConnectorRevoked { site, id: "0a".to_owned() },
+        TunnelsChange::InvitationRevoked { site, id: "0b".to_owned() },
+    ] {
+        list.push(Command {
+            fence: Fence::Connector { site, secret },
+            ..command(at, Body::Tunnels(Box::new(change)))
+        });
+    }
+    for change in [
+        MembershipChange::Invited([RoleId(1)].into()),
+        MembershipChange::Cancelled,
+        MembershipChange::Accepted { with_rights: true },
+        MembershipChange::Left,
+    ] {
+        list.push(command(
+            at,
+            Body::People(Box::new(PeopleChange::Membership(slug("acme"), UserId(1), change))),
+        ));
+    }
     list
 }
 

@@ -24,7 +24,9 @@ use crate::facts::{
     sealed, slug,
 };
 
+mod connectors;
 mod creators;
+mod memberships;
 pub(crate) mod vpn;
 
 const NOW: u64 = 1_000_000;

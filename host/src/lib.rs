@@ -5,7 +5,9 @@ pub mod clock;
 pub mod connections;
 pub mod descriptors;
 pub mod memory;
+mod name;
 pub mod stalls;
 pub mod stream;
 
 pub use atomic_file::{AtomicFile, Durability};
+pub use name::host_name;

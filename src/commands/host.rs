@@ -107,7 +107,7 @@ impl Host {
         seen: Option<IpAddr>,
         taken: &[Slug],
     ) -> anyhow::Result<Self> {
-        let name = args.name.clone().or_else(|| free_name(&host_name(), taken)).context(
+        let name = args.name.clone().or_else(|| free_name(&pangolin_host::host_name(), taken)).context(
             "the host name is not a valid node name: add --name NAME, with a-z, 0-9 and inner hyphens",
         )?;
         let interfaces = Interfaces::read();
@@ -169,10 +169,6 @@ impl Drop for NewFile {
             let _ = fs::remove_file(path);
         }
     }
-}
-
-fn host_name() -> String {
-    fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default()
 }
 
 /// Returns a name for the node, based on the name of the host. Appends a number if another node has the same name.

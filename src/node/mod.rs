@@ -620,6 +620,7 @@ async fn start_layers(
             dropped_probes: tunnel.dropped_probes(),
             dropped_connections: tunnel.dropped_connections(),
             full_connectors: tunnel.full_connectors(),
+            connectors_by_secret: control.connectors_by_secret(),
             sockets: control.attached(),
             targets: control.target_health(),
             checked: results.health(),

@@ -154,6 +154,59 @@ async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn connectors_and_invitations_are_listed_and_revoked_one_by_one() {
+    let cluster = &shared("triplets").await;
+    let run_ok = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>()).ok(line).expect("done");
+    let site = cluster.publish_site("triplets", None).await;
+    let operator = cluster.nodes[1].client().with_deadline(TIMEOUT);
+    let with_state = async |state: &str| {
+        let all: wire::SiteConnectorList =
+            operator.get(&cluster.org_path("connectors")).await.expect("a list");
+        all.connectors.into_iter().find(|connector| connector.state == state && connector.host_name.is_some())
+    };
+    let hosts = [(); 3].map(|()| SiteHost::new(cluster));
+    let first = hosts[0].start(&["run", run_ok("site invite triplets").stdout.trim()]);
+    hosts[0].wait_until_connected(&first).await;
+    let mut lost = hosts[1].start(&["run", run_ok("site invite triplets --spare").stdout.trim()]);
+    wait_for("a spare waits", || with_state("waiting")).await;
+    lost.terminate(TIMEOUT).expect("it ends");
+    let offline = wait_for("it is offline", || with_state("offline")).await;
+    assert_eq!(offline.host_name, Some(pangolin_host::host_name()));
+    let spare = hosts[2].start(&["run", run_ok("site invite triplets --spare").stdout.trim()]);
+    let waiting = wait_for("another spare waits", || with_state("waiting")).await;
+    let active = wait_for("the first one is active", || with_state("active")).await;
+    assert!(run_ok("site show triplets").stdout.contains("(offline)"));
+
+    let registered = async || {
+        let site: wire::Site = operator.get(&format!("/site/{}", site.id)).await.expect("the site");
+        site.connector.map(|connector| connector.since)
+    };
+    let since = registered().await;
+    run_ok(&format!("site connector revoke triplets {} --yes", offline.secret_id));
+    assert_eq!(registered().await, since, "the active connector keeps its tunnels");
+    let _returned = hosts[1].start(&["run"]);
+    run_ok(&format!("site connector revoke triplets {} --yes", active.secret_id));
+    hosts[2].wait_until_connected(&spare).await;
+    wait_until_served(cluster, &site.host).await;
+    for revoked in &hosts[..2] {
+        wait_for("it is refused", || async {
+            revoked.run(&["status"]).stdout.contains("secret is incorrect").then_some(())
+        })
+        .await;
+    }
+    let listed = run_ok("site connector list triplets").stdout;
+    assert!(listed.contains(&waiting.secret_id) && listed.lines().count() == 2, "{listed}");
+
+    let path = format!("/site/{}/invitation", site.id);
+    let created: wire::CreatedInvitation = operator.put(&path, &json!({})).await.expect("an invitation");
+    let id = created.invitation_id.expect("an ID");
+    assert!(run_ok("site invitation list").stdout.contains(&id));
+    run_ok(&format!("site invitation revoke triplets {id}"));
+    assert!(!run_ok("site invitation list").stdout.contains(&id));
+    assert_eq!(exchange(cluster, &created.invitation, &"a".repeat(40)).await, "HTTP/1.1 401");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_removed_administrator_connects_no_host() {
     let cluster = &shared("leavers").await;
     let run_ok = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>()).ok(line).expect("done");
@@ -177,7 +230,9 @@ async fn a_removed_administrator_connects_no_host() {
     assert_eq!(exchange(cluster, &invitations[0], &"a".repeat(40)).await, "HTTP/1.1 201");
 
     let removed = run_ok("user unassign eve@leavers.test");
-    for expected in ["an invitation for the site leavers", "`pangolinctl site secret leavers/leavers`"] {
+    for expected in
+        ["an invitation for the site leavers", "`pangolinctl site connector revoke leavers/leavers "]
+    {
         assert!(removed.stderr.contains(expected), "{removed:?}");
     }
     for node in 0..cluster.nodes.len() {

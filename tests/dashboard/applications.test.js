@@ -114,3 +114,44 @@ test('an organisation invites a person, who arrives at the launcher', async t =>
   t.after(() => ctl('user', 'delete', email, '--yes'));
   await ctl('user', 'member', 'remove', email, '--org', 'lab', '--yes');
 });
+
+test('a person with an account accepts the invitation of an organisation, and leaves it', async t => {
+  await publish(t, 'Recipes', { signIn: { members: true } });
+  await ctl('settings', 'cluster', '--org-invitations', 'true');
+  t.after(() => ctl('settings', 'cluster', '--org-invitations', 'false'));
+  const account = await createUser('member', { name: 'Vic Private' });
+  const [page, vic] = [await open('org-administrator'), await open(account, { width: 390 })];
+  const button = name => press(vic, vic.getByRole('button', { name }));
+
+  await visit(vic, '/account');
+  await press(vic, vic.getByRole('link', { name: /^Leave/ }));
+  await axe(vic);
+  await screenshot(vic, 'leave');
+  await button('Leave the organisation');
+  assert.doesNotMatch(await visit(vic, '/applications'), /Recipes/);
+
+  const invite = async () => {
+    await submit(page, '/people/orgs/lab/add', { email: account.email });
+    await shows(vic, '/applications', /Invitation from/);
+  };
+  await invite();
+  const people = await visit(page, '/people');
+  assert.ok(people.includes(account.email) && people.includes('Not accepted yet') && !people.includes('Vic Private'), people);
+  await axe(page);
+  await screenshot(page, 'pending-members');
+  assert.ok((await ctl('user', 'member', 'pending', '--org', 'lab')).includes(account.email));
+  assert.equal((await submit(page, `/people/orgs/lab/pending/${account.userId}/withdraw`)).notice, 'Invitation withdrawn');
+  await button(/^Accept/);
+  assert.match(await vic.innerText('main'), /expired or was withdrawn/);
+
+  await invite();
+  await button(/^Decline/);
+  assert.doesNotMatch(await visit(page, '/people'), /Not accepted yet/);
+
+  await invite();
+  await axe(vic);
+  await screenshot(vic, 'pending-membership');
+  await button(/^Accept/);
+  assert.match(await vic.innerText('main'), /Recipes/);
+  assert.match(await visit(page, '/people'), /Vic Private/);
+});

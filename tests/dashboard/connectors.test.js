@@ -4,7 +4,7 @@ const { once } = require('node:events');
 const fs = require('node:fs');
 const http = require('node:http');
 const path = require('node:path');
-const { api, assert, axe, cluster, ctl, emptyCluster, open, screenshot, submit, test, visit } = require('./harness');
+const { api, assert, axe, cluster, ctl, emptyCluster, open, screenshot, submit, test, until, visit } = require('./harness');
 const { runShownConnector, shownCommand } = require('./support/connector');
 const { fill, press } = require('./support/forms');
 
@@ -42,6 +42,16 @@ test('the form offers containers, tests addresses, and publishes after a failed 
   assert.match((await submit(page, '/sites/lab/loft/invite', { spare: true })).command, / --spare$/);
   await runShownConnector(cluster, page);
   await page.getByText('loft is connected').waitFor();
+
+  const { invitationId } = await api('PUT', `/site/${site.siteId}/invitation`, { spare: true });
+  await until('a waiting spare', async () => /Connectors[^]*waiting/.test(await visit(page, '/sites/lab/loft')));
+  await axe(page);
+  await screenshot(page, 'site-connectors');
+  assert.equal((await submit(page, `/sites/lab/loft/invitations/${invitationId}/revoke`)).notice, 'Invitation revoked');
+  const connectors = async () => (await api('GET', `/org/lab/connectors?siteId=${site.siteId}`)).connectors;
+  const spare = (await connectors()).find(connector => connector.state === 'waiting');
+  assert.equal((await submit(page, `/sites/lab/loft/connectors/${spare.secretId}/revoke`)).notice, 'Connector revoked');
+  assert.deepEqual((await connectors()).map(connector => connector.state), ['active']);
   await api('DELETE', `/site/${site.siteId}`);
 });
 

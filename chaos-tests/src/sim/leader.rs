@@ -130,7 +130,7 @@ impl NodeTasks {
                 effect("decisions".into(), term);
                 effect(format!("the home of site {site}"), epoch.0);
             }
-            Fence::None | Fence::Account { .. } => {}
+            Fence::None | Fence::Account { .. } | Fence::Connector { .. } => {}
         }
     }
 

@@ -469,6 +469,7 @@ impl<'a> ControlSession<'a> {
             inquiries: !self.control.plain,
             confirms: !self.control.plain,
             without_tunnels: !self.control.plain && !self.control.has_tunnels(),
+            host_name: if self.control.plain { String::new() } else { pangolin_host::host_name() },
             chain_id: self.chain_id.clone(),
             ping_results: (!self.reported.is_empty()).then(|| ping_results(&self.reported)),
         };

@@ -54,6 +54,7 @@ mod session;
 mod settings;
 mod site;
 mod site_blueprints;
+mod site_connectors;
 mod status;
 mod target;
 mod target_tls;

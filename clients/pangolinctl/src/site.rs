@@ -25,7 +25,7 @@ use crate::{
     print::{self, cell, list, or_dash, yes},
     session::Session,
     settings::{self, Options},
-    site_blueprints, usage,
+    site_blueprints, site_connectors, usage,
 };
 
 /// How to get the file `ca.pem` of the commands.
@@ -117,6 +117,12 @@ pub(crate) enum Verb {
         #[arg(long)]
         spare: bool,
     },
+    /// List or revoke the open invitations for connectors
+    #[command(subcommand)]
+    Invitation(site_connectors::InvitationVerb),
+    /// List or revoke single connectors and spares
+    #[command(subcommand)]
+    Connector(site_connectors::ConnectorVerb),
     /// Replace the secret of a site's connector. The previous secret and all invitations stop working when the new one
     /// has been printed
     Secret {
@@ -171,8 +177,11 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Show { site } => {
             let id = names::site(session, &site).await?;
             let (site, node_name) = (session.call(GetSite(id)).await?, names::of_nodes(session).await);
-            let live =
-                [usage::paths_line(session, id).await, usage::traffic_line(session, None, Some(id)).await];
+            let live = LiveFacts {
+                hosts: site_connectors::hosts_line(session, &session.parse(&site)?).await,
+                paths: usage::paths_line(session, id).await,
+                traffic: usage::traffic_line(session, None, Some(id)).await,
+            };
             session.show(&site, |shown: Site| show(&shown, &site.data, &node_name, live))
         }
         Verb::Update { site, options } => {
@@ -203,6 +212,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 CreateInvitation { lifetime_seconds: Some(ttl.as_secs()), spare: spare.then_some(true) };
             print_invitation(session, names::site(session, &site).await?, &request).await
         }
+        Verb::Invitation(verb) => site_connectors::invitation(session, verb).await,
+        Verb::Connector(verb) => site_connectors::connector(session, verb).await,
         Verb::Secret { site, confirmation } => {
             let id = names::site(session, &site).await?;
             confirmation.ask(&format!(
@@ -231,11 +242,18 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     }
 }
 
+/// The lines of `site show` that come from further requests.
+struct LiveFacts {
+    hosts: String,
+    paths: String,
+    traffic: String,
+}
+
 fn show(
     site: &Site,
     response: &serde_json::Value,
     node_name: &impl Fn(NodeId) -> String,
-    [paths, traffic]: [String; 2],
+    LiveFacts { hosts, paths, traffic }: LiveFacts,
 ) -> String {
     let named = |nodes: &[NodeId]| list(&nodes.iter().copied().map(node_name).collect::<Vec<_>>());
     let reached_by = match site.local.as_deref() {
@@ -258,6 +276,7 @@ fn show(
         ("address", site.address.to_string()),
         ("connector id", site.newt_id.clone()),
         ("connector", connector),
+        ("hosts", hosts),
         ("home", or_dash(site.home.map(node_name))),
         ("standbys", named(&site.standbys)),
         ("reached by", reached_by),
@@ -318,7 +337,7 @@ async fn print_invitation(session: &Session, id: SiteId, request: &CreateInvitat
 
 /// Returns how to use an invitation.
 pub(crate) fn instructions(
-    CreatedInvitation { invitation, install_command, expires_at }: &CreatedInvitation,
+    CreatedInvitation { invitation, install_command, expires_at, .. }: &CreatedInvitation,
 ) -> String {
     let start = match install_command {
         Some(line) => format!(

@@ -6,7 +6,7 @@ use http::{HeaderMap, header};
 use pangolin_core::ClusterState;
 use pangolin_wire::{JsonObject, REQUEST_BODY_MAX};
 use serde::de::DeserializeOwned;
-use serde_json::error::Category;
+use serde_json::{Value, error::Category};
 
 use crate::{caller::Caller, failure::ApiFailure};
 
@@ -64,6 +64,33 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiFailure> {
     Ok(value)
 }
 
+/// Warns about the fields that a valid body contains twice with different values: directly, and in `settings`, which wins.
+pub(crate) fn overridden_fields(body: &[u8]) -> Vec<String> {
+    const NAME: &[u8] = b"\"settings\"";
+    if body.len() > REQUEST_BODY_MAX || !body.windows(NAME.len()).any(|text| text == NAME) {
+        return Vec::new();
+    }
+    let body: Value = serde_json::from_slice(without_mark(body)).unwrap_or_default();
+    let warn = |path| {
+        format!("{path} has no effect, because settings.{path} has another value: send only one of them")
+    };
+    conflicts(&body, &body["settings"]).into_iter().map(warn).collect()
+}
+
+/// Returns the paths of the values that two objects both contain, and that differ.
+fn conflicts(direct: &Value, settings: &Value) -> Vec<String> {
+    let mut paths = Vec::new();
+    for (name, winner) in settings.as_object().into_iter().flatten() {
+        let loser = &direct[name];
+        if loser.is_object() && winner.is_object() {
+            paths.extend(conflicts(loser, winner).into_iter().map(|path| format!("{name}.{path}")));
+        } else if !loser.is_null() && loser != winner {
+            paths.push(name.clone());
+        }
+    }
+    paths
+}
+
 fn invalid_json(error: serde_path_to_error::Error<serde_json::Error>) -> ApiFailure {
     let (path, error) = (error.path().to_string(), error.into_inner());
     if error.classify() != Category::Data {
@@ -88,6 +115,24 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
+
+    #[test]
+    fn a_field_that_settings_overrides_is_named() {
+        for (body, expected) in [
+            (r#"{"enabled": false, "settings": {"enabled": true}}"#, Some("enabled")),
+            (
+                r#"{"access": {"device": true}, "settings": {"access": {"device": false}}}"#,
+                Some("access.device"),
+            ),
+            (r#"{"access": {"device": true}, "settings": {"access": {"public": false}}}"#, None),
+            (r#"{"enabled": true, "name": null, "settings": {"enabled": true, "name": "a"}}"#, None),
+            (r#"{"name": "settings"}"#, None),
+        ] {
+            let warnings = overridden_fields(body.as_bytes());
+            let paths: Vec<&str> = warnings.iter().filter_map(|text| text.split(' ').next()).collect();
+            assert_eq!(paths, Vec::from_iter(expected), "{body}");
+        }
+    }
     use crate::caller::Credentials;
 
     #[test]

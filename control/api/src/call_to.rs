@@ -8,7 +8,9 @@ use pangolin_wire::{
     limits::check_values,
 };
 
-use crate::{body, call::Call, failure::ApiFailure, response::ApiResponse, routes::pangolin};
+use crate::{
+    body, call::Call, failure::ApiFailure, judging::Findings, response::ApiResponse, routes::pangolin,
+};
 
 /// The result of the handler of an endpoint.
 pub(crate) type Reply<E> = Result<ApiResponse<<E as Endpoint>::Response>, ApiFailure>;
@@ -46,6 +48,9 @@ impl<E: Endpoint> CallTo<E> {
         let parsed = body::parse(bytes);
         if !E::DECLARATION.options.optional_body && parsed.is_ok() {
             body::reject_empty(bytes)?;
+        }
+        if parsed.is_ok() {
+            self.call.findings.add(Findings { openings: Vec::new(), notes: body::overridden_fields(bytes) });
         }
         parsed
     }

@@ -6,6 +6,7 @@ use crate::{
     model::{
         Key,
         access::{CredentialId, Grant, Origin, device_id},
+        cluster::tunnels::secret_id,
     },
     state::{ClusterState, creators::Fate},
     values::{Timestamp, UserId, feature, listed, shell_word},
@@ -110,10 +111,12 @@ fn describe_unused(state: &ClusterState, grant: &Grant) -> Option<String> {
             Some(format!("a link for {}", user.map_or("a new administrator", |user| &user.email)))
         }
         Grant::Invitation(site, secret) => {
-            let invitation = state.invitations().get(site)?.iter().find(|known| known.secret == *secret)?;
-            let is_open = !invitation.used && invitation.expires_at > state.time();
-            let site = state.sites().get(site).filter(|_| is_open)?;
-            Some(format!("an invitation for the site {}", site.nice_id))
+            state.open_invitations(*site, state.time()).find(|open| open.secret == *secret)?;
+            Some(format!("an invitation for the site {}", state.sites().get(site)?.nice_id))
+        }
+        Grant::Membership(org, user) => {
+            state.pending_members(org, state.time()).find(|(invited, _)| invited == user)?;
+            Some(format!("the invitation of {} to {org}", state.users().get(user)?.email))
         }
         Grant::JoinToken(id) => Some(format!("the join token {id}")),
         Grant::ProvisioningKey(id) => {
@@ -137,11 +140,12 @@ fn find_remaining(state: &ClusterState, grant: &Grant) -> Option<Remaining> {
             (format!("the API key {:?}", state.api_keys().get(id)?.name), format!("key delete {id}"))
         }
         Grant::Connector(id, secret) => {
-            let own = state.site_spec(*id)?.connector_secret.as_ref();
-            let works = own.is_some_and(|own| own.0 == *secret) || state.is_spare_secret(*id, *secret);
-            let site = state.sites().get(id).filter(|_| works)?;
+            let site = state.sites().get(id).filter(|_| state.connector_secrets(*id).contains(secret))?;
+            let place =
+                state.connector_record(*id, *secret).map(|known| format!(" at {}", known.host.address));
             let name = format!("{}/{}", site.org, site.nice_id);
-            (format!("the secret of a connector of the site {name}"), format!("site secret {name}"))
+            let description = format!("a connector of the site {name}{}", place.unwrap_or_default());
+            (description, format!("site connector revoke {name} {}", secret_id(secret)))
         }
         Grant::Device(key) => {
             let device = state.devices().issued.get(key).filter(|device| is_valid(Some(device.until)))?;
@@ -160,7 +164,11 @@ fn find_remaining(state: &ClusterState, grant: &Grant) -> Option<Remaining> {
             let description = format!("the VPN profile {:?} of {}", profile.name, email(&profile.user)?);
             (description, format!("vpn remove {id}"))
         }
-        Grant::AccountLink(_) | Grant::Invitation(..) | Grant::JoinToken(_) | Grant::ProvisioningKey(_) => {
+        Grant::AccountLink(_)
+        | Grant::Invitation(..)
+        | Grant::JoinToken(_)
+        | Grant::Membership(..)
+        | Grant::ProvisioningKey(_) => {
             return None;
         }
     };

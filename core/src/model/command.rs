@@ -131,6 +131,13 @@ pub enum Fence {
         /// The revision at which the password, the passkey or the session of the user was checked.
         proved: Revision,
     },
+    /// A connector of the site still has this secret. It needs feature level 6.
+    Connector {
+        /// The site.
+        site: SiteId,
+        /// SHA-256 of the secret.
+        secret: Digest,
+    },
 }
 
 /// A command, as proposed for the log.
@@ -417,10 +424,8 @@ impl Body {
             | Self::Account(_)
             | Self::NodeAuthority(_)
             | Self::Identity(_) => feature::SECOND,
-            Self::People(change) if matches!(**change, PeopleChange::FactorUsed(..)) => feature::FIFTH,
-            Self::People(_) | Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) | Self::Database(_) => {
-                feature::THIRD
-            }
+            Self::People(change) => change.feature_level(),
+            Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) | Self::Database(_) => feature::THIRD,
             Self::RecoveryKeyCreated { .. }
             | Self::TimeReset { .. }
             | Self::DnsProvider(_)

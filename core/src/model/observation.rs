@@ -215,6 +215,8 @@ pub struct Report {
     pub reached_file_limit: Option<u64>,
     /// Sites whose connectors have recently refused connections, according to their probes.
     pub full_connectors: BTreeMap<SiteId, Shortage>,
+    /// Those of `connectors` whose sites have spares, by the [`secret_id`](super::cluster::tunnels::secret_id) of each.
+    pub connectors_by_secret: BTreeMap<SiteId, BTreeMap<String, ConnectorSeen>>,
 }
 
 /// An address of an interface of a node's host.
@@ -315,6 +317,7 @@ impl Report {
             gateway: None,
             dropped_connections: None,
             full_connectors: BTreeMap::new(),
+            connectors_by_secret: BTreeMap::new(),
             public_ports: BTreeMap::new(),
             delegations: BTreeMap::new(),
             traefik: None,

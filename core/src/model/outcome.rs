@@ -5,7 +5,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    model::{BatchRefusal, access::AccountRefusal},
+    model::{
+        BatchRefusal,
+        access::{AccountRefusal, MembershipRefusal},
+    },
     values::{
         CertificateId, DnsName, DomainId, Epoch, NodeId, ResourceId, Revision, RoleId, SiteId, Slug,
         TargetId, TokenId, UserId,
@@ -151,6 +154,12 @@ pub enum Refusal {
     /// A sign-in or a change of an account is not possible.
     #[error(transparent)]
     Account(#[from] AccountRefusal),
+}
+
+impl From<MembershipRefusal> for Refusal {
+    fn from(refusal: MembershipRefusal) -> Self {
+        Self::Account(AccountRefusal::Membership(refusal))
+    }
 }
 
 /// Outcome of a command.

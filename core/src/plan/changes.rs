@@ -90,6 +90,8 @@ impl ClusterState {
             restrictions: _,
             replaced_secrets: _,
             spare_secrets: _,
+            connector_records: _,
+            pending_memberships: _,
             recovery_proofs: _,
         } = self;
         if *settings != after.settings

@@ -1,8 +1,10 @@
 //! Commands that add or remove certificates.
 
+use std::collections::BTreeSet;
+
 use crate::{
-    model::{CertificateIssued, Object, Refusal, certificates::Source, record::Certificate},
-    state::{Applied, ClusterState},
+    model::{CertificateIssued, Key, Object, Refusal, certificates::Source, record::Certificate},
+    state::{Applied, ClusterState, zones::served_below},
     values::{CertificateId, feature},
 };
 
@@ -76,6 +78,25 @@ impl ClusterState {
             revision: self.revision,
         };
         self.certificates.insert(id, certificate);
+    }
+
+    /// Removes the imported certificates whose last domain a command has deleted. The leader would do this a moment later, and until
+    /// then another organisation could get them with the domain.
+    pub(super) fn remove_certificates_of_deleted_domains(&mut self, before: &Self, keys: &BTreeSet<Key>) {
+        let is_deleted = |key: &Key| {
+            matches!(key, Key::Domain(_)) && before.spec(key).is_some() && self.spec(key).is_none()
+        };
+        if self.feature_level < feature::SIXTH || !keys.iter().any(is_deleted) {
+            return;
+        }
+        let imported = self.issuance.sources.iter().filter(|(_, source)| **source == Source::Imported);
+        let imported = imported.filter_map(|(id, _)| self.certificates.get(id));
+        let unused =
+            imported.filter(|known| known.names.iter().all(|name| served_below(self, name).is_none()));
+        for id in unused.map(|known| known.id).collect::<Vec<_>>() {
+            self.forget_renewal(id);
+            self.certificates.remove(&id);
+        }
     }
 
     pub(super) fn remove_certificate(&mut self, id: CertificateId) -> Applied {

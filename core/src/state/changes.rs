@@ -10,6 +10,7 @@ mod dns;
 mod dns_providers;
 mod issuance;
 mod keyring;
+mod memberships;
 mod problems;
 pub(super) mod settings;
 mod tunnels;
@@ -21,7 +22,7 @@ pub(crate) use self::dns::{Difference, added_or_removed, differences};
 use crate::{
     model::{
         Body, Object,
-        cluster::{keyring::KeyringChange, tunnels::TunnelsChange},
+        cluster::keyring::KeyringChange,
         decision::{Aspect, CHANGES_MAX, Change, ChangeKind, Decision, Edit, NodeName, Subject, VALUE_MAX},
         record::{
             ApiKey, Certificate, Connector, Digest, Domain, HealthCheck, JoinToken, KeyScope, Method, Node,
@@ -87,6 +88,7 @@ impl ClusterState {
         changes.databases();
         changes.dns_providers();
         changes.vpn();
+        changes.pending_memberships();
         changes.found
     }
 
@@ -99,12 +101,7 @@ impl ClusterState {
             Body::LineageBegun(begun) => {
                 ChangeKind::LineageBegun { lineage: begun.lineage, from: begun.from }
             }
-            Body::Tunnels(change) => {
-                let TunnelsChange::RestrictionLifted { org, host } = &**change else { return None };
-                let what =
-                    Edits::default().flag(&format!("restrictions of {host}"), true, false).into_change()?;
-                return Some(Change { subject: self.orgs.get(org)?.subject(self), what });
-            }
+            Body::Tunnels(change) => return self.tunnels_change(change),
             Body::CatalogReplaced { from, .. } => ChangeKind::Restored { from: *from },
             Body::Batch(batch) => ChangeKind::Restored { from: batch.restores? },
             _ => return None,

@@ -29,9 +29,11 @@ pub(crate) enum Fate {
 impl Grant {
     pub(crate) fn fate(&self) -> Fate {
         match self {
-            Self::AccountLink(_) | Self::Invitation(..) | Self::JoinToken(_) | Self::ProvisioningKey(_) => {
-                Fate::Ends
-            }
+            Self::AccountLink(_)
+            | Self::Invitation(..)
+            | Self::JoinToken(_)
+            | Self::Membership(..)
+            | Self::ProvisioningKey(_) => Fate::Ends,
             Self::AccessKey(_)
             | Self::ApiKey(_)
             | Self::Connector(..)
@@ -51,6 +53,7 @@ impl ClusterState {
             Grant::ProvisioningKey(id) => Some(&self.tunnels.provisioning_keys.get(id)?.org),
             Grant::Invitation(site, _) | Grant::Connector(site, _) => Some(&self.sites.get(site)?.org),
             Grant::ApiKey(id) => self.get::<ApiKeySpec>(&Key::ApiKey(id.clone()))?.org_id.as_ref(),
+            Grant::Membership(org, _) => Some(&self.orgs.get(org)?.id),
             Grant::JoinToken(_) | Grant::PersonalToken(_) | Grant::VpnProfile(_) | Grant::Device(_) => None,
         }
     }
@@ -87,6 +90,7 @@ impl ClusterState {
             Grant::ProvisioningKey(id) => drop(self.tunnels.provisioning_keys.remove(id)),
             Grant::JoinToken(id) => drop(self.tokens.remove(id)),
             Grant::PersonalToken(id) => drop(self.people.tokens.remove(id)),
+            Grant::Membership(org, user) => drop(self.pending_memberships.remove(&(org.clone(), *user))),
             Grant::Invitation(site, secret) => {
                 let mut left = self.invitations.remove(site).unwrap_or_default();
                 left.retain(|invitation| invitation.secret != *secret);
@@ -105,7 +109,7 @@ mod tests {
 
     /// The tables with credentials that one person or key creates for others. Each has a variant of [`Grant`].
     const GRANTS: &str = "tokens api_keys sites spare_secrets invitations tunnels.provisioning_keys accesses.keys \
-        accounts.links people.tokens devices.issued vpn.profiles";
+        accounts.links people.tokens devices.issued vpn.profiles pending_memberships";
     /// Credentials that only their own person can create. They have the current rights of that person.
     const PERSONAL: &str = "accounts.credentials accounts.sessions identity.subjects identity.sessions identity.passkeys \
         people.refresh_tokens vpn.admissions";
@@ -118,7 +122,7 @@ mod tests {
         tenancy former_targets routing proxies problems alerts direct_names databases replaced_secrets dns_providers \
         second_name removed_control_hosts specs unusual long_objects counters index tunnels.capacities tunnels.regions \
         accounts.resources accounts.orgs identity.guests people.accounts people.origins devices.revoked vpn.is_enabled \
-        vpn.offsets vpn.resources vpn.last_offset";
+        vpn.offsets vpn.resources vpn.last_offset connector_records";
 
     #[test]
     fn every_table_has_a_decision_about_its_credentials() {

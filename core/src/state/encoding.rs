@@ -99,4 +99,6 @@ sections! {
     85 removed_control_hosts
     86 vpn
     87 spare_secrets
+    88 connector_records
+    89 pending_memberships
 }

@@ -97,6 +97,14 @@ impl ClusterState {
             return all;
         }
         all.extend(changed_keys(&before.api_keys, &self.api_keys, Grant::ApiKey));
+        // A repeated invitation has a new expiry, and belongs to the person who has repeated it.
+        let memberships = differences(&before.pending_memberships, &self.pending_memberships);
+        let memberships =
+            memberships.filter(|one| one.old.map(|old| old.until) != one.new.map(|new| new.until));
+        all.extend(memberships.map(|one| GrantChange {
+            grant: Grant::Membership(one.key.0.clone(), one.key.1),
+            is_added: one.new.is_some(),
+        }));
         all.extend(changed_keys(&before.devices.issued, &self.devices.issued, Grant::Device));
         all.extend(changed_keys(&before.vpn.profiles, &self.vpn.profiles, Grant::VpnProfile));
         all.extend(changed_secrets(
@@ -121,7 +129,7 @@ impl ClusterState {
             // What a restore brings back belongs to the cluster.
             Body::Batch(batch) if !is_setting || batch.restores.is_some() => return None,
             Body::Tunnels(change) if is_setting => {
-                return before.people.origins.get(&exchanged_grant(change)?).cloned();
+                return before.people.origins.get(exchanged_grant(change).as_ref().unwrap_or(grant)).cloned();
             }
             _ => {}
         }

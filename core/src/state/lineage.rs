@@ -58,6 +58,7 @@ impl ClusterState {
         self.accounts.sessions = imbl::OrdMap::new();
         self.accounts.links = imbl::OrdMap::new();
         self.identity.sessions = imbl::OrdMap::new();
+        self.pending_memberships = imbl::OrdMap::new();
         self.forget_holders();
         self.continue_authority_replacement();
         self.tidy_tunnels();

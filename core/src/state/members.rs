@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     model::{
-        Actor, Key, OfKind as _, Refusal, RoleSpec, Spec, UserSpec,
+        Actor, Key, OfKind as _, Refusal, Spec, UserSpec,
         access::{AccountRefusal, Grant},
     },
     values::{RoleId, Slug, UserId, feature},
@@ -63,7 +63,10 @@ impl ClusterState {
             user
         };
         let is_allowed = match [change.before, change.after].map(|spec| spec.and_then(UserSpec::of)) {
-            [Some(old), Some(new)] => elsewhere(old) == elsewhere(new),
+            [Some(old), Some(new)] => {
+                let must_accept = matches!(change.key, Key::User(id) if self.must_accept(*id, org));
+                elsewhere(old) == elsewhere(new) && !must_accept
+            }
             [Some(user), None] | [None, Some(user)] => user.belongs_only_to(org),
             [None, None] => false,
         };
@@ -99,11 +102,10 @@ impl ClusterState {
 
     /// Returns whether a user has rights in the API, or has them again after a suspension.
     fn has_rights(&self, user: UserId) -> bool {
-        let gives_rights = |id: &RoleId| {
-            self.get::<RoleSpec>(&Key::Role(*id)).is_some_and(|role| role.administrators || role.viewers)
-        };
         self.user_spec(user).is_some_and(|user| {
-            user.administrator || user.viewer || user.memberships.values().flatten().any(gives_rights)
+            user.administrator
+                || user.viewer
+                || user.memberships.values().any(|roles| self.gives_rights(roles))
         })
     }
 

@@ -10,6 +10,7 @@ mod batch;
 mod batch_builder;
 mod certificates;
 pub(crate) mod changes;
+mod connectors;
 mod control_host;
 pub(crate) mod creators;
 pub mod credential_list;
@@ -28,6 +29,7 @@ mod keyring;
 pub mod legacy;
 mod lineage;
 pub mod members;
+mod memberships;
 mod narrow;
 mod node_authority;
 pub(crate) mod nodes;
@@ -78,14 +80,14 @@ pub(crate) use staging::Staged;
 use crate::{
     model::{
         Actor, Batch, Body, Cause, Command, Fence, Key, Limits, Outcome, Refusal, Spec,
-        access::{Accesses, AccountRefusal, Accounts, Devices, Identity, People, Vpn},
+        access::{Accesses, AccountRefusal, Accounts, Devices, Identity, PendingMembership, People, Vpn},
         alerts::ChannelProgress,
         certificates::Issuance,
         cluster::{
             keyring::Keys,
             node_authority::AuthorityReplacement,
             rollover::Rollovers,
-            tunnels::{Invitations, TunnelSettings},
+            tunnels::{ConnectorRecord, Invitations, TunnelSettings},
         },
         database::{Database, Kind},
         dns::Dns,
@@ -181,6 +183,9 @@ pub struct ClusterState {
     pub(crate) removed_control_hosts: imbl::OrdSet<HostName>,
     pub(crate) vpn: Vpn,
     pub(crate) spare_secrets: site_secrets::SiteSecrets,
+    /// By site and secret.
+    pub(crate) connector_records: OrdMap<(SiteId, Digest), ConnectorRecord>,
+    pub(crate) pending_memberships: OrdMap<(Slug, UserId), PendingMembership>,
     /// Derived from the tables and `named_fields`.
     pub(crate) specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -445,6 +450,7 @@ impl ClusterState {
         self.follow_origins(before, command, &mut changed)?;
         self.follow_earlier_restrictions(before, command)?;
         self.follow_restrictions(before, command, &changed)?;
+        self.remove_certificates_of_deleted_domains(before, &changed);
         self.follow_vpn(before, &changed)?;
         self.forget_ended_profiles(before);
         tenancy::check(before, self, command)?;
@@ -510,6 +516,7 @@ impl ClusterState {
                     false => Ok(()),
                 }
             }
+            Fence::Connector { site, secret } => self.need_connector(site, secret),
             Fence::None | Fence::Term(_) => Ok(()),
         }
     }

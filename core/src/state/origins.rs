@@ -68,6 +68,7 @@ impl ClusterState {
         if self.feature_level >= feature::SIXTH {
             self.reset_unconfirmed_accounts(before, keys);
             self.end_grants_without_right(before, keys);
+            self.follow_pending_memberships(before, keys);
         }
         self.follow_credentials(before, command, keys);
         self.record_origins(before, command);

@@ -29,6 +29,7 @@ impl ClusterState {
                 self.account_record(*user).changed = self.revision;
                 self.use_second_factor((*user, *session), Some(factor))
             }
+            PeopleChange::Membership(org, user, change) => self.change_membership(org, *user, change),
             PeopleChange::LinkRevoked(id) => {
                 self.accounts.links.remove(id).ok_or(AccountRefusal::NoCredential)?;
                 Ok(None)

@@ -14,7 +14,7 @@ use crate::{
         record::{Sealed, User},
     },
     state::rights::Rights,
-    values::{RoleId, Slug, TITLE_MAX, Timestamp, UserId, check_title},
+    values::{RoleId, Slug, TITLE_MAX, Timestamp, UserId, check_title, feature},
 };
 
 /// A provider, and the ID of an account there.
@@ -129,8 +129,9 @@ impl ClusterState {
                 return Err(AccountRefusal::Administrator(provider.name.clone()).into());
             }
             let user = user.id;
+            let inviting_org = self.user_spec(user).and_then(|spec| spec.only_org.clone());
             self.confirm_address(user)?;
-            return Ok((user, None));
+            return Ok((user, inviting_org.and_then(|org| self.join_org_of_provider(user, &org, provider))));
         }
         let no_account = || Refusal::from(AccountRefusal::NoAccount(email.to_owned()));
         let org = provider.org.clone().filter(|org| self.orgs.contains_key(org)).ok_or_else(no_account)?;
@@ -141,7 +142,25 @@ impl ClusterState {
         Ok((user, Some(org)))
     }
 
-    fn edit_user(&mut self, id: UserId, edit: impl FnOnce(&mut User)) {
+    /// Treats an account that an organisation has created like a new one, if the provider creates accounts in another
+    /// organisation. Returns that one. Otherwise, an organisation could claim the addresses of another one's people.
+    fn join_org_of_provider(
+        &mut self,
+        user: UserId,
+        inviting_org: &Slug,
+        provider: &IdentityProvider,
+    ) -> Option<Slug> {
+        let is_other = |org: &Slug| org != inviting_org && self.orgs.contains_key(org);
+        let org = provider.org.clone().filter(|org| is_other(org) && self.feature_level >= feature::SIXTH)?;
+        self.ask_to_accept(inviting_org, user);
+        self.edit_user(user, |user| {
+            user.memberships.entry(org.clone()).or_default();
+            user.name.clone_from(&user.email);
+        });
+        Some(org)
+    }
+
+    pub(super) fn edit_user(&mut self, id: UserId, edit: impl FnOnce(&mut User)) {
         let Some(known) = self.users.get(&id).cloned() else { return };
         let mut user = known.clone();
         edit(&mut user);

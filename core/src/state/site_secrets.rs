@@ -6,7 +6,7 @@ use imbl::OrdMap;
 
 use super::ClusterState;
 use crate::{
-    model::{Command, Key, Refusal, Secret, Spec, record::Digest},
+    model::{Body, Command, Key, Refusal, Secret, Spec, cluster::tunnels::TunnelsChange, record::Digest},
     values::{SiteId, feature},
 };
 
@@ -18,7 +18,7 @@ pub(super) type SiteSecrets = OrdMap<SiteId, Vec<Digest>>;
 
 impl ClusterState {
     /// Remembers replaced secrets, and ends those of the spare connectors with them. Also ends the
-    /// invitations of a site whose secret an operator has replaced.
+    /// invitations of a site whose secret an operator has replaced. If only one connector is revoked, spares and invitations stay.
     ///
     /// # Errors
     /// A site would get a secret that was replaced.
@@ -32,20 +32,26 @@ impl ClusterState {
         if self.feature_level < feature::FOURTH || !keys.iter().any(is_changed) {
             return Ok(());
         }
+        let ends_one = matches!(&command.body, Body::Tunnels(change) if matches!(**change, TunnelsChange::ConnectorRevoked { .. }));
         let applied = self.clone();
         for change in before.changes_among(&applied, keys) {
             let (Key::Site(id), Some(Spec::Site(old))) = (change.key, change.before) else { continue };
             let Some(Spec::Site(new)) = change.after else {
                 self.replaced_secrets.remove(id);
                 self.spare_secrets.remove(id);
+                self.forget_ended_connectors(*id);
                 continue;
             };
             if old.connector_secret == new.connector_secret {
                 continue;
             }
-            self.spare_secrets.remove(id);
+            if !ends_one {
+                self.spare_secrets.remove(id);
+            }
+            self.forget_ended_connectors(*id);
             let mut replaced = self.replaced_secrets.get(id).cloned().unwrap_or_default();
-            if new.connector_secret.as_ref().is_some_and(|secret| replaced.contains(&secret.0)) {
+            // A spare chooses its own secret, which must not prevent a revocation.
+            if !ends_one && new.connector_secret.as_ref().is_some_and(|secret| replaced.contains(&secret.0)) {
                 return Err(Refusal::Invalid(format!(
                     "this secret of site {} was replaced, so it can't be used again: use a new one, or in a manifest \
                      `secret: stored`",
@@ -57,7 +63,7 @@ impl ClusterState {
                 self.replaced_secrets
                     .insert(*id, replaced.split_off(replaced.len().saturating_sub(REPLACED_MAX)));
             }
-            if command.cause.actor.is_operator() {
+            if command.cause.actor.is_operator() && !ends_one {
                 self.invitations.remove(id);
             }
         }

@@ -113,6 +113,7 @@ impl ClusterState {
         for keys in [&mut self.tunnels.provisioning_keys, &mut self.set_aside.provisioning_keys] {
             retain(keys, |_, key: &ProvisioningKey| !reset.ends(key.created_at, key.expires_at));
         }
+        retain(&mut self.pending_memberships, |_, pending| !reset.ends_undated(pending.until));
         update(&mut self.invitations, |list| list.retain(|one| !reset.ends_undated(one.expires_at)));
         retain(&mut self.invitations, |_, list| !list.is_empty());
         // Also the confirmations of providers for which no session is open yet.

@@ -65,6 +65,11 @@ impl ClusterState {
             TunnelsChange::SpareAdded { site, secret, connector_secret } => {
                 self.add_spare(*site, *secret, *connector_secret)
             }
+            TunnelsChange::ConnectorReported { site, secret, host, tunnel_key } => {
+                self.record_connector(*site, *secret, host, *tunnel_key)
+            }
+            TunnelsChange::ConnectorRevoked { site, id } => self.revoke_connector(*site, id),
+            TunnelsChange::InvitationRevoked { site, id } => self.revoke_invitation(*site, id),
         }
     }
 
@@ -173,8 +178,12 @@ impl ClusterState {
     /// It has too many.
     pub fn check_new_spare(&self, site: SiteId) -> Result<(), Refusal> {
         if self.spare_secrets.get(&site).is_some_and(|spares| spares.len() >= SPARES_MAX) {
+            let advice = match self.feature_level >= feature::SIXTH {
+                true => "revoke one of those in `pangolinctl site connector list`",
+                false => "an invitation without --spare replaces all of them",
+            };
             return Err(Refusal::Invalid(format!(
-                "the site has reached the limit of {SPARES_MAX} spare connectors: an invitation without --spare replaces all of them"
+                "the site has reached the limit of {SPARES_MAX} spare connectors: {advice}"
             )));
         }
         Ok(())
@@ -214,9 +223,13 @@ impl ClusterState {
     }
 
     /// Removes the WireGuard key of a site with a new secret, because its connector could ignore the end of its control socket.
-    /// The provisioning key that has created the site can't get a secret for it any more.
     pub(crate) fn lock_out_connector(&mut self, site: SiteId) {
         self.forget_connector(site);
+        self.end_repeated_provisioning(site);
+    }
+
+    /// Prevents the provisioning key that has created a site from getting another secret for it.
+    pub(super) fn end_repeated_provisioning(&mut self, site: SiteId) {
         if let Some(key) = self.tunnels.provisioning_keys.values().find(|key| key.last == Some(site)).cloned()
         {
             self.tunnels.provisioning_keys.insert(key.id.clone(), ProvisioningKey { last: None, ..key });

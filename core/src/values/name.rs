@@ -72,7 +72,7 @@ fn too_long(kind: &'static str, name: &str, length: usize, limit: usize) -> Name
 }
 
 /// Checks a display name: any text without control characters, with at most [`TITLE_MAX`] characters. At the first
-/// feature level, bytes are counted instead.
+/// feature level, bytes are counted instead. From level 6 on, it also must not end a line or reverse the text around it.
 ///
 /// # Errors
 /// The name is empty, too long, or contains control characters.
@@ -85,20 +85,32 @@ pub fn check_title(kind: &'static str, text: &str, level: FeatureLevel) -> Resul
         return Err(too_long(kind, text, length, TITLE_MAX));
     }
     if text.chars().any(char::is_control) {
-        return Err(NameError::Character {
+        // Earlier versions escape the name twice, and all nodes must create the same text.
+        let name = if level >= feature::SIXTH { text.to_owned() } else { text.escape_debug().to_string() };
+        return Err(NameError::Character { kind, name, rule: "no control characters" });
+    }
+    match text.chars().find(|c| level >= feature::SIXTH && is_layout_control(*c) && !is_direction_mark(*c)) {
+        Some(c) => Err(NameError::Invalid {
             kind,
             name: text.escape_debug().to_string(),
-            rule: "no control characters",
-        });
+            reason: format!(
+                "remove the invisible character U+{:04X}, which ends a line or changes the direction of text",
+                u32::from(c)
+            ),
+        }),
+        None => Ok(()),
     }
-    Ok(())
+}
+
+/// Returns whether a character is one of the marks that keyboards for Hebrew and Arabic insert. People can't see them.
+pub(crate) fn is_direction_mark(c: char) -> bool {
+    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
 }
 
 /// Returns whether a character controls terminals, ends a line, or changes the direction of text.
 #[must_use]
 pub fn is_layout_control(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    c.is_control() || is_direction_mark(c) || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Removes the [layout controls](is_layout_control) from a text. Names that version 0.3 has stored can contain some.

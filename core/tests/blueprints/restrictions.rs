@@ -411,6 +411,28 @@ fn a_closed_private_port_returns_neither_with_its_resource_nor_with_a_restore() 
 }
 
 #[test]
+fn lifting_the_restrictions_returns_a_private_port_to_its_site() {
+    let mut state = permissive(cluster());
+    declare_git(&mut state, Some(2222));
+    edit(
+        &mut state,
+        Kind::Resource,
+        "git",
+        &json!({ "ports": { "2222/tcp": null }, "privatePorts": { "2222/tcp": {} } }),
+    );
+    let name = state
+        .resources()
+        .values()
+        .find(|resource| resource.nice_id == slug("git"))
+        .expect("a resource")
+        .host
+        .clone();
+    let batch = restriction::lift(&state, &slug("acme"), &name).expect("valid");
+    commit(&mut state, batch).expect("lifted");
+    assert_eq!((state.private_ports().count(), state.open_ports().count()), (0, 1));
+}
+
+#[test]
 fn the_maintenance_of_an_operator_stays_until_it_is_switched_off() {
     let mut state = cluster();
     for is_on in [true, false] {

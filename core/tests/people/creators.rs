@@ -77,7 +77,7 @@ impl Lab {
         let [ended, spare, token] = &warnings[..] else { panic!("{warnings:?}") };
         assert!(ended.contains("the provisioning key \"branches\", an invitation for the site"), "{ended}");
         assert!(token.contains("`pangolinctl access key delete 0"), "{token}");
-        assert!(spare.contains("`pangolinctl site secret acme/"), "{spare}");
+        assert!(spare.contains("`pangolinctl site connector revoke acme/"), "{spare}");
 
         let mut restored = self.clone();
         restored.restore(before);
@@ -204,7 +204,7 @@ fn a_connector_is_listed_first_also_if_its_secret_was_that_of_a_spare() {
     let before = lab.clone();
     lab.set(&Key::User(EVE), json!({ "memberships": { "acme": null } }));
     let warnings = credential_warnings(&before.state, &lab.state);
-    assert!(warnings[1].contains("`pangolinctl site secret acme/"), "{warnings:?}");
+    assert!(warnings[1].contains("`pangolinctl site connector revoke acme/"), "{warnings:?}");
 }
 
 #[test]
@@ -233,5 +233,5 @@ fn a_person_answers_for_what_her_deleted_key_has_created() {
     assert!(deleted_key.contains("because the API key \"key\" has created them"), "{deleted_key}");
     let deleted_user = warnings_of(Key::User(EVE), Value::Null);
     assert!(deleted_user.contains("eve@corp.test has created them: the link or token"), "{deleted_user}");
-    assert!(deleted_user.contains("`pangolinctl site secret acme/"), "{deleted_user}");
+    assert!(deleted_user.contains("`pangolinctl site connector revoke acme/"), "{deleted_user}");
 }

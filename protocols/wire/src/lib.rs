@@ -16,6 +16,7 @@ mod catalog;
 mod certificate;
 pub mod client;
 mod cluster;
+mod connectors;
 mod control_host;
 mod credential;
 mod databases;
@@ -70,6 +71,7 @@ pub use catalog::*;
 pub use certificate::*;
 pub use client::{Client, ClientError, ClientResponse, ServedReport};
 pub use cluster::*;
+pub use connectors::*;
 pub use control_host::*;
 pub use credential::{
     CREDENTIAL_ID_LEN, SECRET_LEN, SECRET_MAX, check_secret, random_bytes, random_id, random_personal_token,

@@ -46,6 +46,9 @@ response! {
     CreatedInvitation {
         /// The text for `pangolin-connector install` and `run` at the site. It works only once.
         invitation: String,
+        /// ID, for revoking it. Versions before 0.6 send none.
+        #[serde(default)]
+        invitation_id: Option<String>,
         /// A line for a shell that downloads the connector from a node, installs it and uses the invitation. None: the node has no package.
         #[serde(default)]
         install_command: Option<String>,

@@ -11,15 +11,16 @@ use pangolin_core::{
     Actor, Body, Cause, Fence, InvitationText, NodeId, Object, Refusal, SiteId,
     access::principal,
     model::{
-        cluster::tunnels::TunnelsChange,
+        cluster::tunnels::{ConnectorHost, TunnelsChange},
         observation::ConnectorSeen,
         record::{Digest, TunnelKey},
     },
     plan::TunnelPlan,
+    values::feature,
 };
 use pangolin_raft::Proposal;
 use pangolin_tunnel::control::{
-    ClusterAddresses, Declared, ProvisionError, Provisioned, RegisterError, SiteControl,
+    ClusterAddresses, Declared, ProvisionError, Provisioned, RegisterError, SignedInConnector, SiteControl,
     messages::BlueprintResult,
 };
 use pangolin_wire::{Issuer, check_secret, random_id, random_secret};
@@ -90,8 +91,9 @@ impl ConnectorBackend {
 }
 
 impl SiteControl for ConnectorBackend {
-    fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SiteId> {
-        principal::site_of_credentials(&self.ctx.cluster.state(), connector_id, secret).map(|site| site.id)
+    fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SignedInConnector> {
+        let site = principal::site_of_credentials(&self.ctx.cluster.state(), connector_id, secret)?.id;
+        Some(SignedInConnector { site, secret: principal::digest(secret) })
     }
 
     fn accept_imported<'a>(
@@ -179,7 +181,7 @@ impl SiteControl for ConnectorBackend {
 
     fn register(
         &self,
-        site: SiteId,
+        SignedInConnector { site, secret }: SignedInConnector,
         key: TunnelKey,
         version: String,
         multi_homed: bool,
@@ -197,7 +199,11 @@ impl SiteControl for ConnectorBackend {
             let proposal = Proposal {
                 request: None,
                 cause: Cause::new(Actor::Connector(site), format!("it signed in at {}", self.name())),
-                fence: Fence::None,
+                // A revoked connector must not get the tunnels with a registration that was on its way.
+                fence: match self.ctx.cluster.state().feature_level() >= feature::SIXTH {
+                    true => Fence::Connector { site, secret },
+                    false => Fence::None,
+                },
                 body: Body::ConnectorRegistered { site, tunnel_key: key, version, multi_homed },
             };
             let failed = |reason: String| RegisterError { reason };
@@ -212,9 +218,18 @@ impl SiteControl for ConnectorBackend {
         })
     }
 
-    fn credential(&self, site: SiteId) -> Option<Digest> {
+    fn secrets(&self, site: SiteId) -> Option<Vec<Digest>> {
         let state = self.ctx.cluster.state();
-        state.sites().get(&site).filter(|site| site.enabled).map(|site| site.connector_secret)
+        state.sites().get(&site).filter(|site| site.enabled).map(|_| state.connector_secrets(site))
+    }
+
+    fn report(
+        &self,
+        connector: SignedInConnector,
+        host: ConnectorHost,
+        key: TunnelKey,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(super::hosts::store(self.ctx.clone(), connector, host, key))
     }
 
     fn has_tunnel(&self, site: SiteId, node: NodeId) -> bool {
@@ -235,7 +250,7 @@ impl SiteControl for ConnectorBackend {
     }
 
     fn all_nodes_ask_rivals(&self) -> bool {
-        self.ctx.cluster.state().feature_level() >= pangolin_core::values::feature::FIFTH
+        self.ctx.cluster.state().feature_level() >= feature::FIFTH
     }
 
     fn suspect(&self, node: NodeId) -> bool {

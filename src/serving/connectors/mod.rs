@@ -3,6 +3,7 @@
 mod blueprints;
 pub mod control;
 pub mod endpoints;
+mod hosts;
 mod imported;
 pub mod moves;
 pub(crate) mod notes;

@@ -8,11 +8,13 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{
-    NodeId, Report, SiteId, TargetId, Timestamp,
+    ClusterState, NodeId, Report, SiteId, TargetId, Timestamp,
     model::{
+        cluster::tunnels::secret_id,
         observation::{
             Attachment, ConnectorSeen, DiskWarning, LocationDatabases, Reachability, Shortage, TargetHealth,
         },
+        record::Digest,
         traffic::PortKind,
     },
     values::{codec, feature},
@@ -72,6 +74,7 @@ impl Reporter {
             mut stopped_connectors,
             mut serving,
             mut connectors,
+            connectors_by_secret,
             locations,
         } = std::mem::replace(&mut self.sources, ReportSources::none());
         let mut failing_targets = self.ctx.findings.failing_targets.subscribe();
@@ -105,6 +108,10 @@ impl Reporter {
                 serving: *serving.borrow_and_update(),
                 disk: disk_warning(&self.ctx.cluster),
                 connectors: connectors.borrow_and_update().clone(),
+                connectors_by_secret: of_sites_with_spares(
+                    &self.ctx.cluster.state(),
+                    &connectors_by_secret.borrow(),
+                ),
                 dropped_datagrams: self.ctx.dropped.recent(began),
                 locations: locations.borrow().clone(),
                 services: self.connections.seen(),
@@ -177,6 +184,17 @@ impl Reporter {
     }
 }
 
+/// Returns the connectors that a report names by their secrets. Other sites have only one secret.
+fn of_sites_with_spares(
+    state: &ClusterState,
+    connectors: &BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>,
+) -> BTreeMap<SiteId, BTreeMap<String, ConnectorSeen>> {
+    let by_id = |own: &BTreeMap<Digest, ConnectorSeen>| {
+        own.iter().map(|(secret, seen)| (secret_id(secret), *seen)).collect()
+    };
+    state.spare_secrets().keys().filter_map(|site| Some((*site, by_id(connectors.get(site)?)))).collect()
+}
+
 /// Observations of the layers of a node.
 #[derive(Debug)]
 pub struct ReportSources {
@@ -204,6 +222,8 @@ pub struct ReportSources {
     pub serving: watch::Receiver<Option<bool>>,
     /// Connectors with a control socket here.
     pub connectors: watch::Receiver<BTreeMap<SiteId, Vec<ConnectorSeen>>>,
+    /// The same, by the digests of their secrets.
+    pub connectors_by_secret: watch::Receiver<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>>,
     /// What the databases in `dns.regions` contain. None on a witness.
     pub locations: watch::Receiver<Option<LocationDatabases>>,
 }
@@ -218,6 +238,7 @@ impl ReportSources {
             dropped_probes: watch::channel(None).1,
             dropped_connections: watch::channel(None).1,
             full_connectors: watch::channel(BTreeMap::new()).1,
+            connectors_by_secret: watch::channel(BTreeMap::new()).1,
             sockets: watch::channel(BTreeSet::new()).1,
             targets: watch::channel(BTreeMap::new()).1,
             checked: watch::channel(BTreeMap::new()).1,

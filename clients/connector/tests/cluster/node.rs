@@ -24,7 +24,10 @@ use pangolin_core::{
 };
 use pangolin_tunnel::{
     BackendChoice, DEFAULT_MTU, SecretKey, TunnelConfig, TunnelLayer,
-    control::{ClusterAddresses, ControlService, ProvisionError, Provisioned, RegisterError, SiteControl},
+    control::{
+        ClusterAddresses, ControlService, ProvisionError, Provisioned, RegisterError, SignedInConnector,
+        SiteControl,
+    },
 };
 use rustls::ServerConfig;
 use rustls_pki_types::PrivateKeyDer;
@@ -107,8 +110,9 @@ struct NodeControl {
 }
 
 impl SiteControl for NodeControl {
-    fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SiteId> {
-        (connector_id == ID && secret == SECRET).then_some(SITE)
+    fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SignedInConnector> {
+        (connector_id == ID && secret == SECRET)
+            .then_some(SignedInConnector { site: SITE, secret: Digest([5; 32]) })
     }
 
     fn provision(
@@ -128,13 +132,13 @@ impl SiteControl for NodeControl {
         Box::pin(std::future::ready(()))
     }
 
-    fn credential(&self, _: SiteId) -> Option<Digest> {
-        Some(Digest([5; 32]))
+    fn secrets(&self, _: SiteId) -> Option<Vec<Digest>> {
+        Some(vec![Digest([5; 32])])
     }
 
     fn register(
         &self,
-        site: SiteId,
+        SignedInConnector { site, .. }: SignedInConnector,
         key: TunnelKey,
         _: String,
         multi_homed: bool,

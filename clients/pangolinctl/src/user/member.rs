@@ -1,16 +1,24 @@
 //! `pangolinctl user member`.
 
 use clap::Subcommand;
+use pangolin_core::{Slug, UserId};
 use pangolin_wire::{
-    AddMember, AddedMember, User,
-    endpoints::{DeleteMember, GetOrgUsers, PutMember},
+    AddMember, AddedMember, PendingMember, PendingMemberList, Role, User,
+    endpoints::{DeleteMember, GetOrgUsers, GetPendingMembers, GetRoles, PutMember},
 };
 
-use crate::{confirm::Confirmation, failure::Failure, names, session::Session};
+use crate::{
+    confirm::Confirmation,
+    failure::Failure,
+    names,
+    print::{self, cell, list},
+    session::Session,
+};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Add a member, or change a member's roles. For a new account, print the link that sets its password
+    /// Add a member, or change a member's roles. For a new account, print the link that sets its password. An existing
+    /// account must accept first, unless you administer the cluster
     Add {
         /// E-mail address
         email: String,
@@ -30,7 +38,9 @@ pub(crate) enum Verb {
         #[arg(long, conflicts_with = "mail")]
         no_link: bool,
     },
-    /// Remove a member. An account that counts only in this organisation is deleted
+    /// List the people who have not yet accepted their invitation
+    Pending,
+    /// Remove a member, or withdraw an invitation. An account that counts only in this organisation is deleted
     Remove {
         /// E-mail address
         email: String,
@@ -53,14 +63,37 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 None => session.done(&answer),
             }
         }
+        Verb::Pending => list_pending(session, org).await,
         Verb::Remove { email, confirmation } => {
-            let members: Vec<User> = names::entries(session, GetOrgUsers(org.clone()), "users").await?;
-            let member = members.iter().find(|user| user.email.eq_ignore_ascii_case(email.trim()));
-            let member = member.ok_or_else(|| {
+            let member = find(session, &org, email.trim()).await?.ok_or_else(|| {
                 Failure::new(format!("{email:?} is not a member of {org}")).code("not_found")
             })?;
             confirmation.ask(&format!("remove {email} from {org}"))?;
-            session.done(&session.call(DeleteMember(org, member.user_id)).await?)
+            session.done(&session.call(DeleteMember(org, member)).await?)
         }
     }
+}
+
+async fn list_pending(session: &Session, org: Slug) -> Result<(), Failure> {
+    let roles: Vec<Role> = names::entries(session, GetRoles(org.clone()), "roles").await?;
+    session.show(&session.call(GetPendingMembers(org)).await?, |all: PendingMemberList| {
+        let rows = all.members.iter().map(|member| {
+            let own = roles.iter().filter(|role| member.role_ids.contains(&role.role_id));
+            let own: Vec<String> = own.map(|role| crate::escape::line(&role.name)).collect();
+            [cell(&member.email), cell(list(&own)), cell(print::moment(member.expires_at))]
+        });
+        print::table(["EMAIL", "ROLES", "EXPIRES"], rows)
+    })
+}
+
+/// Returns the member or the invited person with this address.
+async fn find(session: &Session, org: &Slug, email: &str) -> Result<Option<UserId>, Failure> {
+    let members: Vec<User> = names::entries(session, GetOrgUsers(org.clone()), "users").await?;
+    if let Some(member) = members.iter().find(|user| user.email.eq_ignore_ascii_case(email)) {
+        return Ok(Some(member.user_id));
+    }
+    // Earlier versions have no such list.
+    let pending =
+        names::entries::<PendingMember, _>(session, GetPendingMembers(org.clone()), "members").await;
+    Ok(pending.into_iter().flatten().find(|one| one.email.eq_ignore_ascii_case(email)).map(|one| one.user_id))
 }

@@ -75,7 +75,14 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
     Ok(ApiResponse::new(revision, format!("link sent to {email}"), link).with_warnings(warning))
 }
 
-/// Mails a link. The text starts with facts that its sender can't choose, because an organisation can write to any address.
+/// Returns the start of an organisation's mail. Its sender can't choose these facts, because it can write to any address.
+pub(super) fn opening_of_org(call: &Call, org: &Slug) -> String {
+    let endpoint = site::endpoint(&call.state);
+    let sender = call.email().map(|email| format!("\nThe sender is {email}.")).unwrap_or_default();
+    format!("The organisation {org} has invited you to its applications at {endpoint}{sender}")
+}
+
+/// Mails a link.
 pub(super) async fn send_invitation(
     call: &Call,
     user: &User,
@@ -84,12 +91,8 @@ pub(super) async fn send_invitation(
 ) -> Result<(), ApiFailure> {
     let state = &call.state;
     let endpoint = site::endpoint(state);
-    let sender = call.email();
     let opening = match org {
-        Some(org) => {
-            let sender = sender.map(|email| format!("\nThe sender is {email}.")).unwrap_or_default();
-            format!("The organisation {org} has invited you to its applications at {endpoint}{sender}")
-        }
+        Some(org) => opening_of_org(call, org),
         None => {
             let sender = state.person_of(&call.actor()).and_then(|id| state.users().get(&id));
             format!(

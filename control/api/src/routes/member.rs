@@ -6,18 +6,22 @@ use std::{
 };
 
 use pangolin_core::{
-    Actor, Object, RoleId, Slug, UserId,
-    model::{Key, RoleSpec, UserSpec, record::User},
+    Actor, Body, ClusterState, Object, RoleId, Slug, UserId,
+    model::{
+        Key, UserSpec,
+        access::{MembershipChange, PeopleChange},
+        record::User,
+    },
     state::{members::MAILED_PREFIX, rights::Rights},
 };
 use pangolin_wire::{
-    AddMember, AddedMember, Code,
-    endpoints::{DeleteMember, PutMember},
+    AddMember, AddedMember, Code, PendingMember, PendingMemberList,
+    endpoints::{DeleteMember, GetPendingMembers, PutMember},
 };
 
-use super::{account, user::remaining_access};
+use super::{account, identity, now, user::remaining_access};
 use crate::{
-    call::Call,
+    call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
@@ -32,6 +36,7 @@ pub(crate) type Mailed = tokio::sync::Mutex<BTreeMap<Slug, Vec<Instant>>>;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(add);
+    routes.add(list_pending);
     routes.add(remove);
 }
 
@@ -60,10 +65,8 @@ async fn admit_mail(call: &Call, org: &Slug) -> Result<(), ApiFailure> {
 
 /// Checks what `apply` checks from feature level 6 on, and names the field.
 fn check_first_rights(call: &Call, user: &User, org: &Slug, roles: &[RoleId]) -> Result<(), ApiFailure> {
-    let has_rights = |id: &RoleId| {
-        call.state.get::<RoleSpec>(&Key::Role(*id)).is_some_and(|role| role.administrators || role.viewers)
-    };
-    let is_first = roles.iter().any(has_rights) && Rights::of(&call.state, &Actor::User(user.id)).is_empty();
+    let is_first = call.state.gives_rights(&roles.iter().copied().collect())
+        && Rights::of(&call.state, &Actor::User(user.id)).is_empty();
     if !is_first || call.principal.is_administrator() || user.memberships.keys().all(|own| own == org) {
         return Ok(());
     }
@@ -72,17 +75,74 @@ fn check_first_rights(call: &Call, user: &User, org: &Slug, roles: &[RoleId]) ->
     Err(ApiFailure::new(Code::Forbidden, message).field("roleIds"))
 }
 
+async fn change(
+    call: &Call,
+    org: &Slug,
+    user: UserId,
+    change: MembershipChange,
+) -> Result<AppliedChange, ApiFailure> {
+    call.propose(Body::People(Box::new(PeopleChange::Membership(org.clone(), user, change)))).await
+}
+
+/// Invites a person who has an account. The response is the same for every account, so that it reveals nothing about it.
+async fn invite(
+    call: &Call,
+    org: &Slug,
+    user: &User,
+    roles: Option<Vec<RoleId>>,
+    mail: bool,
+) -> Reply<PutMember> {
+    let earlier = call.state.pending_members(org, now()).find(|(invited, _)| *invited == user.id);
+    let earlier = earlier.map(|(_, pending)| pending.roles.clone());
+    let roles = roles.map(|roles| roles.into_iter().collect()).or(earlier).unwrap_or_default();
+    let changed = change(call, org, user.id, MembershipChange::Invited(roles)).await?;
+    let page = format!("{}/account", super::site::endpoint(&call.state));
+    if mail {
+        let text =
+            format!("{}\nTo accept or decline, sign in at:\n\n{page}\n", account::opening_of_org(call, org));
+        let sent = identity::send(call, &user.email, "Your invitation", text).await;
+        sent.map_err(|_| mail_failed("tell the person yourself"))?;
+    }
+    let message =
+        format!("{} has an account, and becomes a member of {org} by accepting at {page}", user.email);
+    Ok(ApiResponse::new(
+        changed.revision,
+        message,
+        AddedMember { user_id: user.id, link: None, pending: true },
+    ))
+}
+
+/// Replaces the reason of a failure, because it describes the mail server, which belongs to the cluster.
+fn mail_failed(alternative: &str) -> ApiFailure {
+    ApiFailure::new(
+        Code::Conflict,
+        format!("the person was added, but the mail was not sent: try again, or {alternative}"),
+    )
+}
+
+/// Returns the name of an identity provider that lists the domain of an address.
+fn provider_of<'a>(state: &'a ClusterState, email: &str) -> Option<&'a str> {
+    let (_, domain) = email.rsplit_once('@')?;
+    let provider = state.identity().providers.values().find(|provider| provider.domains.contains(domain))?;
+    Some(&provider.name)
+}
+
 async fn add(call: CallTo<PutMember>) -> Reply<PutMember> {
     require_switch(&call)?;
     let (PutMember(org), AddMember { email, name, role_ids, mail, no_link }) = (call.path(), call.body()?);
     if mail {
         admit_mail(&call, &org).await?;
     }
+    let known = call.state.user_with_email(email.trim());
+    let is_administrator = call.principal.is_administrator();
+    if let Some(known) = known.filter(|known| !is_administrator && call.state.must_accept(known.id, &org)) {
+        return invite(&call, &org, known, role_ids, mail).await;
+    }
     let join = |user: &mut UserSpec| {
         let roles = user.memberships.entry(org.clone()).or_default();
         role_ids.iter().for_each(|chosen| *roles = chosen.iter().copied().collect());
     };
-    let (user_id, changed) = if let Some(known) = call.state.user_with_email(email.trim()) {
+    let (user_id, changed) = if let Some(known) = known {
         check_first_rights(&call, known, &org, role_ids.as_deref().unwrap_or_default())?;
         (known.id, call.set(Key::User(known.id), join).await?)
     } else {
@@ -93,31 +153,54 @@ async fn add(call: CallTo<PutMember>) -> Reply<PutMember> {
         (changed.created(|object| if let Object::User(id) = object { Some(*id) } else { None })?, changed)
     };
     let user = changed.state.users().get(&user_id).ok_or_else(|| ApiFailure::missing(&Key::User(user_id)))?;
+    let without_link = AddedMember { user_id, link: None, pending: false };
     if no_link || changed.state.inviting_org(user_id) != Some(&org) {
         let message = format!("{} is a member of {org}, and gets no new link", user.email);
-        return Ok(ApiResponse::new(changed.revision, message, AddedMember { user_id, link: None }));
+        return Ok(ApiResponse::new(changed.revision, message, without_link));
+    }
+    // With the link, the organisation could set a password, and so lock the owner of the address out of the provider.
+    if let Some(provider) = provider_of(&changed.state, &user.email).filter(|_| !mail && !is_administrator) {
+        let message =
+            format!("{} is a member of {org}, and signs in with {provider} instead of a link", user.email);
+        return Ok(ApiResponse::new(changed.revision, message, without_link));
     }
     let (revision, link) = account::link(&call, Some(user_id), if mail { MAILED_PREFIX } else { "" }).await?;
     if mail {
-        // The reason describes the mail server, which belongs to the cluster.
-        let failed = |_| {
-            ApiFailure::new(
-                Code::Conflict,
-                "the person was added, but the mail was not sent: try again, or pass a link on yourself",
-            )
-        };
-        account::send_invitation(&call, user, Some(&org), &link).await.map_err(failed)?;
+        let sent = account::send_invitation(&call, user, Some(&org), &link).await;
+        sent.map_err(|_| mail_failed("pass a link on yourself"))?;
     }
     Ok(ApiResponse::new(
         revision,
         format!("{} invited to {org}", user.email),
-        AddedMember { user_id, link: (!mail).then_some(link) },
+        AddedMember { user_id, link: (!mail).then_some(link), pending: false },
     ))
+}
+
+async fn list_pending(call: CallTo<GetPendingMembers>) -> Reply<GetPendingMembers> {
+    let GetPendingMembers(org) = call.path();
+    let all = call.state.pending_members(&org, now()).filter_map(|(id, pending)| {
+        Some(PendingMember {
+            user_id: id,
+            email: call.state.users().get(&id)?.email.clone(),
+            role_ids: pending.roles.iter().copied().collect(),
+            expires_at: pending.until.into(),
+        })
+    });
+    let (members, pagination) = call.list(all, |member| member.user_id, |member| member)?;
+    let message = format!("pending members of org {org}");
+    Ok(ApiResponse::new(call.state.revision(), message, PendingMemberList { members, pagination }))
 }
 
 async fn remove(call: CallTo<DeleteMember>) -> Reply<DeleteMember> {
     require_switch(&call)?;
     let DeleteMember(org, id) = call.path();
+    if call.state.pending_members(&org, now()).any(|(invited, _)| invited == id) {
+        let changed = change(&call, &org, id, MembershipChange::Cancelled).await?;
+        return Ok(ApiResponse::without_data(
+            changed.revision,
+            format!("invitation of user {id} to org {org} withdrawn"),
+        ));
+    }
     let member = call.state.user_spec(id).filter(|user| user.memberships.contains_key(&org));
     call.check_removal(|_| member.map(drop).ok_or_else(|| ApiFailure::missing(&Key::User(id))))?;
     let changed = match member.is_some_and(|user| user.belongs_only_to(&org)) {

@@ -12,6 +12,7 @@ mod backup;
 mod blueprints;
 mod certificate;
 mod cluster;
+mod connectors;
 mod control_host;
 mod credentials;
 mod databases;
@@ -97,6 +98,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         keyring::routes,
         site::routes,
         site_status::routes,
+        connectors::routes,
         domain::routes,
         resource::routes,
         resource_search::routes,

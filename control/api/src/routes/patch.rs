@@ -150,7 +150,10 @@ impl Call {
         let has = |names: &[&str]| names.iter().any(|name| patch.get(name).is_some());
         let notes = match key {
             Key::Resource(id) => {
-                [resource_warnings(self, changed, *id), Vec::from_iter(missing_provider(state, *id))].concat()
+                let sign_in = unnamed_sign_in(&self.state, state, *id)
+                    .filter(|_| patch["access"]["signIn"].is_object());
+                let others = missing_provider(state, *id).into_iter().chain(sign_in);
+                resource_warnings(self, changed, *id).into_iter().chain(others).collect()
             }
             Key::Target(id) => Vec::from_iter(target::check_warning(state, *id)),
             Key::User(id) => user::warnings(&self.state, state, *id, patch),
@@ -210,6 +213,17 @@ pub(super) fn resource_warnings(call: &Call, changed: &AppliedChange, id: Resour
         });
     }
     kept_credentials(before, after, resource).into_iter().chain(access::warnings(after, resource)).collect()
+}
+
+/// Warns if a patch that names nobody has switched the sign-in with accounts on, for example with only `secondFactor`.
+fn unnamed_sign_in(before: &ClusterState, after: &ClusterState, id: ResourceId) -> Option<String> {
+    let sign_in = after.access_of(id).sign_in.as_ref().filter(|_| before.access_of(id).sign_in.is_none())?;
+    let names_nobody = !sign_in.members && sign_in.users.is_empty() && sign_in.roles.is_empty();
+    let host = &after.resources().get(&id).filter(|_| names_nobody)?.host;
+    Some(format!(
+        "any value of access.signIn switches the sign-in with accounts on, so administrators can now open {host}. To switch it \
+         off, set access.signIn to null"
+    ))
 }
 
 fn missing_provider(state: &ClusterState, id: ResourceId) -> Option<String> {

@@ -209,7 +209,6 @@ impl<'a> SiteReports<'a> {
         let distances = seen.distances(site.id, *now);
         let tunnel = |node_id| SiteTunnel { node_id, round_trip_ms: distances.get(&node_id).copied() };
         let connectors = seen.connectors(site.id, |node| !self.running.contains(&node), *now);
-        let mut invitations = state.invitations().get(&site.id).into_iter().flatten();
         let resources: BTreeSet<_> = state.targets_at(site.id).map(|target| target.resource).collect();
         let named = resources.iter().take(RESOURCES_NAMED).filter_map(|id| state.resources().get(id));
         SiteSummary {
@@ -218,7 +217,7 @@ impl<'a> SiteReports<'a> {
             tunnels: self.nodes_of(site).map(tunnel).collect(),
             outages: self.outages.get(&site.id).cloned().unwrap_or_default(),
             connector_addresses: connectors.iter().map(|seen| seen.address.ip()).collect(),
-            invited: invitations.any(|invitation| !invitation.used && invitation.expires_at > *clock),
+            invited: state.open_invitations(site.id, *clock).next().is_some(),
             resources: named.map(|resource| resource.host.clone()).collect(),
             resource_count: resources.len(),
         }

@@ -6,7 +6,7 @@ use pangolin_core::{
         CapacitySpec, Key, SiteSpec,
         cluster::{
             invitation::ADDRESSES_MAX,
-            tunnels::{ProvisioningKey as Record, TunnelsChange},
+            tunnels::{ProvisioningKey as Record, TunnelsChange, secret_id},
         },
         record::Digest,
     },
@@ -120,6 +120,7 @@ async fn invite(call: CallTo<PutInvitation>) -> Reply<PutInvitation> {
     })?;
     let response = CreatedInvitation {
         invitation: invitation.to_string(),
+        invitation_id: Some(secret_id(&secret)),
         install_command: call.app.node.install_command(&invitation, secret).await,
         expires_at: known.expires_at.into(),
     };

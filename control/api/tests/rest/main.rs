@@ -20,6 +20,7 @@ mod no_keyring;
 mod one_node;
 mod openapi;
 mod openings;
+mod organisations;
 mod pangolin;
 mod permissions;
 mod protocol;

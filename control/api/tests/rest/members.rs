@@ -3,7 +3,7 @@
 use pangolin_core::{
     Actor, Body, Refusal, UserId,
     access::sign_in::applications_of,
-    model::access::{AccountChange, AccountLink},
+    model::access::{AccountChange, AccountLink, MembershipChange, PeopleChange},
     state::{members::MAILED_PREFIX, rights::Rights},
 };
 use serde_json::{Value, json};
@@ -49,12 +49,77 @@ async fn use_link(server: &Server, id: String) {
         .await;
 }
 
+async fn accept(server: &Server, user: UserId) {
+    let accepted = MembershipChange::Accepted { with_rights: false };
+    server
+        .commit(Body::People(Box::new(PeopleChange::Membership(
+            "home".parse().expect("a name"),
+            user,
+            accepted,
+        ))))
+        .await;
+}
+
+#[tokio::test]
+async fn an_organisation_learns_only_that_an_account_exists() {
+    let (server, ada) = start().await;
+    let administrators = server.administrators_of("home").await;
+    let kinds = [
+        json!({ "memberships": { "work": [] } }),
+        json!({ "administrator": true }),
+        json!({ "suspended": true }),
+        json!({ "onlyOrg": "work", "memberships": { "work": [] } }),
+    ];
+    for (number, settings) in kinds.into_iter().enumerate() {
+        let email = format!("u{number}@example.com");
+        let user = server.user(&format!("u{number}"), settings).await;
+        let added = ada
+            .call(&server, "PUT /org/home/member", json!({ "email": email, "roleIds": [administrators] }))
+            .await;
+        assert_eq!(
+            added.body["data"],
+            json!({ "userId": user, "link": null, "pending": true }),
+            "{}",
+            added.body
+        );
+        assert!(added.body["message"].to_string().contains("by accepting at") && warnings(&added).is_empty());
+        assert_eq!(ada.ok(&server, "GET /org/home/users", Value::Null).await["pagination"]["total"], 1);
+
+        ada.ok(&server, "PUT /org/home/member", json!({ "email": email })).await;
+        let mut pending =
+            ada.ok(&server, "GET /org/home/pending-members", Value::Null).await["members"].take();
+        let expires_at = pending[0]["expiresAt"].take();
+        assert!(expires_at.is_string());
+        assert_eq!(
+            pending,
+            json!([{ "userId": user, "email": email, "roleIds": [administrators], "expiresAt": null }])
+        );
+        ada.ok(&server, &format!("DELETE /org/home/member/{user}"), Value::Null).await;
+        assert!(server.cluster.state().users().contains_key(&user));
+    }
+    let direct = server.ok("PUT /org/home/member", json!({ "email": "u0@example.com" })).await;
+    assert_eq!(direct["pending"], false, "an administrator of the cluster needs no consent");
+    assert_eq!(ada.ok(&server, "GET /org/home/users", Value::Null).await["pagination"]["total"], 2);
+}
+
+#[tokio::test]
+async fn an_organisation_gets_no_link_for_an_address_of_an_identity_provider() {
+    let (server, ada) = start().await;
+    let provider = json!({
+        "providerId": "sso", "issuer": "https://sso.test", "clientId": "a", "clientSecret": "b", "domains": ["corp.example"],
+    });
+    server.ok("PUT /identity-provider", provider).await;
+    assert!(!invite(&server, &ada, "ceo@corp.example").await.1);
+    assert!(invite(&server, &ada, "kim@example.com").await.1);
+}
+
 #[tokio::test]
 async fn an_existing_account_gets_no_link_and_outlasts_its_membership() {
     let (server, ada) = start().await;
     let boss = server.user("boss", json!({ "administrator": true })).await;
     assert_eq!(ada.call(&server, &format!("DELETE /org/home/member/{boss}"), Value::Null).await.status, 404);
     assert_eq!(invite(&server, &ada, " Boss@example.com").await, (boss, false));
+    accept(&server, boss).await;
     let (kim, _) = invite(&server, &ada, "kim@example.com").await;
     assert_eq!(invite(&server, &ada, "kim@example.com").await, (kim, true), "an unused link can be replaced");
     let (id, link) = only_link(&server);
@@ -68,7 +133,7 @@ async fn an_existing_account_gets_no_link_and_outlasts_its_membership() {
         server.cluster.state().after(Body::Account(Box::new(late)), key),
         Err(Refusal::Forbidden(_))
     ));
-    server.user("lee", json!({ "memberships": { "work": [] } })).await;
+    server.user("lee", json!({ "memberships": { "work": [], "home": [] } })).await;
     let promoted = json!({ "email": "lee@example.com", "roleIds": [server.administrators_of("home").await] });
     assert_eq!(ada.call(&server, "PUT /org/home/member", promoted).await.status, 403);
     for user in [boss, kim] {
@@ -162,7 +227,7 @@ async fn deleting_a_key_lists_what_it_has_created_with_commands_that_are_safe_to
         "because the API key \"script\" has created them: the provisioning key \"Branches\"",
         &format!("`pangolinctl key delete {}`", second["apiKeyId"].as_str().expect("an ID")),
         "`pangolinctl user credential remove 'x`id`y$(id)@example.net' token-",
-        "`pangolinctl site secret home/barn`",
+        "`pangolinctl site connector revoke home/barn ",
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
     }

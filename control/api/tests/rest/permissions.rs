@@ -27,7 +27,7 @@ const CASES: &[([u16; 8], &str)] = &[
     // Objects of other organisations are hidden.
     (
         [OK, OK, OK, OK, 404, 404, 404, 401],
-        "GetOrg GetOrgLimits GetSites GetSiteByName GetSite GetSitePaths GetSiteTargets
+        "GetOrg GetOrgLimits GetSites GetSiteByName GetSite GetSitePaths GetSiteTargets GetConnectors GetInvitations GetPendingMembers
         GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
         GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
@@ -38,7 +38,7 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, 403, OK, 403, 404, 404, 404, 401],
         "PutSite PostSite DeleteSite PostSiteSecret PostSiteRegion PutInvitation PutProvisioningKey DeleteProvisioningKey
         PutDomain DeleteDomain PutResource PostResource PostResourceRename DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
-        PostMaintenance PostAccessPreview GetSiteContainers PostSiteTest PutMember DeleteMember
+        PostMaintenance PostAccessPreview GetSiteContainers PostSiteTest PutMember DeleteMember DeleteConnector DeleteInvitation
         PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
         PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
         PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove

@@ -95,6 +95,7 @@ impl AccountPages {
             email: &user.email,
             applications: &applications,
             states: &states,
+            invitations: &super::memberships::invitations(&state, user.id),
             offers: super::vpn::offers(&state, user),
             search: &search,
             has_more: applications.len() == APPLICATIONS_MAX,

@@ -9,6 +9,7 @@ mod former_name;
 mod launcher;
 mod link;
 mod long_path;
+mod memberships;
 mod name;
 mod overview;
 mod passkey;
@@ -68,6 +69,9 @@ const SIGN_IN_CODE: &str = "/sign-in/code";
 const RESET: &str = "/sign-in/reset";
 pub const SIGN_OUT: &str = "/sign-out";
 pub const ACCOUNT: &str = "/account";
+/// Accepts or declines the invitation of an organisation.
+pub const MEMBERSHIP: &str = "/account/membership";
+pub const LEAVE: &str = "/account/leave";
 /// Lets browsers add the applications to a home screen.
 pub(crate) const WEB_MANIFEST: &str = "/account/app.webmanifest";
 /// The VPN profiles and the admitted networks of a user.

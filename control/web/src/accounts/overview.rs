@@ -96,6 +96,8 @@ impl AccountPages {
             can_rename: can_rename(&state, user),
             dashboard: dashboard.as_ref(),
             applications: &listed(&state, request, applications_of(&state, &login.user)),
+            memberships: &super::memberships::memberships(&state, user),
+            invitations: &super::memberships::invitations(&state, user),
             sessions: &sessions.collect::<Vec<_>>(),
             missing_proof: state
                 .missing_proof(user, current, now)

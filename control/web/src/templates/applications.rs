@@ -106,6 +106,8 @@ pub struct Applications<'a> {
     pub search: &'a str,
     /// Whether the user might have more applications than these.
     pub has_more: bool,
+    /// The organisations that have invited the user.
+    pub invitations: &'a super::memberships::Invitations,
     /// The ways of access without a sign-in.
     pub offers: super::vpn::Offers,
     /// `None`: the user has no rights.
@@ -120,6 +122,7 @@ impl Applications<'_> {
             h1 { "Your applications" }
             p { "You are signed in as " (self.email) "." }
             (second_factor_note(self.dashboard))
+            (self.invitations.section())
             @if self.applications.len() > FEW || !self.search.is_empty() {
                 form role="search" { input type="search" name="q" value=(self.search) aria-label="Search" placeholder="Search"; }
                 @if self.applications.is_empty() { p { "No application matches." } }

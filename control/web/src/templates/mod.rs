@@ -4,6 +4,7 @@ pub mod account;
 pub mod applications;
 mod edge;
 mod layout;
+pub mod memberships;
 pub mod own_account;
 mod parts;
 pub mod pictures;

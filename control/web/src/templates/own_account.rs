@@ -9,6 +9,7 @@ use super::{
     account::{Goal, PasskeyForm, Provider},
     applications::{Application, DashboardLink, NO_APPLICATION, second_factor_note, with_menu},
     layout::page,
+    memberships::{self, Invitations, Membership},
     parts::{code_field, copy, error, new_password, time},
     style::{CONTROLS_SCRIPT, script},
 };
@@ -63,6 +64,10 @@ pub struct Account<'a> {
     pub dashboard: Option<&'a DashboardLink>,
     /// The user's applications.
     pub applications: &'a [Application],
+    /// The organisations of the user.
+    pub memberships: &'a [Membership],
+    /// The organisations that have invited the user.
+    pub invitations: &'a Invitations,
     /// The sessions, newest first.
     pub sessions: &'a [Session],
     /// What the user must do before changing credentials, and the address for it.
@@ -138,10 +143,12 @@ impl Account<'_> {
             @if let Some((text, address)) = self.missing_proof {
                 p .note { (text) " " a href=(address) { "Sign in again" } }
             }
+            (self.invitations.section())
             .columns {
                 div {
                     (section("Applications", &self.applications()))
                     (self.offers.links())
+                    @if !self.memberships.is_empty() { (section("Organisations", &memberships::list(self.memberships))) }
                     (section("Sessions", &self.sessions()))
                     @if self.can_rename { (section("Name", &self.name())) }
                     @if self.allows_local || !self.tokens.is_empty() {
@@ -321,7 +328,12 @@ mod tests {
         }];
         let link = DashboardLink { address: text(), needs_second_factor: true };
         let dashboard = Some(&link);
+        let membership = Membership { org: text(), name: text(), is_by_provider: false };
+        let invitation = memberships::Invitation { org: text(), name: text(), gives_rights: true };
+        let invitations = &Invitations { open: vec![invitation], needs_confirmation: true };
         let account = Account {
+            memberships: std::slice::from_ref(&membership),
+            invitations,
             offers: Default::default(),
             name: evil,
             email: evil,
@@ -357,12 +369,14 @@ mod tests {
                 email: evil,
                 applications,
                 search: evil,
+                invitations,
                 states: &Default::default(),
                 has_more: true,
                 dashboard,
             }
             .page(),
             new_token(evil, evil),
+            membership.leave_page(true),
         ] {
             assert!(!page.contains("<img") && page.contains("&lt;img"), "{page}");
         }

@@ -81,6 +81,8 @@ pub fn lift(state: &ClusterState, org: &Slug, host: &HostName) -> Result<Batch, 
                     .is_some_and(|allowed| origin.needs.are_within(allowed));
             base.enabled = !origin.disabled_by_site;
         }
+        // An operator has made these ports of the site private.
+        base.private_ports.retain(|port, _| !lifted.declared.ports.contains_key(port));
         let declared = Declaration { fallback: Default::default(), ..lifted.declared };
         batch.put(
             state,

@@ -4,6 +4,7 @@ use super::Situation;
 use crate::{
     model::problems::{ClusterProblem, ProblemKind},
     state::changes::Record as _,
+    values::feature,
 };
 
 pub(super) fn lost(situation: &Situation) -> Vec<ClusterProblem> {
@@ -13,12 +14,15 @@ pub(super) fn lost(situation: &Situation) -> Vec<ClusterProblem> {
         // A site without any connector has its own problem.
         let [last] = connectors[..] else { return None };
         let name = format!("{}/{}", site.org, site.nice_id);
+        let removal = match state.feature_level() >= feature::SIXTH {
+            true => format!("revoke those that `pangolinctl site connector list {name}` shows as offline"),
+            false => format!("run the line of `pangolinctl site invite {name}` on the remaining host, with --replace at the end"),
+        };
         let texts = (
             format!("site {name} has lost its spare connector"),
             format!("only the connector at {} is connected", last.address.ip()),
             format!(
-                "Run `sudo pangolin-connector status` on its other hosts. To continue without a spare, run the line of \
-                 `pangolinctl site invite {name}` on the remaining host, with --replace at the end."
+                "Run `sudo pangolin-connector status` on its other hosts. To continue without a spare, {removal}."
             ),
         );
         Some(ClusterProblem::warning(ProblemKind::Spare, site.id, site.subject(state), texts))

@@ -5,8 +5,11 @@ mod device;
 mod identity;
 mod imported;
 mod limits;
+mod membership;
 mod people;
 mod stored;
 mod vpn;
 
-pub use self::{account::*, device::*, identity::*, imported::*, limits::*, people::*, stored::*, vpn::*};
+pub use self::{
+    account::*, device::*, identity::*, imported::*, limits::*, membership::*, people::*, stored::*, vpn::*,
+};

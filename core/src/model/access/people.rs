@@ -10,10 +10,13 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::identity::Confirmation;
+use super::{MembershipChange, MembershipRefusal, identity::Confirmation};
 use crate::{
     model::record::{Digest, Sealed},
-    values::{ResourceId, Revision, RoleId, SessionId, SiteId, Slug, Timestamp, TokenId, UserId},
+    values::{
+        ResourceId, Revision, RoleId, SessionId, SiteId, Slug, Timestamp, TokenId, UserId,
+        feature::{self, FeatureLevel},
+    },
 };
 
 /// The beginning of each personal token. With it, a node removes a token from a request even if it does not know the token.
@@ -144,6 +147,8 @@ pub enum Grant {
     Device(Digest),
     /// A VPN profile for another user.
     VpnProfile(String),
+    /// The invitation of an organisation for a user who has an account.
+    Membership(Slug, UserId),
 }
 
 /// The creator of a grant.
@@ -225,6 +230,8 @@ pub enum PeopleChange {
     LinkRevoked(String),
     /// A user has proved the second factor again in this session, so the same proof no longer works. From level 5 on.
     FactorUsed(UserId, SessionId, super::SecondFactor),
+    /// A user was invited to an organisation, has responded, or has left it. From level 6 on.
+    Membership(Slug, UserId, MembershipChange),
 }
 
 impl PeopleChange {
@@ -238,6 +245,17 @@ impl PeopleChange {
             Self::CredentialRemoved { .. } => "CredentialRemoved",
             Self::LinkRevoked(_) => "AccountLinkRevoked",
             Self::FactorUsed(..) => "SecondFactorUsed",
+            Self::Membership(_, _, change) => change.name(),
+        }
+    }
+
+    /// See [`Body::feature_level`](crate::Body::feature_level).
+    #[must_use]
+    pub fn feature_level(&self) -> FeatureLevel {
+        match self {
+            Self::FactorUsed(..) => feature::FIFTH,
+            Self::Membership(..) => feature::SIXTH,
+            _ => feature::THIRD,
         }
     }
 }
@@ -292,6 +310,9 @@ pub enum AccountRefusal {
         "the account with this address is not confirmed: sign in with its password, or ask an administrator"
     )]
     Unconfirmed,
+    /// A membership can't begin or end.
+    #[error(transparent)]
+    Membership(MembershipRefusal),
 }
 
 /// Names one credential of a user. Variants are only appended.

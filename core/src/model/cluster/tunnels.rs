@@ -1,10 +1,13 @@
 //! Settings for tunnels: capacities of nodes, regions of sites, provisioning keys and invitations.
 
+use std::net::IpAddr;
+
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::{
-    model::record::Digest,
+    model::record::{Digest, TunnelKey},
     values::{
         NodeId, SiteId, Slug, Timestamp,
         feature::{self, FeatureLevel},
@@ -25,6 +28,8 @@ pub const INVITATIONS_MAX: usize = 8;
 pub const SPARES_MAX: usize = 3;
 /// Maximum lifetime of an invitation, in seconds: 30 days.
 pub const INVITATION_LIFETIME_MAX: u64 = 30 * 86_400;
+/// Maximum length of the name that a connector reports for its host, in bytes. Linux has the same limit.
+pub const HOST_LABEL_MAX: usize = 64;
 
 /// Capacity of a node for sites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -92,6 +97,44 @@ pub struct Invitation {
     pub expires_at: Timestamp,
     /// Whether a connector has used it.
     pub used: bool,
+}
+
+/// Returns the ID by which people name an invitation or the secret of a connector. It reveals nothing about the digest.
+#[must_use]
+pub fn secret_id(secret: &Digest) -> String {
+    Sha256::digest(secret.0)[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The host of a connector.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectorHost {
+    /// The name that the connector has reported. Empty if it has sent none, as Newt does.
+    pub name: String,
+    /// The source address of its control socket.
+    pub address: IpAddr,
+}
+
+impl ConnectorHost {
+    /// Returns a host with the part of `name` that is safe to show. A connector can send any text.
+    #[must_use]
+    pub fn new(name: &str, address: IpAddr) -> Self {
+        let is_safe = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+        Self {
+            name: name.chars().filter(is_safe).take(HOST_LABEL_MAX).collect(),
+            address: address.to_canonical(),
+        }
+    }
+}
+
+/// What the connector with one secret has reported last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectorRecord {
+    /// Its host.
+    pub host: ConnectorHost,
+    /// Its WireGuard key, also while it waits as a spare.
+    pub tunnel_key: TunnelKey,
+    /// Time of its first report.
+    pub first_seen: Timestamp,
 }
 
 /// Invitations by site, the newest last.
@@ -194,6 +237,31 @@ pub enum TunnelsChange {
         /// SHA-256 of the connector's secret.
         connector_secret: Digest,
     },
+    /// A connector has signed in for the first time, or with another host or key.
+    ConnectorReported {
+        /// The site.
+        site: SiteId,
+        /// SHA-256 of the connector's secret.
+        secret: Digest,
+        /// Its host.
+        host: ConnectorHost,
+        /// Its WireGuard key.
+        tunnel_key: TunnelKey,
+    },
+    /// The secret of one connector was revoked. The other connectors of the site keep theirs.
+    ConnectorRevoked {
+        /// The site.
+        site: SiteId,
+        /// The [`secret_id`] of the connector.
+        id: String,
+    },
+    /// An open invitation was revoked.
+    InvitationRevoked {
+        /// The site.
+        site: SiteId,
+        /// The [`secret_id`] of the invitation.
+        id: String,
+    },
 }
 
 impl TunnelsChange {
@@ -210,6 +278,9 @@ impl TunnelsChange {
             Self::InvitationUsed { .. } => "InvitationUsed",
             Self::RestrictionLifted { .. } => "RestrictionLifted",
             Self::SpareAdded { .. } => "SpareAdded",
+            Self::ConnectorReported { .. } => "ConnectorReported",
+            Self::ConnectorRevoked { .. } => "ConnectorRevoked",
+            Self::InvitationRevoked { .. } => "InvitationRevoked",
         }
     }
 
@@ -220,6 +291,9 @@ impl TunnelsChange {
             Self::ConnectorInvited { .. } | Self::InvitationUsed { .. } => feature::SECOND,
             Self::RestrictionLifted { .. } => feature::FOURTH,
             Self::SpareAdded { .. } => feature::FIFTH,
+            Self::ConnectorReported { .. }
+            | Self::ConnectorRevoked { .. }
+            | Self::InvitationRevoked { .. } => feature::SIXTH,
             _ => feature::FIRST,
         }
     }

@@ -50,7 +50,8 @@ impl Settings for OrgSpec {
     fn prepare(&mut self, _: &Key, before: Option<&Self>) -> Checked {
         title(&mut self.name, before.map(|before| &before.name))?;
         if let Some(note) = &mut self.status_note {
-            title(note, None).map_err(|error| InvalidSetting::new("statusNote", error))?;
+            title(note, before.and_then(|before| before.status_note.as_ref()))
+                .map_err(|error| InvalidSetting::new("statusNote", error))?;
         }
         at_most(
             "deviceAuthorities",
@@ -92,7 +93,7 @@ pub struct Limits {
     /// together. Long objects and imported certificates count once for each 512 bytes.
     #[schemars(title = "Most objects")]
     pub objects: u32,
-    /// Maximum number of open ports.
+    /// Maximum number of open ports, public and private ones together.
     #[schemars(title = "Most open ports")]
     pub ports: u32,
     /// Maximum number of provisioning keys.

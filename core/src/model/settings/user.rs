@@ -12,7 +12,7 @@ use super::{
 use crate::{
     model::record::Digest,
     values::{
-        RoleId, Slug, UserId, check_title, feature, is_layout_control, shell_word, typed::mail_address,
+        RoleId, Slug, UserId, check_title, feature, is_direction_mark, shell_word, typed::mail_address,
     },
 };
 
@@ -98,22 +98,10 @@ impl Settings for UserSpec {
         self.check_confirmation(before)?;
         let before = before.map(|before| &before.name);
         if before != Some(&self.name) {
-            // Keyboards for Hebrew and Arabic insert these marks, and people can't see them.
-            self.name.retain(|c| !matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}'));
+            // Applications receive the name in a header field.
+            self.name.retain(|c| !is_direction_mark(c));
         }
-        title(&mut self.name, before)?;
-        // People choose their names, and applications show them to others.
-        match self.name.chars().find(|c| is_layout_control(*c)).filter(|_| before != Some(&self.name)) {
-            Some(c) => Err(InvalidSetting::new(
-                "name",
-                format!(
-                    "invalid name {:?}: remove the invisible character U+{:04X}, which ends a line or changes the direction of text",
-                    self.name,
-                    u32::from(c)
-                ),
-            )),
-            None => Ok(()),
-        }
+        title(&mut self.name, before)
     }
 }
 

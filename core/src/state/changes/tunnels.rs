@@ -2,9 +2,29 @@
 
 use super::{Changes, Edits, Record, dns::differences};
 use crate::{
-    model::{Object, cluster::tunnels::ProvisioningKey, decision::Subject},
+    model::{
+        Object,
+        cluster::tunnels::{ProvisioningKey, TunnelsChange},
+        decision::{Change, Subject},
+    },
     state::ClusterState,
 };
+
+impl ClusterState {
+    /// Returns what a command has ended, if the records don't show it.
+    pub(super) fn tunnels_change(&self, change: &TunnelsChange) -> Option<Change> {
+        let of_site = |site| Some(self.sites.get(site)?.subject(self));
+        let (subject, field) = match change {
+            TunnelsChange::RestrictionLifted { org, host } => {
+                (self.orgs.get(org)?.subject(self), format!("restrictions of {host}"))
+            }
+            TunnelsChange::ConnectorRevoked { site, id } => (of_site(site)?, format!("connector {id}")),
+            TunnelsChange::InvitationRevoked { site, id } => (of_site(site)?, format!("invitation {id}")),
+            _ => return None,
+        };
+        Some(Change { subject, what: Edits::default().flag(&field, true, false).into_change()? })
+    }
+}
 
 impl Changes<'_> {
     pub(super) fn tunnels(&mut self) {

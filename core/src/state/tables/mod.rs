@@ -6,7 +6,7 @@ mod write;
 
 use imbl::OrdMap;
 pub use traffic::Traffic;
-pub(crate) use write::Allocator;
+pub(crate) use write::{Allocator, NO_SECRET};
 
 use crate::{
     model::{Refusal, access::AccessSettings, cluster::tunnels::Capacity, legacy::Routing},

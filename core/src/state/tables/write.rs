@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The digest of a connector without credentials: no secret with this digest is known.
-pub(super) const NO_SECRET: Digest = Digest([0; 32]);
+pub(crate) const NO_SECRET: Digest = Digest([0; 32]);
 
 /// The field that can't be stored, and the reason.
 type Written = Result<(), (&'static str, Fault)>;

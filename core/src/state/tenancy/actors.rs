@@ -5,8 +5,8 @@ use crate::{
     model::{
         Actor, ApiKeySpec, Body, Command, Key, Refusal, Spec, UserSpec,
         access::{
-            AccessChange, AccountChange, AccountRefusal, DeviceChange, IdentityChange, PeopleChange,
-            VpnChange,
+            AccessChange, AccountChange, AccountRefusal, DeviceChange, IdentityChange, MembershipChange,
+            PeopleChange, VpnChange,
         },
         certificates::CertificatesChange,
         cluster::tunnels::TunnelsChange,
@@ -50,9 +50,11 @@ pub(super) fn check(
     // The account might have been used since the check of the API.
     let is_invitation = before.feature_level() >= feature::FIFTH
         && matches!(body, Body::Account(change) if matches!(**change, AccountChange::LinkCreated { .. }));
+    let is_membership =
+        matches!(body, Body::People(change) if matches!(**change, PeopleChange::Membership(..)));
     let org = match body {
         // The scope of such a key never changes, so the check of the API still holds.
-        _ if key.is_some_and(|key| key.user_id.is_none()) && !is_invitation => first,
+        _ if key.is_some_and(|key| key.user_id.is_none()) && !is_invitation && !is_membership => first,
         // The check of claims refuses a batch with objects outside of this organisation.
         Body::Batch(_) | Body::CatalogStaged { .. } => {
             let mut changes = before.spec_changes(after);
@@ -135,6 +137,8 @@ fn account_of(state: &ClusterState, body: &Body) -> Option<UserId> {
             PeopleChange::Confirmed { link_to, .. } => *link_to,
             PeopleChange::TokenCreated { token, .. } => Some(token.user).filter(|_| !token.by_administrator),
             PeopleChange::CredentialRemoved { user, .. } | PeopleChange::FactorUsed(user, ..) => Some(*user),
+            PeopleChange::Membership(_, _, MembershipChange::Invited(_)) => None,
+            PeopleChange::Membership(_, user, _) => Some(*user),
             _ => None,
         },
         _ => None,
@@ -172,11 +176,19 @@ fn owners<'a>(state: &'a ClusterState, body: &'a Body) -> Option<Vec<&'a Slug>> 
             TunnelsChange::ProvisioningKeyRemoved(id) => {
                 state.tunnels().provisioning_keys.get(id).map(|key| &key.org)
             }
-            TunnelsChange::ConnectorInvited { site, .. } => state.sites().get(site).map(|site| &site.org),
+            TunnelsChange::ConnectorInvited { site, .. }
+            | TunnelsChange::ConnectorRevoked { site, .. }
+            | TunnelsChange::InvitationRevoked { site, .. } => state.sites().get(site).map(|site| &site.org),
             _ => None,
         },
         Body::Account(change) => match &**change {
             AccountChange::LinkCreated { link, .. } => state.inviting_org(link.user?),
+            _ => None,
+        },
+        Body::People(change) => match &**change {
+            PeopleChange::Membership(org, _, MembershipChange::Invited(_) | MembershipChange::Cancelled) => {
+                Some(org)
+            }
             _ => None,
         },
         Body::Devices(change) => match &**change {

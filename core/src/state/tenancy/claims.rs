@@ -2,7 +2,9 @@
 
 use super::OwnNames;
 use crate::{
-    model::{BatchRefusal, Fault, Key, OrgSpec, Spec, record::RecordKind, traffic::PortKind},
+    model::{
+        BatchRefusal, Fault, Key, OrgSpec, Spec, access::VPN_PORT, record::RecordKind, traffic::PortKind,
+    },
     state::{ClusterState, SpecChange},
     values::{HostName, Slug, feature},
 };
@@ -100,7 +102,12 @@ fn check_change(
             let (first, last) = (limits.first_port, limits.last_port);
             let mut opened =
                 new.ports.keys().filter(|port| old.is_none_or(|old| !old.ports.contains_key(port)));
+            // Otherwise an organisation could prevent the cluster from enabling its VPN.
+            let vpn_port = state.vpn().setup.as_ref().map_or(VPN_PORT, |setup| setup.port);
             opened.try_for_each(|port| match port.0 {
+                PortKind::Udp(number) if number == vpn_port && state.feature_level() >= feature::SIXTH => {
+                    Err(("ports", Fault::NodePort(port.to_string())))
+                }
                 PortKind::Tcp(number) | PortKind::Udp(number) if !(first..=last).contains(&number) => {
                     Err(("ports", Fault::PortRange(org.clone(), port.to_string(), first, last)))
                 }

@@ -1,4 +1,4 @@
-//! Counts the objects of an organisation and their parts. Earlier versions count the same, so this must not change.
+//! Counts the objects of an organisation and their parts. Earlier versions count the same, so a change needs a feature level.
 
 use std::{
     cell::LazyCell,
@@ -26,6 +26,7 @@ pub(crate) enum Counter {
     /// The sites, roles, API keys, unconfirmed accounts, resources and targets of an organisation, with their parts.
     Objects(Slug),
     Ports(Slug),
+    PrivatePorts(Slug),
     Resources(Slug),
     /// The resources of an organisation that are directly below a name.
     Children(Slug, Box<str>),
@@ -44,6 +45,9 @@ fn count(state: &ClusterState, key: &Key, add: &mut dyn FnMut(Counter, u64)) {
             let org = || spec.org_id.clone();
             add(Counter::Objects(org()), 1 + resource_weight(spec));
             add(Counter::Ports(org()), spec.ports.len() as u64);
+            if !spec.private_ports.is_empty() {
+                add(Counter::PrivatePorts(org()), spec.private_ports.len() as u64);
+            }
             add(Counter::Resources(org()), 1);
             add(Counter::Children(org(), parent(&spec.full_domain).into()), 1);
         }
@@ -129,11 +133,13 @@ pub(super) fn usage(state: &ClusterState, org: &Slug) -> Usage {
     // Nodes with an earlier version do not count them.
     let subjects =
         if state.feature_level() >= feature::THIRD { state.identity().subjects_of(org) } else { 0 };
+    let private_ports =
+        if state.feature_level() >= feature::SIXTH { get(Counter::PrivatePorts(org.clone())) } else { 0 };
     Usage {
         objects: get(Counter::Objects(org.clone()))
             + records
             + (access_keys + subjects + domains.len()) as u64,
-        ports: get(Counter::Ports(org.clone())),
+        ports: get(Counter::Ports(org.clone())) + private_ports,
         provisioning_keys: provisioning_keys as u64,
         certificates: get(Counter::Resources(org.clone())).saturating_sub(covered) + domains.len() as u64,
     }

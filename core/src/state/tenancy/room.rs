@@ -4,7 +4,7 @@ use super::{catalog_change, is_first_sign_in};
 use crate::{
     model::{
         self, BATCH_MAX, Body,
-        access::{DeviceChange, PeopleChange, VpnChange},
+        access::{DeviceChange, MembershipChange, PeopleChange, VpnChange},
         certificates::CertificatesChange,
         cluster::tunnels::TunnelsChange,
         dns::DnsChange,
@@ -105,7 +105,10 @@ fn adds(body: &Body) -> bool {
         Body::Identity(change) => change.adds(),
         Body::Devices(change) => matches!(**change, DeviceChange::Added { .. }),
         Body::Vpn(change) => matches!(**change, VpnChange::ProfileAdded(_) | VpnChange::Admitted(..)),
-        Body::People(change) => matches!(**change, PeopleChange::TokenCreated { .. }),
+        Body::People(change) => matches!(
+            **change,
+            PeopleChange::TokenCreated { .. } | PeopleChange::Membership(_, _, MembershipChange::Invited(_))
+        ),
         Body::Object(change) => matches!(
             change.action,
             Action::Update(

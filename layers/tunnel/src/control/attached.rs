@@ -10,7 +10,10 @@ use std::{
 use pangolin_core::model::cluster::inquiry::{Inquiry, InquiryResult};
 use pangolin_core::{
     NodeId, SiteId, TargetId,
-    model::observation::{Attachment, ConnectorSeen, TargetHealth},
+    model::{
+        observation::{Attachment, ConnectorSeen, TargetHealth},
+        record::Digest,
+    },
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -57,6 +60,7 @@ pub(super) struct AttachedSockets {
     attachments: watch::Sender<BTreeMap<SiteId, Attachment>>,
     stopped_connectors: watch::Sender<BTreeMap<SiteId, Instant>>,
     connectors: watch::Sender<BTreeMap<SiteId, Vec<ConnectorSeen>>>,
+    connectors_by_secret: watch::Sender<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>>,
     /// Changes whenever [`Self::confirmation`] might have another result.
     confirmations: watch::Sender<()>,
 }
@@ -76,6 +80,8 @@ struct Entry {
     attachment: Attachment,
     confirmations: Confirmations,
     address: SocketAddr,
+    /// Digest of the secret with which its connector has signed in.
+    secret: Option<Digest>,
     /// Whether its connector has the site's tunnels; none until it registers.
     active: Option<bool>,
 }
@@ -84,6 +90,11 @@ impl Entry {
     /// Whether the connector has the site's tunnels or might get them soon.
     fn attached(&self) -> bool {
         self.open && self.active != Some(false)
+    }
+
+    /// Its connector, if it has registered.
+    fn seen(&self) -> Option<ConnectorSeen> {
+        self.active.filter(|_| self.open).map(|active| ConnectorSeen { address: self.address, active })
     }
 }
 
@@ -111,6 +122,7 @@ impl AttachedSockets {
             attachments: watch::Sender::default(),
             stopped_connectors: watch::Sender::default(),
             connectors: watch::Sender::default(),
+            connectors_by_secret: watch::Sender::default(),
             confirmations: watch::Sender::default(),
         })
     }
@@ -133,6 +145,12 @@ impl AttachedSockets {
 
     pub(super) fn connectors(&self) -> watch::Receiver<BTreeMap<SiteId, Vec<ConnectorSeen>>> {
         self.connectors.subscribe()
+    }
+
+    pub(super) fn connectors_by_secret(
+        &self,
+    ) -> watch::Receiver<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>> {
+        self.connectors_by_secret.subscribe()
     }
 
     pub(super) fn confirmation_changes(&self) -> watch::Receiver<()> {
@@ -185,6 +203,7 @@ impl AttachedSockets {
             attachment: Attachment::default(),
             confirmations: Confirmations::default(),
             address,
+            secret: None,
             active: None,
         };
         sockets.entries.insert(at, entry);
@@ -218,10 +237,13 @@ impl AttachedSockets {
         self.confirmations.send_replace(());
         let attached = sockets.of(site).any(|(_, entry)| entry.attached());
         self.sites.send_if_modified(|sites| if attached { sites.insert(site) } else { sites.remove(&site) });
-        let registered = sockets.of(site).filter(|(_, entry)| entry.open).filter_map(|(_, entry)| {
-            entry.active.map(|active| ConnectorSeen { address: entry.address, active })
+        let by_secret = sockets.of(site).filter_map(|(_, entry)| entry.secret.zip(entry.seen()));
+        let by_secret: BTreeMap<Digest, ConnectorSeen> = by_secret.collect();
+        self.connectors_by_secret.send_if_modified(|all| match by_secret.is_empty() {
+            true => all.remove(&site).is_some(),
+            false => all.insert(site, by_secret.clone()).as_ref() != Some(&by_secret),
         });
-        let registered: Vec<ConnectorSeen> = registered.collect();
+        let registered: Vec<ConnectorSeen> = sockets.of(site).filter_map(|(_, entry)| entry.seen()).collect();
         self.connectors.send_if_modified(|all| match registered.is_empty() {
             true => all.remove(&site).is_some(),
             false => all.insert(site, registered.clone()).as_ref() != Some(&registered),
@@ -256,6 +278,13 @@ impl Sockets {
 }
 
 impl SocketGuard {
+    /// Records the secret with which the connector has signed in.
+    pub(super) fn set_secret(&self, secret: Digest) {
+        if let Some(entry) = self.attached.sockets.lock().entries.get_mut(&self.at) {
+            entry.secret = Some(secret);
+        }
+    }
+
     /// The WebSocket is open.
     pub(super) fn attach(&self) {
         let mut sockets = self.attached.sockets.lock();

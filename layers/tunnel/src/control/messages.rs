@@ -197,6 +197,9 @@ pub struct Register {
     /// The connector has no tunnels. If the site has live ones, they belong to another connector.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub without_tunnels: bool,
+    /// The name of the connector's host. Newt sends none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub host_name: String,
     /// The response contains the same ID.
     pub chain_id: String,
     /// Latency to the offered nodes; none or empty if there was only one. A multi-homed connector reports the nodes to

@@ -36,6 +36,7 @@ use futures_util::future::BoxFuture;
 use pangolin_core::{
     NodeId, SiteId, Timestamp,
     model::{
+        cluster::tunnels::ConnectorHost,
         observation::ConnectorSeen,
         record::{Digest, TunnelKey},
     },
@@ -96,11 +97,20 @@ pub struct Provisioned {
     pub issuer: Option<String>,
 }
 
+/// A connector that has proved one of the secrets of its site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SignedInConnector {
+    /// The site.
+    pub site: SiteId,
+    /// Digest of the secret.
+    pub secret: Digest,
+}
+
 /// What the control channel needs from the node.
 pub trait SiteControl: Send + Sync + 'static {
-    /// Returns the enabled site with these credentials. Called for every reconnect of every connector, so it must be
+    /// Checks the credentials of a connector of an enabled site. Called for every reconnect of every connector, so it must be
     /// cheap: a lookup and a fast hash, compared in constant time.
-    fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SiteId>;
+    fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SignedInConnector>;
 
     /// If the site has only an imported hash, and this secret matches it, stores the secret for [`Self::sign_in`].
     ///
@@ -132,9 +142,19 @@ pub trait SiteControl: Send + Sync + 'static {
         secret: Option<String>,
     ) -> BoxFuture<'_, Result<Provisioned, ProvisionError>>;
 
-    /// Digest of the site's current secret; none if the site is deleted or disabled. A change invalidates tokens and
-    /// closes sockets.
-    fn credential(&self, site: SiteId) -> Option<Digest>;
+    /// Digests of the secrets of the site's connectors; none if the site is deleted or disabled. The tokens and sockets of a
+    /// connector end with its secret.
+    fn secrets(&self, site: SiteId) -> Option<Vec<Digest>>;
+
+    /// Returns the task that stores the host and the key of a connector. It is dropped with the socket.
+    fn report(
+        &self,
+        _connector: SignedInConnector,
+        _host: ConnectorHost,
+        _key: TunnelKey,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
 
     /// Commits the key of a site's connector, and returns when this node has applied it. Connectors repeat their
     /// registration at every reconnect. If nothing has changed, no commit is needed.
@@ -143,7 +163,7 @@ pub trait SiteControl: Send + Sync + 'static {
     /// [`RegisterError`] if the key is rejected or can't be committed now.
     fn register(
         &self,
-        site: SiteId,
+        connector: SignedInConnector,
         key: TunnelKey,
         version: String,
         multi_homed: bool,
@@ -212,7 +232,7 @@ pub(crate) fn check_token(
     key: &[u8; 32],
     token: &str,
     now: pangolin_core::values::Timestamp,
-    credential: impl FnOnce(pangolin_core::values::SiteId) -> Option<pangolin_core::model::record::Digest>,
+    secret: impl FnOnce(SiteId) -> Option<Digest>,
 ) -> bool {
-    token::Tokens::new(key).check(token, now, credential).is_ok()
+    token::Tokens::new(key).check(token, now, |site| secret(site).map(|secret| vec![secret])).is_ok()
 }

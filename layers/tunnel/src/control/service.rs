@@ -36,7 +36,7 @@ use tokio_util::{
 use zeroize::Zeroizing;
 
 use super::{
-    Clock, ProvisionError, Provisioned, SiteControl,
+    Clock, ProvisionError, Provisioned, SignedInConnector, SiteControl,
     attached::{AttachedSockets, SocketCommand},
     confirmations::Confirmation,
     history::History,
@@ -273,6 +273,12 @@ impl ControlService {
         self.attached.connectors()
     }
 
+    /// The same connectors, by site and by the digest of their secret.
+    #[must_use]
+    pub fn connectors_by_secret(&self) -> watch::Receiver<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>> {
+        self.attached.connectors_by_secret()
+    }
+
     /// The sites whose connectors reported a shutdown to this node and have not reconnected here, with the time. Ignore
     /// entries older than [`super::STOPPED_LIFETIME`].
     #[must_use]
@@ -364,8 +370,8 @@ impl ControlService {
             Err(message) => return error_response(StatusCode::BAD_REQUEST, &message),
         };
         let sign_in = || {
-            let site = self.site_control.sign_in(&credentials.newt_id, &credentials.secret)?;
-            self.site_control.credential(site).map(|credential| (site, credential))
+            let connector = self.site_control.sign_in(&credentials.newt_id, &credentials.secret)?;
+            Some((connector, self.site_control.secrets(connector.site)?))
         };
         let mut signed_in = sign_in();
         if signed_in.is_none() {
@@ -377,13 +383,13 @@ impl ControlService {
             }
             signed_in = sign_in();
         }
-        let Some((site, credential)) = signed_in else {
+        let Some((connector, secrets)) = signed_in else {
             return error_response(
                 StatusCode::BAD_REQUEST,
                 "the id or the secret is incorrect, or the site is disabled",
             );
         };
-        let token = self.tokens.issue(site, credential, (self.now)());
+        let token = self.tokens.issue(connector, secrets.len() > 1, (self.now)());
         let lineage = self.site_control.addresses().map(|addresses| addresses.lineage);
         json_response(&Envelope {
             data: Some(Token { token, server_version: env!("CARGO_PKG_VERSION"), lineage }),
@@ -406,12 +412,12 @@ impl ControlService {
         }
         let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let address = request.extensions().get().map_or(unknown, |RemoteAddress(address)| *address);
-        let guard = match self.attached.admit(signed_in.0, address) {
+        let guard = match self.attached.admit(signed_in.site, address) {
             Ok(guard) => guard,
             Err(error) => return error_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
         };
         let (site_control, now, stop) = (Arc::clone(&self.site_control), self.now, self.stop.clone());
-        let plans = (Arc::clone(&self.history), self.plan_wakers.subscribe(signed_in.0));
+        let plans = (Arc::clone(&self.history), self.plan_wakers.subscribe(signed_in.site));
         self.sockets.spawn(async move {
             let Some(upgraded) = upgraded(request).await else { return };
             let ws = WebSocketStream::from_raw_socket(upgraded, Role::Server, Some(limits())).await;
@@ -422,10 +428,11 @@ impl ControlService {
     }
 
     fn open_datagrams<B: Send + 'static>(&self, request: Request<B>) -> Response<ResponseBody> {
-        let WebSocketRequest { accept, signed_in: (site, _) } = match self.check_websocket_request(&request) {
-            Ok(valid) => valid,
-            Err(response) => return *response,
-        };
+        let WebSocketRequest { accept, signed_in: SignedInConnector { site, .. } } =
+            match self.check_websocket_request(&request) {
+                Ok(valid) => valid,
+                Err(response) => return *response,
+            };
         let Some(wireguard) = self.site_control.wireguard() else {
             return error_response(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -471,9 +478,9 @@ impl ControlService {
         Ok(WebSocketRequest { accept, signed_in })
     }
 
-    fn check_token<B>(&self, request: &Request<B>) -> Result<(SiteId, Digest), TokenError> {
+    fn check_token<B>(&self, request: &Request<B>) -> Result<SignedInConnector, TokenError> {
         let token = query_parameter(request.uri().query().unwrap_or_default(), "token").unwrap_or_default();
-        self.tokens.check(token, (self.now)(), |site| self.site_control.credential(site))
+        self.tokens.check(token, (self.now)(), |site| self.site_control.secrets(site))
     }
 
     /// Whether this node does not know the site or the secret of the token. Another node might have issued it for a new
@@ -502,8 +509,7 @@ where
 struct WebSocketRequest {
     /// Value of `Sec-WebSocket-Accept`.
     accept: String,
-    /// The signed-in site and its credential.
-    signed_in: (SiteId, Digest),
+    signed_in: SignedInConnector,
 }
 
 /// Returns the connection of a request after the response was sent.

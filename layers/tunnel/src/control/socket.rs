@@ -1,9 +1,17 @@
 //! The loop of one control socket: passes events to its [`Session`] and executes the returned actions.
 
-use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{future::Future, net::IpAddr, pin::Pin, sync::Arc, time::Duration};
 
 use futures_util::{SinkExt as _, StreamExt as _};
-use pangolin_core::{NodeId, SiteId, decide::tunnel_end, model::record::Digest, plan::TunnelPlan};
+use pangolin_core::{
+    NodeId, SiteId,
+    decide::tunnel_end,
+    model::{
+        cluster::tunnels::ConnectorHost,
+        record::{Digest, TunnelKey},
+    },
+    plan::TunnelPlan,
+};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -17,9 +25,10 @@ use tokio_tungstenite::{
         protocol::{CloseFrame, WebSocketConfig, frame::coding::CloseCode},
     },
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    Clock, SiteControl,
+    Clock, SignedInConnector, SiteControl,
     addresses::{ClusterAddresses, NewtEndpoint},
     attached::{CloseReason, SocketCommand, SocketGuard},
     blueprints::{Blueprints, NOT_ALLOWED},
@@ -28,7 +37,7 @@ use super::{
     inquiries::Inquiries,
     messages::{
         BlueprintResult, CONNECTOR_FRAME_MAX, FromConnector, FromNode, MessageError, NODE_MESSAGE_MAX,
-        Nothing, Received, decode, decode_gzip, encode,
+        Nothing, Received, Register, decode, decode_gzip, encode, parse_key,
     },
     rivals::{RivalStep, Rivals},
     session::{Action, Event, Session, View},
@@ -72,7 +81,10 @@ pub(super) struct Socket<S> {
     site_control: Arc<dyn SiteControl>,
     now: Clock,
     site: SiteId,
-    credential: Digest,
+    secret: Digest,
+    remote: IpAddr,
+    /// The key of the connector's last registration, and the task that stores it with the host.
+    report: Option<(TunnelKey, AbortOnDropHandle<()>)>,
     guard: SocketGuard,
     commands: mpsc::Receiver<SocketCommand>,
     plan: watch::Receiver<Arc<TunnelPlan>>,
@@ -124,10 +136,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     pub(super) fn new(
         site_control: Arc<dyn SiteControl>,
         now: Clock,
-        (site, credential): (SiteId, Digest),
+        SignedInConnector { site, secret }: SignedInConnector,
         (guard, commands): (SocketGuard, mpsc::Receiver<SocketCommand>),
         (history, plan_waker): (Arc<Mutex<History>>, watch::Receiver<()>),
-        (ws, remote): (WebSocketStream<S>, std::net::IpAddr),
+        (ws, remote): (WebSocketStream<S>, IpAddr),
     ) -> Self {
         let (plan, start) = (site_control.plan(), Instant::now());
         let session = Session::default();
@@ -135,7 +147,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             site_control,
             now,
             site,
-            credential,
+            secret,
+            remote,
+            report: None,
             guard,
             commands,
             plan,
@@ -157,6 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     /// Serves the connector until either side closes the socket.
     pub(super) async fn run(mut self) {
+        self.guard.set_secret(self.secret);
         self.guard.attach();
         tracing::debug!(site = %self.site, "control socket open");
         let end = self.serve().await;
@@ -344,6 +359,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             }
             Ok(Received::Known(message, version)) => {
                 if let FromConnector::Register(register) = &message {
+                    self.report_host(register);
                     self.inquiries.is_supported = register.inquiries;
                     self.confirmations.is_supported = register.confirms;
                     self.guard.set_confirmations(self.confirmations);
@@ -357,6 +373,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             Err(error @ MessageError::TooLong(_)) => Err(End::new(CloseCode::Size, error.to_string())),
             Err(error) => Err(End::new(CloseCode::Policy, error.to_string())),
         }
+    }
+
+    fn connector(&self) -> SignedInConnector {
+        SignedInConnector { site: self.site, secret: self.secret }
+    }
+
+    /// Stores the host once for each key. Two hosts with the same secret would otherwise overwrite each other without end.
+    fn report_host(&mut self, register: &Register) {
+        let reported = self.report.as_ref().map(|(key, _)| *key);
+        let Some(key) = parse_key(&register.public_key).filter(|key| Some(*key) != reported) else { return };
+        let host = ConnectorHost::new(&register.host_name, self.remote);
+        let task = tokio::spawn(self.site_control.report(self.connector(), host, key));
+        self.report = Some((key, AbortOnDropHandle::new(task)));
     }
 
     fn check_rate(&mut self) -> Result<(), End> {
@@ -415,10 +444,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.step(Event::PlanChanged).await
     }
 
-    /// Closes the socket if the site's secret has changed since the connector signed in.
+    /// Closes the socket if the connector's secret was revoked or replaced since it signed in.
     async fn check_credential(&mut self) -> Result<(), End> {
-        match self.site_control.credential(self.site) {
-            Some(credential) if credential != self.credential => {
+        match self.site_control.secrets(self.site) {
+            Some(secrets) if !secrets.contains(&self.secret) => {
                 self.send(Message::text(encode(&FromNode::Terminate(Nothing {}), 1))).await?;
                 Err(End::new(CloseCode::Policy, "the site's secret has changed"))
             }
@@ -434,10 +463,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 Action::Send(message, version) => self.send(Message::text(encode(&message, version))).await?,
                 Action::Commit { key, version, multi_homed } => {
                     self.check_credential().await?;
-                    let (site_control, site) = (Arc::clone(&self.site_control), self.site);
+                    let site_control = Arc::clone(&self.site_control);
+                    let connector = self.connector();
+                    let site = connector.site;
                     let alone = end.is_none_or(|end| end == site_control.node() && !multi_homed);
                     self.commit = Some(Box::pin(async move {
-                        let result = site_control.register(site, key, version, multi_homed).await;
+                        let result = site_control.register(connector, key, version, multi_homed).await;
                         if let Err(error) = &result {
                             tracing::warn!(%site, reason = error.reason, "failed to commit the key of a connector");
                         } else if !alone {

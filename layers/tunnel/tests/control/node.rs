@@ -20,7 +20,7 @@ use pangolin_core::{
     plan::{SiteTunnel, TunnelNode, TunnelPlan, TunnelTarget},
 };
 use pangolin_tunnel::control::{
-    Clock, ControlService, ProvisionError, Provisioned, RegisterError, SiteControl,
+    Clock, ControlService, ProvisionError, Provisioned, RegisterError, SignedInConnector, SiteControl,
 };
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
@@ -148,9 +148,10 @@ pub(crate) fn target(id: u64, port: u16) -> TunnelTarget {
 }
 
 impl SiteControl for FakeNode {
-    fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SiteId> {
+    fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SignedInConnector> {
         let wanted = (connector_id.to_owned(), secret.to_owned());
-        self.secrets.lock().iter().find(|(_, known)| **known == wanted).map(|(site, _)| *site)
+        let site = self.secrets.lock().iter().find(|(_, known)| **known == wanted).map(|(site, _)| *site)?;
+        Some(SignedInConnector { site, secret: self.secrets(site)?[0] })
     }
 
     fn catch_up(&self) -> BoxFuture<'_, ()> {
@@ -182,18 +183,18 @@ impl SiteControl for FakeNode {
         })
     }
 
-    fn credential(&self, site: SiteId) -> Option<Digest> {
+    fn secrets(&self, site: SiteId) -> Option<Vec<Digest>> {
         let secrets = self.secrets.lock();
         let mut digest = [0; 32];
         for (at, byte) in secrets.get(&site)?.1.bytes().enumerate() {
             digest[at % 32] ^= byte;
         }
-        Some(Digest(digest))
+        Some(vec![Digest(digest)])
     }
 
     fn register(
         &self,
-        site: SiteId,
+        SignedInConnector { site, .. }: SignedInConnector,
         key: TunnelKey,
         version: String,
         multi_homed: bool,

@@ -6,8 +6,8 @@ use super::{PageQuery, declaration::endpoints};
 use crate::{
     AddMember, AddedMember, ApiKey, ApiKeyList, CreateAccountLink, CreateApiKey, CreateRole, CreateUser,
     CreatedAccountLink, CreatedApiKey, IdentityProviderInfo, IdentityProviderList, MailServerInfo, OrgSignIn,
-    Role, RoleList, SetIdentityProvider, SetMailServer, SetMembership, SetOrgSignIn, TestMail, UpdateUser,
-    User, UserList, UserSessionList,
+    PendingMemberList, Role, RoleList, SetIdentityProvider, SetMailServer, SetMembership, SetOrgSignIn,
+    TestMail, UpdateUser, User, UserList, UserSessionList,
 };
 
 endpoints! {
@@ -49,10 +49,14 @@ endpoints! {
     DeleteOrgUser(org: Slug, user: UserId) = DELETE "/org/{orgId}/user/{userId}"
         { permission: Administrator, response: 200 () }
     /// Add a member, or change a member's roles. A new account gets a link, and counts only in this organisation.
+    /// An existing account must accept first, unless the caller administers the cluster.
     /// This needs the setting `orgInvitations` of the cluster.
     PutMember(org: Slug) = PUT "/org/{orgId}/member"
         { permission: Owner, body: AddMember, response: 200 AddedMember, recent_sign_in: true }
-    /// Remove a member. An account that counts only in this organisation is deleted.
+    /// List the people who have not yet accepted the invitation of an organisation.
+    GetPendingMembers(org: Slug) = GET "/org/{orgId}/pending-members"
+        { permission: Owner, query: PageQuery, response: 200 PendingMemberList }
+    /// Remove a member, or withdraw the invitation of a pending one. An account that counts only in this organisation is deleted.
     /// This needs the setting `orgInvitations` of the cluster.
     DeleteMember(org: Slug, user: UserId) = DELETE "/org/{orgId}/member/{userId}" { permission: Owner, response: 200 () }
     /// Get the sign-in requirements of an organisation.

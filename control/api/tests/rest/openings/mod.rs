@@ -1,6 +1,7 @@
 //! Random changes through all writers. If more visitors reach a name, the request has named it, or the response warns.
 
 mod model;
+mod organisations;
 mod requests;
 mod site;
 mod withdrawals;
@@ -186,6 +187,13 @@ impl Lab {
         let gained: Vec<_> = later.iter().filter(|(visit, _)| !earlier.contains_key(visit)).collect();
         for (visit, resource) in &gained {
             let context = || format!("{visit:?} at resource {resource}, after\n{}", self.log.join("\n"));
+            // A suspension also locks the address out as a guest, and the response warns that this ends.
+            let was_suspended = route == "DeleteUser" && before.is_suspended(chosen.user);
+            assert!(
+                !matches!(named, Named::Removal) || was_suspended,
+                "a removal has admitted {}",
+                context()
+            );
             assert!(!is_old, "an old session has opened {}", context());
             let is_expected = names(named, &chosen, [&before, &after], visit, **resource)
                 || warns(&warnings, &after, visit, **resource);
@@ -250,7 +258,7 @@ fn names(
 ) -> bool {
     let is_among = |visitors: &[&str]| visitors.iter().any(|start| visit.visitor.starts_with(start));
     match named {
-        Named::Nothing => false,
+        Named::Nothing | Named::Removal => false,
         Named::Visitors(visitors) => resource == chosen.resource && is_among(visitors),
         Named::Resource => resource == chosen.resource,
         Named::New => is_new(states, resource),

@@ -4,6 +4,8 @@
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Named {
     Nothing,
+    /// Nothing, and a warning is no excuse: the request only removes people, roles or methods.
+    Removal,
     /// That of the visitors who begin with one of these texts, at the resource in the path.
     Visitors(&'static [&'static str]),
     /// Everything at the resource in the path, or at that of the target in the path.
@@ -18,7 +20,7 @@ pub(super) enum Named {
     Site,
 }
 
-use Named::{Everywhere, New, Nothing, Resource, Site, User, Visitors};
+use Named::{Everywhere, New, Nothing, Removal, Resource, Site, User, Visitors};
 
 const USERS: &[&str] = &["ada", "bob"];
 
@@ -53,10 +55,12 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     // These need a resource with users, so they also follow a request that adds some.
     ("PostAccess", r#"{"signIn": {"roleIds": [$ROLE]}}"#, Visitors(USERS)),
     ("PostResourceRoleAdd v1", r#"{"roleId": $ROLE}"#, Visitors(USERS)),
-    ("PostResourceRoleRemove v1", r#"{"roleId": $ROLE}"#, Nothing),
+    ("PostResourceRoleRemove v1", r#"{"roleId": $ROLE}"#, Removal),
     ("PostAccess", r#"{"pin": "123456"}"#, Visitors(&["pin"])),
     ("PostAccess", r#"{"signIn": {"roleIds": [$ROLE], "secondFactor": true}}"#, Visitors(USERS)),
-    ("PostAccess", r#"{"signIn": null}"#, Nothing),
+    ("PostAccess", r#"{"signIn": {"members": false, "users": [], "roleIds": []}}"#, Visitors(USERS)),
+    ("PostAccess", r#"{"signIn": null}"#, Removal),
+    ("PostAccess", r#"{"pin": null, "password": null, "guests": []}"#, Removal),
     ("PostAccess", r#"{"guests": ["*@example.com"]}"#, Visitors(&["guest"])),
     ("PostAccess", r#"{"device": $BOOL}"#, Resource),
     ("PostAccess", r#"{"rules": {"10": "deny path /admin"}}"#, Nothing),
@@ -71,11 +75,11 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PostPort", r#"{"port": "$PORT", "admitSeconds": 60}"#, Visitors(&["ada 2 tv"])),
     ("DeleteAccess", "", Resource),
     ("PutAccessKey", r#"{"kind": "link"}"#, Visitors(&["link"])),
-    ("PostResourcePin v1", r#"{"pincode": null}"#, Nothing),
+    ("PostResourcePin v1", r#"{"pincode": null}"#, Removal),
     ("PostResourcePassword v1", r#"{"password": "correct horse"}"#, Visitors(&["password"])),
-    ("PostResourcePassword v1", r#"{"password": null}"#, Nothing),
+    ("PostResourcePassword v1", r#"{"password": null}"#, Removal),
     ("PostResourceBasic v1", r#"{"user": "ci", "password": "correct horse"}"#, Visitors(&["basic"])),
-    ("PostResourceBasic v1", r#"{"user": null, "password": null}"#, Nothing),
+    ("PostResourceBasic v1", r#"{"user": null, "password": null}"#, Removal),
     (
         "PutResourceRule v1",
         r#"{"action": "DROP", "match": "PATH", "value": "/admin", "priority": 10}"#,
@@ -83,15 +87,15 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ),
     ("PostResourceRule v1", r#"{"enabled": false}"#, Resource),
     ("DeleteResourceRule v1", "", Resource),
-    ("PostResourceRoles v1", r#"{"roleIds": []}"#, Nothing),
+    ("PostResourceRoles v1", r#"{"roleIds": []}"#, Removal),
     ("PostResourceRoleAdd v1", r#"{"roleId": $ROLE}"#, Visitors(USERS)),
-    ("PostResourceRoleRemove v1", r#"{"roleId": $ROLE}"#, Nothing),
-    ("PostResourceUsers v1", r#"{"userIds": []}"#, Nothing),
+    ("PostResourceRoleRemove v1", r#"{"roleId": $ROLE}"#, Removal),
+    ("PostResourceUsers v1", r#"{"userIds": []}"#, Removal),
     ("PostResourceUserAdd v1", r#"{"userId": "$USER"}"#, Visitors(USERS)),
-    ("PostResourceUserRemove v1", r#"{"userId": "$USER"}"#, Nothing),
-    ("PostResourceGuests v1", r#"{"emails": []}"#, Nothing),
+    ("PostResourceUserRemove v1", r#"{"userId": "$USER"}"#, Removal),
+    ("PostResourceGuests v1", r#"{"emails": []}"#, Removal),
     ("PostResourceGuestAdd v1", r#"{"email": "bob@example.com"}"#, Visitors(&["guest"])),
-    ("PostResourceGuestRemove v1", r#"{"email": "bob@example.com"}"#, Nothing),
+    ("PostResourceGuestRemove v1", r#"{"email": "bob@example.com"}"#, Removal),
     ("PutPort", r#"{"port": "$PORT"}"#, Resource),
     ("PutPort", r#"{"port": "$PORT", "allow": ["192.0.2.0/24"]}"#, Resource),
     ("PostPort", r#"{"port": "$PORT", "deny": ["198.51.100.0/24"]}"#, Nothing),
@@ -110,7 +114,7 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PostOrgSignIn", r#"{"secondFactor": true}"#, Nothing),
     ("PostOrgSignIn", r#"{"secondFactor": false}"#, Everywhere(USERS)),
     ("PutRole", r#"{"name": "staff"}"#, Nothing),
-    ("DeleteRole", "", Nothing),
+    ("DeleteRole", "", Removal),
     ("PutUser", r#"{"email": "ada@example.com", "name": "Ada"}"#, Nothing),
     (
         "PutImportedUser",
@@ -120,10 +124,10 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PostUser", r#"{"administrator": $BOOL}"#, User),
     ("PostUser", r#"{"email": "eve@example.com"}"#, Nothing),
     ("PostOrgUser", r#"{"roleIds": [$ROLE]}"#, User),
-    ("DeleteOrgUser", "", Nothing),
-    ("PostUserSuspend", "", Nothing),
+    ("DeleteOrgUser", "", Removal),
+    ("PostUserSuspend", "", Removal),
     ("PostUserResume", "", User),
-    ("DeleteUser", "", Nothing),
+    ("DeleteUser", "", Removal),
     ("PostProxy", r#"{"network": "10.0.0.0/24", "source": "x-forwarded-for"}"#, Everywhere(&[""])),
     ("PostProxyRemove", r#"{"network": "10.0.0.0/24"}"#, Nothing),
     // An import of an installation is a manifest, too.
@@ -146,7 +150,7 @@ pub(super) const CREDENTIALS: &str = "
 
 /// These routes can't give a visitor access to a name or a port.
 pub(super) const OPEN_NOTHING: &str = "
-    DeleteVpn DeleteMember PutOrg PostOrg DeleteOrg PostOrgLimits PutDomain DeleteDomain PostSiteRegion PostControlAliases PostBranding
+    DeleteVpn DeleteMember DeleteConnector DeleteInvitation PutOrg PostOrg DeleteOrg PostOrgLimits PutDomain DeleteDomain PostSiteRegion PostControlAliases PostBranding
     PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PostMaintenance PostTargetShare
     DeleteAccessKey DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
     DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest

@@ -70,6 +70,7 @@ async fn show(ctx: PageContext) -> Shown {
         }
         (people(&ctx, &list.users, roles::has_several_orgs(&roles)))
         (pager(&ctx, list.pagination.total))
+        (members::pending(&ctx, &roles).await?)
         @if ctx.sees_cluster() { (links(&ctx).await?) }
     };
     Ok(Content::new("People", main))

@@ -3,13 +3,16 @@
 use maud::{Markup, html};
 use pangolin_core::Slug;
 use pangolin_wire::{
-    AddedMember, UserSummary,
-    endpoints::{DeleteMember, GetRoleSummaries, GetUserSummaries, PutMember, UserSummariesQuery},
+    AddedMember, Failure, PendingMember, RoleSummary, UserSummary,
+    endpoints::{
+        DeleteMember, GetPendingMembers, GetRoleSummaries, GetUserSummaries, PutMember, UserSummariesQuery,
+    },
 };
 use serde_json::json;
 
-use super::{action, invite::show_link, roles};
+use super::{action, expiry, invite::show_link, roles};
 use crate::{
+    components::{section, table},
     content::PageError,
     context::PageContext,
     form::{ChangeForm, Done, Field, Prepared},
@@ -20,6 +23,7 @@ use crate::{
 pub(super) fn routes(routes: &mut Routes) {
     routes.form("/people/orgs/{org}/add", add);
     routes.form("/people/orgs/{org}/remove", remove);
+    routes.form("/people/orgs/{org}/pending/{id}/withdraw", withdraw);
 }
 
 /// Returns the organisations in which the user has these forms. Administrators of the cluster have others.
@@ -44,6 +48,31 @@ pub(super) fn actions(ctx: &PageContext, user: &UserSummary) -> Markup {
             (action(true, &text::address(&format!("/people/orgs/{org}/{form}"), &[("email", &user.email)]), verb, &user.email)) " "
         }
     } }
+}
+
+/// Returns the section with the people who have not yet accepted the invitation of one of the user's organisations.
+pub(super) async fn pending(ctx: &PageContext, roles: &[RoleSummary]) -> Result<Markup, Failure> {
+    let mut rows = Vec::new();
+    for org in ctx.caller.orgs.keys() {
+        for PendingMember { user_id, email, role_ids, expires_at } in
+            ctx.get(GetPendingMembers(org.clone())).await?.members
+        {
+            let own = roles.iter().map(|found| &found.role).filter(|role| role_ids.contains(&role.role_id));
+            let own: Vec<&str> = own.map(|role| role.name.as_str()).collect();
+            let withdraw = format!("/people/orgs/{org}/pending/{user_id}/withdraw");
+            rows.push([
+                html! { (email) },
+                html! { @if ctx.caller.orgs.len() > 1 { (org) ": " } @if own.is_empty() { "member" } @else { (own.join(", ")) } },
+                expiry(Some(expires_at)),
+                action(ctx.can_change(Some(org)), &withdraw, "Withdraw", &format!("the invitation of {email}")),
+            ]);
+        }
+    }
+    if rows.is_empty() {
+        return Ok(html! {});
+    }
+    let content = table("pending", ["Person", "Roles|wide", "Expires", "Actions|actions"], rows, "");
+    Ok(section("Not accepted yet", "these people have an account, and can accept after signing in", content))
 }
 
 /// Returns the member in the query, if it names one.
@@ -72,7 +101,9 @@ async fn add(ctx: PageContext) -> Prepared {
         None => ChangeForm::new("Invite a person", &PutMember(org.clone()))
             .fields([Field::text("email", "Email address").required(), Field::text("name", "Name")])
             .consequence("A person who has not joined yet gets a new link.")
-            .consequence("An existing account keeps its password, and gets these roles.")
+            .consequence(
+                "A person who already has an account becomes a member by accepting, after signing in.",
+            )
             .button("Invite the person"),
     };
     let has_mail = member.is_none() && ctx.dashboard.cluster.state().identity().mail.is_some();
@@ -101,6 +132,9 @@ async fn add(ctx: PageContext) -> Prepared {
         })
         .action(|form| async move {
             let added: AddedMember = form.send().await?;
+            if added.pending {
+                return Ok(Done::Go("/people".to_owned()));
+            }
             Ok(added
                 .link
                 .map_or(Done::Back, |link| show_link(&form.text("email"), ("People", "/people"), &link.url)))
@@ -118,4 +152,18 @@ async fn remove(ctx: PageContext) -> Prepared {
         .button("Remove the person")
         .notice("Member removed")
         .command(move |command| command.run("user member remove").word(&user.email).with("--org", &org)))
+}
+
+async fn withdraw(ctx: PageContext) -> Prepared {
+    let org: Slug = ctx.parameter("org")?;
+    let id = ctx.parameter("id")?;
+    let mut all = ctx.get(GetPendingMembers(org.clone())).await?.members.into_iter();
+    let email = all.find(|member| member.user_id == id).ok_or(PageError::NotFound)?.email;
+    Ok(ChangeForm::new(format!("Withdraw the invitation of {email}"), &DeleteMember(org.clone(), id))
+        .below("People", "/people")
+        .dangerous()
+        .consequence(format!("The person can no longer join {org}. Their account stays."))
+        .button("Withdraw the invitation")
+        .notice("Invitation withdrawn")
+        .command(move |command| command.run("user member remove").word(&email).with("--org", &org)))
 }

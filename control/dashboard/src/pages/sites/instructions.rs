@@ -45,7 +45,7 @@ pub(in crate::pages) fn trust(is_internal: bool) -> (&'static str, &'static str,
 }
 
 pub(super) fn with_invitation(
-    CreatedInvitation { invitation, install_command, expires_at }: &CreatedInvitation,
+    CreatedInvitation { invitation, install_command, expires_at, .. }: &CreatedInvitation,
 ) -> Markup {
     let expiry = html! { p.soft { "The invitation works once, and expires in " (text::duration(expires_at.0.since(pangolin_host::clock::now()))) "." } };
     let invitation = shell_word(invitation);

@@ -3,6 +3,7 @@
 pub(super) mod blueprints;
 mod change;
 pub(super) mod connect;
+mod connectors;
 mod instructions;
 mod keys;
 mod map;
@@ -30,6 +31,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/sites", list);
     show::routes(routes);
     connect::routes(routes);
+    connectors::routes(routes);
     blueprints::routes(routes);
     change::routes(routes);
     instructions::routes(routes);

@@ -7,7 +7,7 @@ use pangolin_wire::{
     endpoints::{GetSite, GetSitePaths, GetSiteTargets, PageQuery, UsageQuery},
 };
 
-use super::{blueprints, find, map, path, site_state};
+use super::{blueprints, connectors, find, map, path, site_state};
 use crate::{
     components::{
         PAGE_SIZE, Tone, crumbs, facts, node, offset, pager, section, state, table, time, title, with_code,
@@ -43,6 +43,7 @@ async fn show(ctx: PageContext) -> Shown {
         Box::pin(events::recent(&ctx, "site", &id_text)),
     );
     let (targets, restrictions) = (targets?, blueprints::restrictions(&ctx, site).await);
+    let connectors = connectors::overview(&ctx, site).await?;
     let problems = problems.into_iter().flat_map(|list| &list.problems);
     let is_own =
         |problem: &&Problem| problem.subject.kind == "site" && problem.subject.id.as_ref() == Some(&id_text);
@@ -77,6 +78,7 @@ async fn show(ctx: PageContext) -> Shown {
             div {
                 (section("Tunnels", html! { a href=(why) { "Why these nodes?" } }, tunnels(&ctx, &status, &nodes, paths.as_ref())))
                 (section("Applications", publish, html! { (resources) (pager(&ctx, targets.pagination.total)) }))
+                (connectors)
                 (restrictions)
                 (section("History", "", history))
             }
@@ -189,7 +191,8 @@ fn details(status: &SiteSummary, problems: &[Problem]) -> Markup {
     let site = &status.site;
     let connector = site.connector.as_ref().filter(|_| site.local.is_none());
     let mut addresses = status.connector_addresses.iter().map(ToString::to_string);
-    let (active, waiting) = (addresses.next(), addresses.collect::<Vec<_>>());
+    let active = addresses.next();
+    let waiting: Vec<String> = addresses.collect();
     let version = connector.map(|connector| {
         let tunnels = if connector.multi_homed { "tunnels to several nodes" } else { "one tunnel" };
         format!("{}, {tunnels}", connector.version)
@@ -211,10 +214,7 @@ fn details(status: &SiteSummary, problems: &[Problem]) -> Markup {
             ),
             ("Connector", optional(version)),
             ("Connects from", optional(active)),
-            (
-                "Duplicates",
-                html! { @if !waiting.is_empty() { (state(Tone::Warning, "same credentials", None)) " at " (list_in_words(&waiting)) } },
-            ),
+            ("Others wait at", html! { (list_in_words(&waiting)) }),
             ("Registered", connector.map(|connector| time(connector.since)).unwrap_or_default()),
             ("Connector ID", html! { code { (site.newt_id) } }),
             ("Tunnel address", html! { (site.address) }),

@@ -1,0 +1,175 @@
+//! Lists and revokes the connectors of sites, and the open invitations for further ones.
+
+use pangolin_core::{
+    Body, Report, SiteId, Slug,
+    model::{
+        access::Grant,
+        cluster::tunnels::{TunnelsChange, secret_id},
+        record::{Digest, Site},
+    },
+    values::feature,
+};
+use pangolin_wire::{
+    Code, SiteConnector, SiteConnectorList, SiteInvitation, SiteInvitationList,
+    endpoints::{
+        ConnectorsQuery, DeleteConnector, DeleteInvitation, GetConnectors, GetInvitations, PageQuery,
+    },
+};
+
+use super::now;
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    pagination::page_by_key,
+    response::ApiResponse,
+    route_table::Routes,
+    settings::require_level,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(list_connectors);
+    routes.add(revoke_connector);
+    routes.add(list_invitations);
+    routes.add(revoke_invitation);
+}
+
+/// A secret of a connector or an invitation.
+struct Entry<'a, T> {
+    site: &'a Site,
+    id: String,
+    value: T,
+}
+
+/// Returns the entries of the sites that a query selects, sorted by site and ID, and the requested page.
+fn select<'a, T>(
+    call: &'a Call,
+    org: &Slug,
+    ConnectorsQuery { site, limit, offset, cursor }: ConnectorsQuery,
+    of_site: impl Fn(SiteId) -> Vec<(Digest, T)>,
+) -> (Vec<Entry<'a, T>>, PageQuery) {
+    let mut entries = Vec::new();
+    for known in
+        call.state.sites().values().filter(|known| known.org == *org && site.is_none_or(|id| id == known.id))
+    {
+        let own = of_site(known.id).into_iter();
+        entries.extend(own.map(|(secret, value)| Entry { site: known, id: secret_id(&secret), value }));
+    }
+    entries.sort_by(|one, other| (one.site.id, &one.id).cmp(&(other.site.id, &other.id)));
+    (entries, PageQuery { limit, offset, cursor })
+}
+
+/// Names the creator of a grant. An organisation does not see the names of the cluster's keys.
+fn creator(call: &Call, grant: &Grant) -> Option<String> {
+    let origin = call.state.people().origins.get(grant)?;
+    let person = origin.user.and_then(|user| Some(call.state.users().get(&user)?.email.clone()));
+    let key = origin.api_key.as_ref().map(|id| match call.view().api_key(id) {
+        Ok(key) => format!("API key {}", key.name),
+        Err(_) => "an API key".to_owned(),
+    });
+    person.or(key).or_else(|| Some("a deleted account".to_owned()))
+}
+
+/// Returns the state of a connector according to the reports of the nodes that respond.
+fn state_of(call: &Call, reports: &[&Report], site: SiteId, id: &str) -> &'static str {
+    let has_spares = call.state.spare_secrets().contains_key(&site);
+    let is_active = reports.iter().filter_map(|report| match has_spares {
+        true => Some(report.connectors_by_secret.get(&site)?.get(id)?.active),
+        false => report.connectors.get(&site)?.iter().map(|seen| seen.active).max(),
+    });
+    let is_incomplete = |report: &&Report| {
+        report.connectors.contains_key(&site) && !report.connectors_by_secret.contains_key(&site)
+    };
+    match is_active.max() {
+        Some(true) => "active",
+        Some(false) => "waiting",
+        // Earlier versions don't report which connector has a socket.
+        None if has_spares && reports.iter().any(is_incomplete) => "unknown",
+        None => "offline",
+    }
+}
+
+async fn list_connectors(call: CallTo<GetConnectors>) -> Reply<GetConnectors> {
+    let GetConnectors(org) = call.path();
+    let state = &call.state;
+    let situation = call.app.node.situation();
+    let reports = situation.reports().filter(|(node, _)| situation.responds(*node));
+    let reports: Vec<&Report> = reports.map(|(_, report)| report).collect();
+    let secrets = |site| state.connector_secrets(site).into_iter().map(|secret| (secret, secret)).collect();
+    let render = |Entry { site, id, value: secret }: Entry<'_, Digest>| {
+        let record = state.connector_record(site.id, secret);
+        SiteConnector {
+            site_id: site.id,
+            site_nice_id: site.nice_id.clone(),
+            state: state_of(&call, &reports, site.id, &id).to_owned(),
+            host_name: record.map(|known| known.host.name.clone()).filter(|name| !name.is_empty()),
+            address: record.map(|known| known.host.address),
+            first_seen_at: record.map(|known| known.first_seen.into()),
+            created_by: creator(&call, &Grant::Connector(site.id, secret)),
+            secret_id: id,
+        }
+    };
+    let (entries, page) = select(&call, &org, call.query()?, secrets);
+    let (connectors, pagination) =
+        page_by_key(page, entries.into_iter(), |one| (one.site.id, one.id.clone()), render)?;
+    let list = SiteConnectorList { connectors, pagination };
+    Ok(ApiResponse::new(state.revision(), format!("connectors of org {org}"), list))
+}
+
+async fn list_invitations(call: CallTo<GetInvitations>) -> Reply<GetInvitations> {
+    let GetInvitations(org) = call.path();
+    let open = |site| call.state.open_invitations(site, now()).map(|open| (open.secret, open)).collect();
+    let (entries, page) = select(&call, &org, call.query()?, open);
+    let (invitations, pagination) = page_by_key(
+        page,
+        entries.into_iter(),
+        |one| (one.site.id, one.id.clone()),
+        |Entry { site, id, value: invitation }| SiteInvitation {
+            invitation_id: id,
+            site_id: site.id,
+            site_nice_id: site.nice_id.clone(),
+            expires_at: invitation.expires_at.into(),
+            created_by: creator(&call, &Grant::Invitation(site.id, invitation.secret)),
+        },
+    )?;
+    let list = SiteInvitationList { invitations, pagination };
+    Ok(ApiResponse::new(call.state.revision(), format!("invitations for connectors of org {org}"), list))
+}
+
+/// Checks that one of these secrets has an ID. `kind` is the word in the command that lists them.
+fn check_id(
+    call: &Call,
+    mut secrets: impl Iterator<Item = Digest>,
+    id: &str,
+    kind: &str,
+) -> Result<(), ApiFailure> {
+    require_level(&call.state, feature::SIXTH, "revoking a single connector or invitation")?;
+    call.check_removal(|_| match secrets.any(|secret| secret_id(&secret) == id) {
+        true => Ok(()),
+        false => Err(ApiFailure::new(Code::NotFound, format!("the site has no {kind} with this ID"))
+            .hint(format!("To see the IDs, run `pangolinctl site {kind} list`."))),
+    })
+}
+
+async fn revoke_connector(call: CallTo<DeleteConnector>) -> Reply<DeleteConnector> {
+    let DeleteConnector(site, id) = call.path();
+    check_id(&call, call.state.connector_secrets(site).into_iter(), &id, "connector")?;
+    let message = format!("connector {id} revoked");
+    let changed = call.propose(Body::Tunnels(Box::new(TunnelsChange::ConnectorRevoked { site, id }))).await?;
+    let state = &changed.state;
+    let is_last = state.connector_secrets(site).is_empty() && state.local_nodes(site).is_none();
+    let warning = state.sites().get(&site).filter(|_| is_last).map(|site| {
+        let name = format!("{}/{}", site.org, site.nice_id);
+        format!("site {name} has no connector now. To connect one, run `pangolinctl site invite {name}`")
+    });
+    Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
+}
+
+async fn revoke_invitation(call: CallTo<DeleteInvitation>) -> Reply<DeleteInvitation> {
+    let DeleteInvitation(site, id) = call.path();
+    check_id(&call, call.state.open_invitations(site, now()).map(|open| open.secret), &id, "invitation")?;
+    let message = format!("invitation {id} revoked");
+    let changed =
+        call.propose(Body::Tunnels(Box::new(TunnelsChange::InvitationRevoked { site, id }))).await?;
+    Ok(ApiResponse::without_data(changed.revision, message))
+}

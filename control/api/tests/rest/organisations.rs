@@ -1,0 +1,68 @@
+//! What one organisation can take from the cluster, or leave behind for another one.
+
+use serde_json::{Value, json};
+
+use crate::{Server, callers::TestCaller, catalog::create_objects};
+
+#[tokio::test]
+async fn an_imported_certificate_ends_in_the_same_step_as_its_domain() {
+    let server = Server::start().await;
+    server.ok("PUT /org", json!({ "orgId": "lab" })).await;
+    let domain = server.ok("PUT /org/lab/domain", json!({ "baseDomain": "shop.example" })).await;
+    server.ok("PUT /certificate", json!({ "chain": "www.shop.example", "key": "" })).await;
+    let line = format!("DELETE /domain/{}", domain["domainId"]);
+    let deleted = TestCaller::operator().call(&server, &line, Value::Null).await;
+    assert!(deleted.body["warnings"].to_string().contains("imported certificates: 1"), "{}", deleted.body);
+    // This node has no leader tasks, which would also remove it.
+    assert!(server.cluster.state().certificates().is_empty());
+}
+
+#[tokio::test]
+async fn private_ports_count_and_the_port_of_the_vpn_is_reserved() {
+    let server = Server::start().await;
+    let line =
+        format!("POST /resource/{}/settings", create_objects(&server, "lab").await.resource.resource_id);
+    server.ok("POST /org/lab/limits", json!({ "ports": 2 })).await;
+    let key = server.key(json!({ "scope": { "org": "lab" } })).await;
+    let vpn = key.call(&server, &line, json!({ "ports": { "51821/udp": {} } })).await;
+    assert!(vpn.status.is_client_error() && vpn.body.to_string().contains("51821/udp"), "{}", vpn.body);
+    key.ok(&server, &line, json!({ "privatePorts": { "22/tcp": {}, "23/tcp": {} } })).await;
+    let third = key.call(&server, &line, json!({ "privatePorts": { "24/tcp": {} } })).await;
+    assert_eq!(third.body["field"], "ports", "{}", third.body);
+}
+
+#[tokio::test]
+async fn fields_with_an_unexpected_effect_get_a_warning() {
+    let server = Server::start().await;
+    let resource = format!("POST /resource/{}", create_objects(&server, "lab").await.resource.resource_id);
+    server.ok(&format!("{resource}/access"), json!({ "pin": "123456" })).await;
+    for (line, body, expected) in [
+        (
+            format!("{resource}/settings"),
+            json!({ "access": { "signIn": {} } }),
+            "switches the sign-in with accounts on",
+        ),
+        (resource, json!({ "name": "A", "settings": { "name": "B" } }), "name has no effect"),
+    ] {
+        let response = TestCaller::operator().call(&server, &line, body).await;
+        assert!(response.body["warnings"].to_string().contains(expected), "{}", response.body);
+    }
+}
+
+#[tokio::test]
+async fn names_can_not_end_a_line_or_reverse_the_text_around_them() {
+    let server = Server::start().await;
+    let resource = create_objects(&server, "lab").await.resource.resource_id;
+    let user = server.user("ada", json!({})).await;
+    for (line, field) in [
+        (format!("POST /resource/{resource}"), "name"),
+        ("POST /org/lab".to_owned(), "statusNote"),
+        (format!("PUT /user/{user}/token"), "name"),
+    ] {
+        for (text, expected) in [("a\u{202e}b", "U+202E"), ("a\u{2028}b", "U+2028"), ("a\nb", r#""a\nb""#)] {
+            let response = TestCaller::operator().call(&server, &line, json!({ field: text })).await;
+            let message = response.body["message"].as_str().unwrap_or_default();
+            assert!(response.status == 400 && message.contains(expected), "{line}: {}", response.body);
+        }
+    }
+}

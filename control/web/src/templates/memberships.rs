@@ -1,0 +1,102 @@
+//! The organisations of a signed-in user, and their invitations. These contain no text that an organisation can choose.
+
+use maud::{Markup, html};
+
+use super::layout::page;
+use crate::accounts::{ACCOUNT, LEAVE, MEMBERSHIP};
+
+/// An organisation that has invited the user.
+#[derive(Clone, Debug)]
+pub struct Invitation {
+    /// ID of the organisation.
+    pub org: String,
+    /// Its display name, which only administrators of the cluster set.
+    pub name: String,
+    /// Whether the user would be an administrator or viewer there.
+    pub gives_rights: bool,
+}
+
+/// The invitations of a user.
+#[derive(Clone, Debug, Default)]
+pub struct Invitations {
+    /// Those that the user can accept.
+    pub open: Vec<Invitation>,
+    /// Whether there are others, which wait until the address is confirmed. Someone else might use the account.
+    pub needs_confirmation: bool,
+}
+
+impl Invitations {
+    pub(super) fn section(&self) -> Markup {
+        html! {
+            @if self.needs_confirmation {
+                p .note { "Another organisation has invited your address. To join it, ask an administrator of the cluster to confirm the address." }
+            }
+            @for invitation in &self.open {
+                section {
+                    h2 { "Invitation from " (invitation.name) }
+                    p {
+                        "If you accept, the organisation " (invitation.org) " sees your name, and you see its applications. "
+                        "You can leave it on your account page."
+                    }
+                    @if invitation.gives_rights {
+                        p {
+                            "You would be an administrator or viewer of it. Then stricter rules apply to your account: "
+                            "for example, you can reset your password by mail only if you have a second factor."
+                        }
+                    }
+                    form .row method="post" action=(MEMBERSHIP) {
+                        input type="hidden" name="org" value=(invitation.org);
+                        @if invitation.gives_rights { input type="hidden" name="rights" value="1"; }
+                        button .primary type="submit" name="answer" value="accept" aria-label={ "Accept the invitation from " (invitation.name) } { "Accept" }
+                        button type="submit" name="answer" value="decline" aria-label={ "Decline the invitation from " (invitation.name) } { "Decline" }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// An organisation of which the user is a member.
+#[derive(Clone, Debug)]
+pub struct Membership {
+    /// ID of the organisation.
+    pub org: String,
+    /// Its display name.
+    pub name: String,
+    /// Whether an identity provider decides about the membership.
+    pub is_by_provider: bool,
+}
+
+pub(super) fn list(memberships: &[Membership]) -> Markup {
+    html! {
+        ul {
+            @for membership in memberships {
+                li {
+                    div { (membership.name) @if membership.is_by_provider { small { "through your identity provider" } } }
+                    @if !membership.is_by_provider {
+                        a href={ (LEAVE) "?org=" (membership.org) } aria-label={ "Leave " (membership.name) } { "Leave" }
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Membership {
+    /// Returns the page that asks before the user leaves.
+    #[must_use]
+    pub fn leave_page(&self, deletes_account: bool) -> String {
+        let title = format!("Leave {}?", self.name);
+        let content = html! {
+            h1 { (title) }
+            p { "You lose your roles there, and the access to its applications. To return, you need a new invitation." }
+            @if deletes_account { p .note { "Your account belongs only to this organisation, so it is deleted." } }
+            form method="post" action=(LEAVE) {
+                input type="hidden" name="org" value=(self.org);
+                button .primary type="submit" { @if deletes_account { "Leave and delete my account" } @else { "Leave the organisation" } }
+            }
+            a .button href=(ACCOUNT) { "Cancel" }
+        };
+        page(&title, &content)
+    }
+}

@@ -1,0 +1,37 @@
+//! The connectors of sites, and the open invitations for further ones.
+
+use pangolin_core::{SiteId, Slug};
+
+use super::{declaration::endpoints, parameter::query};
+use crate::{SiteConnectorList, SiteInvitationList};
+
+query! {
+    /// Selects connectors or their invitations.
+    #[derive(Default)]
+    ConnectorsQuery {
+        /// Only those of this site.
+        "siteId" site: Option<SiteId>,
+        /// Most entries on the page: 1 to 1000, and 1000 by default.
+        "limit" limit: Option<u64>,
+        /// Number of entries to skip. Not with `cursor`.
+        "offset" offset: Option<u64>,
+        /// The value of `pagination.next` on the previous page.
+        "cursor" cursor: Option<String>,
+    }
+}
+
+endpoints! {
+    /// List the connectors of an organisation's sites, including spares and those that are offline.
+    GetConnectors(org: Slug) = GET "/org/{orgId}/connectors"
+        { permission: Owner, query: ConnectorsQuery, response: 200 SiteConnectorList }
+    /// Revoke the secret of one connector.
+    /// The other connectors of the site keep theirs. If it has the tunnels, a spare takes over.
+    DeleteConnector(site: SiteId, secret: String) = DELETE "/site/{siteId}/connector/{secretId}"
+        { permission: Owner, response: 200 () }
+    /// List the invitations that connectors can still use for an organisation's sites.
+    GetInvitations(org: Slug) = GET "/org/{orgId}/connector-invitations"
+        { permission: Owner, query: ConnectorsQuery, response: 200 SiteInvitationList }
+    /// Revoke an invitation for a connector.
+    DeleteInvitation(site: SiteId, invitation: String) = DELETE "/site/{siteId}/invitation/{invitationId}"
+        { permission: Owner, response: 200 () }
+}
