@@ -280,6 +280,10 @@ fn all_commands() -> Vec<Command> {
             Body::People(Box::new(PeopleChange::Membership(slug("acme"), UserId(1), change))),
         ));
     }
+    list.push(command(
+        at,
+        Body::Vpn(Box::new(VpnChange::AdmissionEnded(ResourceId(1), [192, 0, 2, 1].into()))),
+    ));
     list
 }
 

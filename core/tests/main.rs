@@ -27,6 +27,7 @@ mod revert;
 mod rollover;
 mod rules;
 mod scenarios;
+mod summaries;
 mod tenancy;
 mod texts;
 mod time_reset;

@@ -32,6 +32,7 @@ mod served;
 mod status;
 pub(crate) mod tenants;
 mod used_ports;
+mod who_gets_in;
 mod widening;
 mod withdrawals;
 #[cfg(debug_assertions)]

@@ -108,10 +108,11 @@ fn applications_accept_profiles(lab: &Lab) {
     let fields = until("the user", || {
         Some(lab.curl(WEB)).filter(|fields| fields.contains(r#""remote-user":"ada@example.com""#))
     });
-    assert!(
-        fields.contains(&format!(r#""x-forwarded-for":"{}""#, lab.network.plugs[ROUTER].address)),
-        "{fields}"
-    );
+    // The device can forge its public address, so the application gets the one inside the VPN.
+    let profiles = lab.json("vpn list");
+    let mut addresses =
+        profiles["profiles"].as_array().into_iter().flatten().map(|profile| &profile["address"]);
+    assert!(addresses.any(|address| fields.contains(&format!(r#""x-forwarded-for":{address}"#))), "{fields}");
     expect_status("401", || lab.outside(WEB));
     for (options, status) in [
         ("-d a=b", "200"),
@@ -187,7 +188,13 @@ fn networks_are_admitted(lab: &Lab) {
     assert!(!has_access(&lab.device.network));
     assert!(lab.outside(&format!("-b cookies {DEVICES}")).contains("Everyone on this network"));
     let admit = format!("action=admit&id={}", lab.json("resource show web.demo.test")["resourceId"]);
+    let proxied = lab.outside(&format!("-b cookies -H x-forwarded-for:198.51.100.7 -d '{admit}' {DEVICES}"));
+    assert!(proxied.contains("only the address of a proxy") && proxied.ends_with("400"));
+    assert!(!has_access(&lab.device.network));
     lab.submit(&admit);
+    let own = lab.network.plugs[ROUTER].address;
+    lab.wait_for_output("access show web.demo.test", &format!("{own}/32"));
+    lab.wait_for_output("access admission list web.demo.test", "ada@example.com");
     assert!(!expect_status("200", || lab.outside(WEB)).contains("remote-user"));
     assert!(!has_access(neighbour));
     let forged = format!(
@@ -202,7 +209,12 @@ fn networks_are_admitted(lab: &Lab) {
         lab.ctl("port update 9000/tcp --resource web.demo.test --admit 1s");
         lab.ctl("access set web.demo.test --admit 1s");
     };
-    for (what, end) in [("a sign-out", &sign_out as &dyn Fn()), ("the end of an admission", &expire)] {
+    let withdraw = || drop(lab.ctl(&format!("access admission end web.demo.test {own}/32")));
+    for (what, end) in [
+        ("an administrator", &withdraw as &dyn Fn()),
+        ("a sign-out", &sign_out),
+        ("the end of an admission", &expire),
+    ] {
         lab.submit(&admit);
         let stream =
             until("the admission", || connect(&lab.device.network, (node, 9000)).ok().filter(echoes));

@@ -102,9 +102,10 @@ pub(crate) fn applications(list: &ProblemList) -> Option<String> {
                 word => state(word, matches!(word, "works" | "disabled" | "maintenance")),
             },
             cell(or_dash(application.since.map(print::moment))),
+            cell(&application.access_summary),
         ]
     });
-    let table = print::table(["APPLICATION", "STATE", "SINCE"], rows);
+    let table = print::table(["APPLICATION", "STATE", "SINCE", "WHO GETS IN"], rows);
     match list.application_count.saturating_sub(list.applications.len()) {
         _ if list.applications.is_empty() => None,
         0 => Some(table),

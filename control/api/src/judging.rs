@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pangolin_core::{
     Body, ClusterState, Refusal,
+    access::summary::changed_dead_rules,
     edit::{
         credential_warnings::credential_warnings,
         openings::{Judgement, Opening, judge},
@@ -95,6 +96,7 @@ impl Call {
                 before.preview_settings(&batch, actor).map_err(|refusal| refused(&before, refusal))?;
             notes.extend(shortened(site_warnings(&before, &after)));
             notes.extend(credential_warnings(&before, &after));
+            notes.extend(changed_dead_rules(&before, &after));
             let judgement = judge(&before, &after);
             judgement.add_conditions(&before, &mut batch);
             Ok((batch, after, judgement, notes))

@@ -4,11 +4,13 @@
 mod credentials;
 pub mod device;
 pub mod planned;
+pub mod ports;
 pub mod preview;
 pub mod principal;
 mod review;
 mod rules;
 pub mod sign_in;
+pub mod summary;
 pub mod vpn;
 
 use std::{fmt, net::IpAddr, time::Duration};

@@ -2,13 +2,16 @@
 
 use std::{net::IpAddr, time::Duration};
 
+use ipnet::IpNet;
+
 use super::{
     AccessPolicy, Location, RequestFacts, RequestKind, Session,
     sign_in::{has_access, needs_second_factor, session_end},
 };
 use crate::{
     model::{
-        access::{VpnAccess, VpnProfile, admitted_network},
+        ResourceSpec,
+        access::{Admission, VpnAccess, VpnProfile, admitted_network, untranslated},
         record::{Resource, User},
         rules::{Action, Rule, Values},
         traffic::PortKind,
@@ -92,6 +95,19 @@ impl AccessPolicy {
             ..Self::default()
         }
     }
+}
+
+/// An admission that is in effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AdmittedNetwork {
+    /// An IPv4 address, or an IPv6 /64.
+    pub network: IpNet,
+    /// The person who has admitted it.
+    pub user: UserId,
+    /// Creation time.
+    pub since: Timestamp,
+    /// When it ends, at the latest.
+    pub until: Timestamp,
 }
 
 /// Whether a profile works.
@@ -193,12 +209,37 @@ impl ClusterState {
     ) -> Option<Timestamp> {
         let seconds =
             port.map_or(self.access_of(id).admit_seconds, |port| self.port_spec(id, port)?.admit_seconds)?;
-        let (resource, network) = (self.resources().get(&id)?, admitted_network(client));
+        let (resource, network) = (self.resources().get(&id)?, admitted_network(untranslated(client)));
         let all = self.vpn().admissions.range((id, network, UserId(0))..=(id, network, UserId(u64::MAX)));
-        let ends = all.filter_map(|((.., user), admission)| {
-            let end = admission.until.min(admission.created + Duration::from_secs(seconds.into()));
-            Some(end.min(self.access_end((*user, admission.session), resource)?))
-        });
-        ends.max()
+        all.filter_map(|((.., user), admission)| self.admission_end(resource, *user, admission, seconds))
+            .max()
+    }
+
+    /// Returns the admissions that give access to a resource now, sorted by network and user.
+    pub fn admissions_to<'a>(
+        &'a self,
+        resource: &'a Resource,
+        now: Timestamp,
+    ) -> impl Iterator<Item = AdmittedNetwork> + 'a {
+        let seconds = self.resource_spec(resource.id).and_then(ResourceSpec::admit_seconds);
+        let all = self.vpn().admissions.range((resource.id, IpNet::default(), UserId(0))..);
+        all.take_while(|((id, ..), _)| *id == resource.id).filter_map(
+            move |((_, network, user), admission)| {
+                let until =
+                    self.admission_end(resource, *user, admission, seconds?).filter(|end| *end > now)?;
+                Some(AdmittedNetwork { network: *network, user: *user, since: admission.created, until })
+            },
+        )
+    }
+
+    fn admission_end(
+        &self,
+        resource: &Resource,
+        user: UserId,
+        admission: &Admission,
+        seconds: u32,
+    ) -> Option<Timestamp> {
+        let end = admission.until.min(admission.created + Duration::from_secs(seconds.into()));
+        Some(end.min(self.access_end((user, admission.session), resource)?))
     }
 }

@@ -429,8 +429,8 @@ impl Body {
             Self::RecoveryKeyCreated { .. }
             | Self::TimeReset { .. }
             | Self::DnsProvider(_)
-            | Self::ControlHost(_)
-            | Self::Vpn(_) => feature::FIFTH,
+            | Self::ControlHost(_) => feature::FIFTH,
+            Self::Vpn(change) => change.feature_level(),
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

@@ -80,8 +80,16 @@ impl ClusterState {
         self.certificates.insert(id, certificate);
     }
 
-    /// Removes the imported certificates whose last domain a command has deleted. The leader would do this a moment later, and until
-    /// then another organisation could get them with the domain.
+    /// Returns whether an imported certificate must end, because of the domains that were deleted since `before`. The next owner of
+    /// such a domain would get it, although the former one has its key.
+    pub(crate) fn has_lost_domain(&self, before: &Self, certificate: &Certificate) -> bool {
+        let has_other_owner =
+            |name| before.owner_of(name).is_some_and(|owner| self.owner_of(name) != Some(owner));
+        certificate.names.iter().all(|name| served_below(self, name).is_none())
+            || (self.feature_level >= feature::SIXTH && certificate.names.iter().any(has_other_owner))
+    }
+
+    /// Removes the imported certificates that have lost a domain through a command.
     pub(super) fn remove_certificates_of_deleted_domains(&mut self, before: &Self, keys: &BTreeSet<Key>) {
         let is_deleted = |key: &Key| {
             matches!(key, Key::Domain(_)) && before.spec(key).is_some() && self.spec(key).is_none()
@@ -91,8 +99,7 @@ impl ClusterState {
         }
         let imported = self.issuance.sources.iter().filter(|(_, source)| **source == Source::Imported);
         let imported = imported.filter_map(|(id, _)| self.certificates.get(id));
-        let unused =
-            imported.filter(|known| known.names.iter().all(|name| served_below(self, name).is_none()));
+        let unused = imported.filter(|known| self.has_lost_domain(before, known));
         for id in unused.map(|known| known.id).collect::<Vec<_>>() {
             self.forget_renewal(id);
             self.certificates.remove(&id);

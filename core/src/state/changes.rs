@@ -102,6 +102,7 @@ impl ClusterState {
                 ChangeKind::LineageBegun { lineage: begun.lineage, from: begun.from }
             }
             Body::Tunnels(change) => return self.tunnels_change(change),
+            Body::People(change) => return self.departure(change),
             Body::CatalogReplaced { from, .. } => ChangeKind::Restored { from: *from },
             Body::Batch(batch) => ChangeKind::Restored { from: batch.restores? },
             _ => return None,

@@ -15,15 +15,25 @@ use crate::{
     values::{SiteId, Timestamp},
 };
 
+/// Returns a digest for the secret of an import, which has only a slow hash until its connector signs in.
+pub(super) fn imported_secret(site: &SiteSpec) -> Option<Digest> {
+    site.imported_secret.as_ref().map(|hash| Digest(Sha256::digest(&hash.0).into()))
+}
+
+/// Returns the digest of the secret in the settings of a site.
+fn own_secret(site: &SiteSpec) -> Option<Digest> {
+    site.connector_secret.as_ref().map(|secret| secret.0).or_else(|| imported_secret(site))
+}
+
 impl ClusterState {
     /// Returns the digests of the secrets with which connectors can sign in for a site. Those of spares are last.
     #[must_use]
     pub fn connector_secrets(&self, site: SiteId) -> Vec<Digest> {
         let Some(spec) = self.site_spec(site) else { return Vec::new() };
-        // An import has only a slow hash of the secret, until its connector signs in.
-        let imported = || spec.imported_secret.as_ref().map(|hash| Digest(Sha256::digest(&hash.0).into()));
-        let own = spec.connector_secret.as_ref().map(|secret| secret.0).or_else(imported);
-        own.into_iter().chain(self.spare_secrets.get(&site).into_iter().flatten().copied()).collect()
+        own_secret(spec)
+            .into_iter()
+            .chain(self.spare_secrets.get(&site).into_iter().flatten().copied())
+            .collect()
     }
 
     /// Returns what is known about the connector with this secret. `None`: it has not connected at feature level 6.
@@ -88,8 +98,11 @@ impl ClusterState {
         self.connector_records.remove(&(site, revoked));
 
         let mut remaining = secrets.into_iter();
-        self.change_site_secret(site, remaining.next().unwrap_or(NO_SECRET))?;
-        self.write_named_fields(&Key::Site(site), &SiteSpec { imported_secret: None, ..spec }.into());
+        let first = remaining.next().unwrap_or(NO_SECRET);
+        if own_secret(&spec) != Some(first) {
+            self.change_site_secret(site, first)?;
+            self.write_named_fields(&Key::Site(site), &SiteSpec { imported_secret: None, ..spec }.into());
+        }
         match remaining.collect::<Vec<_>>() {
             spares if spares.is_empty() => self.spare_secrets.remove(&site),
             spares => self.spare_secrets.insert(site, spares),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use imbl::OrdMap;
 
-use super::ClusterState;
+use super::{ClusterState, connectors::imported_secret};
 use crate::{
     model::{Body, Command, Key, Refusal, Secret, Spec, cluster::tunnels::TunnelsChange, record::Digest},
     values::{SiteId, feature},
@@ -42,6 +42,21 @@ impl ClusterState {
                 self.forget_ended_connectors(*id);
                 continue;
             };
+            if self.feature_level >= feature::SIXTH && old.imported_secret != new.imported_secret {
+                let was_revoked =
+                    |secret| self.replaced_secrets.get(id).is_some_and(|all| all.contains(&secret));
+                if imported_secret(new).is_some_and(was_revoked) {
+                    let name = applied.name_of(change.key).unwrap_or_default();
+                    return Err(Refusal::Invalid(format!(
+                        "the imported secret of site {name} was revoked, so it can't be used again: first give the site a \
+                         new one with `pangolinctl site secret`"
+                    )));
+                }
+                imported_secret(old)
+                    .filter(|_| ends_one)
+                    .into_iter()
+                    .for_each(|secret| self.remember(*id, secret));
+            }
             if old.connector_secret == new.connector_secret {
                 continue;
             }
@@ -49,7 +64,7 @@ impl ClusterState {
                 self.spare_secrets.remove(id);
             }
             self.forget_ended_connectors(*id);
-            let mut replaced = self.replaced_secrets.get(id).cloned().unwrap_or_default();
+            let replaced = self.replaced_secrets.get(id).map_or(&[][..], Vec::as_slice);
             // A spare chooses its own secret, which must not prevent a revocation.
             if !ends_one && new.connector_secret.as_ref().is_some_and(|secret| replaced.contains(&secret.0)) {
                 return Err(Refusal::Invalid(format!(
@@ -59,14 +74,18 @@ impl ClusterState {
                 )));
             }
             if let Some(Secret(secret)) = old.connector_secret {
-                replaced.push(secret);
-                self.replaced_secrets
-                    .insert(*id, replaced.split_off(replaced.len().saturating_sub(REPLACED_MAX)));
+                self.remember(*id, secret);
             }
             if command.cause.actor.is_operator() && !ends_one {
                 self.invitations.remove(id);
             }
         }
         Ok(())
+    }
+
+    fn remember(&mut self, site: SiteId, secret: Digest) {
+        let mut replaced = self.replaced_secrets.get(&site).cloned().unwrap_or_default();
+        replaced.push(secret);
+        self.replaced_secrets.insert(site, replaced.split_off(replaced.len().saturating_sub(REPLACED_MAX)));
     }
 }

@@ -79,6 +79,10 @@ impl ClusterState {
             VpnChange::Admitted(user, session, resource, client) => {
                 self.admit_network((*user, *session), *resource, *client)?
             }
+            VpnChange::AdmissionEnded(resource, client) => {
+                let ended = (*resource, admitted_network(*client));
+                retain(&mut self.vpn.admissions, |(resource, network, _), _| (*resource, *network) != ended);
+            }
         }
         Ok(None)
     }

@@ -149,3 +149,18 @@ fn the_name_of_a_host_has_only_safe_characters_and_a_limit() {
         assert_eq!(ConnectorHost::new(sent, [192, 0, 2, 1].into()).name, stored);
     }
 }
+
+#[test]
+fn a_revoked_secret_of_an_import_does_not_return() {
+    let mut lab = Lab::new();
+    lab.revoke(lab.state.connector_secrets(SITE)[0]).expect("a site without a secret");
+    let hash =
+        "$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHRzYWx0c2FsdA$aGFzaGhhc2hoYXNoaGFzaGhhc2hoYXNoaGFzaGhhc2g";
+    lab.set(&Key::Site(SITE), json!({ "importedSecret": hash }));
+    let imported = lab.state.connector_secrets(SITE);
+    assert_eq!(imported.len(), 1);
+    lab.revoke(imported[0]).expect("revoked");
+    let refusal =
+        lab.try_set(&Key::Site(SITE), json!({ "importedSecret": hash })).expect_err("a revoked secret");
+    assert!(refusal.to_string().contains("was revoked"), "{refusal}");
+}

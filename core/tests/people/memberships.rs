@@ -143,8 +143,13 @@ fn a_person_who_leaves_loses_the_applications_that_name_her() {
         json!({ "access": { "public": false, "signIn": { "users": [ADA] } } }),
     );
     assert!(lab.has_applications(ADA));
+    let before = lab.state.clone();
     lab.membership(ADA, "acme", ADA, MembershipChange::Left).expect("left");
     assert!(!lab.has_applications(ADA));
+    let event = lab.state.decisions().since(before.revision()).pop().expect("an event");
+    assert_eq!(event.changes[0].subject.object, Key::Org(slug("acme")).object(), "{}", event.text());
+    let state = undo(&lab.state, &before, &lab.state, &|_| None).expect("prepared").after;
+    assert!(!Lab { state, ..lab.clone() }.has_applications(ADA), "an undo names her again");
     assert_eq!((lab.memberships(ADA), lab.kinds(ADA)), (json!({}), vec!["password"]));
     let access = lab.state.access_of(ResourceId(4));
     assert!(!access.public && access.sign_in.as_ref().is_some_and(|named| !named.members));

@@ -9,7 +9,7 @@ use pangolin_core::{
         vpn::{NetworkFacts, ProfileState},
     },
     model::{
-        access::{Gateway, NewProfile, VPN_NETWORK, VpnAccess, VpnChange, VpnSetup},
+        access::{Gateway, NewProfile, VPN_NETWORK, VpnAccess, VpnChange, VpnSetup, untranslated},
         record::TunnelKey,
     },
 };
@@ -146,6 +146,29 @@ fn an_admission_covers_one_network_while_its_person_has_access() {
         lab.restore(&then);
         assert_eq!(until(&lab, "192.0.2.7"), None, "{key}");
     }
+}
+
+#[test]
+fn a_translated_address_counts_as_ipv4_and_an_administrator_ends_its_admission() {
+    let mut lab = Lab::with_vpn();
+    lab.sign_in(ADA).expect("a session");
+    let address = |text: &str| text.parse().expect("an address");
+    // Version 0.5 has stored the first of these with its /64.
+    for client in [address("64:ff9b::c633:6401"), untranslated(address("64:ff9b::c000:201"))] {
+        let change = VpnChange::Admitted(ADA, lab.session(ADA).expect("a session"), FILMS, client);
+        lab.apply_as(Actor::User(ADA), Body::Vpn(change.into()));
+    }
+    let is_admitted = |lab: &Lab, client| lab.state.admitted_until(FILMS, None, address(client)).is_some();
+    let clients = ["64:ff9b::c000:201", "192.0.2.1", "64:ff9b::c633:6409"];
+    assert_eq!(clients.map(|client| is_admitted(&lab, client)), [true, true, false]);
+
+    let films = lab.state.resources()[&FILMS].clone();
+    let first = lab.state.admissions_to(&films, Timestamp(NOW)).next().expect("an admission");
+    assert_eq!((first.network.to_string().as_str(), first.user), ("192.0.2.1/32", ADA));
+    let ended = Body::Vpn(VpnChange::AdmissionEnded(FILMS, address("192.0.2.1")).into());
+    assert!(lab.state.after(ended.clone(), Actor::User(ADA)).is_err(), "a member is no administrator");
+    lab.apply(ended).expect("ended");
+    assert!(!is_admitted(&lab, "192.0.2.1"));
 }
 
 #[test]

@@ -21,6 +21,7 @@ use crate::{
     connection::Activity,
     context::EdgeContext,
     headers::{self, ClientFields},
+    local_service::UntrustedProxy,
     logo,
     page::{self, FailedRequest, Page, PageInfo, PageKind},
     plain,
@@ -59,6 +60,8 @@ const RECENT_PEERS_MAX: usize = 16;
 /// Where a connection comes from.
 pub(crate) struct Accepted {
     pub(crate) peer: SocketAddr,
+    /// The address that targets receive. For a VPN device, this is the one inside the tunnel, because it can forge `peer`.
+    pub(crate) proven: SocketAddr,
     pub(crate) permit: Permit,
     pub(crate) origin: Origin,
     /// Whether responses can announce HTTP/3.
@@ -101,7 +104,7 @@ pub(crate) fn request_id() -> (EdgeRequestId, HeaderValue) {
 impl ClientConnection {
     pub(crate) fn new(
         context: &Arc<EdgeContext>,
-        Accepted { peer, permit, origin, can_use_http3, profile }: Accepted,
+        Accepted { peer, proven, permit, origin, can_use_http3, profile }: Accepted,
         tls: TlsSession<'_>,
         activity: &Arc<Activity>,
     ) -> Self {
@@ -118,7 +121,7 @@ impl ClientConnection {
             origin,
             can_use_http3,
             profile,
-            fields: ClientFields::new(peer),
+            fields: ClientFields::new(proven),
             name: tls.name.into(),
             was_asked: tls.was_asked,
             chain: tls.chain.and_then(ClientChain::read).map(Arc::new),
@@ -227,7 +230,7 @@ impl ClientConnection {
         };
         let Some((route, trace)) = route else {
             let client = forwarded.map_or(self.peer, |client| SocketAddr::new(client, self.peer.port()));
-            return Ok(Box::pin(self.local(request, client, host, id)).await);
+            return Ok(Box::pin(self.local(request, client, forwarded, host, id)).await);
         };
         *is_hidden = route.hide_from_search;
         // Before the access check, because crawlers don't sign in.
@@ -402,11 +405,17 @@ impl ClientConnection {
         &self,
         mut request: Request<RequestBody>,
         client: SocketAddr,
+        forwarded: Option<IpAddr>,
         host: &Host,
         id: &HeaderValue,
     ) -> Response<EdgeBody> {
         if plain::is_ping(&request) {
             return plain::pong();
+        }
+        let is_first_proxy =
+            self.origin == Origin::Traefik && self.context.snapshot.load().proxies.0.is_empty();
+        if UntrustedProxy::has_forwarded(request.headers(), forwarded, is_first_proxy) {
+            request.extensions_mut().insert(UntrustedProxy);
         }
         let fields = request.headers_mut();
         headers::remove_reserved(fields);

@@ -93,7 +93,7 @@ pub use gate::{
     ClientPlace, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH, SessionGuard,
     SessionState, SignedInUser, UserVisit, Visit, Visitor,
 };
-pub use local_service::LocalService;
+pub use local_service::{LocalService, UntrustedProxy};
 pub use logo::logo_path;
 pub use page::{Page, PageInfo, PageKind, RenderPage};
 pub use pangolin_host::connections::client_network;

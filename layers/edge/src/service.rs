@@ -149,9 +149,13 @@ pub(crate) async fn serve_http(
         Transport::Traefik(_) => (false, None),
         Transport::Vpn(stream) => (false, Some((Arc::clone(&stream.client.profile), stream.client.resource))),
     };
+    let proven = match stream.get_ref().0.inner() {
+        Transport::Vpn(stream) => stream.client.address.into(),
+        _ => peer,
+    };
     let client = Arc::new(ClientConnection::new(
         &context,
-        Accepted { peer, permit, origin, can_use_http3: is_direct, profile },
+        Accepted { peer, proven, permit, origin, can_use_http3: is_direct, profile },
         tls,
         &activity,
     ));
@@ -271,7 +275,8 @@ async fn accept_tls(context: &EdgeContext, mut stream: Transport, peer: SocketAd
         };
         let port = hello.name.as_ref().and_then(|name| context.snapshot.load().tls(name).cloned());
         if let Some(port) = port {
-            let Some(client) = PortClient::admit(context, port, peer, None) else {
+            let vpn = if let Transport::Vpn(stream) = &stream { Some(&stream.client) } else { None };
+            let Some(client) = PortClient::admit(context, port, peer, vpn) else {
                 return HandshakeOutcome::Refused;
             };
             return HandshakeOutcome::Passthrough {

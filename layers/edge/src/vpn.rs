@@ -1,7 +1,7 @@
 //! Serves the flows that devices open through the VPN: private ports, and the web application and public ports of the same name.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    net::{SocketAddr, SocketAddrV4},
     sync::Arc,
 };
 
@@ -30,9 +30,9 @@ pub struct VpnClient {
     pub profile: Arc<str>,
     /// The resource to which it connects. The flow serves no other, because a device can forge `peer`.
     pub resource: ResourceId,
-    /// Its address inside the tunnel, only for limits.
-    pub address: Ipv4Addr,
-    /// Its address outside the tunnel, for rules, logs and targets.
+    /// Its address inside the tunnel, for limits and targets.
+    pub address: SocketAddrV4,
+    /// Its address outside the tunnel, for rules and logs.
     pub peer: SocketAddr,
     /// The address to which it connects.
     pub server: SocketAddrV4,
@@ -71,8 +71,10 @@ impl Edge {
     ) -> Option<VpnFlow> {
         let context = Arc::clone(self.context());
         let port = context.snapshot.load().port_of(resource.id, kind).cloned();
-        let (is_https, permit) =
-            (|number| [443, https_port].contains(&number), || context.limiter.admit(client.address.into()));
+        let (is_https, permit) = (
+            |number| [443, https_port].contains(&number),
+            || context.limiter.admit((*client.address.ip()).into()),
+        );
         let destination = match (port, kind) {
             _ if context.stop.is_cancelled() => None,
             (Some(port), _) => {

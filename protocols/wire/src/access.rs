@@ -1,9 +1,13 @@
 //! Access to resources: settings, share links and access tokens.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use pangolin_core::{
     HostName, ResourceId, RoleId,
+    access::summary::AccessSummary,
     model::access::{AccessKeyKind, VpnAccess},
 };
 use schemars::JsonSchema;
@@ -57,6 +61,9 @@ response! {
         full_domain: HostName,
         /// Whether visitors need permission.
         access: AccessMode,
+        /// Who can get in, with the rules and the ports.
+        #[serde(default)]
+        access_summary: AccessSummary,
         /// Visitors can enter a PIN.
         pin: bool,
         /// Visitors can enter a password.
@@ -109,6 +116,28 @@ response! {
         unknown_conditions: Vec<String>,
         /// Settings that probably have another effect than expected.
         warnings: Vec<String>,
+    }
+
+    /// A network that a person has admitted to a resource. Everyone in it gets in.
+    Admission {
+        /// An IPv4 address with `/32`, or an IPv6 network with `/64`.
+        network: String,
+        /// Its first address.
+        address: IpAddr,
+        /// Email address of the person.
+        email: String,
+        /// When it was admitted.
+        created_at: Moment,
+        /// When it ends, unless the person's session or access ends earlier.
+        expires_at: Moment,
+    }
+
+    /// Response to `GET /resource/{resourceId}/admissions`.
+    AdmissionList {
+        /// The admissions that are in effect.
+        admissions: Vec<Admission>,
+        /// Position of this page.
+        pagination: Pagination,
     }
 
     /// Users with access to a resource. Administrators always have it.

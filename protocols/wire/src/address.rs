@@ -1,6 +1,6 @@
 //! The address of an application, such as `http://10.0.0.5:8080`.
 
-use std::{fmt, net::Ipv6Addr, str::FromStr};
+use std::{fmt, net::Ipv6Addr};
 
 use pangolin_core::{
     model::record::Method,
@@ -26,29 +26,22 @@ impl From<&Target> for Address {
     }
 }
 
-/// Accepts only the addresses of web applications.
-impl FromStr for Address {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let scheme = text.trim().split_once("://").map_or("", |(scheme, _)| scheme);
-        if ["tcp", "udp"].contains(&scheme.to_lowercase().as_str()) {
-            return Err(format!(
-                "only web applications can be published like this: for {scheme}, use `pangolinctl publish`"
-            ));
-        }
-        Self::with_any_method(text)
-    }
-}
-
 impl Address {
     /// Parses an address as people type it. It can also begin with `tcp://` or `udp://`.
     ///
     /// # Errors
     /// A text that says what to write instead.
     pub fn with_any_method(text: &str) -> Result<Self, String> {
+        Self::with_usual_scheme(text, "http")
+    }
+
+    /// The same, with the scheme for an address that has none.
+    ///
+    /// # Errors
+    /// A text that says what to write instead.
+    pub fn with_usual_scheme(text: &str, usual: &str) -> Result<Self, String> {
         let text = text.trim();
-        let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
+        let (scheme, rest) = text.split_once("://").unwrap_or((usual, text));
         let (method, usual_port) = match scheme.to_lowercase().as_str() {
             "http" => (Method::Http, Some(80)),
             "https" => (Method::Https, Some(443)),
@@ -95,6 +88,12 @@ impl Address {
             ));
         }
         Ok(address)
+    }
+
+    /// Returns whether it is that of a web application.
+    #[must_use]
+    pub fn is_web(&self) -> bool {
+        !matches!(self.method, Method::Tcp | Method::Udp)
     }
 }
 
@@ -144,11 +143,10 @@ mod tests {
             ("http://10.0.0.5:8080/wiki", Err("use http://10.0.0.5:8080, without /wiki")),
             ("http://me:secret@10.0.0.5", Err("remove the user name")),
             ("wss://10.0.0.5", Err("use https:// instead of wss://")),
-            ("tcp://10.0.0.5:25565", Err("pangolinctl publish")),
             ("ftp://10.0.0.5", Err("unknown scheme \"ftp\"")),
             ("http://a b", Err("neither an IP address nor a host name")),
         ] {
-            let found = text.parse::<Address>();
+            let found = Address::with_any_method(text);
             match (&found, expected) {
                 (Ok(address), Ok(expected)) => assert_eq!(address.to_string(), expected, "{text:?}"),
                 (Err(error), Err(part)) => assert!(error.contains(part), "{text:?}: {error}"),

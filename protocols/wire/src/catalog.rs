@@ -312,6 +312,9 @@ response! {
         /// Its ports inside the VPN.
         #[serde(default)]
         private_ports: Vec<String>,
+        /// It has ports, but neither a web target nor a redirect.
+        #[serde(default)]
+        only_ports: bool,
         /// The header fields that are set in requests to its targets.
         #[serde(default)]
         request_headers: Vec<HeaderField>,

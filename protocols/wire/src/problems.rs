@@ -129,4 +129,7 @@ pub struct ApplicationStatus {
     pub since: Option<Moment>,
     /// Why it fails, or is degraded.
     pub reason: Option<String>,
+    /// Who can get in.
+    #[serde(default)]
+    pub access_summary: pangolin_core::access::summary::AccessSummary,
 }

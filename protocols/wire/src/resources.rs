@@ -52,6 +52,9 @@ response! {
         sites: Vec<SiteReference>,
         /// Whether visitors need permission.
         access: AccessMode,
+        /// Who can get in, with the rules and the ports.
+        #[serde(default)]
+        access_summary: pangolin_core::access::summary::AccessSummary,
         /// The access settings in use: `signIn`, `guests`, `pin`, `password`, `basic`, `device` and `rules`. With `tls`, that
         /// port is open, so they don't apply.
         access_settings: Vec<String>,

@@ -36,7 +36,7 @@ const STARTING: Duration = Duration::from_secs(5);
 const REACHED_MAX: usize = 8;
 
 /// Why an invitation is unknown. After one is used, the other invitations of the site are invalid.
-const UNKNOWN_INVITATION: &str = "this invitation is not valid: another one was used since, the site has a new secret, or it was created by another cluster";
+const UNKNOWN_INVITATION: &str = "this invitation is not valid: it was revoked, another one was used since, the site has a new secret, or it was created by another cluster";
 
 /// The parts of this node that the control channel uses.
 pub struct ConnectorBackend {

@@ -65,7 +65,7 @@ impl Flows {
         let client = VpnClient {
             profile: profile.into(),
             resource: resource.id,
-            address: *flow.from.ip(),
+            address: flow.from,
             peer,
             server: flow.to,
         };

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
+use pangolin_core::access::summary::AccessSummary;
 use pangolin_core::{
     ResourceId,
     model::{
@@ -272,7 +273,7 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
         return session.show(&answer, |preview| format!("{}\n{}", preview_text(&preview), answer.message));
     }
     let mut answer = session.send(PostAccess(id), &request).await?;
-    let ResourceAccess { warnings, rules, .. } = session.parse(&answer)?;
+    let ResourceAccess { warnings, rules, access_summary, .. } = session.parse(&answer)?;
     match pin.filter(|chosen| chosen.is_new) {
         Some(ChosenPin { pin, .. }) if session.is_json() => {
             answer.data["newPin"] = Value::String(pin);
@@ -290,6 +291,10 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
             print::remark(&format!("rule {number} is read as: {stored}"));
         }
     }
+    let has_conditions = !rules.is_empty() || !access_summary.ports.is_empty();
+    if has_conditions && access_summary != AccessSummary::default() && !session.is_json() {
+        print::remark(&format!("who can get in: {access_summary}"));
+    }
     session.warn(&warnings);
     Ok(())
 }
@@ -297,6 +302,7 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
 pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failure> {
     let id = names::resource(session, resource).await?;
     let answer = session.call(GetAccess(id)).await?;
+    let admitted = super::admissions::line(session, id).await;
     session.show(&answer, |access: ResourceAccess| {
         let rules: Vec<String> =
             access.rules.iter().map(|(number, rule)| format!("{number} {rule}")).collect();
@@ -305,6 +311,7 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             access.isolated_grace_seconds.map_or("unlimited".to_owned(), |seconds| format!("{seconds} s"));
         print::pairs([
             ("host", access.full_domain.to_string()),
+            ("who gets in", access.access_summary.to_string()),
             ("access", print::word(access.access)),
             ("users", access.sign_in.as_ref().map_or_else(|| "-".to_owned(), users)),
             ("people", or_dash(access.sign_in.as_ref().map(|sign_in| &sign_in.people))),
@@ -321,6 +328,7 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("web by VPN", print::word(access.vpn)),
             ("VPN ports", list(&access.private_ports)),
             ("admit for", or_dash(access.admit_seconds.map(|seconds| format!("{seconds} s")))),
+            ("admitted", admitted),
             ("origins", list(&access.origins)),
             ("isolated for", grace),
             ("requests/min", or_dash(access.requests_per_minute)),

@@ -230,6 +230,12 @@ fn check_access(wanted: &Wanted<'_>, resource: Option<&Resource>) -> Result<(), 
         return Ok(());
     }
     let host = wanted.host;
+    if let Some(port) = resource.and_then(|resource| resource.ports.first()).filter(|_| wanted.private) {
+        return Err(Failure::new(format!("{host} exists already, and its port {port} is public")).code("exists").hint(format!(
+            "Access settings don't protect a public port. Close it with `pangolinctl port close {port} --resource {host}`, \
+             run `pangolinctl access set {host} --sign-in`, and repeat this command."
+        )));
+    }
     let method = match wanted.pin {
         Some(_) => "--pin",
         None if wanted.private && wanted.ports.is_none() => "--sign-in --vpn-only",

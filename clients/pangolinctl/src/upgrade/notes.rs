@@ -1,13 +1,28 @@
 //! What to check before and after an upgrade.
 
+use pangolin_core::{model::access::private_range_warning, values::feature};
 use pangolin_wire::{
-    Org, Site, UpgradeNotes,
-    endpoints::{GetOrgs, GetSites, GetUpgradeNotes},
+    ClusterStatus, Org, Site, UpgradeNotes, VpnStatus,
+    endpoints::{GetOrgs, GetSites, GetStatus, GetUpgradeNotes, GetVpn},
 };
 
 use crate::{failure::Failure, names, session::Session, site_blueprints::resources_of_sites};
 
 pub(super) async fn read(session: &Session) -> Result<Vec<String>, Failure> {
+    let mut notes = of_cluster(session).await?;
+    notes.extend(vpn_addresses(session).await);
+    Ok(notes)
+}
+
+/// Nodes before version 0.6 send the public addresses of VPN devices to applications, and don't know that this changes.
+async fn vpn_addresses(session: &Session) -> Option<String> {
+    let vpn: VpnStatus = session.parse(&session.call(GetVpn).await.ok()?).ok()?;
+    let warning = private_range_warning(vpn.network.parse().ok()?).filter(|_| vpn.enabled)?;
+    let status: ClusterStatus = session.parse(&session.call(GetStatus).await.ok()?).ok()?;
+    (status.feature_level < feature::SIXTH).then(|| format!("from version 0.6, {warning}"))
+}
+
+async fn of_cluster(session: &Session) -> Result<Vec<String>, Failure> {
     match session.call(GetUpgradeNotes).await {
         Ok(answer) => Ok(session.parse::<UpgradeNotes>(&answer)?.notes),
         Err(failure) if failure.is("not_found") || failure.is("method_not_allowed") => {

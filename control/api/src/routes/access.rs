@@ -2,7 +2,10 @@
 
 use pangolin_core::{
     ClusterState, ResourceId, Slug,
-    access::sign_in::needs_second_factor,
+    access::{
+        sign_in::needs_second_factor,
+        summary::{AccessSummary, Reach, Work},
+    },
     edit::restriction::record_changes,
     model::{
         AccessSpec, Key, ResourceSpec, Secret, UsersSpec,
@@ -113,7 +116,12 @@ pub(super) fn respond(
     // Earlier clients show only the warnings in the data.
     access.warnings.extend(opened.iter().cloned());
     access.warnings.extend(call.app.node.location_warnings(&changed.state, resource));
+    let web = access.access_summary.web.as_ref();
     let message = match access.access {
+        _ if web.is_some_and(|web| web.denies_all) => format!("{} refuses everyone", resource.host),
+        _ if web.is_some_and(|web| web.strangers == Reach::Everything) => {
+            format!("{} is public", resource.host)
+        }
         AccessMode::Public if access.device => {
             format!("{} needs a known device, and nothing else", resource.host)
         }
@@ -288,6 +296,7 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         resource_id: resource.id,
         full_domain: resource.host.clone(),
         access: mode(state, resource.id),
+        access_summary: AccessSummary::of(state, resource, &mut Work::for_resource()),
         pin: settings.pin.is_some(),
         password: settings.password.is_some(),
         basic: settings.basic.keys().cloned().collect(),

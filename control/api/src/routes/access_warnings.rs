@@ -5,12 +5,11 @@ use pangolin_core::{
     access::{
         ipv6_warning, rule_warnings,
         sign_in::{PlannedSignIn, needs_second_factor},
+        summary::{AccessSummary, Reach, Work, dead_rule_warnings},
     },
     edit::openings::{self, Opening, OpeningKind, one_factor_methods},
     model::{
-        AccessSpec, Key,
-        access::VpnAccess,
-        record,
+        AccessSpec, Key, record,
         rules::{Action, ParsedRule, split_rule},
         traffic::PortKind,
     },
@@ -25,6 +24,8 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
     let settings = state.access_of(resource.id);
     let mut warnings: Vec<String> = settings.rules.iter().flat_map(|rule| rule_warnings(rule)).collect();
     warnings.extend(ipv6_warning(&settings.rules));
+    let spec = state.resource_spec(resource.id);
+    warnings.extend(spec.into_iter().flat_map(|spec| dead_rule_warnings(spec, &mut Work::for_resource())));
     warnings.extend(unprotected_ports(state, resource, |_| true));
     warnings.extend(super::vpn::warnings(state, resource));
     let applies_rules = pangolin::applies_rules(settings);
@@ -67,28 +68,27 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
                 .to_owned(),
         );
     }
-    let sign_in = PlannedSignIn::of(state, resource);
     warnings.extend(blocked_by_second_factor(state, resource));
+    let summary = AccessSummary::of(state, resource, &mut Work::for_resource());
+    // Other warnings explain methods that are set, but give no access.
     let has_method = settings.pin.is_some()
         || settings.password.is_some()
         || !settings.basic.is_empty()
-        || sign_in.is_some()
+        || PlannedSignIn::of(state, resource).is_some()
         || has_guests;
     let has_key = || state.accesses().keys.values().any(|key| key.resource == resource.id);
-    if !has_method && !has_key() {
+    if !has_method && summary.is_closed() && !has_key() {
         warnings.push(format!(
             "nobody has access to {}: add users, guests, a PIN, a password or Basic credentials, or create a share link",
             resource.host
         ));
     }
-    let allowed = rules().filter(|rule| rule.action == Some(Action::Allow));
-    warnings.extend(allowed.filter(|_| has_method && settings.vpn != VpnAccess::Only).map(|rule| {
-        format!(
-            "rule {} gives access without signing in. To only exclude the others, use deny, for example \
-             \"{} deny country not DE\"",
-            rule.priority, rule.priority
-        )
-    }));
+    if summary.web.is_some_and(|web| web.strangers == Reach::Everything) {
+        warnings.push(format!(
+            "anyone can open all of {} without signing in, because its rules allow every request",
+            resource.host
+        ));
+    }
     warnings
 }
 

@@ -59,10 +59,16 @@ fn select<'a, T>(
     (entries, PageQuery { limit, offset, cursor })
 }
 
-/// Names the creator of a grant. An organisation does not see the names of the cluster's keys.
-fn creator(call: &Call, grant: &Grant) -> Option<String> {
+/// Names the creator of a grant. An organisation sees only the names of its own members and keys.
+fn creator(call: &Call, org: &Slug, grant: &Grant) -> Option<String> {
     let origin = call.state.people().origins.get(grant)?;
-    let person = origin.user.and_then(|user| Some(call.state.users().get(&user)?.email.clone()));
+    let person = origin.user.and_then(|user| call.state.users().get(&user)).map(|user| {
+        match user.memberships.contains_key(org) || call.principal.can_read_cluster() {
+            true => user.email.clone(),
+            false if user.administrator => "an administrator of the cluster".to_owned(),
+            false => "a former member".to_owned(),
+        }
+    });
     let key = origin.api_key.as_ref().map(|id| match call.view().api_key(id) {
         Ok(key) => format!("API key {}", key.name),
         Err(_) => "an API key".to_owned(),
@@ -105,7 +111,7 @@ async fn list_connectors(call: CallTo<GetConnectors>) -> Reply<GetConnectors> {
             host_name: record.map(|known| known.host.name.clone()).filter(|name| !name.is_empty()),
             address: record.map(|known| known.host.address),
             first_seen_at: record.map(|known| known.first_seen.into()),
-            created_by: creator(&call, &Grant::Connector(site.id, secret)),
+            created_by: creator(&call, &site.org, &Grant::Connector(site.id, secret)),
             secret_id: id,
         }
     };
@@ -129,7 +135,7 @@ async fn list_invitations(call: CallTo<GetInvitations>) -> Reply<GetInvitations>
             site_id: site.id,
             site_nice_id: site.nice_id.clone(),
             expires_at: invitation.expires_at.into(),
-            created_by: creator(&call, &Grant::Invitation(site.id, invitation.secret)),
+            created_by: creator(&call, &site.org, &Grant::Invitation(site.id, invitation.secret)),
         },
     )?;
     let list = SiteInvitationList { invitations, pagination };
@@ -162,7 +168,15 @@ async fn revoke_connector(call: CallTo<DeleteConnector>) -> Reply<DeleteConnecto
         let name = format!("{}/{}", site.org, site.nice_id);
         format!("site {name} has no connector now. To connect one, run `pangolinctl site invite {name}`")
     });
-    Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
+    // The host might still have one, for example in the history of its shell.
+    let invitations = state.open_invitations(site, now()).map(|open| {
+        let id = secret_id(&open.secret);
+        format!(
+            "the invitation {id} can still connect a host (`pangolinctl site invitation revoke {site} {id}`)"
+        )
+    });
+    Ok(ApiResponse::without_data(changed.revision, message)
+        .with_warnings(warning.into_iter().chain(invitations)))
 }
 
 async fn revoke_invitation(call: CallTo<DeleteInvitation>) -> Reply<DeleteInvitation> {

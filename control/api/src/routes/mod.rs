@@ -7,6 +7,7 @@ mod access_people;
 mod access_rules;
 mod access_warnings;
 mod account;
+mod admissions;
 mod alerts;
 mod backup;
 mod blueprints;
@@ -123,6 +124,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         access::routes,
         access_explain::routes,
         access_key::routes,
+        admissions::routes,
         blueprints::routes,
         account::routes,
         alerts::routes,

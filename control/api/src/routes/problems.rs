@@ -2,6 +2,7 @@
 
 use pangolin_core::{
     ClusterState, HostName, Object,
+    access::summary::{AccessSummary, Work},
     decide::certificates::{CertificateStatus, certificate_status, is_fallback, served_certificate},
     explain::{
         problems::{
@@ -76,6 +77,7 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
     applications.sort_by_key(|((state, _), resource)| (*state, resource.host.as_str(), resource.id));
     let visible: Vec<_> =
         overview.problems.iter().filter(|problem| problem.is_visible_to(principal)).collect();
+    let mut work = Work::for_list();
     let status = |((state, problems), resource): &((ApplicationState, Vec<&ClusterProblem>), &Resource)| {
         ApplicationStatus {
             resource_id: resource.id,
@@ -86,6 +88,7 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
             unchecked: is_unchecked(*state, resource),
             since: problems.first().and_then(|problem| problem.since).map(Moment),
             reason: problems.first().map(|problem| reason(&call, problem, Some(resource))),
+            access_summary: AccessSummary::of(&call.state, resource, &mut work),
         }
     };
     let past = |record: &ProblemRecord| {

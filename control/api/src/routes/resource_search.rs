@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     ClusterState, HostName,
+    access::summary::{AccessSummary, Work},
     decide::certificates::certificate_status,
     explain::problems::summary::{ApplicationState, Effects},
     model::{
@@ -27,9 +28,6 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
 };
-
-/// Most roles and users that a summary names.
-const AUDIENCE_MAX: usize = 4;
 
 /// The newest certificate for each name.
 type Certificates<'a> = BTreeMap<&'a HostName, &'a Certificate>;
@@ -72,8 +70,11 @@ async fn list(call: CallTo<GetResourceSummaries>) -> Reply<GetResourceSummaries>
         .flat_map(|certificate| certificate.names.iter().map(move |name| (name, certificate)))
         .filter(|(name, _)| names.contains(*name))
         .collect();
+    let mut work = Work::for_list();
     let list = ResourceSummaryList {
-        resources: page.map(|(_, resource)| summary(&call, resource, &effects, &certificates)).collect(),
+        resources: page
+            .map(|(_, resource)| summary(&call, resource, &effects, &certificates, &mut work))
+            .collect(),
         counts,
         pagination: Pagination { total, limit, offset, next: None },
         partial: problems::partial_for(&call, partial),
@@ -133,6 +134,7 @@ fn summary(
     resource: &Resource,
     effects: &Effects<'_>,
     certificates: &Certificates<'_>,
+    work: &mut Work,
 ) -> ResourceSummary {
     let (state, (verdict, affecting)) = (&*call.state, effects.on(resource));
     let targets: Vec<&Target> = state.targets_of(resource.id).collect();
@@ -145,6 +147,7 @@ fn summary(
     let visible = affecting.iter().filter(|problem| problem.is_visible_to(&call.principal));
     let check = call.app.node.last_check(state, resource.id);
     call.app.node.request_check(resource.id);
+    let access_summary = AccessSummary::of(state, resource, work);
     ResourceSummary {
         resource_id: resource.id,
         org_id: resource.org.clone(),
@@ -159,7 +162,8 @@ fn summary(
             .as_str()
             .unwrap_or_default()
             .to_owned(),
-        audience: audience(state, resource),
+        audience: access_summary.audience.clone(),
+        access_summary,
         targets: targets.len(),
         available_targets: targets.iter().filter(|target| is_available(target)).count(),
         untried: verdict == ApplicationState::Works && !check.is_recent,
@@ -175,20 +179,6 @@ fn summary(
         access_settings: access_settings(state, resource),
         certificate: certificate(state, certificates, &resource.host),
     }
-}
-
-fn audience(state: &ClusterState, resource: &Resource) -> Vec<String> {
-    let Some(sign_in) = &state.access_of(resource.id).sign_in else { return Vec::new() };
-    let roles = sign_in.roles.iter().filter_map(|id| Some(state.roles().get(id)?.name.clone()));
-    let users = sign_in.users.iter().filter_map(|id| Some(state.users().get(id)?.email.clone()));
-    sign_in
-        .members
-        .then(|| "Members".to_owned())
-        .into_iter()
-        .chain(roles)
-        .chain(users)
-        .take(AUDIENCE_MAX)
-        .collect()
 }
 
 fn access_settings(state: &ClusterState, resource: &Resource) -> Vec<String> {

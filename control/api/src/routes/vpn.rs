@@ -11,7 +11,7 @@ use pangolin_core::{
         Key,
         access::{
             self, GATEWAYS_MAX, Gateway, NewProfile, PROFILE_DAYS, VPN_NETWORK, VPN_PORT, VpnChange,
-            VpnSetup, profile_id,
+            VpnSetup, private_range_warning, profile_id,
         },
         cluster::keyring::SealedPlace,
         record::{Node, Resource},
@@ -162,7 +162,7 @@ async fn enable(call: CallTo<PutVpn>) -> Reply<PutVpn> {
         "existing profiles work only through unchanged gateways: see `pangolinctl vpn list`".to_owned()
     });
     Ok(ApiResponse::new(changed.revision, "VPN enabled", status(&call, &changed.state))
-        .with_warnings(warning))
+        .with_warnings(warning.into_iter().chain(private_range_warning(network))))
 }
 
 async fn disable(call: CallTo<DeleteVpn>) -> Reply<DeleteVpn> {
@@ -283,9 +283,9 @@ async fn list_profiles(call: CallTo<GetVpnProfiles>) -> Reply<GetVpnProfiles> {
 pub(super) fn warnings(state: &ClusterState, resource: &Resource) -> Vec<String> {
     let (host, Some(spec)) = (&resource.host, state.resource_spec(resource.id)) else { return Vec::new() };
     let warnings = [
-        (spec.uses_vpn() && !state.vpn().is_enabled).then(|| "the VPN is off: an administrator of the cluster must run `pangolinctl vpn enable`".to_owned()),
+        (spec.uses_vpn() && !state.vpn().is_enabled).then(|| "the VPN is off: an administrator of the cluster must enable it (`pangolinctl vpn enable`)".to_owned()),
         ((spec.uses_vpn() || spec.admit_seconds().is_some()) && spec.access.sign_in.is_none()).then(|| {
-            format!("the VPN and admitted networks need people with an account, but {host} lists none: run `pangolinctl access set {host} --sign-in`")
+            format!("the VPN and admitted networks need people with an account, but {host} lists none: add them to its access settings (`pangolinctl access set {host} --sign-in`)")
         }),
         (!spec.private_ports.is_empty() && spec.access.device).then(|| format!("the private ports of {host} refuse everyone, because a VPN profile is not a known device")),
     ];

@@ -36,6 +36,7 @@ mod tunnels;
 mod unchecked_certificates;
 mod unchecked_identity;
 mod visitors;
+mod who_gets_in;
 mod why;
 mod widening;
 mod withdrawn;

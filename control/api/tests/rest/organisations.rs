@@ -18,6 +18,17 @@ async fn an_imported_certificate_ends_in_the_same_step_as_its_domain() {
 }
 
 #[tokio::test]
+async fn an_imported_certificate_ends_with_any_of_its_domains() {
+    let server = Server::start().await;
+    server.ok("PUT /org", json!({ "orgId": "lab" })).await;
+    server.ok("PUT /org/lab/domain", json!({ "baseDomain": "blog.example" })).await;
+    let domain = server.ok("PUT /org/lab/domain", json!({ "baseDomain": "shop.example" })).await;
+    server.ok("PUT /certificate", json!({ "chain": "www.blog.example www.shop.example", "key": "" })).await;
+    server.ok(&format!("DELETE /domain/{}", domain["domainId"]), Value::Null).await;
+    assert!(server.cluster.state().certificates().is_empty());
+}
+
+#[tokio::test]
 async fn private_ports_count_and_the_port_of_the_vpn_is_reserved() {
     let server = Server::start().await;
     let line =

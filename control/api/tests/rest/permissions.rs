@@ -31,7 +31,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
         GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
-        GetAccessExplanation GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
+        GetAccessExplanation GetAdmissions GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
         GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions",
     ),
     (
@@ -45,7 +45,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
         PostObjectSettings PutApplication GetObjectExport DeleteRestrictions PostSiteHandOver
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
-        PutAccessKey DeleteAccessKey DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
+        PutAccessKey DeleteAccessKey DeleteAdmission DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
         PostResourceSettings PostTargetSettings PutDeviceAuthorities DeleteDeviceAuthorities PutRevokedDevice",
     ),
     ([OK, 403, OK, 403, 404, 403, 403, 401], "PutManifest"),

@@ -19,11 +19,12 @@ use pangolin_wire::{ImportCertificate, SetIssuer};
 pub(crate) struct UncheckedCertificates;
 
 impl CertificatePort for UncheckedCertificates {
-    /// Uses the text of the chain as the only name in the certificate.
+    /// Uses the words of the chain as the names in the certificate.
     fn import(&self, certificate: &ImportCertificate) -> Result<CheckedCertificate, ApiFailure> {
-        let name = certificate.chain.parse().map_err(|error| ApiFailure::invalid(format!("{error}")))?;
+        let names: Result<_, _> =
+            certificate.chain.split(' ').map(str::parse::<pangolin_core::HostName>).collect();
         let issued = CertificateIssued {
-            names: vec![name],
+            names: names.map_err(|error| ApiFailure::invalid(format!("{error}")))?,
             chain: vec![certificate.chain.clone().into_bytes()],
             key: Sealed { kek: 1, wrapped_key: vec![], content: vec![] },
             not_before: Timestamp(0),

@@ -203,8 +203,9 @@ function suggestWhileTyping() {
 /**
  * Signs the challenge of a form with a passkey, and sends the form. If the user cancels, the form stays as it is.
  * @param {HTMLInputElement} field
+ * @param {HTMLElement | null} button
  */
-async function sendWithPasskey(field) {
+async function sendWithPasskey(field, button) {
   const challenge = new TextEncoder().encode(field.dataset.challenge);
   const key = await navigator.credentials.get({ publicKey: { challenge, userVerification: "required" } }).catch(() => null);
   if (!(key instanceof PublicKeyCredential && key.response instanceof AuthenticatorAssertionResponse)) return;
@@ -212,7 +213,7 @@ async function sendWithPasskey(field) {
   /** @param {ArrayBuffer} bytes */
   const encode = bytes => btoa(String.fromCharCode(...new Uint8Array(bytes))).replace(/\+/g, "-").replace(/\//g, "_").replace(/=/g, "");
   field.value = Object.entries(parts).map(([name, bytes]) => `${name}=${encode(bytes)}`).join("&");
-  field.form?.requestSubmit();
+  field.form?.requestSubmit(button);
 }
 
 // Completes a value to copy, such as a redirect URI, with the text of the field that `data-ends-with` names.
@@ -229,16 +230,74 @@ document.addEventListener("click", ({ target }) => {
   if (target instanceof HTMLAnchorElement) target.closest(".factor")?.querySelector("[data-challenge]")?.remove();
 });
 
+const KEPT_SECRETS = "pangolin-secrets";
+/** Secrets are padded to a multiple of this length, so that the stored text does not show theirs. */
+const SECRETS_BLOCK = 256;
+
+/**
+ * @param {Uint8Array} bytes
+ * @param {Uint8Array} pad
+ */
+const xor = (bytes, pad) => bytes.map((byte, at) => byte ^ (pad[at] ?? 0));
+/** @param {Uint8Array} bytes */
+const toBase64 = bytes => btoa(Array.from(bytes, byte => String.fromCharCode(byte)).join(""));
+/** @param {string} text */
+const fromBase64 = text => Uint8Array.from(atob(text), letter => letter.charCodeAt(0));
+
+/**
+ * Keeps the secrets of a form for the case that the node shows it again, because the node never sends a secret back. Browsers write
+ * their storage to disk, so it gets only an encrypted copy. The random key travels with the form.
+ * @param {HTMLFormElement} form
+ */
+function keepSecrets(form) {
+  const key = form.elements.namedItem("_pad");
+  if (!(key instanceof HTMLInputElement)) return;
+  key.value = "";
+  const fields = Array.from(form.querySelectorAll("input")).filter(field => field.type === "password" && field.value);
+  if (!fields.length) return;
+  const text = JSON.stringify(Object.fromEntries(fields.map(field => [field.name, field.value])));
+  const bytes = new TextEncoder().encode(text.padEnd(Math.ceil(text.length / SECRETS_BLOCK) * SECRETS_BLOCK));
+  try {
+    const pad = crypto.getRandomValues(new Uint8Array(bytes.length));
+    sessionStorage.setItem(KEPT_SECRETS, toBase64(xor(bytes, pad)));
+    key.value = toBase64(pad);
+  } catch {
+    // Without storage, the fields are emptied, and the form says so.
+  }
+}
+
+/** Fills in the secrets of a form that is shown again. Every page removes the stored copy. */
+function restoreSecrets() {
+  try {
+    const [kept, key] = [sessionStorage.getItem(KEPT_SECRETS), document.querySelector("input[name=_pad][value]")];
+    sessionStorage.removeItem(KEPT_SECRETS);
+    if (!kept || !(key instanceof HTMLInputElement)) return;
+    /** @type {Record<string, string>} */
+    const secrets = JSON.parse(new TextDecoder().decode(xor(fromBase64(kept), fromBase64(key.value))));
+    for (const [name, value] of Object.entries(secrets)) {
+      const field = key.form?.elements.namedItem(name);
+      if (!(field instanceof HTMLInputElement) || field.type !== "password") continue;
+      field.value = value;
+      field.parentElement?.querySelector("[data-emptied]")?.remove();
+    }
+  } catch {
+    // The copy belongs to another form, or there is no storage.
+  }
+}
+
 // The response to a second click would replace the first one, which is the only one that contains a new secret.
 let lastSubmit = 0;
 document.addEventListener("submit", event => {
   if (!(event.target instanceof HTMLFormElement) || event.target.method !== "post") return;
-  const passkey = event.submitter?.hasAttribute("name") ? null : event.target.querySelector("[data-challenge]");
+  const passkey = event.submitter?.matches("[name]:not([data-saves])") ? null : event.target.querySelector("[data-challenge]");
   if (passkey instanceof HTMLInputElement && !passkey.value && !new FormData(event.target).get("_code")) {
     event.preventDefault();
-    sendWithPasskey(passkey);
+    sendWithPasskey(passkey, event.submitter);
   } else if (Date.now() - lastSubmit < SILENCE_MS) event.preventDefault();
-  else lastSubmit = Date.now();
+  else {
+    lastSubmit = Date.now();
+    keepSecrets(event.target);
+  }
 });
 
 document.addEventListener("visibilitychange", connect);
@@ -248,6 +307,7 @@ addEventListener("pageshow", () => {
   connect();
 });
 showCopyButtons(document);
+restoreSecrets();
 completeRecord();
 reportZone();
 suggestWhileTyping();

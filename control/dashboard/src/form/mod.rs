@@ -24,7 +24,7 @@ use pangolin_wire::{
 use serde::Serialize;
 use serde_json::Value;
 pub(super) use settings::{Stored, replacing, setting_facts};
-pub(super) use submit::{Done, Submission, submit};
+pub(super) use submit::{Done, OFFER, Submission, submit};
 use values::Values;
 
 use super::{
@@ -36,8 +36,15 @@ pub(super) type Prepared = Result<ChangeForm, PageError>;
 
 type Outcome = BoxFuture<'static, Result<Done, Failure>>;
 type Action = Box<dyn Fn(Arc<Submission>) -> Outcome + Send + Sync>;
-type Question = Box<dyn Fn(&Value) -> Option<String> + Send + Sync>;
+type Ask = Box<dyn Fn(&Value) -> Option<Question> + Send + Sync>;
 type FromValues<T> = Box<dyn Fn(PageContext, Value) -> BoxFuture<'static, Result<T, Failure>> + Send + Sync>;
+
+/// A consequence that the user must accept before a change is made.
+pub(super) struct Question {
+    pub(super) text: String,
+    /// The text of a button for a change without that consequence. After it, the values of the form contain [`OFFER`].
+    pub(super) offer: Option<String>,
+}
 
 /// A form with its own page. Other pages can embed it.
 pub(super) struct ChangeForm {
@@ -62,7 +69,7 @@ pub(super) struct ChangeForm {
     shown: Value,
     notice: String,
     action: Option<Action>,
-    question: Option<Question>,
+    question: Option<Ask>,
     test: Option<FromValues<AddressTest>>,
     effects: Option<FromValues<AccessPreview>>,
     command: Option<Box<dyn Fn(CommandLine) -> CommandLine + Send + Sync>>,
@@ -164,7 +171,7 @@ impl ChangeForm {
     }
 
     /// Asks before the change if the function returns a warning for the values of the fields.
-    pub(super) fn question(self, ask: impl Fn(&Value) -> Option<String> + Send + Sync + 'static) -> Self {
+    pub(super) fn question(self, ask: impl Fn(&Value) -> Option<Question> + Send + Sync + 'static) -> Self {
         Self { question: Some(Box::new(ask)), ..self }
     }
 

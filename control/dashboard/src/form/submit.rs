@@ -16,7 +16,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{
-    ChangeForm, CommandLine, Field, Values,
+    ChangeForm, CommandLine, Field, Question, Values,
     conflict::{digest, request_id},
     field::text_of,
     second_factor,
@@ -48,6 +48,11 @@ pub(super) const EFFECTS: &str = "_effects";
 pub(super) const EFFECTS_SEEN: &str = "_effects_seen";
 /// The button that tests an address instead of making the change.
 pub(super) const TEST: &str = "_test";
+/// The button that accepts the offer of a question. The form keeps it as a hidden field.
+pub(crate) const OFFER: &str = "_offer";
+/// Hidden field: random bytes with which the script has encrypted the secrets of the form, which stay in the browser. A form that is
+/// shown again returns them, so that the script can fill in its secret fields.
+pub(super) const PAD: &str = "_pad";
 pub(super) const CONFIRMATION: &str = "_confirmation";
 
 /// What follows a change.
@@ -170,7 +175,7 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
         Ok(effects) => effects,
         Err(failure) => return Ok(form.show_failure(ctx, attempt, failure)),
     };
-    if effects.is_some() || question.as_ref().is_some_and(|question| *question != values.text(ANSWERED)) {
+    if effects.is_some() || question.as_ref().is_some_and(|question| question.text != values.text(ANSWERED)) {
         return Ok(form.show_attempt(ctx, &Attempt { question, effects, status: StatusCode::OK, ..attempt }));
     }
     let submission = Arc::new(Submission {
@@ -215,18 +220,25 @@ impl ChangeForm {
         self.show_attempt(ctx, &attempt)
     }
 
-    /// A page never contains a secret, so the user would have to type it again after a question.
     fn has_secret(&self, values: &Values) -> bool {
         self.fields.iter().any(|field| field.is_confidential() && field.differs(values))
     }
 
+    /// Returns whether the user would have to type a secret again after a question. A page never contains one.
+    fn would_lose_secret(&self, values: &Values) -> bool {
+        self.has_secret(values) && values.bytes(PAD).is_empty()
+    }
+
     /// Returns the question after a failed test. It is asked only once.
-    async fn failed_test(&self, ctx: &PageContext, values: &Values, body: &Value) -> Option<String> {
-        let test =
-            self.test.as_ref().filter(|_| values.bytes(ANSWERED).is_empty() && !self.has_secret(values))?;
+    async fn failed_test(&self, ctx: &PageContext, values: &Values, body: &Value) -> Option<Question> {
+        let test = self
+            .test
+            .as_ref()
+            .filter(|_| values.bytes(ANSWERED).is_empty() && !self.would_lose_secret(values))?;
         let failed =
             test(ctx.clone(), body.clone()).await.ok().filter(|test| test.reachable == Some(false))?;
-        Some(format!("{} Start the application, or correct its address.", text::sentence(&failed.text)))
+        let text = format!("{} Start the application, or correct its address.", text::sentence(&failed.text));
+        Some(Question { text, offer: None })
     }
 
     /// Returns the effects that the user must see now, and the digest of the values.
@@ -263,6 +275,9 @@ impl ChangeForm {
                 (Ok(None), _) => {}
                 (Err(error), _) => drop(errors.insert(field.name.clone(), error)),
             }
+        }
+        if self.question.is_some() && !values.bytes(OFFER).is_empty() {
+            body[OFFER] = true.into();
         }
         if let Some(name) =
             self.confirmation.as_ref().filter(|name| values.text(CONFIRMATION).trim() != name.trim())

@@ -10,10 +10,12 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{
-    ChangeForm, Field, Values,
+    ChangeForm, Field, Question, Values,
     field::{Input, text_of},
     second_factor,
-    submit::{AGAIN, ANSWERED, CONFIRMATION, EFFECTS, EFFECTS_SEEN, PREVIEW, REQUEST, SEEN, TEST},
+    submit::{
+        AGAIN, ANSWERED, CONFIRMATION, EFFECTS, EFFECTS_SEEN, OFFER, PAD, PREVIEW, REQUEST, SEEN, TEST,
+    },
 };
 use crate::{
     components::{access_preview, copy, crumbs, section, with_code},
@@ -37,7 +39,7 @@ pub(super) struct Attempt<'a> {
     pub(super) is_partly_saved: bool,
     pub(super) equivalents: Option<Equivalents>,
     /// A consequence that the user must accept.
-    pub(super) question: Option<String>,
+    pub(super) question: Option<Question>,
     pub(super) test: Option<AddressTest>,
     /// The effects on visitors, and the digest of the values that have them.
     pub(super) effects: Option<(AccessPreview, String)>,
@@ -124,6 +126,8 @@ impl ChangeForm {
         let request = sent(REQUEST).filter(|_| is_unknown).unwrap_or_else(|| Uuid::new_v4().to_string());
         let seen = sent(SEEN).filter(|_| !attempt.has_conflict).unwrap_or_else(|| self.seen());
         let has_file = self.fields.iter().any(|field| matches!(field.input, Input::File));
+        let has_secret_field = self.fields.iter().any(|field| matches!(field.input, Input::Secret));
+        let offer = attempt.question.as_ref().and_then(|question| question.offer.as_ref());
         let prefix = if is_embedded {
             address.replace(|c: char| !c.is_ascii_alphanumeric(), "-")
         } else {
@@ -147,8 +151,11 @@ impl ChangeForm {
                 }
                 @if let Some(name) = &self.confirmation { (show(&Field::text(CONFIRMATION, &format!("Type {name} to confirm")))) }
                 @if let Some(question) = &attempt.question {
-                    p.note.bad role="alert" tabindex="-1" autofocus { b { "Nothing was saved yet. " } (with_code(question)) }
-                    input type="hidden" name=(ANSWERED) value=(question);
+                    p.note.bad role="alert" tabindex="-1" autofocus { b { "Nothing was saved yet. " } (with_code(&question.text)) }
+                    input type="hidden" name=(ANSWERED) value=(question.text);
+                }
+                @if sent(OFFER).is_some() && attempt.question.is_none() {
+                    p.note { "The rules are saved in the order that you have accepted." }
                 }
                 @if let Some(test) = &attempt.test {
                     p.note.bad[test.reachable == Some(false)] role="status" tabindex="-1" autofocus { (text::sentence(&test.text)) }
@@ -161,7 +168,8 @@ impl ChangeForm {
                     (second_factor::ask(&factors, &format!("f{prefix}-factor"), attempt.factor_error(), &ctx.dashboard.sign_in_address("/", true)))
                 }
                 p.row {
-                    button.primary[!is_embedded].danger[self.is_dangerous || attempt.question.is_some()] disabled[!self.is_allowed(ctx)] {
+                    @if let Some(offer) = offer { button.primary name=(OFFER) value="1" data-saves { (offer) } }
+                    button.primary[!is_embedded && offer.is_none()].danger[self.is_dangerous || attempt.question.is_some()] disabled[!self.is_allowed(ctx)] {
                         (self.button) @if attempt.question.is_some() { " anyway" }
                     }
                     @if self.test.is_some() { button name=(TEST) value="1" formnovalidate { "Test the address" } }
@@ -171,6 +179,8 @@ impl ChangeForm {
                 }
                 input type="hidden" name=(REQUEST) value=(request);
                 input type="hidden" name=(SEEN) value=(seen);
+                @if sent(OFFER).is_some() { input type="hidden" name=(OFFER) value="1"; }
+                @if has_secret_field { input type="hidden" name=(PAD) value=[sent(PAD)]; }
                 @if is_unknown { input type="hidden" name=(AGAIN) value="1"; }
             }
         }
@@ -250,7 +260,7 @@ fn show_field(field: &Field, id: &str, attempt: &Attempt<'_>) -> Markup {
     let differs = attempt.values.is_some_and(|values| field.differs(values));
     let notes = html! {
         @if let Some(error) = error { span.error { (with_code(error)) " " } }
-        @if differs && field.is_confidential() { b { "This field was emptied. " } }
+        @if differs && field.is_confidential() { b data-emptied { "This field was emptied. " } }
         @else if differs && attempt.has_conflict { b { "Current value: " (current_value(field)) ". " } }
         (with_code(&field.hint))
     };

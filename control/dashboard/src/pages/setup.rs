@@ -3,10 +3,10 @@
 use maud::{Markup, html};
 use pangolin_core::{HostName, values::typed::short_name};
 use pangolin_wire::{
-    AccessMode, DomainStatus, Failure,
+    DomainStatus, Failure,
     endpoints::{
-        DomainStatusQuery, GetDomainStatus, GetResource, GetResourceSummaries, GetSiteSummaries, GetWhy,
-        ResourcesQuery, SitesQuery, WhyQuery,
+        DomainStatusQuery, GetAccess, GetDomainStatus, GetResource, GetResourceSummaries, GetSiteSummaries,
+        GetWhy, ResourcesQuery, SitesQuery, WhyQuery,
     },
 };
 use serde_json::json;
@@ -168,16 +168,19 @@ async fn done(ctx: PageContext) -> Shown {
     let id = ctx.query.get("resource").parse().map_err(|_| PageError::redirect(PATH))?;
     let resource = ctx.get(GetResource(id)).await?;
     let (host, page) = (&resource.full_domain, resources::path(&resource));
+    let summary = ctx.get(GetAccess(id)).await?.access_summary;
     let title = format!("{host} is published");
     let main = html! {
         h1 { (title) }
         p {
-            @if resource.access == AccessMode::Public { "Everyone on the internet has access." }
-            @else { "It is protected: visitors need permission." }
+            @if summary.is_open() { "Everyone on the internet has access." }
+            @else if summary.is_closed() { "It is protected: visitors need permission." }
+            @else { "Who can get in: " (summary) "." }
         }
+        (resources::port_addresses(&resource))
         (Box::pin(check(&ctx, host)).await)
         p.row.section.thin {
-            @if !host.is_wildcard() { a.button.primary href={ "https://" (host) (ctx.port) "/" } rel="noreferrer" { "Open " (host) } }
+            @if resources::has_page(&resource) { a.button.primary href={ "https://" (host) (ctx.port) "/" } rel="noreferrer" { "Open " (host) } }
             a.button href="/" { "Go to the dashboard" }
         }
         (section("Next steps", "", next_steps(&ctx, &page)))

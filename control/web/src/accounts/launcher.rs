@@ -13,6 +13,7 @@ use pangolin_core::{
     model::{
         access::VpnAccess,
         record::{Resource, User},
+        traffic::PortKind,
     },
 };
 use pangolin_wire::PublicState;
@@ -30,6 +31,8 @@ use crate::{
 
 /// Maximum number of applications on a page. Administrators have access to all, which can be 20,000.
 const APPLICATIONS_MAX: usize = 500;
+/// Most ports that a tile names.
+const PORTS_MAX: usize = 3;
 /// The states come from the leader. The page is also useful without them.
 const STATES_TIMEOUT: Duration = Duration::from_secs(1);
 const HOME_SCREEN_ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 20 20'%3E\
@@ -53,23 +56,29 @@ pub(super) fn listed<'a>(
         icon: state.resource_spec(resource.id).map(|spec| spec.icon).unwrap_or_default(),
         host: resource.host.to_string(),
         address: (!resource.host.is_wildcard()
-            && (state.has_web_target(resource.id) || !state.is_private(resource.id)))
+            && (!state.has_only_ports(resource) || state.port_spec(resource.id, PortKind::Tls).is_some()))
         .then(|| format!("https://{}{}/", resource.host, request.port())),
+        ports: (state.ports_of(resource.id).chain(state.private_ports_of(resource.id)))
+            .filter_map(|port| port.address_at(resource.host.as_str()))
+            .take(PORTS_MAX)
+            .collect(),
         needs_pin: false,
         needs_vpn: state.is_private(resource.id) || state.access_of(resource.id).vpn == VpnAccess::Only,
     };
     found.into_iter().take(APPLICATIONS_MAX).map(application).collect()
 }
 
-/// Returns whether a web application of the user's organisation is public or has a PIN, and is not hidden.
+/// Returns whether an application of the user's organisation is public or has a PIN, and is not hidden.
 fn is_shared(state: &ClusterState, user: &User, resource: &Resource) -> bool {
     let Some(spec) = state.resource_spec(resource.id).filter(|spec| spec.enabled && !spec.hide_from_search)
     else {
         return false;
     };
-    (spec.access.public || (spec.access.pin.is_some() && !needs_second_factor(state, resource)))
-        && !roles_in(state, user, &resource.org).is_empty()
-        && state.has_web_target(resource.id)
+    let is_usable = match state.has_web_target(resource.id) {
+        true => spec.access.public || (spec.access.pin.is_some() && !needs_second_factor(state, resource)),
+        false => spec.access.public && spec.ports.values().any(|port| !port.is_limited()),
+    };
+    is_usable && !roles_in(state, user, &resource.org).is_empty()
 }
 
 impl AccountPages {

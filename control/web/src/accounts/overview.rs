@@ -88,14 +88,15 @@ impl AccountPages {
         let again = format!("{SIGN_IN}?fresh=1");
         let authenticator = state.accounts().credentials.get(&user).filter(|known| known.totp.is_some());
         let dashboard = dashboard(&state, login);
+        // The request might have changed the name or the memberships.
+        let latest = state.users().get(&user).unwrap_or(&login.user);
         let page = Account {
-            // The request might have changed the name.
-            name: &state.users().get(&user).unwrap_or(&login.user).name,
+            name: &latest.name,
             email: &login.user.email,
-            offers: super::vpn::offers(&state, &login.user),
+            offers: super::vpn::offers(&state, latest),
             can_rename: can_rename(&state, user),
             dashboard: dashboard.as_ref(),
-            applications: &listed(&state, request, applications_of(&state, &login.user)),
+            applications: &listed(&state, request, applications_of(&state, latest)),
             memberships: &super::memberships::memberships(&state, user),
             invitations: &super::memberships::invitations(&state, user),
             sessions: &sessions.collect::<Vec<_>>(),

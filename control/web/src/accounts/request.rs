@@ -10,7 +10,7 @@ use form_urlencoded::Serializer;
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use pangolin_core::{ClusterState, HostName, access::principal, model::record::User, values::SessionId};
-use pangolin_edge::{RequestBody, UserVisit};
+use pangolin_edge::{RequestBody, UntrustedProxy, UserVisit};
 use pangolin_raft::Cluster;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -45,6 +45,8 @@ pub(super) struct PageRequest {
     pub(super) origin: String,
     /// The client's address.
     pub(super) peer: IpAddr,
+    /// Whether that is the address of a proxy that the cluster does not trust.
+    pub(super) is_proxied: bool,
     /// Browser and operating system.
     pub(super) device: String,
     /// The revision of this node before it has looked up the session.
@@ -92,6 +94,7 @@ impl PageRequest {
             is_same_origin: is_same_origin(&authority, &head.headers),
             origin: text(header::ORIGIN).to_owned(),
             peer: peer.ip().to_canonical(),
+            is_proxied: head.extensions.get::<UntrustedProxy>().is_some(),
             device: device::name(text(header::USER_AGENT)),
             seen: cluster.state().revision(),
             login: login(cluster, &head.headers).await,
@@ -112,6 +115,7 @@ impl PageRequest {
             is_same_origin: true,
             origin,
             peer: peer.to_canonical(),
+            is_proxied: false,
             device,
             seen,
             login,

@@ -6,7 +6,10 @@ use http::{Response, StatusCode};
 use pangolin_core::{
     Body, ClusterState,
     model::{
-        access::{CredentialId, NewProfile, PROFILE_DAYS, VpnChange, profile_id},
+        access::{
+            CredentialId, NewProfile, PROFILE_DAYS, VpnChange, is_locally_translated, profile_id,
+            untranslated,
+        },
         record::User,
     },
 };
@@ -56,7 +59,7 @@ impl AccountPages {
             networks,
             can_add: offers(&state, user).vpn,
             admitting: admitting.collect(),
-            client: request.peer,
+            client: untranslated(request.peer),
             sign_in: self
                 .need_current_session(login)
                 .is_err()
@@ -165,14 +168,17 @@ impl AccountPages {
             Some(_) => {}
         }
         let proxies = state.cluster_spec().map(|spec| &spec.proxies);
-        if request.peer.is_unspecified()
+        let client = untranslated(request.peer);
+        if request.is_proxied
+            || client.is_unspecified()
+            || is_locally_translated(client)
             || proxies.is_some_and(|all| all.keys().any(|proxy| proxy.contains(&request.peer)))
         {
             return Err(Failure::text(
                 "The server sees only the address of a proxy, which would admit everyone. Ask an administrator.",
             ));
         }
-        let change = VpnChange::Admitted(user.id, login.id, resource.id, request.peer);
+        let change = VpnChange::Admitted(user.id, login.id, resource.id, client);
         self.change_own(request, login, "admitted a network", Body::Vpn(change.into())).await?;
         Ok("This network is allowed. Now enter the address of the application on the TV.")
     }

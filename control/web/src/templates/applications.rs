@@ -23,8 +23,10 @@ pub struct Application {
     pub icon: Icon,
     /// Host name.
     pub host: String,
-    /// Its address. A wildcard has none, and neither has a name with only private ports.
+    /// Its address. A wildcard has none, and neither has a name with only ports.
     pub address: Option<String>,
+    /// The first of its TCP and UDP ports, as `host:port`.
+    pub ports: Vec<String>,
     /// Whether the account gives no access, but a PIN does.
     pub needs_pin: bool,
     /// Whether it can be reached only through the VPN.
@@ -42,14 +44,18 @@ impl Application {
             Some("works") => ("up", "up"),
             _ => ("wait", "not checked"),
         };
-        html! { li { a href=[&self.address] title=(self.host) { (icon(self.icon, &self.name)) (self.name) span class={ "state " (class) } { (word) } } } }
+        html! { li.wide[!self.ports.is_empty()] {
+            a href=[&self.address] title=(self.host) { (icon(self.icon, &self.name)) (self.name) span class={ "state " (class) } { (word) } }
+            @for port in &self.ports { code { (port) } }
+        } }
     }
 
     pub(super) fn link(&self) -> Markup {
         html! {
             div {
                 @match &self.address { Some(address) => a href=(address) { (self.name) }, None => (self.name) }
-                @if self.name != self.host { small { (self.host) } }
+                @if self.address.is_none() && !self.ports.is_empty() { small { (self.ports.join(", ")) } }
+                @else if self.name != self.host { small { (self.host) } }
             }
         }
     }

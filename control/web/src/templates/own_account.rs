@@ -323,6 +323,7 @@ mod tests {
             name: text(),
             host: format!("{evil}!"),
             address: Some(text()),
+            ports: vec![text()],
             icon: Default::default(),
             needs_pin: false,
         }];

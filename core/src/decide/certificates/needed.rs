@@ -84,14 +84,14 @@ pub fn certificates_unneeded(state: &ClusterState, now: Timestamp) -> Vec<Certif
     certificates.chain(renewals.map(|renewal| renewal.id)).collect()
 }
 
-/// Returns the imported certificates of `state` that have none of their names in a domain of `later`.
+/// Returns the imported certificates of `state` that end with the domains that `later` lacks.
 pub fn imported_without_domain<'a>(
     state: &'a ClusterState,
     later: &'a ClusterState,
 ) -> impl Iterator<Item = &'a Certificate> {
     let imported = state.issuance().sources.iter().filter(|(_, source)| **source == Source::Imported);
     let imported = imported.filter_map(|(id, _)| state.certificates().get(id));
-    imported.filter(|certificate| certificate.names.iter().all(|name| served_below(later, name).is_none()))
+    imported.filter(|certificate| later.has_lost_domain(state, certificate))
 }
 
 /// Returns the reason why the leader creates a certificate for these names.

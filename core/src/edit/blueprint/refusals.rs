@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{NO_EFFECT, NO_PERMISSION, permission};
 use crate::{
+    access::summary::{Work, dead_rule_warnings},
     edit::restriction,
     model::{BlueprintRefusals, BlueprintSource, SiteSpec, WARNINGS_MAX},
     state::ClusterState,
@@ -67,6 +68,14 @@ pub fn warnings(state: &ClusterState, id: SiteId) -> BTreeMap<String, Vec<String
         all.values_mut().for_each(|texts| texts.retain(is_true));
         for (source, text) in restriction::conflicts(state, id).chain(restriction::overruled(state, id)) {
             all.entry(source.as_str().to_owned()).or_default().push(text);
+        }
+    }
+    if !is_off {
+        let mut work = Work::for_list();
+        for (_, spec) in state.unusual_resources() {
+            let Some(origin) = spec.origin.as_ref().filter(|origin| origin.site == id.0) else { continue };
+            let dead = dead_rule_warnings(spec, &mut work);
+            all.entry(origin.source.as_str().to_owned()).or_default().extend(dead);
         }
     }
     all.retain(|source, texts| (source == NO_PERMISSION) == is_off && !texts.is_empty());

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use super::{Judge, Opening, OpeningKind, names::answers};
 use crate::{
-    access::sign_in::needs_second_factor,
+    access::{
+        sign_in::needs_second_factor,
+        summary::{Reach, WebAccess, Work},
+    },
     model::{
         AccessSpec, Key, Spec,
         access::VpnAccess,
@@ -129,7 +132,7 @@ pub fn one_factor_methods(one: &AccessSpec, other: &AccessSpec) -> Vec<String> {
         .collect()
 }
 
-/// Returns the open ports of a resource that is protected, needs a device or has deny rules. `is_meant` selects the ports.
+/// Returns the open ports of a resource whose access settings would refuse some strangers. `is_meant` selects the ports.
 pub fn unprotected_ports(
     state: &ClusterState,
     resource: &Resource,
@@ -142,20 +145,20 @@ pub fn unprotected_ports(
         state.port_spec(resource.id, *port).is_none_or(|port| !port.is_limited())
             || state.has_web_target(resource.id)
     });
-    let access = state.access_of(resource.id);
-    let refuses_some = || {
-        !access.public
-            || access.device
-            || !access.rule_limits.is_empty()
-            || enabled_rules(access).any(|rule| rule.action == Some(Action::Deny))
-    };
+    if tls.is_empty() && others.is_empty() {
+        return Vec::new();
+    }
+    if WebAccess::of(&state.access_policy(resource), &mut Work::for_resource()).strangers == Reach::Everything
+    {
+        return Vec::new();
+    }
     let opening = |ports| Opening {
         key: Key::Resource(resource.id),
         host: Some(resource.host.clone()),
         former: None,
         kind: OpeningKind::Unprotected(ports),
     };
-    [tls, others].into_iter().filter(|ports| !ports.is_empty() && refuses_some()).map(opening).collect()
+    [tls, others].into_iter().filter(|ports| !ports.is_empty()).map(opening).collect()
 }
 
 /// Returns whether a list has all rules of an earlier one that keep visitors out.

@@ -1,10 +1,10 @@
-//! Imported certificates that return with their domain. The leader deletes them when no domain contains their names.
+//! Imported certificates that return with their domain. They end when one of their domains is deleted.
 
 use super::{Reseal, Reversal, UNLIMITED};
 use crate::{
     decide::certificates::imported_without_domain,
     model::{Body, CertificateIssued, certificates::CertificatesChange},
-    state::{ClusterState, zones::served_below},
+    state::ClusterState,
     values::HostName,
 };
 
@@ -17,7 +17,7 @@ impl Reversal {
         reseal: Reseal<'_>,
     ) -> Self {
         for certificate in imported_without_domain(then, now).filter(|it| it.not_after > now.time()) {
-            if certificate.names.iter().all(|name| served_below(&self.after, name).is_none()) {
+            if self.after.has_lost_domain(then, certificate) {
                 continue;
             }
             let body = reseal(&certificate.key).map(|key| {

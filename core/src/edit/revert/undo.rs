@@ -99,7 +99,10 @@ pub fn undo(
     let is_restore = decisions.iter().any(|decision| decision.is_restore());
     let mut wanted = earlier.clone();
     if !is_restore {
-        wanted.iter_mut().for_each(|(key, spec)| remove_withdrawn_rights(spec.as_mut(), key, now));
+        for (key, spec) in &mut wanted {
+            remove_withdrawn_rights(spec.as_mut(), key, now);
+            remove_former_members(spec.as_mut(), key, before, now);
+        }
     }
     let filter = Filter { now, wanted: &wanted, is_restore, reseal };
     let allowed = restrictions::derive(&filter, &filter.allowed(), |name| {
@@ -165,6 +168,20 @@ fn remove_withdrawn_rights(wanted: Option<&mut Spec>, key: &Key, now: &ClusterSt
         Arc::make_mut(strict).email.clone_from(&wanted.email);
     }
     *wanted = strict;
+}
+
+/// A membership does not return, so the applications of the organisation don't name the person again either.
+fn remove_former_members(wanted: Option<&mut Spec>, key: &Key, before: &ClusterState, now: &ClusterState) {
+    let (Key::Resource(id), Some(Spec::Resource(wanted))) = (key, wanted) else { return };
+    let org = wanted.org_id.clone();
+    let is_member = |state: &ClusterState, user| {
+        state.user_spec(user).is_some_and(|user| user.memberships.contains_key(&org))
+    };
+    let is_named =
+        |user| now.access_of(*id).sign_in.as_ref().is_some_and(|named| named.users.contains(&user));
+    if let Some(named) = &mut Arc::make_mut(wanted).access.sign_in {
+        named.users.retain(|user| is_named(*user) || is_member(now, *user) || !is_member(before, *user));
+    }
 }
 
 /// Returns the latest change of a field after a revision, or else the latest change of its object.

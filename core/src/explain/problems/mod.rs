@@ -157,6 +157,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         databases::supervised,
         state_size::nearly_full,
         rules::without_database,
+        rules::dead_denials,
         vpn::problems,
     ];
     let moved = new_addresses(&situation.state, &situation.seen, situation.now);

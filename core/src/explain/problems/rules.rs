@@ -1,8 +1,13 @@
-//! Resources that refuse visitors, because no node has the location database for one of their rules.
+//! Rules that don't work as intended: no node has their location database, or they never apply.
+
+use std::collections::BTreeMap;
 
 use super::Situation;
 use crate::{
-    access::blocking_rule,
+    access::{
+        blocking_rule,
+        summary::{DeadRule, Work, stored_dead_rules},
+    },
     model::{
         AccessSpec,
         observation::LocationDatabases,
@@ -56,6 +61,34 @@ pub(super) fn without_database(situation: &Situation) -> Vec<ClusterProblem> {
         let subject = state.resources().get(&id)?.subject(state);
         let problem = ClusterProblem::warning(ProblemKind::Rule, id, subject, texts);
         Some(ClusterProblem { fails: vec![id], ..problem }.critical_if(true))
+    });
+    problems.collect()
+}
+
+/// Returns whether a `deny` rule of a stored list might be dead, without parsing the list.
+fn might_hide_denial(rules: &[String]) -> bool {
+    let denies =
+        |rule: &String| rule.split_whitespace().nth(1).is_some_and(|word| word.eq_ignore_ascii_case("deny"));
+    let has_several_conditions =
+        |rule: &String| rule.split_whitespace().any(|word| word.eq_ignore_ascii_case("and"));
+    let has_others = !rules.iter().all(denies);
+    rules.iter().any(|rule| denies(rule) && (has_others || has_several_conditions(rule)))
+}
+
+/// Finds the resources with a `deny` rule that never applies.
+pub(super) fn dead_denials(situation: &Situation) -> Vec<ClusterProblem> {
+    let state = &situation.state;
+    let mut work = Work::for_list();
+    let mut by_list: BTreeMap<&[String], Option<DeadRule>> = BTreeMap::new();
+    let resources =
+        state.resource_specs().filter(|(_, spec)| spec.enabled && might_hide_denial(&spec.access.rules));
+    let problems = resources.filter_map(|(id, spec)| {
+        let rules = &spec.access.rules[..];
+        let find = || stored_dead_rules(rules, &mut work).into_iter().find(DeadRule::fails_to_deny);
+        let dead = by_list.entry(rules).or_insert_with(find).as_ref()?;
+        let texts = (dead.statement(spec.full_domain.as_str()), dead.cause(), format!("{}.", dead.remedy()));
+        let subject = state.resources().get(&id)?.subject(state);
+        Some(ClusterProblem::warning(ProblemKind::Rule, format!("{id}/dead"), subject, texts))
     });
     problems.collect()
 }

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use super::{Explanation, Fact, certificate, history::History, node, site};
 use crate::{
-    access::sign_in::needs_second_factor,
+    access::{
+        sign_in::needs_second_factor,
+        summary::{AccessSummary, Work},
+    },
     explain::problems::hiding_records,
     model::{
         Object, RedirectSpec, TargetSpec,
@@ -293,6 +296,10 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
     }
     for list in &settings.rule_limits {
         text.push_str(&format!(", limited by: {}", list.join("; ")));
+    }
+    let summary = AccessSummary::of(history.state, resource, &mut Work::for_resource());
+    if !settings.rules.is_empty() || !settings.rule_limits.is_empty() || !summary.ports.is_empty() {
+        text.push_str(&format!(". Who can get in: {summary}"));
     }
     let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];
     history.fact(text, [history.edit(&Object::Resource(resource.id), &fields)])

@@ -14,7 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     model::record::{Sealed, TunnelKey},
-    values::{NodeId, ResourceId, SessionId, Timestamp, UserId},
+    values::{
+        NodeId, ResourceId, SessionId, Timestamp, UserId,
+        feature::{self, FeatureLevel},
+    },
 };
 
 /// Most gateways. Each is a DNS server of the devices, and glibc uses only three.
@@ -160,12 +163,53 @@ pub enum VpnChange {
     ProfileUnlocked(UserId, SessionId, String),
     /// A user has admitted the network of this address to a resource.
     Admitted(UserId, SessionId, ResourceId, IpAddr),
+    /// An administrator has ended all admissions of the network of this address to a resource.
+    AdmissionEnded(ResourceId, IpAddr),
+}
+
+impl VpnChange {
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        match self {
+            Self::AdmissionEnded(..) => feature::SIXTH,
+            _ => feature::FIFTH,
+        }
+    }
 }
 
 /// Returns the ID of the profile with a key.
 #[must_use]
 pub fn profile_id(key: TunnelKey) -> String {
     key.0[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns the IPv4 address of a client behind a translator with the well-known prefix (RFC 6052), or else the address itself.
+#[must_use]
+pub fn untranslated(client: IpAddr) -> IpAddr {
+    match client {
+        IpAddr::V6(address) if matches!(address.segments(), [0x64, 0xff9b, 0, 0, 0, 0, _, _]) => {
+            let [.., a, b, c, d] = address.octets();
+            IpAddr::from([a, b, c, d])
+        }
+        _ => client.to_canonical(),
+    }
+}
+
+/// Returns whether an address has a translator's prefix for local use (RFC 8215). The position of the IPv4 address in it is
+/// unknown, and its /64 can contain all IPv4 clients.
+#[must_use]
+pub fn is_locally_translated(client: IpAddr) -> bool {
+    matches!(client, IpAddr::V6(address) if matches!(address.segments(), [0x64, 0xff9b, 1, ..]))
+}
+
+/// Returns a warning if applications might trust the addresses of a VPN, because they look like those of a local network.
+#[must_use]
+pub fn private_range_warning(network: Ipv4Net) -> Option<String> {
+    network.addr().is_private().then(|| {
+        format!(
+            "applications receive the address that a device has in the VPN, which is in the private range {network}. Some \
+             applications skip their own login for private addresses: turn that off, or exclude this range there"
+        )
+    })
 }
 
 /// Returns the network that an address admits: itself, or its /64.

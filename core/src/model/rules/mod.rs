@@ -11,4 +11,4 @@ mod window;
 pub use self::{parse::*, readings::*, rule::*, stored::*, window::*};
 
 pub(crate) use listed_rule::ListedRule;
-pub(crate) use path::{MatchResult, PathError, RequestPath};
+pub(crate) use path::{MatchResult, PathError, PatternShape, RequestPath};

@@ -50,6 +50,40 @@ impl PathPattern {
     pub(crate) fn has_escapes(&self) -> bool {
         has_escapes(&self.text)
     }
+
+    /// Returns a path that it matches, with `filler` instead of each wildcard. `None`: it matches no path.
+    pub(crate) fn sample(&self, filler: &str) -> Option<String> {
+        self.is_valid().then(|| self.text.replace('*', filler))
+    }
+
+    /// Returns how well its [sample](Self::sample) stands for the paths that it matches.
+    pub(crate) fn shape(&self, filler: &str) -> PatternShape {
+        let Some(readings) = &self.readings else { return PatternShape::Prefix };
+        let has_one_reading = readings.loose.is_none() && readings.certain.is_none() && !self.has_escapes();
+        if !has_one_reading || ["**", "?", filler].iter().any(|part| self.text.contains(part)) {
+            return PatternShape::Unusual;
+        }
+        match self.text.strip_suffix("/*").unwrap_or(&self.text).contains('*') {
+            true => PatternShape::Wildcards,
+            false => PatternShape::Prefix,
+        }
+    }
+
+    /// Returns each segment without differences of case, and as it is written.
+    pub(crate) fn spellings(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.readings.iter().flat_map(|readings| readings.strict.folded.iter().zip(&readings.strict.exact))
+    }
+}
+
+/// The kind of a pattern, from the simplest one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum PatternShape {
+    /// One path, or a path and all below it.
+    Prefix,
+    /// It has other wildcards.
+    Wildcards,
+    /// Services read it in several ways, or its wildcards count segments.
+    Unusual,
 }
 
 impl fmt::Display for PathPattern {
@@ -78,6 +112,11 @@ impl RequestPath {
         let readings = Readings::of(path, "*").ok_or(PathError::Invalid)?;
         let is_disguised = escapes(path).any(|byte| byte.is_ascii_alphanumeric());
         Ok(Self { readings, is_disguised, work_left: WORK_MAX })
+    }
+
+    /// Returns the work of all comparisons so far, in bytes compared.
+    pub(crate) fn work_done(&self) -> usize {
+        WORK_MAX - self.work_left
     }
 
     /// Returns whether the edge answers this path, so that no service gets it.

@@ -96,7 +96,7 @@ impl fmt::Display for TimeWindow {
             _ => DAYS[range[0]].to_owned(),
         });
         let [from, until] = [self.from, self.until].map(|time| format!("{:02}:{:02}", time / 60, time % 60));
-        let zone = self.zone.iana_name().unwrap_or("UTC");
+        let zone = self.zone_name();
         write!(f, "{} {from}-{until} {zone}", ranges.collect::<Vec<_>>().join(","))
     }
 }
@@ -113,6 +113,19 @@ impl TimeWindow {
             true => begins(day) && (self.from..self.until).contains(&time),
             false => (begins(day) && time >= self.from) || (begins(day.previous()) && time < self.until),
         }
+    }
+
+    /// Returns the name of its time zone.
+    pub(crate) fn zone_name(&self) -> &str {
+        self.zone.iana_name().unwrap_or("UTC")
+    }
+
+    /// Returns the times at which it can begin or end, in a week in which no zone changes its clocks.
+    pub(crate) fn sample_edges(&self) -> Vec<Timestamp> {
+        let monday = self.zone.to_timestamp(jiff::civil::datetime(2024, 1, 8, 0, 0, 0, 0));
+        let start = monday.map_or(0, |monday| monday.as_millisecond());
+        let minutes = (0..7).flat_map(|day| [self.from, self.until].map(|time| day * END_OF_DAY + time));
+        minutes.map(|minute| Timestamp((start + i64::from(minute) * 60_000).unsigned_abs())).collect()
     }
 
     /// Returns whether it ends at the time at which it begins, so that it lasts 24 hours.

@@ -129,6 +129,13 @@ impl PortKind {
             Self::Tls => None,
         }
     }
+
+    /// Returns the address that people enter in a client. `tls` has none.
+    #[must_use]
+    pub fn address_at(self, host: &str) -> Option<String> {
+        let protocol = if matches!(self, Self::Udp(_)) { " (UDP)" } else { "" };
+        self.number().map(|number| format!("{host}:{number}{protocol}"))
+    }
 }
 
 impl fmt::Display for PortKind {

@@ -1,6 +1,22 @@
-//! Invitations of organisations that have begun or ended.
+//! Invitations of organisations that have begun or ended, and people who have left.
 
 use super::{Changes, Edits, Record as _, dns::added_or_removed};
+use crate::{
+    model::{
+        access::{MembershipChange, PeopleChange},
+        decision::Change,
+    },
+    state::ClusterState,
+};
+
+impl ClusterState {
+    /// Returns the change that shows an organisation that a person has left. It can't see the changes of the account.
+    pub(super) fn departure(&self, change: &PeopleChange) -> Option<Change> {
+        let PeopleChange::Membership(org, user, MembershipChange::Left) = change else { return None };
+        let edits = Edits::default().text(&self.users.get(user)?.email, &"member", &"left");
+        Some(Change { subject: self.orgs.get(org)?.subject(self), what: edits.into_change()? })
+    }
+}
 
 impl Changes<'_> {
     pub(super) fn pending_memberships(&mut self) {

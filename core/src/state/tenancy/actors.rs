@@ -131,7 +131,7 @@ fn account_of(state: &ClusterState, body: &Body) -> Option<UserId> {
         Body::Vpn(change) => match &**change {
             VpnChange::ProfileAdded(profile) => profile.session.map(|_| profile.user),
             VpnChange::ProfileUnlocked(user, ..) | VpnChange::Admitted(user, ..) => Some(*user),
-            VpnChange::Enabled(_) | VpnChange::Disabled => None,
+            VpnChange::Enabled(_) | VpnChange::Disabled | VpnChange::AdmissionEnded(..) => None,
         },
         Body::People(change) => match &**change {
             PeopleChange::Confirmed { link_to, .. } => *link_to,
@@ -189,6 +189,10 @@ fn owners<'a>(state: &'a ClusterState, body: &'a Body) -> Option<Vec<&'a Slug>> 
             PeopleChange::Membership(org, _, MembershipChange::Invited(_) | MembershipChange::Cancelled) => {
                 Some(org)
             }
+            _ => None,
+        },
+        Body::Vpn(change) => match &**change {
+            VpnChange::AdmissionEnded(resource, _) => of_resource(resource),
             _ => None,
         },
         Body::Devices(change) => match &**change {

@@ -8,7 +8,11 @@ use std::{
 
 use pangolin_core::{
     Timestamp,
-    access::{Access, Location, Reason, RequestFacts, check_access, vpn::NetworkFacts},
+    access::{
+        Access, Location, Reason, RequestFacts, check_access,
+        ports::{OTHER_ADDRESS, PortEntry, PortGuard},
+        vpn::NetworkFacts,
+    },
     model::traffic::PortKind,
 };
 use pangolin_host::{clock::now, connections::Permit};
@@ -23,14 +27,13 @@ use crate::{SessionState, context::EdgeContext, request_log::Trace, snapshot::Po
 /// Without any change, flows are checked at multiples of this time, for rules about times and for the grace time.
 const RECHECK_MS: u64 = 5000;
 const TOO_MANY: &str = "too many connections";
-const UNPROVED_ADDRESS: Reason =
-    Reason::Because("the port allows only some addresses, and the VPN proves none");
-const OTHER_ADDRESS: Reason = Reason::Because("the port does not allow this address");
 
 /// A client that has access to a port, and counts for its limits.
 pub(crate) struct PortClient {
     pub(crate) port: Arc<Port>,
     pub(crate) peer: SocketAddr,
+    /// The address that targets receive. For a VPN device, this is the one inside the tunnel, because it can forge `peer`.
+    pub(crate) proven: SocketAddr,
     pub(crate) trace: Box<Trace>,
     profile: Option<Arc<str>>,
     _permit: Permit,
@@ -44,23 +47,19 @@ fn check(
     profile: Option<&SessionState>,
 ) -> Result<Timestamp, Reason> {
     let (client, rules, gate) = (peer.ip().to_canonical(), &port.rules, &*context.gate);
-    let is_allowed = rules.admits(client) && !(port.admits_networks && rules.allow.is_empty());
+    let guard = PortGuard { rules, is_private: port.is_private, admits_networks: port.admits_networks };
     let mut network = NetworkFacts::default();
-    let until = match (is_allowed, port.is_private) {
-        // A device can forge the source of its WireGuard packets.
-        (_, false) if profile.is_some() && (port.admits_networks || !rules.allow.is_empty()) => {
-            return Err(UNPROVED_ADDRESS);
-        }
-        (true, false) => return Ok(Timestamp(u64::MAX)),
-        (true, true) => {
+    let until = match guard.entry(client, profile.is_some()) {
+        PortEntry::Open => return Ok(Timestamp(u64::MAX)),
+        PortEntry::WithProfile => {
             network.profile = profile.map(SessionState::to_fact);
             profile.and_then(SessionState::user).map(|user| user.until).unwrap_or_default()
         }
-        (false, _) if port.admits_networks && !rules.deny.iter().any(|denied| denied.contains(&client)) => {
+        PortEntry::WithAdmission => {
             network.admitted_until = gate.admitted_until(port.route.resource, Some(port.kind), client);
             network.admitted_until.filter(|until| *until > now()).ok_or(OTHER_ADDRESS)?
         }
-        (false, _) => return Err(OTHER_ADDRESS),
+        PortEntry::Refused(reason) => return Err(reason),
     };
     let snapshot = context.snapshot.load();
     let route = snapshot.route(port.host.as_str()).filter(|route| route.resource == port.route.resource);
@@ -86,9 +85,9 @@ impl PortClient {
     ) -> Option<Self> {
         let state = vpn.map(|vpn| context.gate.profile(port.route.resource, &vpn.profile));
         // Devices behind the same router don't share a limit.
-        let source = vpn.map_or(peer.ip(), |vpn| vpn.address.into());
+        let proven = vpn.map_or(peer, |vpn| vpn.address.into());
         let permit = check(context, &port, peer, state.as_ref())
-            .and_then(|_| port.permit(source).ok_or(Reason::Because(TOO_MANY)));
+            .and_then(|_| port.permit(proven.ip()).ok_or(Reason::Because(TOO_MANY)));
         // Anyone can forge the source of a datagram.
         if permit.is_err() && vpn.is_none() && matches!(port.kind, PortKind::Udp(_)) {
             return None;
@@ -98,7 +97,14 @@ impl PortClient {
         state.iter().filter_map(SessionState::user).for_each(|user| trace.set_user(&user.email));
         let permit =
             permit.inspect_err(|reason| trace.refused(&reason.to_string(), rule_of(*reason))).ok()?;
-        Some(Self { port, peer, trace, profile: vpn.map(|vpn| Arc::clone(&vpn.profile)), _permit: permit })
+        Some(Self {
+            port,
+            peer,
+            proven,
+            trace,
+            profile: vpn.map(|vpn| Arc::clone(&vpn.profile)),
+            _permit: permit,
+        })
     }
 
     /// Also counts a connection for the limits of the whole edge.
@@ -117,7 +123,7 @@ impl PortClient {
             () = flow => true,
             () = self.port.state.close.cancelled() => false,
             () = context.close.cancelled() => false,
-            reason = self.withdrawn(context), if self.port.is_private || self.port.admits_networks => {
+            reason = self.withdrawn(context) => {
                 self.trace.refused(&format!("the access was withdrawn: {reason}"), rule_of(reason));
                 false
             }
@@ -125,6 +131,9 @@ impl PortClient {
     }
 
     async fn withdrawn(&self, context: &EdgeContext) -> Reason {
+        if !(self.port.is_private || self.port.admits_networks) {
+            self.port.state.admission_began().await;
+        }
         let (resource, mut changes) = (self.port.route.resource, context.port_changes.sender.subscribe());
         context.port_changes.has_receiver.notify_one();
         loop {

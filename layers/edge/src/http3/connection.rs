@@ -116,7 +116,14 @@ async fn open(
         context: Arc::clone(context),
         client: ClientConnection::new(
             context,
-            Accepted { peer, permit, origin: Origin::Direct, can_use_http3: true, profile: None },
+            Accepted {
+                peer,
+                proven: peer,
+                permit,
+                origin: Origin::Direct,
+                can_use_http3: true,
+                profile: None,
+            },
             tls,
             &activity,
         ),

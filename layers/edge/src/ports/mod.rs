@@ -84,7 +84,11 @@ impl OpenPorts {
         let mut old = std::mem::take(&mut self.states);
         for (port, is_private) in state::all_ports(plan) {
             let key = (port.kind, port.route.resource, is_private);
-            self.states.insert(key, old.remove(&key).unwrap_or_else(PortState::new));
+            let state = old.remove(&key).unwrap_or_else(PortState::new);
+            let update =
+                |known: &mut bool| std::mem::replace(known, port.admits_networks) != port.admits_networks;
+            state.admits_networks.send_if_modified(update);
+            self.states.insert(key, state);
         }
         for state in old.into_values() {
             state.close.cancel();

@@ -7,6 +7,7 @@ use pangolin_core::{
     model::traffic::PortKind,
     plan::{EdgePlan, PlannedPort},
 };
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use pangolin_host::connections::ConnectionLimiter;
@@ -16,12 +17,23 @@ use pangolin_host::connections::ConnectionLimiter;
 pub(crate) struct PortState {
     pub(super) limiter: Arc<ConnectionLimiter>,
     pub(crate) close: CancellationToken,
+    /// Whether the port is limited to admitted networks. Only then are its flows checked again after each change.
+    pub(super) admits_networks: watch::Sender<bool>,
 }
 
 impl PortState {
     pub(crate) fn new() -> Arc<Self> {
         // The current limits are in the rules of the port.
-        Arc::new(Self { limiter: ConnectionLimiter::new(0, 0), close: CancellationToken::new() })
+        Arc::new(Self {
+            limiter: ConnectionLimiter::new(0, 0),
+            close: CancellationToken::new(),
+            admits_networks: watch::Sender::new(false),
+        })
+    }
+
+    /// Waits until the port is limited to admitted networks.
+    pub(crate) async fn admission_began(&self) {
+        drop(self.admits_networks.subscribe().wait_for(|is_limited| *is_limited).await);
     }
 }
 

@@ -64,7 +64,7 @@ async fn proxy_to_end(context: &EdgeContext, client: &PortClient, stream: &mut T
     let (port, peer, trace) = (&*client.port, client.peer, &*client.trace);
     let header = port.rules.proxy_protocol.and_then(|version| {
         let local = stream.local_addr().ok()?;
-        Some(proxy_header::encode(version, peer, local))
+        Some(proxy_header::encode(version, client.proven, local))
     });
 
     let Some(reached) =

@@ -137,7 +137,8 @@ pub(crate) async fn proxy_datagrams(
     path: ReturnPath<'_>,
 ) {
     let (port, peer, trace) = (&*client.port, client.peer, &*client.trace);
-    let header = port.rules.proxy_protocol.map(|version| proxy_header::encode(version, peer, server));
+    let header =
+        port.rules.proxy_protocol.map(|version| proxy_header::encode(version, client.proven, server));
     let flow =
         UdpFlow { context, port, peer, path, datagram_header: header.unwrap_or_default(), queue, trace };
     client.run(context, Box::pin(flow.run())).await;

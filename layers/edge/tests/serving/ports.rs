@@ -288,6 +288,18 @@ async fn rules_and_limits_reject_clients() {
 }
 
 #[tokio::test]
+async fn a_port_that_begins_to_admit_networks_ends_the_connections_of_strangers() {
+    let mut lab = Lab::start();
+    let target = start_tcp_target("t").await;
+    let at = open(&mut lab, 1, PortKind::Tcp, |rules| rules, &[target]);
+    let mut client = TcpStream::connect(at).await.expect("connected");
+    assert_eq!(send_line(&mut client, "hello\n").await, "t hello\n");
+    lab.plan.ports[0].admits_networks = true;
+    lab.apply();
+    assert!(ended(&mut client).await);
+}
+
+#[tokio::test]
 async fn idle_connections_are_closed() {
     let mut lab = Lab::start();
     let brief = |rules| PortRules { idle: 1, ..rules };

@@ -1,11 +1,13 @@
 //! Access of visitors to resources.
 
+use std::net::IpAddr;
+
 use pangolin_core::{HostName, ResourceId, SiteId, Slug};
 
 use super::{ExplainQuery, PageQuery, declaration::endpoints};
 use crate::{
-    AccessExplanation, AccessKey, AccessKeyList, AccessPreview, CreateAccessKey, CreatedAccessKey, HandOver,
-    HandedOver, ResourceAccess, RestrictionList, SetAccess,
+    AccessExplanation, AccessKey, AccessKeyList, AccessPreview, AdmissionList, CreateAccessKey,
+    CreatedAccessKey, HandOver, HandedOver, ResourceAccess, RestrictionList, SetAccess,
 };
 
 endpoints! {
@@ -25,6 +27,12 @@ endpoints! {
     /// Delete the access settings of a resource, which becomes public.
     DeleteAccess(resource: ResourceId) = DELETE "/resource/{resourceId}/access"
         { permission: Owner, response: 200 ResourceAccess, recent_sign_in: true }
+    /// List the networks that people have admitted to a resource.
+    GetAdmissions(resource: ResourceId) = GET "/resource/{resourceId}/admissions"
+        { permission: Owner, query: PageQuery, response: 200 AdmissionList }
+    /// End all admissions of the network that contains an address.
+    DeleteAdmission(resource: ResourceId, address: IpAddr) = DELETE "/resource/{resourceId}/admission/{address}"
+        { permission: Owner, response: 200 () }
     /// Explain what happens to a visitor's request.
     GetAccessExplanation(resource: ResourceId) = GET "/resource/{resourceId}/access/explain"
         { permission: Owner, query: ExplainQuery, response: 200 AccessExplanation }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use pangolin_core::{
     ClusterState, Decision, Slug,
+    access::summary::changed_dead_rules,
     edit::{
         manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange},
         openings::{Opening, OpeningKind, judge},
@@ -225,6 +226,7 @@ impl Request<'_> {
             Ok([
                 judging::warnings(judge(&before, &after).openings, is_named),
                 shortened(site_warnings(&before, &after)),
+                changed_dead_rules(&before, &after),
             ]
             .concat())
         })

@@ -152,7 +152,7 @@ pub(super) const CREDENTIALS: &str = "
 pub(super) const OPEN_NOTHING: &str = "
     DeleteVpn DeleteMember DeleteConnector DeleteInvitation PutOrg PostOrg DeleteOrg PostOrgLimits PutDomain DeleteDomain PostSiteRegion PostControlAliases PostBranding
     PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PostMaintenance PostTargetShare
-    DeleteAccessKey DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
+    DeleteAccessKey DeleteAdmission DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
     DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest
     PutDnsProvider PostDnsProviderResume DeleteDnsProvider PostControlHost PostControlHostRemove
     PutAlertChannel DeleteAlertChannel PostAlertTest PostSiteTest PostRequestRetention PutPostgres DeletePostgres PutValkey DeleteValkey

@@ -2,44 +2,22 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use pangolin_core::{
-    RoleId,
-    access::blocking_rule,
-    model::{access::VpnAccess, rules::ParsedRule},
-};
+use pangolin_core::{RoleId, model::access::VpnAccess};
 use pangolin_wire::{
-    AccessMode, SetAccess, SetSignIn,
+    AccessMode, Failure, SetAccess, SetSignIn,
     endpoints::{PostAccess, PostAccessPreview},
 };
 use serde_json::{Value, json};
 
-use super::Access;
+use super::{Access, questions};
 use crate::{
     api::invalid,
-    form::{ChangeForm, CommandLine, Done, file},
+    form::{ChangeForm, CommandLine, Done, OFFER, file},
     pages::{people::lifetime, resources::manager_note},
 };
 
 /// The names of roles. Commands and files use them instead of IDs.
 pub(super) type RoleNames = BTreeMap<RoleId, String>;
-
-/// Returns a warning if a request changes the rules so that they refuse visitors, because no node can evaluate them.
-fn question(stored: &BTreeMap<u32, String>, request: SetAccess, unknown: &[String]) -> Option<String> {
-    let mut rules: BTreeMap<_, _> =
-        stored.iter().map(|(number, rule)| (*number, Some(rule.clone()))).collect();
-    let explain = |rules: &BTreeMap<u32, Option<String>>| {
-        let parse = |(number, rule): (&u32, &Option<String>)| {
-            ParsedRule::stored(&format!("{number}: {}", rule.as_ref()?)).ok()
-        };
-        blocking_rule(rules.iter().filter_map(parse).map(|parsed| parsed.rule), unknown)
-    };
-    let before = explain(&rules);
-    rules.extend(request.rules);
-    let reason = explain(&rules).filter(|after| Some(after) != before.as_ref())?;
-    Some(format!(
-        "This would refuse everyone from the internet: {reason}. First add a location database to `dns.regions` on each node."
-    ))
-}
 
 impl Access {
     /// Returns a form whose fields are those of the request.
@@ -54,10 +32,17 @@ impl Access {
         roles: RoleNames,
         convert: impl Fn(&Value) -> Value + Send + Sync + 'static,
     ) -> ChangeForm {
-        // Numbers of rules are keys, which only the text of JSON can be parsed to.
+        let (stored, settings) = (self.settings.rules.clone(), self.settings.clone());
         let request = move |fields: &Value| {
-            serde_json::from_str::<SetAccess>(&convert(fields).to_string())
-                .map_err(|error| invalid("", error.to_string()))
+            let mut fields = fields.clone();
+            let accepts_order = fields.as_object_mut().and_then(|fields| fields.remove(OFFER)).is_some();
+            // Numbers of rules are keys, which only the text of JSON can be parsed to.
+            let mut request = serde_json::from_str::<SetAccess>(&convert(&fields).to_string())
+                .map_err(|error| invalid("", error.to_string()))?;
+            if accepts_order && let Some(rules) = questions::reordered(&stored, &request.rules) {
+                request.rules = rules;
+            }
+            Ok::<_, Failure>(request)
         };
         let shared = Arc::new((request, roles, self.settings.rules.clone()));
         let (for_command, for_file, for_question) = (shared.clone(), shared.clone(), shared.clone());
@@ -72,7 +57,9 @@ impl Access {
         form.introduction(manager_note(&self.spec))
             .if_match(self.tag.clone())
             .notice("Access saved")
-            .question(move |fields| question(&for_question.2, for_question.0(fields).ok()?, &unknown))
+            .question(move |fields| {
+                questions::about_rules(&settings, &for_question.0(fields).ok()?, &unknown)
+            })
             .effects(move |ctx, fields| {
                 let request = for_effects.0(&fields);
                 async move { ctx.preview(PostAccessPreview(id), &request?).await }

@@ -1,6 +1,7 @@
 //! The forms for accounts, guests, shared secrets, public access and limits.
 
 use maud::html;
+use pangolin_core::{access::summary::Reach, values::listed};
 use pangolin_wire::{
     endpoints::{GetMailServer, GetRoles},
     random_bytes,
@@ -35,8 +36,25 @@ fn protecting(access: &Access, form: ChangeForm) -> ChangeForm {
     if !access.is_public() {
         return form;
     }
-    let others = if access.passes_tls() { "" } else { " Other visitors and programs lose access." };
-    let form = form.warning(format!("{} is no longer public.{others}", access.host()));
+    let summary = &access.settings.access_summary;
+    let open = summary.ports.iter().filter(|group| group.strangers != Reach::Nothing);
+    let ports = listed(open.flat_map(|group| &group.ports));
+    let form = match (&summary.web, &ports) {
+        (Some(_), None) => form.warning(format!(
+            "{} is no longer public. Other visitors and programs lose access.",
+            access.host()
+        )),
+        (Some(_), Some(_)) => {
+            form.warning(format!("The web address of {} is no longer public.", access.host()))
+        }
+        (None, _) => form,
+    };
+    let form = match ports {
+        Some(ports) => form.warning(format!(
+            "These ports stay open without a sign-in: {ports}. To protect one, limit its networks, or open it only inside the VPN."
+        )),
+        None => form,
+    };
     match &summary::shared_secrets(&access.settings)[..] {
         stored if stored.is_empty() || access.org_needs_second_factor => form,
         stored => form.warning(format!("Stored secrets give access again: {}.", stored.join(", "))),

@@ -1,10 +1,12 @@
 //! The tab of a resource that shows and changes who has access.
 
+mod admissions;
 pub(super) mod change;
 mod conditions;
 mod explain;
 mod keys;
 mod methods;
+mod questions;
 mod rules;
 pub(super) mod summary;
 
@@ -36,6 +38,7 @@ pub(super) fn routes(routes: &mut Routes) {
     methods::routes(routes);
     rules::routes(routes);
     keys::routes(routes);
+    admissions::routes(routes);
 }
 
 /// A resource with its access settings.
@@ -117,10 +120,12 @@ pub(super) fn has_valid_key(keys: &[AccessKey]) -> bool {
 async fn show(ctx: PageContext) -> Shown {
     let access = Access::find(&ctx).await?;
     let keys = all_keys(&ctx, access.resource.resource_id).await?;
-    let sentence = match access.passes_tls() {
-        true => "These settings don't apply to HTTPS while the port tls is open.".to_owned(),
-        false => summary::sentence(&access.settings, access.resource.org_id.as_str(), has_valid_key(&keys)),
-    };
+    let mut sentence =
+        summary::sentence(&access.settings, access.resource.org_id.as_str(), has_valid_key(&keys));
+    if access.passes_tls() {
+        sentence.push_str(" These settings don't apply to HTTPS while the port tls is open.");
+    }
+    let admissions = admissions::show(&ctx, &access).await?;
     let main = html! {
         (resources::heading(&ctx, &access.resource))
         #live-access {
@@ -137,6 +142,7 @@ async fn show(ctx: PageContext) -> Shown {
                 (section("Who has access", if access.is_public() { "adding one protects the application" } else { "one of these is enough" }, methods(&access)))
                 (rules::show(&access))
                 (keys::show(&access, &keys))
+                (admissions)
             }
             div {
                 (explain::show(&ctx, &access, &keys).await)

@@ -107,7 +107,7 @@ fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> Ch
         .notice("Rule saved");
     if !access.passes_tls() {
         form = form.consequence(
-            "A rule that denies applies to everyone, including you. It also ends open connections.",
+            "A rule that denies applies to everyone, including you, unless an earlier rule matches. It also ends open connections.",
         );
     }
     match access.is_public() && !access.settings.device {

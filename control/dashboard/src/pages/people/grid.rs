@@ -227,7 +227,9 @@ async fn grid(ctx: &PageContext, org: &Slug) -> Result<Markup, Failure> {
                         @for (application, list) in &columns {
                             @let is_ticked = list.as_ref().is_some_and(|list| row.is_in(list));
                             @if application.access == AccessMode::Public {
-                                @if position == 0 { td.all rowspan=(rows.len()) { "anyone" } }
+                                @if position == 0 { td.all rowspan=(rows.len()) {
+                                    @if application.access_summary.is_open() { "anyone" } @else { (application.access_summary) }
+                                } }
                             } @else if let Some(role) = list.as_ref().and_then(|list| people.inherited(*row, list)).filter(|_| !is_ticked) {
                                 td.via { (role) }
                             } @else {

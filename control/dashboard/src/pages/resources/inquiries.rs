@@ -2,9 +2,9 @@
 
 use futures_util::future::join_all;
 use maud::{Markup, html};
-use pangolin_core::Slug;
+use pangolin_core::{Slug, model::record::Method};
 use pangolin_wire::{
-    Address, AddressTest, Failure, Site, TestAddress,
+    AddressTest, Failure, Site, TestAddress,
     endpoints::{GetSite, GetSiteContainers, PostSiteTest},
 };
 use serde_json::Value;
@@ -61,8 +61,15 @@ async fn containers_of(ctx: &PageContext, site: &Site, orgs: &[Slug]) -> Markup 
 /// Tests the fields `site` and `address`.
 pub(super) async fn test_address(ctx: PageContext, body: Value) -> Result<AddressTest, Failure> {
     let site = chosen_site(&ctx, &body["site"]).await?;
-    let address: Option<Address> = body["address"].as_str().and_then(|text| text.parse().ok());
-    let address =
-        address.ok_or_else(|| invalid("address", "enter an address such as http://10.0.0.5:8080"))?;
+    if body["address"].is_null() {
+        return Err(invalid("address", "enter an address such as http://10.0.0.5:8080"));
+    }
+    let address = super::publication::address(&body)?;
+    if address.method == Method::Udp {
+        return Ok(AddressTest {
+            reachable: None,
+            text: "UDP has no connections, so its addresses can't be tested".to_owned(),
+        });
+    }
     ctx.preview(PostSiteTest(site.site_id), &TestAddress { ip: address.host, port: address.port }).await
 }

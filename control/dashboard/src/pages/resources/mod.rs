@@ -9,6 +9,7 @@ mod manifests;
 mod moving;
 mod page;
 mod ports;
+mod publication;
 mod publish;
 mod redirects;
 mod route;
@@ -22,7 +23,10 @@ use std::future::ready;
 pub(crate) use choices::readable_orgs;
 pub(crate) use editing::manager_note;
 use maud::{Markup, html};
-use pangolin_core::{ResourceId, model::ResourceSpec};
+use pangolin_core::{
+    ResourceId,
+    model::{ResourceSpec, traffic::PortKind},
+};
 use pangolin_web::templates::pictures;
 use pangolin_wire::{
     Code, Failure, Resource, SettingsOf,
@@ -39,6 +43,9 @@ use crate::{
     routes::Routes,
     text,
 };
+
+/// Most ports whose addresses a page names.
+const PORTS_SHOWN: usize = 3;
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/resources", list::show);
@@ -98,6 +105,25 @@ fn typed<T: DeserializeOwned>(settings: SettingsOf<T>) -> Result<T, Failure> {
     serde_json::from_value(settings.fields.into()).map_err(|error| failure(Code::Internal, error.to_string()))
 }
 
+/// Returns whether a browser can open the name of a resource.
+pub(crate) fn has_page(resource: &Resource) -> bool {
+    !resource.full_domain.is_wildcard() && (!resource.only_ports || passes_tls(resource))
+}
+
+/// Shows what people enter in the clients for the first ports of a resource.
+pub(crate) fn port_addresses(resource: &Resource) -> Markup {
+    let address = |port: &String| port.parse::<PortKind>().ok()?.address_at(resource.full_domain.as_str());
+    let lists = [("Connect to ", &resource.ports), ("Through the VPN, connect to ", &resource.private_ports)];
+    html! { @for (words, ports) in lists {
+        @let addresses: Vec<String> = ports.iter().filter_map(address).collect();
+        @if !addresses.is_empty() { p.note {
+            (words)
+            @for (position, address) in addresses.iter().take(PORTS_SHOWN).enumerate() { @if position > 0 { ", " } code { (address) } }
+            @if addresses.len() > PORTS_SHOWN { " and " (addresses.len() - PORTS_SHOWN) " more" }
+        } }
+    } }
+}
+
 /// Returns the path of the page of a resource.
 pub(crate) fn path(resource: &Resource) -> String {
     format!("/resources/{}/{}", resource.org_id, resource.nice_id)
@@ -115,7 +141,7 @@ pub(crate) fn heading(ctx: &PageContext, resource: &Resource) -> Markup {
 fn heading_with(ctx: &PageContext, resource: &Resource, summary: &Markup, buttons: &Markup) -> Markup {
     let (host, base) = (resource.full_domain.as_str(), path(resource));
     let buttons = html! {
-        @if !resource.full_domain.is_wildcard() { a.button.primary href={ "https://" (host) (ctx.port) "/" } rel="noreferrer" { "Open" } }
+        @if has_page(resource) { a.button.primary href={ "https://" (host) (ctx.port) "/" } rel="noreferrer" { "Open" } }
         (buttons)
     };
     let pages = [

@@ -72,7 +72,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     );
     let main = html! {
         (heading_with(&ctx, &resource, &headline(&summary, problems.is_empty()), &buttons))
-        #live-notes { (maintenance::note(&resource.maintenance)) }
+        #live-notes { (super::port_addresses(&resource)) (maintenance::note(&resource.maintenance)) }
         #live-resource-problems { (overview::signs(&ctx, &problems)) }
         .two {
             div {

@@ -5,20 +5,22 @@ use std::sync::Arc;
 use maud::{Markup, html};
 use pangolin_core::Slug;
 use pangolin_wire::{
-    Address, Code, Failure, Resource,
-    endpoints::{GetOrgSignIn, PutApplication, PutResource},
+    AccessMode, Address, Code, Failure, Resource,
+    endpoints::{GetOrgSignIn, GetVpn, PostAccess, PutApplication, PutResource},
 };
 use serde_json::{Value, json};
 
 use super::{
-    choices::{chosen_site, host_field, own_orgs, site_field, split_site},
+    choices::{chosen_site, host_field, own_orgs, site_field},
     inquiries, path,
+    publication::{ADMIT_SECONDS, Audience, Publication},
 };
 use crate::{
     api::{failure, invalid},
     content::PageError,
     context::PageContext,
     form::{ChangeForm, CommandLine, Done, Field, Prepared, Submission, file::Object},
+    pages::people::lifetime,
     text,
 };
 
@@ -39,7 +41,7 @@ fn missing(what: &str, list: &str) -> Markup {
     html! { p.note.warn { "You need a " (what) " first. " a href=(list) { "Add a " (what) } } }
 }
 
-/// Publishes a web application. With `?setup=1`, the first run continues afterwards.
+/// Publishes a web application or a port. With `?setup=1`, the first run continues afterwards.
 pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
     let (orgs, first) = orgs_with_first(&ctx).await?;
     let (host, site) = (host_field(&ctx, &orgs).await?, site_field(&ctx, &orgs).await?);
@@ -48,8 +50,8 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
     let is_setup = ctx.filter("setup").is_some() || ctx.path().starts_with("/setup");
     let introduction = html! {
         p.soft {
-            "Publish a web application in one of your sites under a name with HTTPS."
-            @if !is_setup { " For redirects, TCP and UDP, " a href="/resources/create" { "start without a target" } "." }
+            "Publish a web application, or a TCP or UDP port, of one of your sites under a name."
+            @if !is_setup { " For a redirect, " a href="/resources/create" { "start without a target" } "." }
         }
         @if host.is_none() { (missing("domain", "/dns")) }
         @if site.is_none() { (missing("site", "/sites/new")) }
@@ -57,9 +59,20 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
     };
     let access = [
         ("members", "Members of the organisation, after they sign in"),
+        ("vpn", "Members of the organisation, only in the VPN"),
         ("pin", "Anyone with a PIN"),
         ("public", "Everyone on the internet"),
     ];
+    let kinds = [
+        ("web", "Web application, with HTTPS"),
+        ("tcp", "TCP, such as SSH or a game server"),
+        ("udp", "UDP"),
+    ];
+    let members_at_ports = format!(
+        "A port has no sign-in page. There, members sign in to their account, and allow their network for {}.",
+        lifetime::words(ADMIT_SECONDS)
+    );
+    let is_vpn_off = ctx.get(GetVpn).await.is_ok_and(|vpn| !vpn.enabled);
     let form = ChangeForm::new("Publish an application", &PutApplication(first))
         .giving_access()
         .introduction(introduction)
@@ -70,14 +83,19 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
                 .hint("What people see. Empty: the host name."),
             host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required()).value(label),
             site.unwrap_or_else(|| Field::select("site", "Site", [("", "No site yet")]).required()),
+            Field::radios("kind", "Kind", kinds).value("web").required(),
             Field::text("address", "Address of the application")
                 .placeholder("http://10.0.0.5:8080")
                 .hint("As the connector of the site reaches it. `localhost` is the host of the connector.")
                 .errors_of("ip")
                 .value(ctx.filter("address"))
                 .required()
-                .parsed(|text| text.parse::<Address>().map(|address| address.to_string())),
-            Field::radios("access", "Who has access?", access).value("members").required(),
+                .parsed(|text| Address::with_any_method(text).map(|_| text.to_owned())),
+            Field::number("port", "Port for visitors")
+                .hint("Only for TCP and UDP. Empty: the port of the address. Outside the VPN, the firewalls of all nodes must allow it.")
+                .errors_of("ports")
+                .errors_of("privatePorts"),
+            Field::radios("access", "Who has access?", access).value("members").hint(members_at_ports).required(),
             Field::secret("pin", "PIN").placeholder("6 to 12 digits").hint("Only for access with a PIN."),
         ])
         .consequence("The cluster adds the name to DNS, and provides a certificate.")
@@ -88,13 +106,17 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
         .test(inquiries::test_address)
         .command(publish_command)
         .file(publish_file);
+    let form = match is_vpn_off {
+        true => form.consequence(html! { "\"Only in the VPN\" works after you " a href="/vpn/enable" target="_blank" { "enable the VPN" } "." }),
+        false => form,
+    };
     Ok(if is_setup { form } else { form.below("Applications", "/resources") })
 }
 
 async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Failure> {
     let (body, host) = (&submission.body, submission.text("fullDomain"));
-    let to: Address =
-        submission.text("address").parse().map_err(|reason: String| invalid("address", reason))?;
+    let publication = Publication::read(body)?;
+    let to = &publication.to;
     if to.host.eq_ignore_ascii_case(&host) {
         return Err(invalid(
             "address",
@@ -117,13 +139,17 @@ async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Fa
             format!("{} requires a second factor, so a PIN gives no access: choose its members", site.org_id);
         return Err(invalid("access", reason));
     }
+    let mut settings = publication.settings();
+    if let Some(name) = body["name"].as_str() {
+        settings["name"] = name.into();
+    }
     let request = json!({
         "fullDomain": host,
         "target": { "siteId": site.site_id, "method": to.method, "ip": to.host, "port": to.port },
-        "public": body["access"] == "public",
-        "members": body["access"] == "members",
+        "public": publication.audience == Audience::Anyone,
+        "members": publication.is_for_members(),
         "pin": body["pin"],
-        "settings": body["name"].as_str().map(|name| json!({ "name": name })),
+        "settings": (settings != json!({})).then_some(settings),
     });
     let resource = submission.send_to(PutApplication(site.org_id), (), &request).await?;
     let id = resource.resource_id.to_string();
@@ -131,12 +157,8 @@ async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Fa
 }
 
 fn publish_command(command: CommandLine) -> CommandLine {
-    let site = command.value("site").clone();
-    let (org, site) = split_site(&site);
-    let command = command.run("publish").argument("fullDomain").with("--org", org).with("--site", site);
-    let command = command.option("--to", "address").flag("--public", "access", "public");
-    let command =
-        if command.value("access") == "pin" { command.with("--pin-file", "pin.txt") } else { command };
+    let Ok(publication) = Publication::read(command.values()) else { return command };
+    let command = publication.command(command);
     if command.value("name").is_null() {
         return command;
     }
@@ -145,13 +167,7 @@ fn publish_command(command: CommandLine) -> CommandLine {
 
 async fn publish_file(ctx: PageContext, body: Value) -> Result<String, Failure> {
     let site = chosen_site(&ctx, &body["site"]).await?;
-    let access = match body["access"].as_str() {
-        Some("public") => json!("public"),
-        Some("pin") => json!({ "pin": { "env": "PIN" } }),
-        _ => json!({ "sign_in": { "members": true } }),
-    };
-    let targets = json!([{ "site": site.nice_id, "url": body["address"] }]);
-    new_file(&ctx, &site.org_id, &body, json!({ "access": access, "targets": targets })).await
+    new_file(&ctx, &site.org_id, &body, Publication::read(&body)?.entry(site.nice_id.as_str())).await
 }
 
 /// Returns the file for a new resource, with the names that the API derives.
@@ -165,14 +181,18 @@ async fn new_file(ctx: &PageContext, org: &Slug, body: &Value, mut entry: Value)
     Object::resource(org, name).create(ctx, entry).await
 }
 
-/// Creates a resource for redirects or ports.
+/// Creates a resource for redirects, or for targets that follow later.
 pub(super) async fn create_form(ctx: PageContext) -> Prepared {
     let (orgs, first) = orgs_with_first(&ctx).await?;
     let host = host_field(&ctx, &orgs).await?;
     let introduction = html! {
-        p.soft { "Start with the name. Then add redirects, or targets and ports for TCP and UDP." }
+        p.soft { "Start with the name. Then add redirects, targets or ports." }
         @if host.is_none() { (missing("domain", "/dns")) }
     };
+    let access = [
+        ("members", "Members of the organisation, after they sign in"),
+        ("public", "Everyone on the internet"),
+    ];
     let choices = orgs.iter().map(|org| (org, org.as_str()));
     let org_of = |body: &Value| {
         serde_json::from_value::<Slug>(body["org"].clone())
@@ -185,17 +205,37 @@ pub(super) async fn create_form(ctx: PageContext) -> Prepared {
         .fixed(json!({ "org": first }))
         .fields((orgs.len() > 1).then(|| Field::select("org", "Organisation", choices).required()))
         .fields([host.unwrap_or_else(|| Field::text("fullDomain", "Host name").required())])
-        .warning("The application is public. To protect it, change its access before you add a web target.")
+        .fields([Field::radios("access", "Who has access?", access).value("members").required()])
         .button("Create the application")
         .notice("Application created")
         .action(move |submission| async move {
-            let request = json!({ "fullDomain": submission.body["fullDomain"] });
+            let is_public = submission.body["access"] == "public";
+            let mode = if is_public { AccessMode::Public } else { AccessMode::Protected };
+            let request = json!({ "fullDomain": submission.body["fullDomain"], "access": mode });
             let resource: Resource =
                 submission.send_to(PutResource(org_of(&submission.body)?), (), &request).await?;
+            if !is_public {
+                submission
+                    .send_to(PostAccess(resource.resource_id), (), &json!({ "signIn": { "members": true } }))
+                    .await?;
+            }
             Ok(Done::Go(path(&resource)))
         })
-        .command(|command| command.run("resource create").argument("fullDomain").option("--org", "org"))
+        .command(|command| {
+            let command = command.run("resource create").argument("fullDomain").option("--org", "org");
+            match command.value("access") == "public" {
+                true => command,
+                false => {
+                    command.run("access set").argument("fullDomain").option("--org", "org").word("--sign-in")
+                }
+            }
+        })
         .file(move |ctx, body| async move {
-            new_file(&ctx, &org_of(&body)?, &body, json!({ "access": "public" })).await
+            let access = if body["access"] == "public" {
+                json!("public")
+            } else {
+                json!({ "sign_in": { "members": true } })
+            };
+            new_file(&ctx, &org_of(&body)?, &body, json!({ "access": access })).await
         }))
 }

@@ -144,16 +144,14 @@ fn access_step(resource: &Resource, access: &ResourceAccess, has_key: bool) -> M
             html! { p { "Only the allowed networks of the port " code { "tls" } " limit who can connect." } };
         return step(tone, "Access settings don't apply", link, &content);
     }
-    let heading = match access.access {
-        AccessMode::Public if access.device => "Only known devices have access",
-        AccessMode::Public => "The application is public",
-        AccessMode::Protected => "The application is protected",
+    let summary = &access.access_summary;
+    let heading = match (summary.is_closed(), summary.is_open()) {
+        (true, _) => "The application is protected",
+        (_, true) => "The application is public",
+        _ => "The application is partly open",
     };
     let content = html! {
-        p {
-            (sentence(access, resource.org_id.as_str(), has_key))
-            @if is_restricted && !resource.ports.is_empty() { " This does not apply to the open ports." }
-        }
+        p { (sentence(access, resource.org_id.as_str(), has_key)) }
         @for warning in &access.warnings { p { (with_code(&text::sentence(warning))) } }
     };
     let tone = if access.warnings.is_empty() { Tone::Good } else { Tone::Warning };

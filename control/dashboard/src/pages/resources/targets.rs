@@ -5,8 +5,8 @@ use pangolin_core::{
     model::{Key, Kind, Spec, TargetSpec, record::Method},
 };
 use pangolin_wire::{
-    Address, Failure, Setting, Target, TargetCondition,
-    endpoints::{DeleteTarget, GetTarget, GetTargets, PutTarget},
+    Address, Failure, Resource, Setting, Target, TargetCondition,
+    endpoints::{DeleteTarget, GetAccess, GetTarget, GetTargets, PutTarget},
 };
 use serde_json::{Value, json};
 
@@ -27,16 +27,30 @@ fn has_field(setting: &Setting) -> bool {
     setting.is_main() && setting.group != "address"
 }
 
-fn address_field(current: Option<&Address>) -> Field {
+/// Returns the scheme for an address without one. A resource with only ports must not get a web target by accident.
+fn usual_scheme(resource: &Resource) -> &'static str {
+    let mut ports = resource.ports.iter().chain(&resource.private_ports);
+    match resource.only_ports {
+        true if ports.all(|port| port.ends_with("/udp")) => "udp",
+        true => "tcp",
+        false => "http",
+    }
+}
+
+fn address_field(current: Option<&Address>, scheme: &'static str) -> Field {
+    let hint = match scheme {
+        "http" => "For a port of the application, use `tcp://` or `udp://`.".to_owned(),
+        _ => format!(
+            "Without a scheme, it is `{scheme}://`, for the ports. For a web application, use `http://`."
+        ),
+    };
     Field::text("address", "Address of the service")
         .value(current.map(ToString::to_string))
-        .placeholder("http://10.0.0.5:8080")
-        .hint(
-            "As the connector of the site reaches it. For a port of the application, use `tcp://` or `udp://`.",
-        )
+        .placeholder(format!("{scheme}://10.0.0.5:8080"))
+        .hint(format!("As the connector of the site reaches it. {hint}"))
         .errors_of("ip")
         .required()
-        .parsed(|text| Address::with_any_method(text).map(|address| address.to_string()))
+        .parsed(move |text| Address::with_usual_scheme(text, scheme).map(|address| address.to_string()))
 }
 
 /// Returns the changes of the settings `before` for the values of a form.
@@ -80,13 +94,19 @@ pub(super) async fn add(ctx: PageContext) -> Prepared {
             );
         })
         .giving_access();
-    let form = match edited.spec.access.public {
-        true => form.warning(format!("{host} is public, so anyone can use this service.")),
-        false => form.consequence(format!("Visitors with access to {host} can use this service.")),
+    let summary = ctx.get(GetAccess(id)).await?.access_summary;
+    let form = match (summary.is_open(), summary.is_closed()) {
+        (true, _) => form.warning(format!("{host} is public, so anyone can use this service.")),
+        (_, true) => form.consequence(format!("Visitors with access to {host} can use this service.")),
+        _ => form.warning(format!("Who can use this service: {summary}.")),
+    };
+    let form = match summary.web.is_none() && !summary.is_open() && edited.spec.access.public {
+        true => form.warning(format!("If it is a web target, anyone can open it at https://{host}.")),
+        false => form,
     };
     Ok(form
         .fields([site.unwrap_or_else(|| Field::select("site", "Site", [("", "No site yet")]).required())])
-        .fields([address_field(None)])
+        .fields([address_field(None, usual_scheme(&edited.resource))])
         .fields(Setting::all(Kind::Target).iter().filter(|one| has_field(one)).map(|one| Field::of(one, &Value::Null)))
         .button("Add the target")
         .notice("Target added")
@@ -122,7 +142,7 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
                 *target = file_entry(&target["site"], body, &in_file);
             }
         })
-        .fields([address_field(Some(&address))])
+        .fields([address_field(Some(&address), usual_scheme(&edited.resource))])
         .settings(&stored, has_field)
         .button("Save the target")
         .notice("Target saved")

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use pangolin_web::templates::pictures;
-use pangolin_wire::{AccessMode, ResourceSummary};
+use pangolin_wire::ResourceSummary;
 
 use super::uptime::{self, bars, percent};
 use crate::{
@@ -13,8 +13,6 @@ use crate::{
 
 /// Most sites that a row names.
 const SITES_SHOWN: usize = 2;
-/// Most roles and people that are named.
-const AUDIENCE_SHOWN: usize = 3;
 
 pub(in crate::pages) fn address(resource: &ResourceSummary) -> String {
     format!("/resources/{}/{}", resource.org_id, resource.nice_id)
@@ -46,6 +44,16 @@ pub(super) fn resource_state(resource: &ResourceSummary) -> Markup {
     state(tone, word, Some(resource.full_domain.as_str()))
 }
 
+/// Returns `host:port` for a resource that has nothing to open in a browser.
+fn port_address(resource: &ResourceSummary) -> Option<String> {
+    let summary = &resource.access_summary;
+    let passes_tls = summary.ports.iter().flat_map(|group| &group.ports).any(|port| port == "tls");
+    summary
+        .port_addresses(resource.full_domain.as_str())
+        .next()
+        .filter(|_| summary.web.is_none() && !passes_tls)
+}
+
 /// The most useful link for the state.
 fn button(ctx: &PageContext, resource: &ResourceSummary) -> Markup {
     let host = &resource.full_domain;
@@ -54,7 +62,8 @@ fn button(ctx: &PageContext, resource: &ResourceSummary) -> Markup {
         "disabled" => ctx
             .can_change(Some(&resource.org_id))
             .then(|| ("Turn on", format!("{}/enable", address(resource)))),
-        _ => (!host.is_wildcard()).then(|| ("Open", format!("https://{host}{}/", ctx.port))),
+        _ => (!host.is_wildcard() && port_address(resource).is_none())
+            .then(|| ("Open", format!("https://{host}{}/", ctx.port))),
     };
     html! { @if let Some((name, to)) = link { a.button href=(to) rel="noreferrer" { (name) span.hidden { " " (resource.name) } } } }
 }
@@ -72,10 +81,11 @@ pub(in crate::pages) async fn tiles(ctx: &PageContext, resources: &[ResourceSumm
                 (icon(resource))
                 div { h3 { a href=(address(resource)) { (resource.name) } } (state(tone, &format!("{word}{}", length.unwrap_or_default()), None)) }
                 (button(ctx, resource))
+                @if let Some(address) = port_address(resource) { code { (address) } }
                 (bars(uptime))
                 p {
-                    (glyph(if resource.access == AccessMode::Public { GLOBE } else { LOCK }))
-                    span { span.hidden { "Access: " } (access(resource.access, &resource.access_settings, &resource.audience)) }
+                    (glyph(if resource.access_summary.is_closed() { LOCK } else { GLOBE }))
+                    span.who { span.hidden { "Access: " } (resource.access_summary) }
                     span { span.hidden { "Uptime: " } (percent(uptime)) }
                 }
             }
@@ -94,8 +104,9 @@ pub(in crate::pages) async fn rows(
         let (ResourceSummary { org_id, name, full_domain, sites, .. }, uptime) =
             (resource, uptimes.get(&resource.resource_id));
         let notes = [
-            (name != full_domain.as_str()).then_some(full_domain.as_str()),
-            shows_org.then_some(org_id.as_str()),
+            port_address(resource)
+                .or_else(|| (name != full_domain.as_str()).then(|| full_domain.to_string())),
+            shows_org.then(|| org_id.to_string()),
         ];
         let notes = notes.into_iter().flatten().collect::<Vec<_>>().join(", ");
         [
@@ -103,7 +114,7 @@ pub(in crate::pages) async fn rows(
             resource_state(resource),
             bars(uptime),
             html! { (percent(uptime)) },
-            html! { (access(resource.access, &resource.access_settings, &resource.audience)) },
+            html! { (resource.access_summary) },
             html! {
                 @for (position, site) in sites.iter().take(SITES_SHOWN).enumerate() {
                     @if position > 0 { ", " }
@@ -117,42 +128,4 @@ pub(in crate::pages) async fn rows(
     let columns =
         ["Application", "State", "Last 30 days|extra", "Uptime|num", "Access", "Site", "Actions|actions"];
     table("resources", columns, resources.iter().map(row), "No application matches these filters.")
-}
-
-/// Returns who has access in a few words.
-fn access(mode: AccessMode, settings: &[String], audience: &[String]) -> String {
-    let has = |name: &str| settings.iter().any(|setting| setting == name);
-    let words_for =
-        |all: &'static [(&str, &str)]| all.iter().filter(|(name, _)| has(name)).map(|(_, word)| *word);
-    let mut words: Vec<&str> = audience.iter().take(AUDIENCE_SHOWN).map(String::as_str).collect();
-    words.extend((audience.len() > AUDIENCE_SHOWN).then_some("others"));
-    words.extend(words_for(&[
-        ("guests", "guests"),
-        ("pin", "PIN"),
-        ("password", "password"),
-        ("basic", "Basic"),
-    ]));
-    match mode {
-        _ if has("tls") => return "TLS passthrough".to_owned(),
-        AccessMode::Public => words = vec!["Anyone"],
-        AccessMode::Protected if words.is_empty() => {
-            words.push(if has("signIn") { "Administrators" } else { "Protected" })
-        }
-        AccessMode::Protected => {}
-    }
-    words.extend(words_for(&[("device", "known device"), ("rules", "rules")]));
-    words.join(", ")
-}
-
-#[test]
-fn access_is_summed_up() {
-    let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    for (mode, settings, audience, expected) in [
-        (AccessMode::Public, "pin rules", "", "Anyone, rules"),
-        (AccessMode::Protected, "signIn pin rules", "a b c d", "a, b, c, others, PIN, rules"),
-        (AccessMode::Protected, "signIn", "", "Administrators"),
-        (AccessMode::Protected, "tls", "", "TLS passthrough"),
-    ] {
-        assert_eq!(access(mode, &list(settings), &list(audience)), expected);
-    }
 }

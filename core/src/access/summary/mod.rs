@@ -1,0 +1,126 @@
+//! Answers "who can get in?" for the web address and the ports of a resource.
+//!
+//! The summary has no reading of the settings of its own. [`classes`] divides all requests into the classes that the rules
+//! distinguish, with one sample each. [`web`] and [`ports`] pass the samples to the checks that the edge uses, and [`dead_rules`]
+//! names the rules that decide none of them. [`text`] writes the result for people.
+//!
+//! A stranger is a visitor without any credential, from any address. If the samples don't cover all requests, because of the
+//! limit of [`Work`] or unusual patterns, the summary never reports that strangers get nothing while a rule might admit them.
+
+mod classes;
+mod dead_rules;
+mod ports;
+mod samples;
+mod text;
+mod web;
+mod work;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    dead_rules::{DeadRule, changed_dead_rules, dead_rule_warnings, dead_rules, stored_dead_rules},
+    ports::PortAccess,
+    text::RuleScope,
+    web::{AccessMethod, WebAccess},
+    work::{SUMMARY_WORK_MAX, Work},
+};
+use super::{AccessPolicy, PlannedAccess};
+use crate::{
+    model::{record::Resource, traffic::PortKind},
+    state::ClusterState,
+};
+
+/// Most roles and users that a summary names.
+const AUDIENCE_MAX: usize = 4;
+
+/// Who can get in to a resource, according to the checks that visitors meet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessSummary {
+    /// Up to 4 of the roles and users that can sign in. `Members` stands for all members.
+    pub audience: Vec<String>,
+    /// The web address. Null if the resource has only ports, or if the port `tls` replaces it.
+    pub web: Option<WebAccess>,
+    /// The ports, in groups with the same access.
+    pub ports: Vec<PortAccess>,
+}
+
+/// How much a visitor without any credential gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Reach {
+    /// No request, from no address.
+    Nothing,
+    /// Every request, from every address.
+    Everything,
+    /// Some requests, or it is not known that there are none.
+    #[serde(other)]
+    Part,
+}
+
+impl AccessSummary {
+    /// Returns the summary of a resource. Share links and access tokens are credentials that it does not list.
+    #[must_use]
+    pub fn of(state: &ClusterState, resource: &Resource, work: &mut Work) -> Self {
+        let Some(spec) = state.resource_spec(resource.id) else { return Self::default() };
+        let policy = state.access_policy(resource);
+        work.within(SUMMARY_WORK_MAX, |work| Self {
+            audience: audience(state, resource),
+            ports: ports::summarise(spec, &policy, work),
+            web: state.serves_web(resource).then(|| WebAccess::of(&policy, work)),
+        })
+    }
+
+    /// Returns whether it is certain that a stranger gets nothing.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.is_everywhere(Reach::Nothing)
+    }
+
+    /// Returns whether a stranger gets everything.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.is_everywhere(Reach::Everything)
+    }
+
+    fn is_everywhere(&self, reach: Reach) -> bool {
+        let web = self.web.iter().map(|web| web.strangers);
+        let mut all = web.chain(self.ports.iter().map(|group| group.strangers)).peekable();
+        all.peek().is_some() && all.all(|found| found == reach)
+    }
+}
+
+impl ClusterState {
+    /// Returns the policy that the edge checks for a resource.
+    #[must_use]
+    pub fn access_policy(&self, resource: &Resource) -> AccessPolicy {
+        match PlannedAccess::without_keys(self, resource) {
+            // With an invalid rule, the edge refuses all requests.
+            Some(planned) => planned.policy().unwrap_or_default(),
+            None => AccessPolicy { public: true, ..AccessPolicy::default() },
+        }
+    }
+
+    /// Returns whether a resource has only ports, and nothing that a browser could open.
+    #[must_use]
+    pub fn has_only_ports(&self, resource: &Resource) -> bool {
+        self.resource_spec(resource.id).is_some_and(|spec| {
+            let has_ports = !(spec.ports.is_empty() && spec.private_ports.is_empty());
+            has_ports && spec.redirects.is_empty() && !self.has_web_target(resource.id)
+        })
+    }
+
+    /// Returns whether the access settings decide about the HTTPS requests of a resource.
+    fn serves_web(&self, resource: &Resource) -> bool {
+        !self.has_only_ports(resource) && self.port_spec(resource.id, PortKind::Tls).is_none()
+    }
+}
+
+fn audience(state: &ClusterState, resource: &Resource) -> Vec<String> {
+    let Some(sign_in) = &state.access_of(resource.id).sign_in else { return Vec::new() };
+    let members = sign_in.members.then(|| "Members".to_owned());
+    let roles = sign_in.roles.iter().filter_map(|id| Some(state.roles().get(id)?.name.clone()));
+    let users = sign_in.users.iter().filter_map(|id| Some(state.users().get(id)?.email.clone()));
+    members.into_iter().chain(roles).chain(users).take(AUDIENCE_MAX).collect()
+}

@@ -1,0 +1,87 @@
+//! Who can connect to the ports of a resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{AccessMethod, Reach, samples::range_starts, web::methods, work::Work};
+use crate::{
+    access::{
+        AccessPolicy,
+        ports::{PortEntry, PortGuard},
+    },
+    model::{PortSpec, ResourceSpec, traffic::PortKind},
+};
+
+/// Who can connect to some ports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PortAccess {
+    /// The ports, such as `25565/tcp` or `tls`.
+    pub ports: Vec<String>,
+    /// They exist only inside the VPN.
+    pub private: bool,
+    /// From how many addresses a client without any credential can connect.
+    pub strangers: Reach,
+    /// The networks to which the ports are limited. Empty: there is no such list.
+    pub networks: Vec<String>,
+    /// The people with access can connect with a VPN profile or, if the ports are public, from a network that they admit.
+    pub people: bool,
+}
+
+/// Returns the access of all ports. Neighbours with the same result are one group.
+pub(super) fn summarise(spec: &ResourceSpec, policy: &AccessPolicy, work: &mut Work) -> Vec<PortAccess> {
+    let mut groups: Vec<PortAccess> = Vec::new();
+    for (ports, is_private) in [(&spec.ports, false), (&spec.private_ports, true)] {
+        if ports.is_empty() {
+            continue;
+        }
+        // No connection to a port has the certificate of a device.
+        let way = if is_private { AccessMethod::Profile } else { AccessMethod::Network };
+        let has_people = !policy.device && methods(&policy.for_ports(is_private)).contains(&way);
+        let mut previous: Option<&PortSpec> = None;
+        for (name, port) in ports {
+            match groups.last_mut().filter(|_| previous.is_some_and(|known| has_same_clients(known, port))) {
+                Some(group) => group.ports.push(name.to_string()),
+                None => groups.push(of_port(name.0, port, is_private, has_people, work)),
+            }
+            previous = Some(port);
+        }
+    }
+    groups
+}
+
+fn has_same_clients(one: &PortSpec, other: &PortSpec) -> bool {
+    one.allow == other.allow
+        && one.deny == other.deny
+        && one.admit_seconds.is_some() == other.admit_seconds.is_some()
+}
+
+fn of_port(
+    kind: PortKind,
+    port: &PortSpec,
+    is_private: bool,
+    has_people: bool,
+    work: &mut Work,
+) -> PortAccess {
+    let rules = port.rules(kind);
+    let guard = PortGuard { rules: &rules, is_private, admits_networks: port.admit_seconds.is_some() };
+    let clients = range_starts(rules.allow.iter().chain(&rules.deny));
+    let steps = clients.len() * (rules.allow.len() + rules.deny.len());
+    // A private port admits no stranger whatever its lists are, so one sample is enough if the work is used up.
+    let is_exact = work.spend(steps).is_some() || steps == 0;
+    let checked = clients.into_iter().take(if is_exact { usize::MAX } else { 1 });
+    let entries: Vec<PortEntry> = checked.map(|client| guard.entry(client, false)).collect();
+    let strangers = match entries.iter().filter(|entry| **entry == PortEntry::Open).count() {
+        0 if is_exact || is_private => Reach::Nothing,
+        open if is_exact && open == entries.len() => Reach::Everything,
+        _ => Reach::Part,
+    };
+    let needs_person = |entry: &PortEntry| matches!(entry, PortEntry::WithProfile | PortEntry::WithAdmission);
+    PortAccess {
+        ports: vec![kind.to_string()],
+        private: is_private,
+        strangers,
+        networks: rules.allow.iter().map(ToString::to_string).collect(),
+        people: has_people && (entries.iter().any(needs_person) || (is_private && !is_exact)),
+    }
+}

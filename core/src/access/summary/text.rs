@@ -1,0 +1,233 @@
+//! A summary in a few words, such as "Members; /api is open to anyone".
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{AccessMethod, AccessSummary, PortAccess, Reach, WebAccess};
+use crate::{
+    model::{
+        rules::{Condition, Rule, Values},
+        traffic::PortKind,
+    },
+    values::{cut, list_in_words},
+};
+
+/// Most values of one list that a text names.
+const NAMED_MAX: usize = 3;
+/// Most rules, and most groups of ports, that a text describes.
+const DESCRIBED_MAX: usize = 2;
+/// Most characters of a path.
+const PATH_MAX: usize = 40;
+
+/// The requests to which a rule applies, for people.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RuleScope {
+    /// Number of the rule.
+    pub rule: u32,
+    /// Its paths, such as `/api`, without a final `/*`. Empty: all.
+    pub paths: Vec<String>,
+    /// Its other conditions, such as `from 10.0.0.0/8`.
+    pub conditions: Vec<String>,
+}
+
+impl RuleScope {
+    pub(super) fn of(rule: &Rule) -> Self {
+        let mut scope = Self { rule: rule.priority, paths: Vec::new(), conditions: Vec::new() };
+        for condition in &rule.conditions {
+            match &condition.values {
+                Values::Paths(_) if !condition.not && scope.paths.is_empty() => {
+                    scope.paths = paths(condition)
+                }
+                _ => scope.conditions.push(phrase(condition)),
+            }
+        }
+        scope
+    }
+
+    /// Returns the conditions, each after a space.
+    fn qualifiers(&self) -> String {
+        self.conditions.iter().flat_map(|condition| [" ", condition]).collect()
+    }
+
+    fn as_opening(&self) -> String {
+        let subject = if self.paths.is_empty() { "everything".to_owned() } else { few(&self.paths, "and") };
+        format!("{subject} {} open to anyone{}", verb(self.paths.len()), self.qualifiers())
+    }
+
+    fn as_exception(&self) -> String {
+        match (self.paths.is_empty(), self.conditions.is_empty()) {
+            (true, true) => "some requests".to_owned(),
+            (true, false) => format!("requests{}", self.qualifiers()),
+            (false, _) => format!("{}{}", few(&self.paths, "and"), self.qualifiers()),
+        }
+    }
+}
+
+fn paths(condition: &Condition) -> Vec<String> {
+    let short = |text: String| {
+        cut(text.strip_suffix("/*").filter(|start| !start.is_empty()).unwrap_or(&text), PATH_MAX)
+    };
+    condition.values.paths().iter().map(|pattern| short(pattern.to_string())).collect()
+}
+
+fn phrase(condition: &Condition) -> String {
+    let either = |texts: Vec<String>| few(&texts, if condition.not { "and" } else { "or" });
+    let (usual, negated, values) = match &condition.values {
+        Values::Networks(list) => {
+            ("from", "from outside", either(list.iter().map(|network| network.trunc().to_string()).collect()))
+        }
+        Values::Countries(list) => ("from", "from outside", either(list.clone())),
+        Values::AsNumbers(list) => {
+            ("from", "from outside", either(list.iter().map(|number| format!("AS{number}")).collect()))
+        }
+        Values::Methods(list) => ("with", "with other methods than", either(list.clone())),
+        Values::Paths(_) => ("for", "for other paths than", either(paths(condition))),
+        Values::Time(window) => ("during", "outside", window.to_string()),
+        Values::Device => ("with", "without", "a known device".to_owned()),
+    };
+    format!("{} {values}", if condition.not { negated } else { usual })
+}
+
+/// Joins the first names with commas and a word, and counts the others.
+fn few(names: &[String], word: &str) -> String {
+    match names {
+        [first @ .., last] if (2..=NAMED_MAX).contains(&names.len()) => {
+            format!("{} {word} {last}", first.join(", "))
+        }
+        _ if names.len() > NAMED_MAX => {
+            format!("{} {word} {} more", names[..NAMED_MAX - 1].join(", "), names.len() + 1 - NAMED_MAX)
+        }
+        _ => names.concat(),
+    }
+}
+
+fn verb(count: usize) -> &'static str {
+    if count > 1 { "are" } else { "is" }
+}
+
+impl WebAccess {
+    /// Returns what strangers don't get of an address that is [open by default](Self::open_by_default).
+    #[must_use]
+    pub fn exceptions(&self) -> String {
+        let mut texts: Vec<String> =
+            self.restricted.iter().take(DESCRIBED_MAX).map(RuleScope::as_exception).collect();
+        if texts.is_empty() || self.restricted.len() > DESCRIBED_MAX || !self.exact {
+            texts.push(if texts.is_empty() { "some requests" } else { "some other requests" }.to_owned());
+        }
+        list_in_words(&texts)
+    }
+
+    /// Returns a clause for each part that is open to strangers, unless the address is open by default.
+    #[must_use]
+    pub fn openings(&self) -> Vec<String> {
+        if self.strangers != Reach::Part || self.open_by_default {
+            return Vec::new();
+        }
+        let mut texts: Vec<String> =
+            self.open.iter().take(DESCRIBED_MAX).map(RuleScope::as_opening).collect();
+        let more = match (self.open.len() > DESCRIBED_MAX, self.exact) {
+            (true, _) => Some("some other requests are open, too"),
+            (false, false) if texts.is_empty() => Some("some requests might be open to anyone"),
+            (false, false) => Some("some other requests might be open, too"),
+            (false, true) => None,
+        };
+        texts.extend(more.map(str::to_owned));
+        texts
+    }
+
+    /// Returns the visitors that get in with a credential.
+    fn visitors(&self, audience: &str) -> Option<String> {
+        let word = |method: &AccessMethod| match method {
+            AccessMethod::Account | AccessMethod::Profile => Some(audience),
+            AccessMethod::Network => Some("admitted networks"),
+            AccessMethod::Guest => Some("guests"),
+            AccessMethod::Pin => Some("PIN"),
+            AccessMethod::Password => Some("password"),
+            AccessMethod::Basic => Some("Basic"),
+            AccessMethod::Device if self.methods.len() > 1 => Some("known devices"),
+            AccessMethod::Device => Some("Known devices"),
+            AccessMethod::Other => None,
+        };
+        let mut words: Vec<&str> = self.methods.iter().filter_map(word).collect();
+        words.dedup();
+        if words.is_empty() {
+            return None;
+        }
+        words.extend(
+            (self.needs_device && self.methods != [AccessMethod::Device]).then_some("with a known device"),
+        );
+        words.extend(self.needs_vpn.then_some("only in the VPN"));
+        Some(words.join(", "))
+    }
+
+    fn clauses(&self, audience: &str) -> Vec<String> {
+        let first = match self.strangers {
+            _ if self.denies_all => Some("No one: the rules deny everything".to_owned()),
+            Reach::Everything => Some("Anyone".to_owned()),
+            Reach::Part if self.open_by_default => Some(format!("Anyone, except {}", self.exceptions())),
+            Reach::Part => self.visitors(audience),
+            Reach::Nothing => Some(self.visitors(audience).unwrap_or_else(|| "Protected".to_owned())),
+        };
+        first.into_iter().chain(self.openings()).collect()
+    }
+}
+
+impl PortAccess {
+    /// Returns who can connect, as a clause such as "25565/tcp is open to anyone".
+    #[must_use]
+    pub fn clause(&self) -> String {
+        let name = |port: &String| if port == "tls" { "TLS passthrough".to_owned() } else { port.clone() };
+        let names = few(&self.ports.iter().map(name).collect::<Vec<_>>(), "and");
+        let admitted = if self.people { ", and to admitted networks" } else { "" };
+        let state = match self.strangers {
+            Reach::Everything => "open to anyone".to_owned(),
+            Reach::Part if self.networks.is_empty() => "open to anyone, except some networks".to_owned(),
+            Reach::Part => format!("open to anyone from {}{admitted}", few(&self.networks, "or")),
+            Reach::Nothing if !self.people => "closed to everyone".to_owned(),
+            Reach::Nothing if self.private => "only in the VPN".to_owned(),
+            Reach::Nothing => "only for admitted networks".to_owned(),
+        };
+        format!("{names} {} {state}", verb(self.ports.len()))
+    }
+}
+
+impl AccessSummary {
+    /// Returns the clauses about the ports. Those that strangers can use are first.
+    #[must_use]
+    pub fn port_clauses(&self) -> Vec<String> {
+        let mut groups: Vec<&PortAccess> = self.ports.iter().collect();
+        groups.sort_by_key(|group| (group.strangers == Reach::Nothing, group.strangers == Reach::Part));
+        let more = groups.split_off(groups.len().min(DESCRIBED_MAX));
+        let rest = more.first().map(|next| match next.strangers {
+            Reach::Nothing => "other ports are protected".to_owned(),
+            _ => "other ports are open, too".to_owned(),
+        });
+        groups.into_iter().map(PortAccess::clause).chain(rest).collect()
+    }
+
+    /// Returns `host:port` for each TCP and UDP port, with the protocol of the latter.
+    pub fn port_addresses<'a>(&'a self, host: &'a str) -> impl Iterator<Item = String> + 'a {
+        let ports = self.ports.iter().flat_map(|group| &group.ports).filter_map(|port| port.parse().ok());
+        ports.filter_map(move |port: PortKind| port.address_at(host))
+    }
+}
+
+/// A response of an earlier version has no summary, and is written as a dash.
+impl fmt::Display for AccessSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let audience = match &self.audience[..] {
+            [] => "Administrators".to_owned(),
+            names if names.len() > NAMED_MAX => format!("{}, others", names[..NAMED_MAX].join(", ")),
+            names => names.join(", "),
+        };
+        let mut clauses = match &self.web {
+            Some(web) => web.clauses(&audience),
+            None => Vec::from_iter(self.ports.iter().any(|group| group.people).then_some(audience)),
+        };
+        clauses.extend(self.port_clauses());
+        f.write_str(&if clauses.is_empty() { "-".to_owned() } else { clauses.join("; ") })
+    }
+}

@@ -1,0 +1,217 @@
+//! Who can open the web address of a resource.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Reach, RuleScope,
+    classes::classes,
+    samples::{Sample, Value},
+    work::Work,
+};
+use crate::{
+    access::{Access, AccessPolicy, Basic, RequestFacts, Session, check_access, rules},
+    model::{
+        access::{ADMINISTRATORS, VpnAccess},
+        rules::{Action, Rule},
+    },
+    values::Timestamp,
+};
+
+/// Most rules that a summary describes in each list.
+const SCOPES_MAX: usize = 10;
+const NEVER: Timestamp = Timestamp(u64::MAX);
+
+/// Who can open a web address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct WebAccess {
+    /// How much a visitor without any credential gets.
+    pub strangers: Reach,
+    /// Such a visitor gets in unless a rule with conditions decides otherwise.
+    pub open_by_default: bool,
+    /// Up to 10 rules with conditions that admit such a visitor.
+    pub open: Vec<RuleScope>,
+    /// Up to 10 rules that keep such a visitor out.
+    pub restricted: Vec<RuleScope>,
+    /// Rules deny some requests, whatever their credentials are.
+    pub denies_some: bool,
+    /// Rules deny all requests.
+    pub denies_all: bool,
+    /// False if the rules are too many or too unusual for an exact result. Then the lists can be incomplete.
+    pub exact: bool,
+    /// The credentials that give access, apart from share links and access tokens.
+    pub methods: Vec<AccessMethod>,
+    /// These credentials count only from a known device.
+    pub needs_device: bool,
+    /// All requests must come through the VPN.
+    pub needs_vpn: bool,
+}
+
+/// A credential that gives access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum AccessMethod {
+    /// The account of a listed person.
+    Account,
+    /// The VPN profile of a listed person.
+    Profile,
+    /// A network that a listed person has admitted.
+    Network,
+    /// The code of a guest.
+    Guest,
+    /// The PIN.
+    Pin,
+    /// The shared password.
+    Password,
+    /// Basic credentials.
+    Basic,
+    /// A known device, without any other credential.
+    Device,
+    /// One that a later version has added.
+    #[serde(other)]
+    Other,
+}
+
+impl WebAccess {
+    /// Returns who passes the check of a policy.
+    #[must_use]
+    pub fn of(policy: &AccessPolicy, work: &mut Work) -> Self {
+        // Without rules there is one class, so the limit of a list does not apply.
+        let mut own = Work::for_resource();
+        let work = if policy.all_rules().next().is_none() { &mut own } else { work };
+        let mut found = Findings::default();
+        let classes = classes(policy, work);
+        let is_checked = classes.all.iter().all(|class| {
+            work.spend(2 * class.steps).and_then(|()| found.add(policy, &class.sample)).is_some()
+        });
+        let exact = classes.is_complete && is_checked;
+        let strangers = match (found.admits_stranger, found.refuses_stranger) {
+            (true, false) if exact => Reach::Everything,
+            (false, _) if exact || !might_admit_strangers(policy) => Reach::Nothing,
+            _ => Reach::Part,
+        };
+        let mut methods = methods(policy);
+        if found.admits_device && strangers == Reach::Nothing && !methods.contains(&AccessMethod::Device) {
+            methods.push(AccessMethod::Device);
+        }
+        let denies = |rule: &Rule| rule.action == Some(Action::Deny);
+        Self {
+            strangers,
+            open_by_default: found.is_open_by_default,
+            open: found.open.into_values().take(SCOPES_MAX).map(RuleScope::of).collect(),
+            restricted: found.restricted.into_values().take(SCOPES_MAX).map(RuleScope::of).collect(),
+            denies_some: found.denies_some || (!exact && policy.all_rules().any(denies)),
+            denies_all: exact && !found.passes_some,
+            exact,
+            methods,
+            needs_device: policy.device,
+            needs_vpn: policy.vpn == VpnAccess::Only,
+        }
+    }
+}
+
+/// What the samples have shown.
+#[derive(Default)]
+struct Findings<'a> {
+    admits_stranger: bool,
+    refuses_stranger: bool,
+    /// A known device gets in without another credential.
+    admits_device: bool,
+    is_open_by_default: bool,
+    denies_some: bool,
+    passes_some: bool,
+    /// By their numbers.
+    open: BTreeMap<u32, &'a Rule>,
+    /// By their numbers and texts, because rule limits have their own numbers.
+    restricted: BTreeMap<(u32, String), &'a Rule>,
+}
+
+impl<'a> Findings<'a> {
+    /// `None`: the rules can't check the sample.
+    fn add(&mut self, policy: &'a AccessPolicy, sample: &Sample) -> Option<()> {
+        let request = sample.facts();
+        let decision = rules::find(policy, &request).ok()?;
+        let is_denied = decision.is_some_and(|(action, _)| action == Action::Deny);
+        self.denies_some |= is_denied;
+        self.passes_some |= !is_denied;
+        if sample.has_device {
+            self.admits_device |= is_admitted(policy, &request);
+            return Some(());
+        }
+        let rule = decision.and_then(|(_, reason)| policy.rule(reason));
+        if is_admitted(policy, &request) {
+            self.admits_stranger = true;
+            match rule.filter(|rule| !rule.conditions.is_empty()) {
+                Some(rule) => _ = self.open.insert(rule.priority, rule),
+                None => self.is_open_by_default = true,
+            }
+        } else {
+            self.refuses_stranger = true;
+            let restricting = rule.filter(|rule| rule.action != Some(Action::Allow));
+            self.restricted.extend(restricting.map(|rule| ((rule.priority, rule.text()), rule)));
+        }
+        Some(())
+    }
+}
+
+fn is_admitted(policy: &AccessPolicy, request: &RequestFacts<'_>) -> bool {
+    matches!(check_access(policy, request).access, Access::Allow(_))
+}
+
+/// Returns the policy with other rules, and without rule limits.
+fn with_rules(policy: &AccessPolicy, rules: Vec<Rule>) -> AccessPolicy {
+    AccessPolicy {
+        rules,
+        rule_limits: Vec::new(),
+        users: policy.users.clone(),
+        mail: policy.mail.iter().take(1).cloned().collect(),
+        origins: Vec::new(),
+        ..*policy
+    }
+}
+
+/// Returns whether a stranger would get in if the most lenient rule matched, or none.
+fn might_admit_strangers(policy: &AccessPolicy) -> bool {
+    let lenient = policy.rules.iter().find(|rule| rule.action == Some(Action::Allow));
+    let always = lenient.map(|rule| Rule { conditions: Vec::new(), is_unclear: false, ..*rule });
+    is_admitted(&with_rules(policy, Vec::from_iter(always)), &Sample::default().facts())
+}
+
+/// Returns the credentials with which a request that no rule denies gets in.
+pub(super) fn methods(policy: &AccessPolicy) -> Vec<AccessMethod> {
+    use AccessMethod as M;
+    let policy = with_rules(policy, Vec::new());
+    let without_device = Sample::default();
+    let with_device = without_device.with(&Value::Device(true));
+    if is_admitted(&policy, &without_device.facts()) {
+        return Vec::new();
+    }
+    if is_admitted(&policy, &with_device.facts()) {
+        return vec![M::Device];
+    }
+    let roles = [ADMINISTRATORS.to_owned()];
+    let person = Session::Open { user: "", roles: &roles, factors: 2, until: NEVER, idle: Duration::ZERO };
+    let guest = policy.mail.first().map(|entry| entry.replace('*', "guest"));
+    let gives_access = |method: &M| {
+        let mut request = with_device.facts();
+        match method {
+            M::Account => request.session = Some(person),
+            M::Profile => request.network.profile = Some(person),
+            // Only a listed person can admit a network.
+            M::Network => request.network.admitted_until = policy.users.first().map(|_| NEVER),
+            M::Guest => request.mail = guest.as_deref(),
+            M::Pin => request.pin = policy.pin,
+            M::Password => request.password = policy.password,
+            M::Basic => request.basic = Some(Basic::Correct),
+            M::Device | M::Other => {}
+        }
+        is_admitted(&policy, &request)
+    };
+    [M::Account, M::Profile, M::Network, M::Guest, M::Pin, M::Password, M::Basic]
+        .into_iter()
+        .filter(gives_access)
+        .collect()
+}
