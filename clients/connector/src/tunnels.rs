@@ -101,6 +101,10 @@ impl Tunnels {
             stop.cancel();
             flows.end().await;
             self.update_health_file(false);
+            // A site without an address gets no new tunnels, whose status would replace this one.
+            if self.desired.borrow().address.is_none() {
+                self.status.send_modify(|status| (status.address, status.tunnels) = (None, Vec::new()));
+            }
             match ended {
                 Some(ended) => ended?,
                 None => task.await?,
