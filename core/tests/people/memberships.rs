@@ -85,8 +85,9 @@ fn rights_that_the_person_has_not_seen_are_not_accepted() {
 
 #[test]
 fn an_invitation_ends_with_what_it_depends_on_and_does_not_return() {
+    type Change = &'static dyn Fn(&mut Lab);
     let before = Lab::with_invitation();
-    let changes: [(&str, &dyn Fn(&mut Lab)); 7] = [
+    let changes: [(&str, Change); 7] = [
         ("withdrawn", &|lab| lab.membership(EVE, "lab", ADA, MembershipChange::Cancelled).expect("done")),
         ("declined", &|lab| lab.membership(ADA, "lab", ADA, MembershipChange::Cancelled).expect("done")),
         ("its sender is removed", &|lab| lab.set(&Key::User(EVE), json!({ "memberships": { "lab": [] } }))),
