@@ -86,6 +86,7 @@ fn a_dead_rule_is_named_with_the_rules_that_hide_it() {
         ("allow path /api/*; deny path /api/admin/*", &[(2, &[1][..])][..]),
         ("deny path /api/admin/*; allow path /api/*", none),
         ("allow path /api; deny path /api/admin", none),
+        ("allow path /api/*; deny path /api/my%20files/*", &[(2, &[1])]),
         ("allow path /api/*; deny path /api/*/x.php and country DE", &[(2, &[1])]),
         ("allow path /api/*; deny path /*/x.php", none),
         ("deny path /admin/* and path /config/*", &[(1, &[])]),

@@ -174,6 +174,7 @@ test('targets and ports are changed in the same way by forms, commands and files
   assert.deepEqual(shop.targets[2], { site: 'office', url: 'udp://localhost:1', priority: 9, public_port: 5353 });
   await api('DELETE', `/target/${third.split('/')[1]}`);
 
+  assert.match((await submit(page, `${SHOP}/ports/new`, { Port: 'tls' }, { fails: true })).error, /hoose who can connect/);
   await change(page, 'ports/new', { Port: 'TLS', allow: ['192.0.2.0/24'], connections: 50 });
   assert.match((await submit(page, `${SHOP}/ports/new`, { Port: 'tls' }, { fails: true })).error, /already open/);
   shop = await change(page, 'ports/tls/edit', { deny: ['192.0.2.7'] });

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     model::{
         ResourceSpec,
-        access::{Admission, VpnAccess, VpnProfile, admitted_network, untranslated},
+        access::{Admission, VpnAccess, VpnProfile, admitted_network, is_locally_translated, untranslated},
         record::{Resource, User},
         rules::{Action, Rule, Values},
         traffic::PortKind,
@@ -95,6 +95,11 @@ impl AccessPolicy {
             ..Self::default()
         }
     }
+}
+
+/// Returns whether a network contains all IPv4 clients of a translator. Version 0.5 has admitted such networks.
+fn is_translator(network: IpNet) -> bool {
+    is_locally_translated(network.addr()) || untranslated(network.addr()) != network.addr()
 }
 
 /// An admission that is in effect.
@@ -211,6 +216,7 @@ impl ClusterState {
             port.map_or(self.access_of(id).admit_seconds, |port| self.port_spec(id, port)?.admit_seconds)?;
         let (resource, network) = (self.resources().get(&id)?, admitted_network(untranslated(client)));
         let all = self.vpn().admissions.range((id, network, UserId(0))..=(id, network, UserId(u64::MAX)));
+        let all = all.filter(|_| !is_translator(network));
         all.filter_map(|((.., user), admission)| self.admission_end(resource, *user, admission, seconds))
             .max()
     }
@@ -223,13 +229,13 @@ impl ClusterState {
     ) -> impl Iterator<Item = AdmittedNetwork> + 'a {
         let seconds = self.resource_spec(resource.id).and_then(ResourceSpec::admit_seconds);
         let all = self.vpn().admissions.range((resource.id, IpNet::default(), UserId(0))..);
-        all.take_while(|((id, ..), _)| *id == resource.id).filter_map(
-            move |((_, network, user), admission)| {
+        all.take_while(|((id, ..), _)| *id == resource.id)
+            .filter(|((_, network, _), _)| !is_translator(*network))
+            .filter_map(move |((_, network, user), admission)| {
                 let until =
                     self.admission_end(resource, *user, admission, seconds?).filter(|end| *end > now)?;
                 Some(AdmittedNetwork { network: *network, user: *user, since: admission.created, until })
-            },
-        )
+            })
     }
 
     fn admission_end(

@@ -163,6 +163,7 @@ fn a_translated_address_counts_as_ipv4_and_an_administrator_ends_its_admission()
     assert_eq!(clients.map(|client| is_admitted(&lab, client)), [true, true, false]);
 
     let films = lab.state.resources()[&FILMS].clone();
+    assert_eq!(lab.state.admissions_to(&films, Timestamp(NOW)).count(), 1);
     let first = lab.state.admissions_to(&films, Timestamp(NOW)).next().expect("an admission");
     assert_eq!((first.network.to_string().as_str(), first.user), ("192.0.2.1/32", ADA));
     let ended = Body::Vpn(VpnChange::AdmissionEnded(FILMS, address("192.0.2.1")).into());

@@ -39,7 +39,9 @@ impl UntrustedProxy {
             let address = entry.parse::<IpAddr>().or_else(|_| entry.parse::<SocketAddr>().map(|at| at.ip()));
             address.is_ok_and(|address| address.to_canonical() == client)
         };
-        first.is_some_and(|entry| !is_client(entry.trim())) || (is_only_traefik && has_any(&PASSED_FIELDS))
+        let of_cdn = ["cf-connecting-ip", "true-client-ip"].map(|name| headers.get(name)?.to_str().ok());
+        of_cdn.into_iter().chain([first]).flatten().any(|entry| !is_client(entry.trim()))
+            || (is_only_traefik && has_any(&PASSED_FIELDS))
     }
 }
 
@@ -55,7 +57,9 @@ fn an_untrusted_proxy_is_recognised_by_its_fields() {
         (&[("x-forwarded-for", "192.0.2.1, 10.0.0.1"), ("via", "1.1 cache")], client, false, false),
         (&[("x-forwarded-for", "198.51.100.7, 192.0.2.1")], client, false, true),
         (&[("x-forwarded-for", "192.0.2.1"), ("x-real-ip", "192.0.2.1")], client, true, false),
-        (&[("x-forwarded-for", "192.0.2.1"), ("cf-connecting-ip", "198.51.100.7")], client, true, true),
+        (&[("x-forwarded-for", "192.0.2.1"), ("cf-connecting-ip", "198.51.100.7")], client, false, true),
+        (&[("x-forwarded-for", "192.0.2.1"), ("cf-connecting-ip", "192.0.2.1")], client, false, false),
+        (&[("x-forwarded-for", "192.0.2.1"), ("via", "1.1 cache")], client, true, true),
     ] {
         let headers: HeaderMap = fields
             .iter()

@@ -282,7 +282,10 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
         // The PIN alone goes to stdout, so that it can be piped.
         Some(ChosenPin { pin, .. }) => {
             print::line(&pin)?;
-            print::remark(&format!("{} with this PIN. It is shown only once.", answer.message));
+            let is_plain = access_summary.ports.is_empty()
+                && access_summary.web.as_ref().is_none_or(|web| !web.denies_all && !web.open_by_default);
+            let words = if is_plain { " with this PIN. It is" } else { ". The PIN is" };
+            print::remark(&format!("{}{words} shown only once.", answer.message));
         }
         None => session.done(&answer)?,
     }

@@ -116,8 +116,14 @@ pub(super) fn respond(
     // Earlier clients show only the warnings in the data.
     access.warnings.extend(opened.iter().cloned());
     access.warnings.extend(call.app.node.location_warnings(&changed.state, resource));
-    let web = access.access_summary.web.as_ref();
+    let summary = &access.access_summary;
+    let web = summary.web.as_ref();
+    let is_plainly_public = access.access == AccessMode::Public && summary.is_open();
+    let has_open_port =
+        !is_plainly_public && summary.ports.iter().any(|group| group.strangers != Reach::Nothing);
     let message = match access.access {
+        _ if has_open_port && !summary.is_open() => format!("{} is partly open: {summary}", resource.host),
+        _ if has_open_port => format!("{} is public: {summary}", resource.host),
         _ if web.is_some_and(|web| web.denies_all) => format!("{} refuses everyone", resource.host),
         _ if web.is_some_and(|web| web.strangers == Reach::Everything) => {
             format!("{} is public", resource.host)

@@ -8,15 +8,16 @@ use pangolin_core::{
         Access, AccessPolicy, Basic, Location, Pass, Reason, RequestFacts, RequestKind, Session,
         check_access,
         device::{ClientCertificate, ClientDevice},
+        ports::{OTHER_ADDRESS, PortEntry, PortGuard},
         sign_in::{PlannedSignIn, needs_second_factor, roles_in},
         vpn::NetworkFacts,
     },
     model::{
-        AccessSpec,
+        AccessSpec, PortSpec,
         access::AccessKeyKind,
         record::{Resource, User},
         rules::Rule,
-        traffic::{PortKind, PortRules},
+        traffic::PortKind,
     },
 };
 use pangolin_wire::{
@@ -121,15 +122,19 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         token_in_basic: false,
         device: device.as_ref(),
         basic: basic.then_some(Basic::Correct),
-        network: NetworkFacts {
-            admitted_until: call.state.admitted_until(id, port, client_address),
-            ..NetworkFacts::default()
-        },
+        network: NetworkFacts::default(),
         failures: 0,
         isolated: Duration::ZERO,
     };
     request.network.profile = request.session.take_if(|_| vpn == Some(true));
     let port = port.or(call.state.port_spec(id, PortKind::Tls).map(|_| PortKind::Tls));
+    // A resource without a web application has nothing else to explain. Its most open port is the one that matters.
+    let most_open = call
+        .state
+        .ports_of(id)
+        .min_by_key(|kind| call.state.port_spec(id, *kind).is_some_and(PortSpec::is_limited));
+    let port = port.or(most_open.filter(|_| call.state.has_only_ports(resource)));
+    request.network.admitted_until = call.state.admitted_until(id, port, client_address);
     let mut explanation = match port {
         _ if vpn == Some(true) && !call.state.vpn().is_enabled => {
             by_address(client_address, false, "the VPN is off".to_owned())
@@ -159,21 +164,21 @@ fn port_explanation(
         return by_address(client, false, format!("the port {kind} is not open"));
     };
     let (rules, is_private) = (port.rules(kind), state.port_spec(id, kind).is_none());
-    let is_allowed = rules.admits(client) && (port.admit_seconds.is_none() || !rules.allow.is_empty());
-    let is_admitted =
-        network.admitted_until > Some(now) && PortRules { allow: Vec::new(), ..rules }.admits(client);
-    match (is_allowed, is_private, is_admitted) {
-        (_, false, _) if network.profile.is_some() && port.is_limited() => by_address(
+    let guard = PortGuard { rules: &rules, is_private, admits_networks: port.admit_seconds.is_some() };
+    let is_admitted = network.admitted_until > Some(now);
+    let excluded =
+        || by_address(client, false, format!("the networks of the port {kind} exclude this address"));
+    match guard.entry(client, network.profile.is_some()) {
+        PortEntry::Open => {
+            by_address(client, true, format!("the port {kind} allows this address, and checks nothing else"))
+        }
+        PortEntry::Refused(OTHER_ADDRESS) => excluded(),
+        PortEntry::WithAdmission if !is_admitted => excluded(),
+        PortEntry::Refused(_) => by_address(
             client,
             false,
             format!("the port {kind} allows only some addresses, and the VPN proves none"),
         ),
-        (true, false, _) => {
-            by_address(client, true, format!("the port {kind} allows this address, and checks nothing else"))
-        }
-        (false, _, false) => {
-            by_address(client, false, format!("the networks of the port {kind} exclude this address"))
-        }
         _ => explanation(
             &policy.for_ports(is_private),
             &RequestFacts { place, network, ..RequestFacts::anonymous(host, client, now) },

@@ -84,6 +84,10 @@ async fn a_dead_rule_is_saved_with_a_warning_and_a_correct_one_without() {
             "{line}: {warnings}"
         );
     }
+    // Ports skip the rule about paths, so the second one applies there.
+    let guarded = json!({ "privatePorts": { "22/tcp": {} }, "access": { "rules": ["10 deny path /*", "20 deny net 203.0.113.0/24"] } });
+    let saved = operator.call(&server, &format!("POST {path}/settings"), guarded).await;
+    assert!(saved.status.is_success() && !saved.body.to_string().contains("never applies"), "{}", saved.body);
     let closed =
         operator.call(&server, &format!("POST {path}/access"), json!({ "rules": { "1": "deny" } })).await;
     assert!(

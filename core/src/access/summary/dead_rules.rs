@@ -149,15 +149,32 @@ fn cause(earlier: &[Rule], rule: &Rule, is_dead: bool, work: &mut Work) -> Optio
     Some(earlier.iter().filter(overlaps).cloned().collect())
 }
 
-/// Returns the dead rules in the stored list of a resource.
+/// Returns whether the rules of a resource also decide about some of its ports.
+pub(crate) fn guards_ports(spec: &ResourceSpec) -> bool {
+    !spec.private_ports.is_empty() || spec.ports.values().any(|port| port.admit_seconds.is_some())
+}
+
+/// Returns the dead rules of a resource.
 #[must_use]
-pub fn stored_dead_rules(stored: &[String], work: &mut Work) -> Vec<DeadRule> {
+pub fn stored_dead_rules(spec: &ResourceSpec, work: &mut Work) -> Vec<DeadRule> {
+    let stored = &spec.access.rules;
     if work.spend(stored.iter().map(String::len).sum()).is_none() {
         return Vec::new();
     }
     let rules: Vec<Rule> =
         stored.iter().filter_map(|text| Some(ParsedRule::stored(text).ok()?.rule)).collect();
-    dead_rules(&rules, work)
+    let mut dead = dead_rules(&rules, work);
+    if guards_ports(spec) && !dead.is_empty() {
+        // Ports skip the rules about paths and methods, so these hide nothing there.
+        let at_ports = AccessPolicy { rules, ..AccessPolicy::default() }.for_ports(true).rules;
+        let also_dead = dead_rules(&at_ports, work);
+        let applies_at_ports = |number| {
+            let is_it = |rule: &Rule| rule.priority == number;
+            at_ports.iter().any(is_it) && !also_dead.iter().any(|other| is_it(&other.rule))
+        };
+        dead.retain(|one| !applies_at_ports(one.rule.priority));
+    }
+    dead
 }
 
 /// Returns a warning for each dead rule of a resource.
@@ -166,7 +183,7 @@ pub fn dead_rule_warnings(spec: &ResourceSpec, work: &mut Work) -> Vec<String> {
     let warning = |dead: DeadRule| {
         format!("{}: {}. {}", dead.statement(spec.full_domain.as_str()), dead.cause(), dead.remedy())
     };
-    stored_dead_rules(&spec.access.rules, work).into_iter().map(warning).collect()
+    stored_dead_rules(spec, work).into_iter().map(warning).collect()
 }
 
 /// Returns these warnings for the resources whose rules differ between two states.

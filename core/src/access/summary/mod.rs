@@ -25,6 +25,8 @@ pub use self::{
     web::{AccessMethod, WebAccess},
     work::{SUMMARY_WORK_MAX, Work},
 };
+pub(crate) use dead_rules::guards_ports;
+
 use super::{AccessPolicy, PlannedAccess};
 use crate::{
     model::{record::Resource, traffic::PortKind},

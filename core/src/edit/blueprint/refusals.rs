@@ -8,7 +8,7 @@ use crate::{
     edit::restriction,
     model::{BlueprintRefusals, BlueprintSource, SiteSpec, WARNINGS_MAX},
     state::ClusterState,
-    values::{HostName, SiteId, cut, feature},
+    values::{HostName, SiteId, cut, feature, shortened},
 };
 
 /// Maximum number of characters of a stored warning.
@@ -71,11 +71,13 @@ pub fn warnings(state: &ClusterState, id: SiteId) -> BTreeMap<String, Vec<String
         }
     }
     if !is_off {
-        let mut work = Work::for_list();
+        let (mut work, mut by_source) = (Work::for_resource(), BTreeMap::<_, Vec<String>>::new());
         for (_, spec) in state.unusual_resources() {
             let Some(origin) = spec.origin.as_ref().filter(|origin| origin.site == id.0) else { continue };
-            let dead = dead_rule_warnings(spec, &mut work);
-            all.entry(origin.source.as_str().to_owned()).or_default().extend(dead);
+            by_source.entry(origin.source.as_str()).or_default().extend(dead_rule_warnings(spec, &mut work));
+        }
+        for (source, dead) in by_source {
+            all.entry(source.to_owned()).or_default().extend(shortened(dead));
         }
     }
     all.retain(|source, texts| (source == NO_PERMISSION) == is_off && !texts.is_empty());

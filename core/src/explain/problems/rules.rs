@@ -1,12 +1,12 @@
 //! Rules that don't work as intended: no node has their location database, or they never apply.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map::Entry};
 
 use super::Situation;
 use crate::{
     access::{
         blocking_rule,
-        summary::{DeadRule, Work, stored_dead_rules},
+        summary::{DeadRule, Work, guards_ports, stored_dead_rules},
     },
     model::{
         AccessSpec,
@@ -17,6 +17,7 @@ use crate::{
         traffic::PortKind,
     },
     state::changes::Record as _,
+    values::Slug,
 };
 
 impl Situation {
@@ -78,14 +79,21 @@ fn might_hide_denial(rules: &[String]) -> bool {
 /// Finds the resources with a `deny` rule that never applies.
 pub(super) fn dead_denials(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
-    let mut work = Work::for_list();
-    let mut by_list: BTreeMap<&[String], Option<DeadRule>> = BTreeMap::new();
+    // One organisation must not use up the work for the others.
+    let mut work: BTreeMap<&Slug, Work> = BTreeMap::new();
+    let mut by_list: BTreeMap<(&[String], bool), Option<DeadRule>> = BTreeMap::new();
     let resources =
         state.resource_specs().filter(|(_, spec)| spec.enabled && might_hide_denial(&spec.access.rules));
     let problems = resources.filter_map(|(id, spec)| {
-        let rules = &spec.access.rules[..];
-        let find = || stored_dead_rules(rules, &mut work).into_iter().find(DeadRule::fails_to_deny);
-        let dead = by_list.entry(rules).or_insert_with(find).as_ref()?;
+        let work = work.entry(&spec.org_id).or_insert_with(Work::for_list);
+        let dead = match by_list.entry((&spec.access.rules[..], guards_ports(spec))) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(_) if work.left() == 0 => return None,
+            Entry::Vacant(new) => {
+                new.insert(stored_dead_rules(spec, work).into_iter().find(DeadRule::fails_to_deny))
+            }
+        };
+        let dead = dead.as_ref()?;
         let texts = (dead.statement(spec.full_domain.as_str()), dead.cause(), format!("{}.", dead.remedy()));
         let subject = state.resources().get(&id)?.subject(state);
         Some(ClusterProblem::warning(ProblemKind::Rule, format!("{id}/dead"), subject, texts))

@@ -59,8 +59,10 @@ impl PathPattern {
     /// Returns how well its [sample](Self::sample) stands for the paths that it matches.
     pub(crate) fn shape(&self, filler: &str) -> PatternShape {
         let Some(readings) = &self.readings else { return PatternShape::Prefix };
-        let has_one_reading = readings.loose.is_none() && readings.certain.is_none() && !self.has_escapes();
-        if !has_one_reading || ["**", "?", filler].iter().any(|part| self.text.contains(part)) {
+        let is_disguised = escapes(&self.text).any(|byte| byte.is_ascii_alphanumeric());
+        let has_filler = readings.strict.exact.iter().any(|segment| segment.contains(filler));
+        let has_one_reading = readings.loose.is_none() && readings.certain.is_none() && !is_disguised;
+        if !has_one_reading || has_filler || ["**", "?"].iter().any(|part| self.text.contains(part)) {
             return PatternShape::Unusual;
         }
         match self.text.strip_suffix("/*").unwrap_or(&self.text).contains('*') {

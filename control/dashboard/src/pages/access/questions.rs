@@ -33,11 +33,15 @@ fn parsed(rules: &RuleList) -> Vec<Rule> {
     rules.iter().filter_map(parse).collect()
 }
 
-/// Returns the rules that never apply in the list `after`, but did not have this fault before.
-fn newly_dead(before: &RuleList, after: &RuleList) -> Vec<DeadRule> {
-    let find = |rules| dead_rules(&parsed(rules), &mut Work::for_resource());
-    let mut known: Vec<String> = find(before).iter().map(|dead| dead.rule.text()).collect();
-    let mut found = find(after);
+/// Returns the texts of the rules that never apply.
+fn dead_texts(rules: &RuleList, work: &mut Work) -> Vec<String> {
+    dead_rules(&parsed(rules), work).iter().map(|dead| dead.rule.text()).collect()
+}
+
+/// Returns the rules that never apply, apart from those with a `known` text.
+fn newly_dead(known: &[String], rules: &RuleList, work: &mut Work) -> Vec<DeadRule> {
+    let mut known = known.to_vec();
+    let mut found = dead_rules(&parsed(rules), work);
     found.retain(|dead| {
         let position = known.iter().position(|text| *text == dead.rule.text());
         position.map(|position| known.swap_remove(position)).is_none()
@@ -63,8 +67,14 @@ fn move_before(rules: &mut RuleList, number: u32, earlier: u32) {
 /// Returns the changes with an order in which the rules that they would hide apply. `None`: there is no such order.
 pub(super) fn reordered(stored: &RuleList, changes: &RuleChanges) -> Option<RuleChanges> {
     let mut rules = changed(stored, changes);
+    let mut work = Work::for_list();
+    let known = dead_texts(stored, &mut work);
     for _ in 0..=rules.len() {
-        let Some(dead) = newly_dead(stored, &rules).into_iter().next() else {
+        let first = newly_dead(&known, &rules, &mut work).into_iter().next();
+        if work.left() == 0 {
+            return None;
+        }
+        let Some(dead) = first else {
             let removed =
                 stored.keys().filter(|number| !rules.contains_key(number)).map(|number| (*number, None));
             let new = rules.iter().filter(|(number, rule)| stored.get(number) != Some(rule));
@@ -73,7 +83,7 @@ pub(super) fn reordered(stored: &RuleList, changes: &RuleChanges) -> Option<Rule
         let hiding = dead.hidden_by.first()?;
         // Two rules for the same requests hide each other in both orders.
         let swapped = RuleList::from([(1, dead.rule.text()), (2, hiding.text())]);
-        if !newly_dead(&RuleList::new(), &swapped).is_empty() {
+        if !dead_texts(&swapped, &mut work).is_empty() {
             return None;
         }
         move_before(&mut rules, dead.rule.priority, hiding.priority);
@@ -114,7 +124,8 @@ pub(super) fn about_rules(
     if reach(settings, &after) == Reach::Everything && reach(settings, before) != Reach::Everything {
         sentences.push(format!("This makes {host} public: anyone could open all of it, without signing in."));
     }
-    let dead = newly_dead(before, &after);
+    let mut work = Work::for_list();
+    let dead = newly_dead(&dead_texts(before, &mut work), &after, &mut work);
     sentences.extend(
         dead.first().map(|first| text::sentence(&format!("{}: {}", first.statement(host), first.cause()))),
     );

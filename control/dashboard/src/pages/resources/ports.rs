@@ -6,23 +6,26 @@ use pangolin_core::{
     values::typed::network,
 };
 use pangolin_wire::{
-    OpenPort, Resource,
+    Failure, OpenPort, Resource,
     endpoints::{GetTargets, PostPortClose, PutPort},
 };
 use serde_json::{Value, json};
 
 use super::{editing::Edited, passes_tls, path};
 use crate::{
+    api::invalid,
     components::table,
     content::PageError,
     context::PageContext,
-    form::{Field, Prepared, file},
+    form::{Done, Field, Prepared, file},
     pages::people::lifetime,
     text,
 };
 
 /// Most networks that a row names.
 const NETWORKS_SHOWN: usize = 3;
+/// The field with which the user chooses a port without limits. The API has no such field.
+const EVERYONE: &str = "everyone";
 
 pub(super) fn list(resource: &Resource, spec: &ResourceSpec, can_change: bool) -> Markup {
     let rows = spec.ports.iter().chain(&spec.private_ports).map(|(name, port)| {
@@ -69,9 +72,31 @@ fn networks(text: &str) -> Result<Vec<String>, String> {
         .collect()
 }
 
+/// Returns the request for the values of a form.
+fn request(body: &Value) -> Value {
+    let mut fields = body.as_object().cloned().unwrap_or_default();
+    fields.remove(EVERYONE);
+    fields.into()
+}
+
+/// Checks that a new port is for everyone exactly if the user has chosen this.
+fn check_audience(body: &Value) -> Result<(), Failure> {
+    let has_networks = body["allow"].as_array().is_some_and(|networks| !networks.is_empty());
+    let is_limited = body["private"] == true || has_networks || body["admitSeconds"].is_u64();
+    match (body[EVERYONE] == true, is_limited) {
+        (false, false) => {
+            Err(invalid(EVERYONE, "choose who can connect: the VPN, some networks, or everyone"))
+        }
+        (true, true) => {
+            Err(invalid(EVERYONE, "this contradicts the VPN and limited networks: choose one of them"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Replaces the port of a request in the entry of a resource. Requests have other defaults than files.
 fn set_entry(entry: &mut Value, body: &Value) {
-    let Ok(request) = serde_json::from_value::<OpenPort>(body.clone()) else { return };
+    let Ok(request) = serde_json::from_value::<OpenPort>(request(body)) else { return };
     let Ok(kind) = request.port.parse::<PortKind>() else { return };
     let map = if request.private { "private_ports" } else { "ports" };
     entry[map][kind.to_string()] = file::renamed(&json!(request.spec(kind)));
@@ -106,7 +131,13 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
                     port,
                     Field::check("private", "Only inside the VPN")
                         .hint("For the people with an account who have access."),
+                    Field::check(EVERYONE, "For everyone on the internet")
+                        .hint("Otherwise, choose the VPN, or limit the networks."),
                 ])
+                .action(|submission| async move {
+                    check_audience(&submission.body)?;
+                    submission.send_body::<Value>(&request(&submission.body)).await.map(|_| Done::Back)
+                })
                 .button("Open the port")
                 .notice("Port opened");
             let form = match targets.iter().any(|target| matches!(target.method, Method::Tcp | Method::Udp)) {
@@ -131,10 +162,10 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
     Ok(form
         .fields([
             Field::lines("allow", "Allowed networks")
-                .hint("One per line, such as `198.51.100.0/24`. Empty: everyone, unless people admit their networks.")
+                .hint("One per line, such as `198.51.100.0/24`. Empty: no limit by network.")
                 .parsed(networks),
             lifetime::admission(current.as_ref().and_then(|(_, port)| port.admit_seconds)).advanced(),
-Field::lines("deny", "Denied networks")
+            Field::lines("deny", "Denied networks")
                 .hint("These are denied even if they are in an allowed network.")
                 .parsed(networks)
                 .advanced(),
@@ -151,8 +182,13 @@ Field::lines("deny", "Denied networks")
         .warning("Public ports have no sign-in: anyone in an allowed network can connect.")
         .command(move |command| {
             let admit = command.value("admitSeconds").as_u64();
-let command = command.run("port open").argument("port").flag("--private", "private", true);
-edited.options(if admit.is_some() { command.with("--admit", lifetime::argument(admit)) } else { command })
+            let command = command.run("port open").argument("port").flag("--private", "private", true);
+            edited
+                .options(if admit.is_some() {
+                    command.with("--admit", lifetime::argument(admit))
+                } else {
+                    command
+                })
                 .option("--allow", "allow")
                 .option("--deny", "deny")
                 .option("--proxy-protocol", "proxyProtocol")

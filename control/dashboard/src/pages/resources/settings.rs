@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::model::{Key, routing::HeaderField};
-use pangolin_wire::endpoints::{DeleteResource, PostResource};
+use pangolin_wire::endpoints::{DeleteResource, GetAccess, PostResource};
 use serde_json::{Value, json};
 
 use super::editing::Edited;
@@ -30,8 +30,10 @@ pub(super) async fn switch(ctx: PageContext, enabled: bool) -> Prepared {
     let (verb, notice) =
         if enabled { ("Turn on", "Application turned on") } else { ("Turn off", "Application turned off") };
     let form = edited.form(format!("{verb} {host}"), &PostResource(edited.resource.resource_id), file::merge);
-    let form = match (enabled, edited.spec.access.public) {
-        (true, true) => form.warning(format!("{host} returns to DNS, and is public.")),
+    let summary = ctx.get(GetAccess(edited.resource.resource_id)).await?.access_summary;
+    let form = match (enabled, !summary.is_closed()) {
+        (true, true) if summary.is_open() => form.warning(format!("{host} returns to DNS, and is public.")),
+        (true, true) => form.warning(format!("{host} returns to DNS. Who can get in: {summary}.")),
         (true, false) => {
             form.consequence(format!("{host} returns to DNS, with its previous access settings."))
         }
