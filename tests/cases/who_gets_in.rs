@@ -27,7 +27,7 @@ async fn strangers_get_what_the_summary_says() {
         ),
         (
             json!({ "10": deny, "20": allow }),
-            "Members; /api is open to anyone",
+            "Members; /api is open to anyone, except /api/admin",
             [false, true, false, false],
             false,
         ),

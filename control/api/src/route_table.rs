@@ -17,6 +17,7 @@ use pangolin_wire::{
     BASE_PATH, Code, REQUEST_BODY_MAX,
     endpoints::{Declaration, Endpoint, GetOpenApi},
 };
+use percent_encoding::percent_decode_str;
 use tokio::{runtime::Handle, sync::oneshot};
 use tower::Service as _;
 use warp::{Filter, filters::BoxedFilter, reply::Response};
@@ -247,7 +248,7 @@ fn route_filter(route: &Arc<Route>) -> BoxedFilter<(Matched,)> {
             None => filter.and(warp::path(segment)).boxed(),
             Some(name) => {
                 let push = move |mut found: Vec<(&'static str, String)>, text: String| {
-                    found.push((name, text));
+                    found.push((name, percent_decode_str(&text).decode_utf8_lossy().into_owned()));
                     found
                 };
                 filter.and(warp::path::param()).map(push).boxed()

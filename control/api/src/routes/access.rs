@@ -4,7 +4,7 @@ use pangolin_core::{
     ClusterState, ResourceId, Slug,
     access::{
         sign_in::needs_second_factor,
-        summary::{AccessSummary, Reach, Work},
+        summary::{AccessSummary, Reach, Work, changed_dead_rules},
     },
     edit::restriction::record_changes,
     model::{
@@ -88,7 +88,9 @@ async fn preview(call: CallTo<PostAccessPreview>) -> Reply<PostAccessPreview> {
     let after = state.preview_settings(&batch, call.actor())?;
     let found = previews(&call, [state, &after], &[call.view().resource(id)?]).await.pop();
     let message = "nothing was changed, because this is a preview";
-    Ok(ApiResponse::new(state.revision(), message, found.ok_or_else(|| ApiFailure::missing(&key))?))
+    let response =
+        ApiResponse::new(state.revision(), message, found.ok_or_else(|| ApiFailure::missing(&key))?);
+    Ok(response.with_more_warnings(changed_dead_rules(state, &after)))
 }
 
 async fn remove(call: CallTo<DeleteAccess>) -> Reply<DeleteAccess> {

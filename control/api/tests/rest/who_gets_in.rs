@@ -95,6 +95,14 @@ async fn a_dead_rule_is_saved_with_a_warning_and_a_correct_one_without() {
         "{}",
         closed.body
     );
-    let missing = operator.call(&server, &format!("DELETE {path}/admission/192.0.2.7"), Value::Null).await;
-    assert_eq!(missing.status.as_u16(), 404, "{}", missing.body);
+    let hidden = json!({ "rules": { "2": "allow path /a" } });
+    let preview = operator.call(&server, &format!("POST {path}/access/preview"), hidden).await;
+    assert!(preview.body.to_string().contains("never applies"), "{}", preview.body);
+    // Clients encode the colons in a path.
+    for (address, network) in [("192.0.2.7", "192.0.2.7/32"), ("2001%3Adb8%3A%3A5", "2001:db8::/64")] {
+        let missing =
+            operator.call(&server, &format!("DELETE {path}/admission/{address}"), Value::Null).await;
+        assert_eq!(missing.status.as_u16(), 404, "{}", missing.body);
+        assert!(missing.body.to_string().contains(&format!("{network} is not admitted")), "{}", missing.body);
+    }
 }

@@ -52,9 +52,24 @@ impl RuleScope {
         self.conditions.iter().flat_map(|condition| [" ", condition]).collect()
     }
 
-    fn as_opening(&self) -> String {
+    /// Returns whether the two rules might apply to the same path.
+    fn shares_paths(&self, other: &Self) -> bool {
+        let starts = |one: &str, other: &str| one.starts_with(other.split('*').next().unwrap_or_default());
+        let is_shared = |own: &String| other.paths.iter().any(|path| starts(own, path) || starts(path, own));
+        self.paths.is_empty() || other.paths.is_empty() || self.paths.iter().any(is_shared)
+    }
+
+    /// Returns what the rule opens, without the requests that the earlier ones of `restricted` keep out.
+    fn as_opening(&self, restricted: &[Self]) -> String {
         let subject = if self.paths.is_empty() { "everything".to_owned() } else { few(&self.paths, "and") };
-        format!("{subject} {} open to anyone{}", verb(self.paths.len()), self.qualifiers())
+        let earlier = restricted.iter().filter(|other| other.rule < self.rule && self.shares_paths(other));
+        let exceptions = few(&earlier.map(Self::as_exception).collect::<Vec<_>>(), "and");
+        let except = if exceptions.is_empty() { "" } else { ", except " };
+        format!(
+            "{subject} {} open to anyone{}{except}{exceptions}",
+            verb(self.paths.len()),
+            self.qualifiers()
+        )
     }
 
     fn as_exception(&self) -> String {
@@ -127,7 +142,7 @@ impl WebAccess {
             return Vec::new();
         }
         let mut texts: Vec<String> =
-            self.open.iter().take(DESCRIBED_MAX).map(RuleScope::as_opening).collect();
+            self.open.iter().take(DESCRIBED_MAX).map(|rule| rule.as_opening(&self.restricted)).collect();
         let more = match (self.open.len() > DESCRIBED_MAX, self.exact) {
             (true, _) => Some("some other requests are open, too"),
             (false, false) if texts.is_empty() => Some("some requests might be open to anyone"),
@@ -171,7 +186,11 @@ impl WebAccess {
             Reach::Part => self.visitors(audience),
             Reach::Nothing => Some(self.visitors(audience).unwrap_or_else(|| "Protected".to_owned())),
         };
-        first.into_iter().chain(self.openings()).collect()
+        let mut clauses: Vec<String> = first.into_iter().chain(self.openings()).collect();
+        if let Some(start) = clauses.first_mut().and_then(|clause| clause.get_mut(..1)) {
+            start.make_ascii_uppercase();
+        }
+        clauses
     }
 }
 
