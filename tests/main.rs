@@ -16,6 +16,7 @@ mod copies;
 mod datagrams;
 mod dns;
 mod dns_providers;
+mod floating;
 mod hosts;
 mod http3;
 mod import;

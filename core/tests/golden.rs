@@ -33,6 +33,7 @@ use pangolin_core::{
         decision::Subject,
         dns::{AnswerPolicy, DnsChange},
         dns_provider::{ProviderChange, ProviderProgress},
+        floating::{FloatingChange, FloatingDriver, FloatingStep},
         legacy::{
             Action, CatalogChange, HealthCheckPatch, LimitsSet, ObjectChange, Patch, PortPatch,
             RoutingChange, TargetPatch, TargetRouting, TargetRoutingPatch, TrafficChange,
@@ -102,6 +103,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::DnsProvider(_)
         | Body::ControlHost(_)
         | Body::Vpn(_)
+        | Body::Floating(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
@@ -162,7 +164,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 157;
+const VARIANTS: usize = 158;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -284,6 +286,22 @@ fn all_commands() -> Vec<Command> {
         at,
         Body::Vpn(Box::new(VpnChange::AdmissionEnded(ResourceId(1), [192, 0, 2, 1].into()))),
     ));
+    let token = facts::sealed();
+    for step in [
+        FloatingStep::Added(FloatingDriver::Link),
+        FloatingStep::Added(FloatingDriver::Command),
+        FloatingStep::Added(FloatingDriver::Hetzner { url: None, token }),
+        FloatingStep::Assigned { node: NodeId(1), from_epoch: Some(3) },
+        FloatingStep::Tested(4),
+        FloatingStep::Published,
+        FloatingStep::Resumed,
+        FloatingStep::Removed,
+    ] {
+        list.push(command(
+            at,
+            Body::Floating(Box::new(FloatingChange { address: [192, 0, 2, 100].into(), step })),
+        ));
+    }
     list
 }
 

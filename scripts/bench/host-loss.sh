@@ -4,17 +4,18 @@
 #     host-loss.sh [--programs DIR] [SETUP...]
 #
 #     --programs DIR   the directory with the programs of the cluster (default: build them in target/release)
-#     SETUP            the DNS set-up: delegation, provider (RFC 2136) or fixed (A records). Default: all, at the same time
+#     SETUP            delegation, provider (RFC 2136), fixed (A records), link (a floating address), or keepalived with nginx.
+#                      Default: all, at the same time
 #
 # The last line is one JSON object, with "ok" at the end. After a failure or a missed target, the logs are kept.
 set -euo pipefail
 bench="$(cd "$(dirname "$0")" && pwd)"
 
-SETUPS=(delegation provider fixed)
+SETUPS=(delegation provider fixed link keepalived)
 SECONDS_MAX=900
 
 if [[ " $* " == *" -h "* || " $* " == *" --help "* ]]; then
-    sed -n '2,9s/^# \{0,1\}//p' "$0"
+    sed -n '2,10s/^# \{0,1\}//p' "$0"
     exit 0
 fi
 if [[ $EUID -ne 0 ]]; then
@@ -27,7 +28,7 @@ source "$bench/programs.sh"
 for setup in "$@"; do
     [[ " ${SETUPS[*]} " == *" $setup "* ]] || { echo "error: unknown set-up $setup; see --help" >&2; exit 2; }
 done
-"$bench/../ci/install-tools.sh" jq curl dig ip nft openssl python3 knotd unbound chromium
+"$bench/../ci/install-tools.sh" jq curl dig ip nft openssl python3 knotd unbound chromium nginx keepalived
 
 work="$(mktemp -d)" pids=()
 trap 'kill -KILL "${pids[@]}" 2> /dev/null || true; [[ ! -d $work ]] || echo "logs: $work" >&2' EXIT

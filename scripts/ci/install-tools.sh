@@ -8,7 +8,7 @@ set -euo pipefail
 # command:package
 NEEDED=(cc:gcc make:make curl:curl dig:dnsutils jq:jq sqlite3:sqlite3 ip:iproute2 nft:nftables ps:procps nsd:nsd knotd:knot knsupdate:knot-dnsutils pdns_server:pdns-backend-sqlite3 unbound:unbound pebble:pebble promtool:prometheus wireguard-go:wireguard-go wg-quick:wireguard-tools dnsviz:dnsviz ethtool:ethtool file:file patch:patch systemd-analyze:systemd mmdebstrap:mmdebstrap openssl:openssl python3:python3 pgrep:procps initdb:postgresql pgbouncer:pgbouncer redis-cli:redis-server chromium:chromium chromium-headless-shell:chromium-headless-shell gtlsclient:ngtcp2-client nginx:nginx caddy:caddy node:nodejs npm:npm)
 # These are installed only if their command is named.
-[[ $# -eq 0 ]] || NEEDED+=(qemu-system-x86_64:qemu-system-x86 busybox:busybox-static depmod:kmod xz:xz-utils tinyproxy:tinyproxy-bin mosquitto:mosquitto pip3:python3-pip sshd:openssh-server gpg:gpg gpg-agent:gpg-agent gpgv:gpgv)
+[[ $# -eq 0 ]] || NEEDED+=(qemu-system-x86_64:qemu-system-x86 busybox:busybox-static depmod:kmod xz:xz-utils tinyproxy:tinyproxy-bin mosquitto:mosquitto pip3:python3-pip sshd:openssh-server gpg:gpg gpg-agent:gpg-agent gpgv:gpgv keepalived:keepalived)
 
 # Debian keeps the programs of Postgres out of the search path.
 SEARCH="$PATH:/usr/sbin:/sbin$(printf ':%s' /usr/lib/postgresql/*/bin)"
@@ -26,7 +26,7 @@ if [[ $EUID -eq 0 ]] && command -v apt-get > /dev/null; then
     if { apt-get install -y -qq --no-install-recommends "${missing[@]}" ||
         { apt-get update -qq && apt-get install -y -qq --no-install-recommends "${missing[@]}"; }; } > /tmp/pangolin-packages.log 2>&1; then
         # The tests start their own servers, so the services are not needed.
-        for server in nsd knot pdns unbound prometheus postgresql pgbouncer redis-server nginx caddy mosquitto; do
+        for server in nsd knot pdns unbound prometheus postgresql pgbouncer redis-server nginx caddy mosquitto keepalived; do
             [[ " ${missing[*]} " != *" $server "* ]] || systemctl disable --now "$server" > /dev/null 2>&1 || true
         done
         [[ " ${missing[*]} " != *" openssh-server "* ]] || systemctl disable --now ssh > /dev/null 2>&1 || true

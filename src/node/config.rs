@@ -104,6 +104,8 @@ pub struct Config {
     pub follows_host: bool,
     /// Whether the other nodes test its public ports.
     pub check_ports: bool,
+    /// The program that directs a floating address to this node.
+    pub floating_command: Option<PathBuf>,
     /// Region, a hint for placements.
     pub region: Option<Slug>,
     /// Address on which the node accepts connections of other nodes.

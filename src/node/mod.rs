@@ -91,6 +91,7 @@ use crate::{
     serving::{
         ControlHost,
         connectors::{control::ConnectorBackend, endpoints::EndpointsFile, moves::TunnelMoves},
+        floating::{self, FloatingTask},
         packages::Packages,
         reconcile::{
             keyring::KeyringSync,
@@ -259,6 +260,7 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     }
     if let Some(control) = control {
+        floating::hand_over(&core.ctx).await;
         let control: Arc<ControlService> = control;
         control.close().await;
     }
@@ -655,6 +657,14 @@ async fn start_layers(
         stopping: core.stopping.clone(),
     };
     tasks.spawn_traffic("vpn", vpn.run(shutdown.clone()));
+    let floating = FloatingTask {
+        ctx: core.ctx.clone(),
+        config: core.config.clone(),
+        keyring: keyring.clone(),
+        edge: edge.clone(),
+        traffic: traffic.clone(),
+    };
+    tasks.spawn("floating addresses", floating.run(shutdown.clone()));
     serving.send_replace(Some(true));
     // This is set only once.
     let _ = core.layers.set(LayerSources {

@@ -46,6 +46,12 @@ pub fn external_account(directory: &str) -> String {
     format!("external account|{directory}")
 }
 
+/// The API token with which nodes move a floating address.
+#[must_use]
+pub fn floating_token(address: std::net::IpAddr) -> String {
+    format!("floating token|{address}")
+}
+
 /// The private key of a certificate for these names.
 #[must_use]
 pub fn certificate(names: &[HostName]) -> String {
@@ -69,6 +75,7 @@ pub fn place(state: &ClusterState, place: &SealedPlace) -> Option<String> {
         SealedPlace::IdentityProvider(id) => identity_provider(id),
         SealedPlace::RefreshToken(_, session) => refresh_token(*session),
         SealedPlace::Gateway(index) => gateway(*index),
+        SealedPlace::FloatingToken(address) => floating_token(*address),
         SealedPlace::MailServer => MAIL_SERVER.to_owned(),
         SealedPlace::Password(key) => password(key),
         SealedPlace::ZoneKey(zone) | SealedPlace::NextZoneKey(zone) => zone_key(zone),

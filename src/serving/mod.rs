@@ -2,6 +2,7 @@
 
 pub mod connectors;
 mod control_host;
+pub mod floating;
 pub mod packages;
 pub mod reconcile;
 pub mod relay;

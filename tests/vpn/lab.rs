@@ -51,7 +51,7 @@ pub(crate) fn nft(network: &Network, rules: &str) {
 }
 
 /// Returns what it receives on the TCP ports 7 and 8, and on UDP port 7.
-fn serve_echo(site: &Network) {
+pub(crate) fn serve_echo(site: &Network) {
     for port in [7, 8] {
         let listener = site.within(move || Ok(TcpListener::bind(("127.0.0.1", port))?)).expect("bound");
         std::thread::spawn(move || {

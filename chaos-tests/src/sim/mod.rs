@@ -9,6 +9,7 @@ mod client;
 mod cloned;
 mod date_ahead;
 mod faults;
+mod floating;
 mod injector;
 mod leader;
 mod network;
@@ -100,6 +101,10 @@ pub fn run(seed: u64) -> Result<SimulationResult> {
     let mut results = check_invariants(&history);
     if let Some(broken) = broken {
         results.findings.push(("run".into(), Finding::broken(1, broken)));
+        results.verdict = CheckResult::False;
+    }
+    if let Err(violation) = floating::run(SimRng::new(seed).fork("floating address")) {
+        results.findings.push(("one-holder".into(), Finding::broken(1, violation.to_string())));
         results.verdict = CheckResult::False;
     }
     Ok(SimulationResult { history, results })

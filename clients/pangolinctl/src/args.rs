@@ -205,6 +205,9 @@ pub(crate) enum Command {
     /// Manage DNS: zones, records, signing and answers
     #[command(subcommand)]
     Dns(dns::Verb),
+    /// Manage addresses that move to another node when their holder fails
+    #[command(subcommand)]
+    Floating(crate::floating::Verb),
     /// Manage the domains in which you can publish resources
     #[command(subcommand)]
     Domain(domain::Verb),

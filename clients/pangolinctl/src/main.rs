@@ -21,6 +21,7 @@ mod domain;
 mod escape;
 mod events;
 mod failure;
+mod floating;
 mod history;
 mod import;
 mod journal;
@@ -160,6 +161,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Org(verb) => org::run(session, verb).await,
         Command::User(verb) => user::run(session, verb).await,
         Command::Device(verb) => device::run(session, verb).await,
+        Command::Floating(verb) => floating::run(session, verb).await,
         Command::Vpn(verb) => vpn::run(session, verb).await,
         Command::Provider(verb) => provider::run(session, verb).await,
         Command::Alert(verb) => alert::run(session, verb).await,

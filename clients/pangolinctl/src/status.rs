@@ -15,6 +15,7 @@ use pangolin_wire::{
 
 use crate::{
     failure::Failure,
+    floating,
     print::{self, cell, list, or_dash, state},
     problems, service,
     session::Session,
@@ -86,10 +87,16 @@ async fn fetch(session: &Session, args: &Status) -> Result<String, Failure> {
         return Ok(if pretty { format!("{:#}", answer.data) } else { answer.data.to_string() });
     }
     let problems = problems.map(|problems| session.parse_exact(&problems)).transpose()?;
-    Ok(human(&session.parse(&answer)?, problems.as_ref(), args.details))
+    let floating = floating::section(session).await.map(floating::short_table);
+    Ok(human(&session.parse(&answer)?, problems.as_ref(), floating, args.details))
 }
 
-fn human(status: &ClusterStatus, list: Option<&ProblemList>, details: bool) -> String {
+fn human(
+    status: &ClusterStatus,
+    list: Option<&ProblemList>,
+    floating: Option<String>,
+    details: bool,
+) -> String {
     let names: BTreeMap<NodeId, &Slug> = status.nodes.iter().map(|node| (node.id, &node.name)).collect();
     let name = |id: &NodeId| names.get(id).map_or_else(|| id.to_string(), ToString::to_string);
     let details = details || list.is_none();
@@ -106,6 +113,7 @@ fn human(status: &ClusterStatus, list: Option<&ProblemList>, details: bool) -> S
         parts.push(internals(status, &name));
     }
     parts.push(if details { node_details(status, &name) } else { nodes(status) });
+    parts.extend(floating);
     if !status.sites.is_empty() {
         parts.push(if details { site_details(&status.sites, &name) } else { sites(&status.sites, &name) });
     }

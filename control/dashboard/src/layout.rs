@@ -62,6 +62,7 @@ const CLUSTER_PROBLEMS: &[&str] = &[
     "capacity",
     "certificate",
     "delegation",
+    "floating",
     "backup",
 ];
 
@@ -92,7 +93,11 @@ const MENU: [MenuEntry; 6] = [
     },
     MenuEntry {
         needs_cluster: true,
-        ..entry("Cluster", &["/nodes", "/certificates", "/dns", "/backups", "/what-if"], CLUSTER_PROBLEMS)
+        ..entry(
+            "Cluster",
+            &["/nodes", "/floating", "/certificates", "/dns", "/backups", "/what-if"],
+            CLUSTER_PROBLEMS,
+        )
     },
     entry("Settings", &["/settings"], &["postgres", "valkey", "database", "alert", "state"]),
 ];

@@ -163,7 +163,7 @@ impl Hetzner {
         for (_, change) in in_phases(update) {
             for (method, path, body) in self.requests(change) {
                 let response = http.send(method, &format!("/zones/{}/rrsets{path}", self.zone), body).await?;
-                wait_for_action(http, response).await?;
+                wait_for_action(http, response, "zones").await?;
             }
         }
         Ok(())
@@ -196,7 +196,8 @@ impl Hetzner {
     }
 }
 
-async fn wait_for_action(http: &mut Transport, mut response: Response) -> Result<()> {
+/// Waits until the action in a response has ended. `kind` is the list that has its object.
+pub(crate) async fn wait_for_action(http: &mut Transport, mut response: Response, kind: &str) -> Result<()> {
     let (start, mut pause) = (Instant::now(), POLL_MIN);
     while let Some(id) = running_action(&response)? {
         if start.elapsed() > ACTION_TIMEOUT {
@@ -207,7 +208,7 @@ async fn wait_for_action(http: &mut Transport, mut response: Response) -> Result
         }
         sleep(pause).await;
         pause = POLL_MAX.min(pause * 2);
-        response = http.get(&format!("/zones/actions/{id}")).await?;
+        response = http.get(&format!("/{kind}/actions/{id}")).await?;
     }
     Ok(())
 }
@@ -220,7 +221,7 @@ pub(crate) fn running_action(response: &Response) -> Result<Option<u64>> {
         "running" => Ok(Some(action.id)),
         status => {
             let reason = action.error["message"].as_str().unwrap_or(status);
-            Err(failed(format!("the provider failed to change a record: {reason}")))
+            Err(failed(format!("the provider failed to make a change: {reason}")))
         }
     }
 }

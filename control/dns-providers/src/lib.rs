@@ -14,6 +14,7 @@
 mod client;
 mod cloudflare;
 mod desec;
+mod floating_ip;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod hetzner;
@@ -26,6 +27,7 @@ mod transport;
 mod webhook;
 
 pub use client::Client;
+pub use floating_ip::FloatingIpClient;
 pub use settings::{Api, Settings};
 
 type Result<T> = std::result::Result<T, pangolin_core::decide::dns_provider::ProviderError>;

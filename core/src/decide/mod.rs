@@ -4,6 +4,7 @@ pub mod certificates;
 pub mod database;
 pub mod delegation;
 pub mod dns_provider;
+pub mod floating;
 pub mod health;
 pub mod keyring;
 mod leadership;
@@ -42,6 +43,7 @@ pub fn decide(state: &ClusterState, seen: &Observations, leader: NodeId, now: Ti
     };
     let mut commands = liveness::decide(state, seen, leadership, now);
     commands.extend(placement::decide(state, seen, leadership, now));
+    commands.extend(floating::decide(state, seen, leadership, now));
     commands.extend(levels::decide(state, seen, leadership, now));
     commands
 }

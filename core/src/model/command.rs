@@ -19,6 +19,7 @@ use crate::{
         database::DatabaseChange,
         dns::DnsChange,
         dns_provider::ProviderChange,
+        floating::FloatingChange,
         legacy::{CatalogChange, LimitsSet, ObjectChange, RoutingChange, TrafficChange},
         problems::ProblemsChange,
         record::{
@@ -334,6 +335,8 @@ pub enum Body {
     ControlHost(Box<crate::model::cluster::control_host::ControlHostChange>),
     /// Gateways, profiles and admitted networks.
     Vpn(Box<VpnChange>),
+    /// A floating address is added, assigned or removed.
+    Floating(Box<FloatingChange>),
 }
 
 impl Body {
@@ -401,6 +404,7 @@ impl Body {
             Self::DnsProvider(_) => "DnsProvider",
             Self::ControlHost(_) => "ControlHost",
             Self::Vpn(_) => "Vpn",
+            Self::Floating(_) => "Floating",
             Self::Database(_) => "Database",
             Self::RecoveryKeyCreated { .. } => "RecoveryKeyCreated",
             Self::TimeReset { .. } => "TimeReset",
@@ -431,6 +435,7 @@ impl Body {
             | Self::DnsProvider(_)
             | Self::ControlHost(_) => feature::FIFTH,
             Self::Vpn(change) => change.feature_level(),
+            Self::Floating(_) => feature::SIXTH,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

@@ -9,6 +9,7 @@ pub mod database;
 pub mod decision;
 pub mod delegation;
 pub mod dns_provider;
+pub mod floating;
 pub mod legacy;
 pub mod observation;
 mod outcome;

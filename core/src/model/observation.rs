@@ -16,6 +16,7 @@ use crate::{
         certificates::Issuer,
         cluster::agreement::StateHash,
         delegation::{DelegationSeen, ParentAnswers, TokenResult},
+        floating::FloatingReport,
         record::Digest,
         traffic::PortKind,
     },
@@ -217,6 +218,8 @@ pub struct Report {
     pub full_connectors: BTreeMap<SiteId, Shortage>,
     /// Those of `connectors` whose sites have spares, by the [`secret_id`](super::cluster::tunnels::secret_id) of each.
     pub connectors_by_secret: BTreeMap<SiteId, BTreeMap<String, ConnectorSeen>>,
+    /// The floating addresses that it has checked.
+    pub floating: BTreeMap<IpAddr, FloatingReport>,
 }
 
 /// An address of an interface of a node's host.
@@ -318,6 +321,7 @@ impl Report {
             dropped_connections: None,
             full_connectors: BTreeMap::new(),
             connectors_by_secret: BTreeMap::new(),
+            floating: BTreeMap::new(),
             public_ports: BTreeMap::new(),
             delegations: BTreeMap::new(),
             traefik: None,

@@ -42,6 +42,7 @@ impl ClusterState {
             accesses: Accesses { settings: access_settings, keys: access_keys },
             specs,
             vpn,
+            floating,
             // Only the parts of a plan that are always derived again read these.
             revision: _,
             cluster: _,
@@ -100,6 +101,7 @@ impl ClusterState {
             || *feature_level != after.feature_level
             || *former_targets != after.former_targets
             || *domains != after.domains
+            || !floating.addresses.keys().eq(after.floating.addresses.keys())
         {
             return Outdated::everything();
         }
@@ -107,7 +109,9 @@ impl ClusterState {
         if *nodes != after.nodes {
             (found.outdated.names, found.outdated.sites) = (Keys::All, Keys::All);
         }
-        if (&vpn.setup, vpn.is_enabled) != (&after.vpn.setup, after.vpn.is_enabled) {
+        if (&vpn.setup, vpn.is_enabled) != (&after.vpn.setup, after.vpn.is_enabled)
+            || self.answered_floating() != after.answered_floating()
+        {
             found.outdated.names = Keys::All;
         }
         changed(&vpn.offsets, &after.vpn.offsets).for_each(|id| found.add_resource(*id));

@@ -273,16 +273,16 @@ fn home_first<'a>(state: &ClusterState, resource: ResourceId, serving: &Serving<
     nodes
 }
 
-/// Returns the HTTPS record (RFC 9460) of a name that these nodes serve: protocols, port, and addresses as hints.
+/// Returns the HTTPS record (RFC 9460) of a name that these nodes serve: protocols, port, and `addresses` as hints.
 /// `None` if the nodes have different ports or no address.
-pub(super) fn service_binding(nodes: &[&Node]) -> Option<RecordData> {
+pub(super) fn service_binding(nodes: &[&Node], addresses: &[IpAddr]) -> Option<RecordData> {
     const HTTPS_PORT: u16 = 443;
     let port = nodes.first()?.spec.https_port;
     if nodes.iter().any(|node| node.spec.https_port != port) {
         return None;
     }
     let (mut v4, mut v6) = (Vec::new(), Vec::new());
-    for address in addresses_of(nodes) {
+    for address in addresses {
         match address {
             IpAddr::V4(address) => v4.extend(address.octets()),
             IpAddr::V6(address) => v6.extend(address.octets()),

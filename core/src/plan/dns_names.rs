@@ -9,6 +9,7 @@ use super::{
 use crate::{
     model::{
         access::VPN_TTL,
+        floating::visitor_addresses,
         record::{Node, RecordData, RecordKind, Settings},
     },
     state::{
@@ -61,6 +62,8 @@ pub(super) struct NamePlanner<'a> {
     control_names: Vec<&'a HostName>,
     serving: Serving<'a>,
     all_data_nodes: Serving<'a>,
+    /// The floating addresses that replace those of the nodes.
+    floating: Vec<IpAddr>,
     /// TTL of addresses: the configured one, and the current one.
     usual_ttl: u32,
     ttl: u32,
@@ -92,6 +95,7 @@ impl<'a> NamePlanner<'a> {
             ttl: serving.ttl(settings.ttl),
             serving,
             all_data_nodes: Serving::all_data_nodes(state),
+            floating: state.answered_floating(),
             issuers: challenges::caa_records(state),
             proofs: challenges::proofs(state),
             services: BTreeMap::new(),
@@ -103,7 +107,7 @@ impl<'a> NamePlanner<'a> {
     pub(super) fn update(&mut self, zone: &mut ZonePlan, name: &HostName) {
         let mut sets = Variants { general: Arc::default(), regional: BTreeMap::new(), fail_open: None };
         for (node, _) in self.node_names.iter().filter(|(_, server)| server == name) {
-            add_sets(&mut sets.general, Arc::new(address_sets(NAME_SERVER_TTL, &[*node])));
+            add_sets(&mut sets.general, Arc::new(address_sets(NAME_SERVER_TTL, &addresses_of(&[*node]))));
         }
         let has_secondaries = !zone.secondaries.is_empty();
         if self.control_names.contains(&name) {
@@ -155,10 +159,11 @@ impl<'a> NamePlanner<'a> {
     /// Returns the addresses and the HTTPS record of a name that the edges of these nodes serve.
     fn service_sets(&mut self, ttl: u32, nodes: &[&Node]) -> Arc<NameSets> {
         let key = (ttl, nodes.iter().map(|node| node.id).collect());
-        let shared = &mut self.shared.general;
+        let (shared, floating) = (&mut self.shared.general, &self.floating);
         Arc::clone(self.services.entry(key).or_insert_with(|| {
-            let mut sets = address_sets(ttl, nodes);
-            if let Some(binding) = service_binding(nodes) {
+            let addresses = visitor_addresses(floating, addresses_of(nodes));
+            let mut sets = address_sets(ttl, &addresses);
+            if let Some(binding) = service_binding(nodes, &addresses) {
                 sets.insert(RecordKind::HTTPS, PlannedSet { ttl, data: vec![binding] });
             }
             shared.intern(sets)
@@ -210,10 +215,10 @@ fn add_sets(sets: &mut Arc<NameSets>, more: Arc<NameSets>) {
     }
 }
 
-fn address_sets(ttl: u32, nodes: &[&Node]) -> NameSets {
+fn address_sets(ttl: u32, addresses: &[IpAddr]) -> NameSets {
     let mut sets = NameSets::new();
-    for address in addresses_of(nodes) {
-        let data = match address {
+    for address in addresses {
+        let data = match *address {
             IpAddr::V4(address) => RecordData::A(address),
             IpAddr::V6(address) => RecordData::Aaaa(address),
         };

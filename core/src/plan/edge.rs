@@ -325,7 +325,8 @@ pub(crate) fn blocks_wildcard(state: &ClusterState, resource: &Resource) -> bool
 fn own_networks(state: &ClusterState, node: NodeId) -> Vec<IpNet> {
     let tunnels = state.settings().map(|settings| IpNet::V4(settings.tunnel_network));
     let own = state.nodes().get(&node).into_iter().flat_map(|node| &node.spec.public_addresses);
-    own.copied().map(IpNet::from).chain(tunnels).collect()
+    let floating = state.floating_addresses().map(|(address, _)| address);
+    own.copied().chain(floating).map(IpNet::from).chain(tunnels).collect()
 }
 
 fn local_site(state: &ClusterState, site: SiteId) -> Option<LocalSite> {

@@ -8,6 +8,7 @@ mod databases;
 mod devices;
 mod dns;
 mod dns_providers;
+mod floating;
 mod issuance;
 mod keyring;
 mod memberships;
@@ -89,6 +90,7 @@ impl ClusterState {
         changes.dns_providers();
         changes.vpn();
         changes.pending_memberships();
+        changes.floating();
         changes.found
     }
 

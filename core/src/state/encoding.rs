@@ -101,4 +101,5 @@ sections! {
     87 spare_secrets
     88 connector_records
     89 pending_memberships
+    90 floating
 }

@@ -8,6 +8,7 @@ use crate::{
         Key, Object, Refusal, Spec,
         certificates::Issuance,
         cluster::keyring::{Kek, KeyringChange, Keys, REWRAPPED_MAX, Rewrapped, SealedPlace},
+        floating::FloatingDriver,
         record::{AdminState, Digest, NodeRole, Sealed},
     },
     values::NodeId,
@@ -83,6 +84,10 @@ impl ClusterState {
                 },
             );
         found.extend(passwords);
+        found.extend(self.floating_addresses().filter_map(|(address, known)| match &known.driver {
+            FloatingDriver::Hetzner { token, .. } => Some((SealedPlace::FloatingToken(address), token)),
+            FloatingDriver::Link | FloatingDriver::Command => None,
+        }));
         let tokens = self.people.refresh_tokens.iter();
         found.extend(tokens.map(|((user, id), known)| (SealedPlace::RefreshToken(*user, *id), &known.token)));
         found
@@ -133,6 +138,12 @@ impl ClusterState {
                 credentials.map(|(_, password)| password)
             }
             SealedPlace::Password(_) => None,
+            SealedPlace::FloatingToken(address) => {
+                match &mut self.floating.addresses.get_mut(address)?.driver {
+                    FloatingDriver::Hetzner { token, .. } => Some(token),
+                    FloatingDriver::Link | FloatingDriver::Command => None,
+                }
+            }
             SealedPlace::Gateway(index) => {
                 Some(&mut std::sync::Arc::make_mut(self.vpn.setup.as_mut()?).gateways.get_mut(*index)?.key)
             }

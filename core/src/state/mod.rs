@@ -20,6 +20,7 @@ mod devices;
 pub(crate) mod dns;
 mod dns_providers;
 mod encoding;
+mod floating;
 mod grant_origins;
 pub(crate) mod identity;
 mod index;
@@ -186,6 +187,7 @@ pub struct ClusterState {
     /// By site and secret.
     pub(crate) connector_records: OrdMap<(SiteId, Digest), ConnectorRecord>,
     pub(crate) pending_memberships: OrdMap<(Slug, UserId), PendingMembership>,
+    pub(crate) floating: crate::model::floating::Floating,
     /// Derived from the tables and `named_fields`.
     pub(crate) specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -589,6 +591,7 @@ impl ClusterState {
             Body::DnsProvider(change) => self.change_dns_provider(change),
             Body::ControlHost(change) => self.change_control_host(change),
             Body::Vpn(change) => self.change_vpn(change, &command.cause.actor),
+            Body::Floating(change) => self.change_floating(change),
             Body::Alerts(change) => self.change_alerts(change),
             Body::Database(change) => self.change_database(change),
             Body::Batch(batch) => self.apply_batch(&self.clone(), batch),

@@ -317,6 +317,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::TimeReset { .. }
         | Body::ControlHost(_)
         | Body::Vpn(_)
+        | Body::Floating(_)
         | Body::CatalogReplaced { .. }
         | Body::LineageBegun(_)
         | Body::NodePromoted(_)

@@ -215,9 +215,10 @@ fn compare(required: &Delegation, found: &Delegation) -> Vec<String> {
 /// `alias` contains the CNAME records that can replace the delegation, if the apex is a published name. `parents` are
 /// the name servers of the parent zone, or the reason why they are unknown. `listening` maps the address of a name server
 /// to the socket address to query. Address records can lack the `resting` addresses, of nodes that are not in service.
+/// The `floating` addresses replace those of the nodes in their family.
 pub async fn check_zone(
     zone: &ZonePlan,
-    (zones, resting): (&[ZonePlan], &[IpAddr]),
+    (zones, resting, floating): (&[ZonePlan], &[IpAddr], &[IpAddr]),
     alias: Option<&Alias>,
     parents: Result<Vec<SocketAddr>, String>,
     listening: impl Fn(IpAddr) -> SocketAddr,
@@ -228,7 +229,7 @@ pub async fn check_zone(
         checked.enter.push("; or instead, only for the name itself:".to_owned());
         checked.enter.extend(alias.lines(&zone.apex));
     }
-    let nodes = addresses::Nodes::of(zone, zones, &required, resting);
+    let nodes = addresses::Nodes::of(zone, zones, &required, (resting, floating));
     let (mut is_alias, mut is_delegated) = (false, false);
     let mut wrong_addresses = Vec::new();
     match parents {

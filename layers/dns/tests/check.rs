@@ -54,9 +54,10 @@ fn checked(parent: &OurServer, alias: bool) -> Checked {
         target: host("control.demo.test"),
         challenge: host("_acme-challenge.shop.test.demo.test"),
     });
-    let checking = check_zone(&zones[1], (&zones, &[]), alias.as_ref(), Ok(vec![parent.address()]), |ip| {
-        SocketAddr::new(ip, ours.address().port())
-    });
+    let checking =
+        check_zone(&zones[1], (&zones, &[], &[]), alias.as_ref(), Ok(vec![parent.address()]), |ip| {
+            SocketAddr::new(ip, ours.address().port())
+        });
     Runtime::new().expect("a runtime").block_on(checking)
 }
 

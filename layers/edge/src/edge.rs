@@ -43,6 +43,7 @@ use crate::{
     counters::EdgeCounters,
     dial::{BoxedIo, Dialer, Via},
     error::{EdgeError, EdgeProblem},
+    floating::FloatingListeners,
     gate::Gate,
     http3::{self, Http3},
     listen,
@@ -174,7 +175,7 @@ impl BoundEdge {
         local: Arc<dyn LocalService>,
         gate: Arc<dyn Gate>,
     ) -> (Edge, EdgeTask) {
-        let limits = self.config.limits;
+        let (limits, floating) = (self.config.limits, FloatingListeners::new(self.local_addrs()));
         let (traefik, for_traefik) = self.traefik.unzip();
         let context = Arc::new(EdgeContext {
             snapshot: self.snapshot,
@@ -211,6 +212,7 @@ impl BoundEdge {
             tickets: self.tickets,
             pools: Mutex::default(),
             open_ports: OpenPorts::new(self.https.iter().map(|(address, _)| *address)),
+            floating: Mutex::new(floating),
             loaded: Mutex::default(),
         });
         let task =
@@ -251,6 +253,7 @@ struct Control {
     tickets: Arc<Tickets>,
     pools: Mutex<Pools>,
     open_ports: Mutex<OpenPorts>,
+    floating: Mutex<FloatingListeners>,
     loaded: Mutex<LoadedCertificates>,
 }
 
@@ -281,6 +284,22 @@ impl Edge {
         self.0.context.snapshot.store(Arc::new(snapshot));
         ports.reconcile(&self.0.context);
         problems
+    }
+
+    /// Serves visitors also on a floating address, from the moment at which the host has it.
+    ///
+    /// # Errors
+    /// The port for HTTPS or HTTP can't be bound.
+    pub fn listen_on_floating(&self, address: IpAddr) -> Result<(), EdgeError> {
+        self.0.floating.lock().open(&self.0.context, address)?;
+        self.0.open_ports.lock().add_floating(&self.0.context, address);
+        Ok(())
+    }
+
+    /// Closes the listeners on a floating address.
+    pub fn stop_listening_on_floating(&self, address: IpAddr) {
+        self.0.floating.lock().close(address);
+        self.0.open_ports.lock().remove_floating(address);
     }
 
     /// Replaces the answers to challenges of certificate authorities, by host name.

@@ -30,6 +30,7 @@ mod dial;
 mod early_response;
 mod edge;
 mod error;
+mod floating;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod gate;

@@ -26,7 +26,32 @@ const KEEPALIVE_RETRIES: u32 = 3;
 /// Binds an address, so that errors are reported early. Until [`listen`], connections are refused, so clients use
 /// another node instead of waiting for this one.
 pub(crate) fn bind(address: SocketAddr) -> Result<Socket, EdgeError> {
-    open(address).map_err(|error| problem(address, error))
+    bind_as(address, Binding::Own)
+}
+
+/// Which kind of address a socket gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Binding {
+    /// The host must have it.
+    Own,
+    /// The host has it only while it is the holder.
+    Floating,
+}
+
+impl Binding {
+    fn bind(self, socket: &Socket, address: SocketAddr) -> io::Result<()> {
+        match self {
+            Self::Own => {}
+            Self::Floating if address.is_ipv4() => socket.set_freebind_v4(true)?,
+            Self::Floating => socket.set_freebind_v6(true)?,
+        }
+        socket.bind(&address.into())
+    }
+}
+
+/// Like [`bind`], for any kind of address.
+pub(crate) fn bind_as(address: SocketAddr, binding: Binding) -> Result<Socket, EdgeError> {
+    open(address, binding).map_err(|error| problem(address, error))
 }
 
 /// Starts listening. Clients wait until their connections are accepted.
@@ -43,7 +68,7 @@ pub(crate) fn problem(address: SocketAddr, source: io::Error) -> EdgeError {
     }
 }
 
-fn open(address: SocketAddr) -> io::Result<Socket> {
+fn open(address: SocketAddr, binding: Binding) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // Allows binding while connections of the previous process are in TIME_WAIT.
     socket.set_reuse_address(true)?;
@@ -52,12 +77,12 @@ fn open(address: SocketAddr) -> io::Result<Socket> {
         socket.set_only_v6(true)?;
     }
     socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
+    binding.bind(&socket, address)?;
     Ok(socket)
 }
 
 /// Binds a UDP socket that does not block.
-pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
+pub(crate) fn bind_udp(address: SocketAddr, binding: Binding) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
@@ -65,7 +90,7 @@ pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     // The kernel limits it to `net.core.rmem_max`.
     let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER);
     socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
+    binding.bind(&socket, address)?;
     Ok(socket.into())
 }
 

@@ -71,6 +71,9 @@ response! {
         /// Whether the leader keeps these addresses at the DNS provider.
         #[serde(default)]
         has_provider: bool,
+        /// Whether the records have only floating addresses, which need no change after a failure.
+        #[serde(default)]
+        uses_floating: bool,
         /// Whether there are several data nodes, and only a person can remove a lost one from the records.
         #[serde(default)]
         needs_person: bool,
@@ -222,6 +225,13 @@ response! {
     }
 }
 
+impl ZoneDelegation {
+    /// Returns whether its address records need no person when nodes come and go.
+    fn follows_nodes(&self) -> bool {
+        self.has_provider || self.uses_floating
+    }
+}
+
 impl Zone {
     /// Returns whether its delegation has this state.
     #[must_use]
@@ -237,7 +247,7 @@ impl Zone {
         let fixed = zones.iter().filter(|zone| {
             zone.delegation
                 .as_ref()
-                .is_none_or(|found| !found.has_provider && (found.uses_addresses || !is_delegated(zone)))
+                .is_none_or(|found| !found.follows_nodes() && (found.uses_addresses || !is_delegated(zone)))
         });
         let zones = pangolin_core::values::listed(fixed.map(|zone| &zone.zone))?;
         Some(format!(
@@ -257,7 +267,7 @@ impl Zone {
     ) -> Option<String> {
         let (mut delegated, mut direct, mut undecided) = (Vec::new(), Vec::new(), Vec::new());
         for zone in
-            zones.iter().filter(|zone| !zone.delegation.as_ref().is_some_and(|found| found.has_provider))
+            zones.iter().filter(|zone| !zone.delegation.as_ref().is_some_and(ZoneDelegation::follows_nodes))
         {
             if zone.delegation.as_ref().is_some_and(|delegation| delegation.uses_addresses) {
                 direct.push(zone.zone.clone());

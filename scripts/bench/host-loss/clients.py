@@ -15,12 +15,13 @@ from queue import Empty, Queue
 from threading import Thread
 from typing import Any, NamedTuple
 
-SETUP, HOST, CUT_ADDRESS, KEY_HASH = sys.argv[1:]
+# If the address moves, HOLDER is the host that has it.
+SETUP, HOST, CUT_ADDRESS, KEY_HASH, *HOLDER = sys.argv[1:]
 URL = f"https://{HOST}/"
 TLS = ssl.create_default_context(cafile="ca.pem")
 # All times are in seconds. LIMIT is longer than the time for which Linux tries to connect to one address.
 # STALL is longer than a request takes on a busy machine.
-BEFORE, AFTER, STALL, LIMIT = 10, 180, 5, 150
+BEFORE, AFTER, STALL, LIMIT = (4, 15, 5, 150) if HOLDER else (10, 180, 5, 150)
 TARGET = {"delegation": 40, "provider": 90}.get(SETUP)
 # The worst time for the cut: the resolver renews its answer just before the cluster removes the address.
 RENEWAL_AFTER_CUT = {"delegation": -2, "provider": 8}.get(SETUP)
@@ -95,7 +96,7 @@ def run(*command: str) -> str:
 
 
 def measure(request: Callable[[], object], cut: float, concurrent: bool) -> list[Attempt]:
-    """Starts an attempt every second if `concurrent`, or else two seconds after the end of the previous one."""
+    """Starts an attempt every second if `concurrent`, or else one or two seconds after the end of the previous one."""
 
     def attempt() -> Attempt:
         began, error = time.monotonic(), None
@@ -111,7 +112,7 @@ def measure(request: Callable[[], object], cut: float, concurrent: bool) -> list
             attempts.append(pool.submit(attempt))
             if not concurrent:
                 attempts[-1].result()
-            time.sleep(1 if concurrent else 2)
+            time.sleep(1 if concurrent or HOLDER else 2)
     return [future.result() for future in attempts]
 
 
@@ -121,6 +122,7 @@ def summarize(attempts: list[Attempt]) -> dict[str, Any]:
     return {
         "longest_before_s": max((attempt.wait for attempt in attempts if attempt not in after), default=None),
         "longest_s": max(attempt.wait for attempt in after),
+        "continued_s": min((round(attempt.began + attempt.wait, 1) for attempt in after if attempt.began > 0 and not attempt.error), default=LIMIT),
         "attempts": len(after),
         "stalled": len(stalled),
         "stalled_percent": round(100 * len(stalled) / len(after)),
@@ -140,8 +142,17 @@ def choose_cut_time() -> float:
     sys.exit(f"error: {SETUP}: the TTL of {HOST} is too short")
 
 
+def cut_host() -> None:
+    if HOLDER:
+        run("ip", "-n", "internet", "link", "set", HOLDER[0], "nomaster")
+    else:
+        rules = f"type filter hook forward priority 0; ip saddr {CUT_ADDRESS} drop; ip daddr {CUT_ADDRESS} drop;"
+        run("ip", "netns", "exec", "internet", "nft", f"table ip cut {{ chain through {{ {rules} }}; }}")
+
+
 def main() -> None:
-    browsers = {f"chromium-{protocol}": Chromium(protocol) for protocol in ("h2", "h3")}
+    protocols = ("h2",) if SETUP == "keepalived" else ("h2", "h3")
+    browsers = {f"chromium-{protocol}": Chromium(protocol) for protocol in protocols}
     scripts: dict[str, Callable[[], object]] = {
         "curl": lambda: run("curl", "--fail", "--cacert", "ca.pem", URL),
         "python": lambda: urllib.request.urlopen(URL, timeout=LIMIT, context=TLS).read(),
@@ -151,15 +162,15 @@ def main() -> None:
         runs = {name: pool.submit(measure, browser.load, cut, concurrent=False) for name, browser in browsers.items()}
         runs |= {name: pool.submit(measure, request, cut, concurrent=True) for name, request in scripts.items()}
         time.sleep(cut - time.monotonic())
-        rules = f"type filter hook forward priority 0; ip saddr {CUT_ADDRESS} drop; ip daddr {CUT_ADDRESS} drop;"
-        run("ip", "netns", "exec", "internet", "nft", f"table ip cut {{ chain through {{ {rules} }}; }}")
+        cut_host()
         if any(browser.connection != browser.expected for browser in browsers.values()):
             sys.exit(f"error: {SETUP}: Chromium changed its connection before the cut")
-        print(f"{SETUP}: cut off {CUT_ADDRESS}, to which Chromium is connected with HTTP/2 and HTTP/3", flush=True)
+        print(f"{SETUP}: cut off {CUT_ADDRESS}, to which Chromium is connected", flush=True)
     attempts = {name: future.result() for name, future in runs.items()}
     clients = {name: summarize(attempts[name]) for name in attempts}
     for name, browser in browsers.items():
         clients[name]["last_protocol"] = browser.connection[0]
+        browser.send("Browser.close", {})
     for name, figures in clients.items():
         print(f"{SETUP:10} {name:11}", *(f"{key}={value}" for key, value in figures.items()))
     ok = TARGET is None or all((clients[name]["last_stall_s"] or 0) <= TARGET for name in scripts)

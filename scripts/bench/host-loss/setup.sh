@@ -11,6 +11,11 @@ source "$here/../../ci/install-test/network.sh"
 SETUP="$1" WORK="$2" ZONE=lab.example.com PARENT_SERVER=203.0.113.53 WAIT_SECONDS=120
 HOST="app.$ZONE"
 declare -A ADDRESSES=([n1]=192.0.2.10 [n2]=198.51.100.10 [n3]=203.0.113.10)
+# The address that moves, in the set-ups with a shared network.
+MOVING=''
+if [[ $SETUP == link || $SETUP == keepalived ]]; then
+    MOVING=192.0.2.100 ADDRESSES[n2]=192.0.2.11 ADDRESSES[n3]=192.0.2.12
+fi
 export PANGOLIN_SOCKET="$WORK/n1/run/pangolin.sock"
 trap 'echo "error: $SETUP: failed to run $BASH_COMMAND" >&2' ERR
 
@@ -26,11 +31,12 @@ retry() {
     done
 }
 
-resolves_to_all_nodes() { [[ $(ip netns exec visitor dig +short "$HOST" | grep -c '^[0-9]') -eq 3 ]]; }
+resolves_to_all_nodes() { [[ $(ip netns exec visitor dig +short "$HOST" | grep -c '^[0-9]') -eq 3 || -n $MOVING ]]; }
 tolerates_failure() { [[ $(pangolinctl status || true) == *"failure tolerance 1"* ]]; }
 
 print_parent_zone() {
     printf '%s\n' '@ 3600 SOA ns hostmaster 1 3600 600 86400 5' '@ 3600 NS ns' "ns 3600 A $PARENT_SERVER"
+    [[ -z $MOVING ]] || printf '%s\n' {lab,'*.lab'}" 300 A $MOVING"
     for node in n1 n2 n3; do
         case "$SETUP" in
             delegation) printf '%s\n' "lab 3600 NS $node.lab" "$node.lab 3600 A ${ADDRESSES[$node]}" ;;
@@ -113,15 +119,28 @@ publish_application() {
     retry resolves_to_all_nodes
 }
 
+# shellcheck source=scripts/bench/host-loss/shared-network.sh
+source "$here/shared-network.sh"
+
 cd "$WORK"
 {
     create_network
+    [[ -z $MOVING ]] || share_network
     start_dns
-    start_cluster
-    publish_application
-    retry tolerates_failure
+    if [[ $SETUP == keepalived ]]; then
+        start_keepalived
+    else
+        start_cluster
+        publish_application
+        retry tolerates_failure
+    fi
+    [[ $SETUP != link ]] || pangolinctl floating add "$MOVING" --driver link 2>&1
 } > setup.log
 key_hash="$(ip netns exec visitor openssl s_client -connect "$HOST:443" < /dev/null 2> /dev/null |
     openssl x509 -pubkey -noout | openssl pkey -pubin -outform der | openssl dgst -sha256 -binary | base64)"
+if [[ -n $MOVING ]]; then
+    cut_holders "$key_hash"
+    exit
+fi
 leader="$(pangolinctl status -o json | jq -r .leader.name || true)"
 ip netns exec visitor python3 "$here/clients.py" "$SETUP" "$HOST" "${ADDRESSES[$leader]}" "$key_hash"

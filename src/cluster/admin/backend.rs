@@ -163,6 +163,7 @@ impl ApiBackend {
         notes.extend(location_remarks(&state, seen, now));
         // Without a delegation, a database of places would have no effect.
         notes.extend(problems::provider_notes(&situation));
+        notes.extend(problems::floating_note(&situation));
         match problems::failover_note(&situation) {
             Some(note) => notes.push(note),
             None => notes.extend(nearest_remarks(&state, seen, now)),

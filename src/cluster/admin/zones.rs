@@ -221,9 +221,13 @@ impl DnsPort for Zones {
                 .filter(|node| !node.in_service() || listed.is_some_and(|all| !all.contains(&node.id)));
             let resting: Vec<_> = resting.flat_map(|node| node.spec.public_addresses.clone()).collect();
             let parents = self.parents(&zone, parent).await;
-            let checked = check_zone(plan, (&zones, &resting), alias.as_ref(), parents, |ip| {
-                self.listening(&state, ip)
-            })
+            let checked = check_zone(
+                plan,
+                (&zones, &resting, &state.published_floating()),
+                alias.as_ref(),
+                parents,
+                |ip| self.listening(&state, ip),
+            )
             .await;
             let checked = match parent {
                 None => with_leader_findings(checked, &state, &self.parent_answers(), &zone),

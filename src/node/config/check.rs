@@ -279,8 +279,15 @@ impl V1 {
         let postgres = postgres.map_err(|reason| bad("postgres.url", reason))?;
         let valkey = self.valkey.map(|section| section.checked_by(ValkeyConfig::new)).transpose();
         let valkey = valkey.map_err(|reason| bad("valkey.url", reason))?;
+        if self.floating.command.as_ref().is_some_and(|program| program.is_relative()) {
+            return Err(bad(
+                "floating.command",
+                "use the absolute path of a program, without arguments".to_owned(),
+            ));
+        }
         Ok(Config {
             path: path.to_owned(),
+            floating_command: self.floating.command,
             backup,
             name,
             state_dir: self.node.state_dir,

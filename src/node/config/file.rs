@@ -29,6 +29,8 @@ pub(super) struct V1 {
     #[serde(default)]
     pub(super) tunnel: TunnelSection,
     #[serde(default)]
+    pub(super) floating: FloatingSection,
+    #[serde(default)]
     pub(super) backup: BackupSection,
     #[serde(default)]
     pub(super) local_targets: LocalTargetsSection,
@@ -203,6 +205,13 @@ pub(super) struct LocalTargetsSection {
     /// Networks that it must not reach for them. The smallest matching network of both lists counts.
     #[serde(default)]
     pub(super) deny: Vec<IpNet>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FloatingSection {
+    /// Program that directs a [floating address](floating-addresses.md#another-hosting-company) with the driver `command` to this node.
+    pub(super) command: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

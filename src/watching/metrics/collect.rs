@@ -2,7 +2,7 @@
 //!
 //! scripts/manual/metrics.py writes docs/metrics.md from the declarations in this directory.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use pangolin_core::{
     ClusterState, NodeId, Timestamp,
@@ -43,6 +43,8 @@ pub(super) struct Snapshot<'a> {
     /// Whether Postgres and Valkey work, if they are configured.
     pub(super) services: Vec<(&'static str, bool)>,
     pub(super) databases: Vec<DatabaseStatus>,
+    /// The floating addresses that this host has.
+    pub(super) floating: BTreeSet<IpAddr>,
     pub(super) traffic: Option<Traffic>,
 }
 
@@ -53,6 +55,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>) -> Result<Vec<u8>, prometheus::Error
     raft(&page, snapshot)?;
     cluster(&page, snapshot)?;
     certificates(&page, snapshot)?;
+    floating(&page, snapshot)?;
     super::databases::add_to(&page, &snapshot.databases)?;
     if let Some(traffic) = &snapshot.traffic {
         traffic.add_to(&page, snapshot.state)?;
@@ -105,6 +108,28 @@ fn node(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error> {
         "Whether the last request of this node to Postgres or Valkey succeeded.",
         &["service"],
         snapshot.services.iter().map(|(service, up)| (vec![*service], flag(*up))).collect(),
+    )
+}
+
+fn floating(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error> {
+    let all: Vec<_> = snapshot
+        .state
+        .floating_addresses()
+        .map(|(address, known)| (address.to_string(), address, known))
+        .collect();
+    page.gauges(
+        "pangolin_floating_address_held",
+        "Whether this host has a floating address. The sum over all nodes should be 1.",
+        &["address"],
+        all.iter()
+            .map(|(text, address, _)| (vec![text.as_str()], flag(snapshot.floating.contains(address))))
+            .collect(),
+    )?;
+    page.gauges(
+        "pangolin_floating_address_epoch",
+        "Grows with each assignment of a floating address.",
+        &["address"],
+        all.iter().map(|(text, _, known)| (vec![text.as_str()], known.epoch as f64)).collect(),
     )
 }
 

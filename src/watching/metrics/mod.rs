@@ -305,6 +305,7 @@ impl Sources {
             *services.entry(seen.kind.name()).or_insert(true) &= seen.up.is_some_and(|(up, _)| up);
         }
         let (services, databases) = (services.into_iter().collect(), self.ctx.databases(&state));
+        let floating = self.ctx.findings.floating_on_host.borrow().clone();
         // On a blocking thread, because this takes a while with many certificates.
         let text = move || {
             let now = clock::now();
@@ -322,6 +323,7 @@ impl Sources {
                 outdated,
                 services,
                 databases,
+                floating,
                 traffic,
             };
             collect::text(&snapshot).map_err(|error| error.to_string())

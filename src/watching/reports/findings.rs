@@ -9,6 +9,7 @@ use pangolin_core::{
     HostName, NodeId, Slug, TargetId,
     model::{
         delegation::DelegationSeen,
+        floating::FloatingReport,
         observation::{BackupStep, HostAddress, TargetFailure},
         record::Digest,
     },
@@ -37,6 +38,9 @@ pub struct Findings {
     pub traefik: Sender<Option<Result<(), String>>>,
     pub forwarded_addresses: Sender<BTreeMap<IpAddr, HostAddress>>,
     pub reached_at: Sender<Vec<IpAddr>>,
+    pub floating: Sender<BTreeMap<IpAddr, FloatingReport>>,
+    /// The floating addresses that an interface of this host has. It is not reported.
+    pub floating_on_host: Sender<BTreeSet<IpAddr>>,
 }
 
 impl Findings {

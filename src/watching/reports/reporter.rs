@@ -78,6 +78,7 @@ impl Reporter {
             locations,
         } = std::mem::replace(&mut self.sources, ReportSources::none());
         let mut failing_targets = self.ctx.findings.failing_targets.subscribe();
+        let mut floating = self.ctx.findings.floating.subscribe();
         let mut deliveries = Deliveries::default();
         loop {
             let began = Instant::now();
@@ -121,6 +122,7 @@ impl Reporter {
                 http3_ports: self.ctx.findings.http3_ports.borrow().clone(),
                 authority_error: self.ctx.findings.authority_error.borrow().clone(),
                 gateway: self.ctx.findings.gateway.borrow().clone(),
+                floating: floating.borrow_and_update().clone(),
                 udp_checks: self.ctx.findings.udp_checks.borrow().clone(),
                 public_ports: self.ctx.findings.public_ports.borrow().clone(),
                 port_checks: self.ctx.findings.port_checks.borrow().clone(),
@@ -154,6 +156,7 @@ impl Reporter {
                     Ok(()) = serving.changed() => {}
                     Ok(()) = connectors.changed() => {}
                     Ok(()) = failing_targets.changed() => {}
+                    Ok(()) = floating.changed() => {}
                     else => std::future::pending().await,
                 }
                 tokio::time::sleep(settle).await;

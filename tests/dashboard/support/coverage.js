@@ -5,7 +5,7 @@ const path = require('node:path');
 const SOURCES = path.join(__dirname, '../../../control/dashboard/src');
 
 /** Paths that the tests don't use, each with the reason. */
-const EXCEPTIONS = {};
+const EXCEPTIONS = { '/floating/move': 'an address can only move between hosts with their own networks' };
 
 /** Returns the routes that a file registers, with a literal or with one of its constants. */
 function readRoutes(file) {

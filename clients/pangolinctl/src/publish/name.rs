@@ -36,7 +36,9 @@ pub(super) async fn warning(check: &Check<'_>, patience: Duration) -> Result<Opt
     if let Some(warning) = hiding_record(check).await {
         return Ok(Some(warning));
     }
-    let nodes: Vec<IpAddr> = check.places.iter().flat_map(|place| &place.addresses).copied().collect();
+    let mut nodes: Vec<IpAddr> = check.places.iter().flat_map(|place| &place.addresses).copied().collect();
+    let floating = crate::floating::section(check.session).await;
+    nodes.extend(floating.iter().flat_map(|all| &all.addresses).map(|known| known.address));
     let host = &check.published.resource.full_domain;
     let patience = match resolve(check, &nodes).await {
         // This explains the certificate, too.

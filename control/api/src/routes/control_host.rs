@@ -130,8 +130,7 @@ async fn check_records(call: &Call, state: &ClusterState, host: &HostName) -> Re
     if is_delegated || answers.get(host).is_some_and(DelegationSeen::is_proxied) {
         return Ok(());
     }
-    let nodes: BTreeSet<IpAddr> =
-        state.nodes().values().flat_map(|node| node.spec.public_addresses.clone()).collect();
+    let nodes: BTreeSet<IpAddr> = state.all_public_addresses().collect();
     let found = call.app.node.dns().resolve(host).await;
     let reason = match listed(found.difference(&nodes)) {
         Some(others) => format!("it leads to {others}"),

@@ -371,9 +371,14 @@ fn render_delegation(delegations: &Delegations<'_>, zone: &HostName) -> ZoneDele
         (delegations.uses_addresses(zone), delegations.address_records(zone));
     let has_provider = !delegations.is_delegated(zone)
         && delegations.state().provider_above(zone).is_some_and(|one| one.has_failover());
+    let uses_floating = delegations.uses_floating(zone);
     ZoneDelegation {
         has_provider,
-        needs_person: uses_addresses && !has_provider && delegations.name_servers().len() > 1,
+        uses_floating,
+        needs_person: uses_addresses
+            && !has_provider
+            && !uses_floating
+            && delegations.name_servers().len() > 1,
         state: state.as_str().to_owned(),
         reason: cause,
         add,

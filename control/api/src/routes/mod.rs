@@ -21,6 +21,7 @@ mod device;
 mod dns;
 mod dns_providers;
 mod domain;
+mod floating;
 mod identity;
 mod import;
 mod inquiries;
@@ -131,6 +132,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         dns_providers::routes,
         device::routes,
         vpn::routes,
+        floating::routes,
         identity::routes,
         import::routes,
         manifest::routes,

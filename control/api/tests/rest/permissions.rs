@@ -60,7 +60,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetUser GetUserSessions GetIdentityProviders GetMailServer GetRegions GetTransferKeys GetIssuers GetPostgres
         GetUpgradeNotes GetDnsProviders GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
         GetValkey GetWhatIf GetAlertChannels GetAccountLinks GetDevices GetVpn GetVpnProfiles GetUserDevices GetRequestRetention
-        GetControlAliases GetControlHost GetPackages
+        GetControlAliases GetControlHost GetPackages GetFloatingAddresses
         GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover",
     ),
     (
@@ -75,7 +75,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PutImportedUser PostControlAliases PostControlHost PostControlHostRemove
         PostTimeReset PutDnsProvider PostDnsProviderResume DeleteDnsProvider
         PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
-        PutVpn DeleteVpn PutVpnProfile
+        PutVpn DeleteVpn PutVpnProfile PutFloatingAddress PostFloatingMove PostFloatingResume DeleteFloatingAddress
         PutAlertChannel DeleteAlertChannel PostAlertTest PostRequestRetention PostNearestNode
         PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause PostDatabaseResume PostDatabaseRebuild
         PostDatabaseRelease PostDatabaseSettings",
@@ -85,7 +85,7 @@ const CASES: &[([u16; 8], &str)] = &[
 
 /// The routes that can create credentials, grant access or remove a node, so that a user must have signed in recently.
 const RECENT_SIGN_IN: &str = "
-    PostControlHost PostControlHostRemove PostResourceRename PutMember
+    PostControlHost PostControlHostRemove PostResourceRename PutMember PutFloatingAddress
     PutImportedUser DeleteRestrictions PostSiteHandOver PutDnsProvider PostDnsProviderResume
     PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey
     PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
@@ -137,6 +137,7 @@ impl Lab {
             "orgId" => return "lab".into(),
             "object" => return format!("site:{}", self.site).into(),
             "database" => return "postgres".into(),
+            "address" => return "192.0.2.7".into(),
             "niceId" => return "home".into(),
             "zone" | "host" => return "lab.example.org".into(),
             "siteId" => ("/org/lab/site".to_owned(), json!({ "name": name })),

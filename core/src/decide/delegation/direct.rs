@@ -13,6 +13,7 @@ use crate::{
     model::{
         certificates::Source,
         delegation::ParentAnswer,
+        floating::{record_changes, visitor_addresses},
         record::{Node, NodeHealth, Resource},
     },
     state::{is_direct, zones::CHALLENGE_LABEL},
@@ -34,7 +35,19 @@ impl<'a> Delegations<'a> {
             |node: &&Node| node.spec.public_addresses.iter().any(|it| seen.addresses().contains(it));
         let up = self.state.nodes().values().filter(is_listed).filter(|node| node.verdict == NodeHealth::Up);
         let since = up.map(|node| node.verdict_at).fold(seen.at, Timestamp::max);
-        (!seen.addresses().is_disjoint(&self.addresses)).then_some(since)
+        seen.addresses().iter().any(|address| self.is_own(*address)).then_some(since)
+    }
+
+    /// Returns whether an address leads visitors to the cluster.
+    pub(super) fn is_own(&self, address: IpAddr) -> bool {
+        self.addresses.contains(&address) || self.state.floating_address(address).is_some()
+    }
+
+    /// Returns whether the provider has only floating addresses for a zone and its wildcard. They need no change after a failure.
+    #[must_use]
+    pub fn uses_floating(&self, zone: &HostName) -> bool {
+        let (records, floating) = (self.direct_records(zone), self.state.published_floating());
+        !records.is_empty() && records.values().copied().flatten().all(|address| floating.contains(address))
     }
 
     /// Like [`Self::leads_to_nodes`], but a proxy that has forwarded the test token also counts.
@@ -172,7 +185,9 @@ impl<'a> Delegations<'a> {
     /// Returns the records that lead a name to all nodes.
     #[must_use]
     pub fn records_for(&self, name: &HostName) -> Vec<String> {
-        self.name_servers().values().flatten().map(|address| address_record(name, *address)).collect()
+        let of_nodes = self.name_servers().values().flatten().copied();
+        let addresses = visitor_addresses(&self.state.published_floating(), of_nodes);
+        addresses.into_iter().map(|address| address_record(name, address)).collect()
     }
 
     /// Returns the records that lead a zone and the names below it to all nodes, without a delegation.
@@ -197,23 +212,32 @@ impl<'a> Delegations<'a> {
             .values()
             .filter(|node| !node.in_service() || listed.is_some_and(|all| !all.contains(&node.id)));
         let resting: BTreeSet<&IpAddr> = resting.flat_map(|node| &node.spec.public_addresses).collect();
+        let floating = self.state.published_floating();
+        let mut has_replaced = false;
         for (name, found) in &records {
-            let absent = self.name_servers().values().filter(|node| node.is_disjoint(found)).flatten();
-            for address in absent.filter(|address| !resting.contains(address)) {
+            let of_nodes = self.name_servers().values().map(|addresses| addresses.iter().copied());
+            let changes = record_changes(found, &floating, of_nodes);
+            for address in changes.lacking.into_iter().filter(|address| !resting.contains(address)) {
                 lacking.insert(address);
-                add.push(address_record(name, *address));
+                add.push(address_record(name, address));
             }
-            for address in found.difference(&self.addresses) {
-                foreign.insert(address);
+            has_replaced |= !changes.replaced.is_empty();
+            remove.extend(changes.replaced.into_iter().map(|address| address_record(name, address)));
+            for address in found.iter().filter(|address| !self.is_own(**address)) {
+                foreign.insert(*address);
                 remove.push(address_record(name, *address));
             }
         }
         let cause = match zone.wildcard().is_ok_and(|wildcard| self.leads_to_nodes(&wildcard).is_some()) {
+            _ if self.uses_floating(zone) => "the records have the floating addresses".to_owned(),
             true => format!("*.{zone} has the addresses of the nodes"),
             false => "the parent zone has the addresses of the nodes; other names are not checked".to_owned(),
         };
         let direct = Comparison::new(DelegationState::Direct, cause);
-        let found = differences(&Vec::from_iter(lacking), &Vec::from_iter(foreign));
+        let found = differences(&Vec::from_iter(lacking), &Vec::from_iter(foreign)).or_else(|| {
+            let cause = "the records should have the floating addresses, instead of those of the nodes";
+            has_replaced.then(|| Comparison::new(DelegationState::Differs, cause.to_owned()))
+        });
         found.map_or(direct, |found| Comparison { add, remove, ..found })
     }
 }

@@ -226,7 +226,9 @@ impl Connection<'_> {
     }
 
     fn node_addresses(&self) -> BTreeSet<String> {
-        self.data_nodes().flat_map(|node| &node.spec.public_addresses).map(ToString::to_string).collect()
+        let of_nodes = self.data_nodes().flat_map(|node| node.spec.public_addresses.iter().copied());
+        let floating = self.state.floating_addresses().map(|(address, _)| address);
+        of_nodes.chain(floating).map(|address| address.to_string()).collect()
     }
 
     fn is_own(&self, name: &HostName, kind: RecordKind, value: &str) -> bool {

@@ -81,7 +81,8 @@ impl Connection<'_> {
             let order = renewal.order.as_ref().filter(|order| order.phase >= Phase::TxtPublished)?;
             (!self.progress.unproved.contains_key(&self.proved_name(renewal)?)).then_some(order)
         });
-        let addresses: usize = self.data_nodes().map(|node| node.spec.public_addresses.len()).sum();
+        let of_nodes: usize = self.data_nodes().map(|node| node.spec.public_addresses.len()).sum();
+        let addresses = of_nodes + self.state.published_floating().len();
         let (mut names, mut proofs, limit) =
             (self.names(), BTreeSet::new(), NAMES_MAX.min(VALUES_MAX / addresses.max(1)));
         let challenges = orders.flat_map(|order| &order.challenges);

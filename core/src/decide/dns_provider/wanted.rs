@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use crate::{
     model::{
         dns_provider::{ProviderProgress, Value},
+        floating::visitor_addresses,
         record::{Node, NodeRole, RecordKind},
     },
     state::Connection,
@@ -61,7 +62,7 @@ impl<'a> Connection<'a> {
         self.state.nodes().values().filter(|node| node.spec.role == NodeRole::Data)
     }
 
-    /// Returns the addresses of these nodes for the zone, for `more` names, and for the wildcards of all.
+    /// Returns the floating addresses, or those of these nodes, for the zone, for `more` names, and for the wildcards of all.
     fn addresses(
         &self,
         more: impl IntoIterator<Item = HostName>,
@@ -77,6 +78,7 @@ impl<'a> Connection<'a> {
                     .filter(|address| address.is_ipv4()),
             );
         }
+        let addresses = visitor_addresses(&self.state.published_floating(), addresses.into_iter().copied());
         let names = more.into_iter().chain([self.zone.clone()]).flat_map(with_wildcard);
         let values = names.filter(|name| !self.spec.keep.contains(name)).flat_map(|name| {
             addresses.iter().map(move |address| {

@@ -153,6 +153,7 @@ pub fn failover_note(situation: &Situation) -> Option<String> {
     let delegations = Delegations::new(&situation.state, &answers);
     let direct = delegations.zones().filter(|zone| {
         delegations.uses_addresses(zone)
+            && !delegations.uses_floating(zone)
             && !situation.state.provider_above(zone).is_some_and(|one| one.has_failover())
     });
     let zones: Vec<String> = direct.take(ZONES_NAMED).map(ToString::to_string).collect();

@@ -47,7 +47,7 @@ fn values<'a>(state: &'a ClusterState, name: &HostName, kind: RecordKind) -> &'a
 }
 
 fn is_node(state: &ClusterState, address: IpAddr) -> bool {
-    state.nodes().values().any(|node| node.spec.public_addresses.contains(&address))
+    state.all_public_addresses().any(|own| own == address)
 }
 
 /// Returns one record of each set that leads a name away from the nodes.

@@ -13,6 +13,7 @@ mod clocks;
 mod databases;
 mod delegation;
 mod dns_providers;
+mod floating;
 mod hidden_names;
 mod nodes;
 mod outdated;
@@ -34,6 +35,7 @@ use std::{
 pub use clocks::CLOCK_DIFFERENCE_MAX;
 pub use delegation::failover_note;
 pub use dns_providers::provider_notes;
+pub use floating::floating_note;
 pub use hidden_names::hidden_name_id;
 pub(crate) use hidden_names::hiding_records;
 
@@ -139,6 +141,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         clocks::cluster_time,
         delegation::zones,
         dns_providers::connections,
+        floating::problems,
         certificates::certificates,
         certificates::accounts,
         hidden_names::records,

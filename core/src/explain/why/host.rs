@@ -1,6 +1,6 @@
 //! Explains the addresses, targets and certificate of a host name.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use super::{Explanation, Fact, certificate, history::History, node, site};
 use crate::{
@@ -14,6 +14,7 @@ use crate::{
         access::VpnAccess,
         decision::Decision,
         dns::AnswerPolicy,
+        floating::visitor_addresses,
         record::{Method, Node, NodeRole, RecordKind, RecordSet, Resource, Target},
         routing::{HeaderField, PathMatch, PathRule},
         traffic::{Balancing, PortKind},
@@ -168,22 +169,36 @@ fn addresses(history: &History<'_>, resource: Option<&Resource>, own: &[RecordKi
     let serving = Serving::of(state);
     let answered = nodes_in_order(state, resource.map(|resource| resource.id), &serving);
     let ttl = serving.ttl(state.settings().map_or(0, |settings| settings.ttl));
-    let mut addresses = addresses_of(&answered);
+    let floating = state.answered_floating();
+    let mut addresses = visitor_addresses(&floating, addresses_of(&answered));
     addresses
         .retain(|address| !own.contains(&if address.is_ipv4() { RecordKind::A } else { RecordKind::Aaaa }));
     if addresses.is_empty() && own.iter().any(|kind| matches!(kind, RecordKind::A | RecordKind::Aaaa)) {
         return Vec::new();
     }
+    let holder = |address: &IpAddr| {
+        let name = state.node_name(state.floating_address(*address)?.holder?);
+        let decision = history.edit(&Object::Cluster, &[&format!("floating address {address}")]);
+        Some(history.fact(format!("{name} holds the floating address {address}"), [decision]))
+    };
+    let holders: Vec<Fact> = addresses.iter().filter_map(holder).collect();
+    let is_all_floating = !holders.is_empty() && holders.len() == addresses.len();
     let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
     let listed = if addresses.is_empty() { "no address".to_owned() } else { addresses.join(", ") };
     let mut facts = Vec::new();
     let named = match (serving.open && !answered.is_empty(), answered.iter().any(|node| node.in_service())) {
+        _ if is_all_floating => "the floating addresses",
+        _ if !holders.is_empty() => "the floating addresses, and for the other family the nodes",
         (false, _) => "the nodes in service",
         (true, false) => "all nodes, because none is in service",
         (true, true) => "also other nodes, because too few are in service",
     };
     let text = format!("DNS answers {listed} (TTL {ttl}): {named}");
     facts.push(history.fact(text, []));
+    facts.extend(holders);
+    if is_all_floating {
+        return facts;
+    }
     facts.extend(resource.and_then(|resource| policy(history, resource)));
     facts.extend(answered.iter().map(|node| node_fact(history, node, "is included")));
     let left_out = state

@@ -115,6 +115,8 @@ pub enum SealedPlace {
     RefreshToken(UserId, SessionId),
     /// Private key of a gateway of the VPN.
     Gateway(usize),
+    /// API token with which nodes move a floating address.
+    FloatingToken(std::net::IpAddr),
 }
 
 /// A secret whose data key was encrypted with another KEK.

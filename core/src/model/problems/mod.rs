@@ -116,6 +116,8 @@ kinds! {
     Spare = "spare",
     /// A node or a connector refuses connections, because it has reached a limit.
     Capacity = "capacity",
+    /// A floating address does not work, or could not move.
+    Floating = "floating",
 }
 
 impl ProblemKind {

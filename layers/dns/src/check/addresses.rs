@@ -6,9 +6,12 @@ use std::{
 };
 
 use domain::{base::Rtype, rdata::AllRecordData};
-use pangolin_core::{HostName, plan::ZonePlan};
-
-use pangolin_core::decide::delegation::ADDRESS_TTL;
+use pangolin_core::{
+    HostName,
+    decide::delegation::ADDRESS_TTL,
+    model::floating::{RecordChanges, record_changes, visitor_addresses},
+    plan::ZonePlan,
+};
 
 use super::{ALIASES_MAX, Checked, Delegation, PORT, addresses_at, resolve_addresses};
 use crate::{
@@ -28,10 +31,11 @@ pub(super) struct Nodes<'a> {
     required: &'a Delegation,
     /// The addresses of each node.
     addresses: BTreeMap<&'a HostName, BTreeSet<IpAddr>>,
-    /// The addresses of all nodes.
+    /// The addresses of all nodes, and the floating ones.
     all: BTreeSet<IpAddr>,
     /// The addresses of nodes that are down or drained.
     resting: &'a [IpAddr],
+    floating: &'a [IpAddr],
 }
 
 impl<'a> Nodes<'a> {
@@ -39,12 +43,12 @@ impl<'a> Nodes<'a> {
         zone: &'a ZonePlan,
         zones: &'a [ZonePlan],
         required: &'a Delegation,
-        resting: &'a [IpAddr],
+        (resting, floating): (&'a [IpAddr], &'a [IpAddr]),
     ) -> Self {
         let servers = required.servers.iter().map(|server| (server, addresses_at(zones, server)));
         let addresses: BTreeMap<_, _> = servers.filter(|(_, addresses)| !addresses.is_empty()).collect();
-        let all = addresses.values().flatten().copied().collect();
-        Self { zone, zones, required, addresses, all, resting }
+        let all = addresses.values().flatten().chain(floating).copied().collect();
+        Self { zone, zones, required, addresses, all, resting, floating }
     }
 
     /// Returns whether a delegation contains the name or an address of a name server of the zone.
@@ -59,7 +63,8 @@ impl<'a> Nodes<'a> {
             let kind = if address.is_ipv4() { "A" } else { "AAAA" };
             format!("{prefix}{}. {ADDRESS_TTL} IN {kind} {address}", self.zone.apex)
         };
-        self.all.iter().flat_map(|address| [record("", address), record("*.", address)]).collect()
+        let addresses = visitor_addresses(self.floating, self.all.iter().copied());
+        addresses.iter().flat_map(|address| [record("", address), record("*.", address)]).collect()
     }
 
     /// Returns the names to check, each with whether visitors use it.
@@ -98,7 +103,9 @@ impl<'a> Nodes<'a> {
             if has_node || is_published {
                 let bad = self.compare(&name, &found);
                 if bad.is_empty() {
-                    checked.good.push(format!("{name} points to every node"));
+                    let place =
+                        if self.floating.is_empty() { "every node" } else { "the floating addresses" };
+                    checked.good.push(format!("{name} points to {place}"));
                 }
                 checked.bad.extend(bad);
             }
@@ -137,12 +144,18 @@ impl<'a> Nodes<'a> {
         if found.is_empty() {
             return vec![format!("{name} has no address")];
         }
-        let absent = self.addresses.values().filter(|addresses| addresses.is_disjoint(found)).flatten();
-        let lacking = absent
+        let of_nodes = self.addresses.values().map(|addresses| addresses.iter().copied());
+        let RecordChanges { lacking, replaced } = record_changes(found, self.floating, of_nodes);
+        let lacking = lacking
+            .into_iter()
             .filter(|address| !self.resting.contains(address))
             .map(|address| format!("{name} lacks the address {address}"));
+        let replaced = replaced
+            .into_iter()
+            .map(|address| format!("{name} has the address {address} of a node, which does not move"));
         let foreign = found.difference(&self.all);
         lacking
+            .chain(replaced)
             .chain(foreign.map(|address| format!("{name} has the address {address}, which no node uses")))
             .collect()
     }

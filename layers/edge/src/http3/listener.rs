@@ -14,6 +14,7 @@ use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     connection::{self, Admission},
@@ -22,7 +23,11 @@ use super::{
     tls::Handshake,
 };
 use crate::{
-    accept::admit_client, connection::LINGER, context::EdgeContext, error::EdgeError, listen,
+    accept::admit_client,
+    connection::LINGER,
+    context::EdgeContext,
+    error::EdgeError,
+    listen::{self, Binding},
     ports::owner::PortOwner,
 };
 
@@ -66,6 +71,32 @@ pub(crate) async fn listen(context: Arc<EdgeContext>) {
     }
 }
 
+/// Serves HTTP/3 on a floating address while its port is not published, until `close`.
+pub(crate) async fn listen_on_floating(
+    context: Arc<EdgeContext>,
+    address: SocketAddr,
+    close: CancellationToken,
+) {
+    let Some(key) = context.http3.floating_key(address) else { return };
+    let unvalidated = Arc::new(Semaphore::new(UNVALIDATED_MAX));
+    while !close.is_cancelled() && !context.stop.is_cancelled() {
+        if context.http3.is_listening() && !is_published(&context) {
+            let endpoint = match bind(&context, address, &key, Binding::Floating) {
+                Ok(endpoint) => endpoint,
+                Err(error) => return warn_unbound(&error),
+            };
+            tokio::select! {
+                () = close.cancelled() => {}
+                () = wait_until_published_is(&context, true) => {}
+                () = admit_all(&context, &endpoint, &unvalidated) => {}
+            }
+            endpoint.close(NO_ERROR, b"");
+            let _ = timeout(LINGER, endpoint.wait_idle()).await;
+        }
+        context.stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
+    }
+}
+
 fn warn_unbound(error: &EdgeError) {
     let reason = match error {
         EdgeError::InUse { address } => {
@@ -92,29 +123,28 @@ async fn wait_until_published_is(context: &EdgeContext, wanted: bool) {
 }
 
 fn bind_all(context: &Arc<EdgeContext>) -> Result<Vec<Endpoint>, EdgeError> {
-    context.http3.addresses.iter().map(|(address, key)| bind(context, *address, key)).collect()
+    context.http3.addresses.iter().map(|(address, key)| bind(context, *address, key, Binding::Own)).collect()
 }
 
 /// The endpoint responds from the address that the client has used, also if it is bound to all addresses.
-fn bind(context: &Arc<EdgeContext>, address: SocketAddr, key: &hmac::Key) -> Result<Endpoint, EdgeError> {
+fn bind(
+    context: &Arc<EdgeContext>,
+    address: SocketAddr,
+    key: &hmac::Key,
+    binding: Binding,
+) -> Result<Endpoint, EdgeError> {
     let mut config = EndpointConfig::new(Arc::new(key.clone()));
     config.cid_generator(|| Box::new(RandomIds)).min_reset_interval(RESET_INTERVAL);
     let server = Handshake::new(context).config()?;
-    listen::bind_udp(address)
+    listen::bind_udp(address, binding)
         .and_then(|socket| Endpoint::new(config, Some(server), socket, Arc::new(TokioRuntime)))
         .map_err(|error| listen::problem(address, error))
 }
 
 /// Serves clients until a port is published or the edge closes. Then closes all connections.
 async fn serve(context: &Arc<EdgeContext>, endpoints: Vec<Endpoint>, unvalidated: &Arc<Semaphore>) {
-    let mut accepting = Vec::new();
-    for endpoint in &endpoints {
-        accepting.push(Box::pin(async move {
-            while let Some(incoming) = endpoint.accept().await {
-                admit(context, incoming, unvalidated);
-            }
-        }));
-    }
+    let accepting: Vec<_> =
+        endpoints.iter().map(|endpoint| Box::pin(admit_all(context, endpoint, unvalidated))).collect();
     let announcing = async {
         context.http3.is_listening.store(true, Relaxed);
         context.stop.cancelled().await;
@@ -134,6 +164,12 @@ async fn serve(context: &Arc<EdgeContext>, endpoints: Vec<Endpoint>, unvalidated
     // Otherwise, the process could end before clients have received the end of their connections.
     for endpoint in &endpoints {
         let _ = timeout(LINGER, endpoint.wait_idle()).await;
+    }
+}
+
+async fn admit_all(context: &Arc<EdgeContext>, endpoint: &Endpoint, unvalidated: &Arc<Semaphore>) {
+    while let Some(incoming) = endpoint.accept().await {
+        admit(context, incoming, unvalidated);
     }
 }
 

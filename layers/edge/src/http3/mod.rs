@@ -18,7 +18,7 @@ use std::{
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
 use http::{HeaderMap, HeaderValue, Response, header};
-pub(crate) use listener::listen;
+pub(crate) use listener::{listen, listen_on_floating};
 use pangolin_core::{ResourceId, model::traffic::PortKind};
 use tokio::net::TcpStream;
 
@@ -32,6 +32,8 @@ const ALT_SVC: HeaderValue = HeaderValue::from_static("h3=\":443\"; ma=3600");
 pub(crate) struct Http3 {
     /// Each address with the key of its stateless resets.
     addresses: Vec<(SocketAddr, hmac::Key)>,
+    /// The same on all nodes. `None`: HTTP/3 is off.
+    secret: Option<hmac::Key>,
     is_listening: AtomicBool,
     /// The resources that have offered Windows authentication since the start of the node.
     with_connection_auth: ArcSwap<imbl::OrdSet<ResourceId>>,
@@ -41,11 +43,13 @@ impl Http3 {
     /// Each listener gets its own key, or one could be used to reset the connections of another (RFC 9000 §21.11).
     pub(crate) fn new(addresses: &[SocketAddr], node: &str, secret: &[u8]) -> Self {
         let secret = hmac::Key::new(hmac::HMAC_SHA256, secret);
-        let with_key = |address: &SocketAddr| {
-            let key = hmac::sign(&secret, format!("{node} {address}").as_bytes());
-            (*address, hmac::Key::new(hmac::HMAC_SHA256, key.as_ref()))
-        };
-        Self { addresses: addresses.iter().map(with_key).collect(), ..Self::default() }
+        let with_key = |address: &SocketAddr| (*address, reset_key(&secret, &format!("{node} {address}")));
+        Self { addresses: addresses.iter().map(with_key).collect(), secret: Some(secret), ..Self::default() }
+    }
+
+    /// Returns the key for a floating address. With it, a new holder resets the connections of the former one.
+    fn floating_key(&self, address: SocketAddr) -> Option<hmac::Key> {
+        Some(reset_key(self.secret.as_ref()?, &address.to_string()))
     }
 
     /// Returns whether all ports are bound, and accept connections.
@@ -88,6 +92,10 @@ impl Http3 {
             response.insert(header::ALT_SVC, HeaderValue::from_static("clear"));
         }
     }
+}
+
+fn reset_key(secret: &hmac::Key, listener: &str) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(secret, listener.as_bytes()).as_ref())
 }
 
 /// Returns the announcement of the port that the client has used. A router might forward it to another one.

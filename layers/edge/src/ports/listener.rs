@@ -22,7 +22,7 @@ use crate::{
     context::EdgeContext,
     counters::bump,
     error::EdgeError,
-    listen::{self, ACCEPT_PAUSE},
+    listen::{self, ACCEPT_PAUSE, Binding},
     transport::Transport,
 };
 
@@ -30,14 +30,14 @@ use crate::{
 pub(super) fn open(
     context: &Arc<EdgeContext>,
     kind: PortKind,
-    addresses: &[IpAddr],
+    (addresses, binding): (&[IpAddr], Binding),
     close: &CancellationToken,
 ) -> Result<(), EdgeError> {
     match kind {
         PortKind::Tcp(port) => {
             let bind = |ip: &IpAddr| {
                 let address = SocketAddr::new(*ip, port);
-                let socket = listen::bind(address)?;
+                let socket = listen::bind_as(address, binding)?;
                 // Until the edge accepts clients, connections are refused, so clients use another node.
                 if context.serving.is_cancelled() {
                     listen::listen(address, &socket)?;
@@ -57,7 +57,7 @@ pub(super) fn open(
             }
         }
         PortKind::Udp(port) => {
-            let bind = |ip: &IpAddr| bind_udp(SocketAddr::new(*ip, port));
+            let bind = |ip: &IpAddr| bind_udp(SocketAddr::new(*ip, port), binding);
             let sockets = addresses.iter().map(bind).collect::<Result<Vec<_>, EdgeError>>()?;
             for socket in sockets {
                 let (context, close) = (Arc::clone(context), close.clone());
@@ -77,13 +77,13 @@ pub(super) fn open(
 pub(super) fn try_bind(kind: PortKind, ip: IpAddr) -> Result<(), EdgeError> {
     match kind {
         PortKind::Tcp(port) => listen::bind(SocketAddr::new(ip, port)).map(drop),
-        PortKind::Udp(port) => bind_udp(SocketAddr::new(ip, port)).map(drop),
+        PortKind::Udp(port) => bind_udp(SocketAddr::new(ip, port), Binding::Own).map(drop),
         PortKind::Tls => Ok(()),
     }
 }
 
-fn bind_udp(address: SocketAddr) -> Result<Arc<PortSocket>, EdgeError> {
-    let socket = listen::bind_udp(address).and_then(UdpSocket::from_std).and_then(PortSocket::new);
+fn bind_udp(address: SocketAddr, binding: Binding) -> Result<Arc<PortSocket>, EdgeError> {
+    let socket = listen::bind_udp(address, binding).and_then(UdpSocket::from_std).and_then(PortSocket::new);
     socket.map(Arc::new).map_err(|error| listen::problem(address, error))
 }
 

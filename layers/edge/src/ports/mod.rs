@@ -16,7 +16,7 @@ mod tcp;
 mod udp;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, btree_map::Entry},
     net::{IpAddr, SocketAddr},
     sync::Arc,
     time::{Duration, Instant},
@@ -34,7 +34,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 pub(crate) use udp::{ReturnPath, proxy_datagrams};
 
-use crate::{context::EdgeContext, snapshot::Port};
+use crate::{context::EdgeContext, floating::is_covered, listen::Binding, snapshot::Port};
 
 impl Port {
     /// Returns a permit for a client if the limits allow it.
@@ -55,6 +55,8 @@ pub(crate) struct OpenPorts {
     addresses: Vec<IpAddr>,
     states: PortStates,
     listeners: BTreeMap<PortKind, CancellationToken>,
+    /// The floating addresses, each with its own listeners, so that a change does not affect other addresses.
+    floating: BTreeMap<IpAddr, BTreeMap<PortKind, CancellationToken>>,
     pub(crate) foreign: ForeignPorts,
     waits_for_http3: bool,
     problems: watch::Sender<BTreeMap<PortKind, String>>,
@@ -69,6 +71,7 @@ impl OpenPorts {
             addresses,
             states: PortStates::new(),
             listeners: BTreeMap::new(),
+            floating: BTreeMap::new(),
             foreign: ForeignPorts::default(),
             waits_for_http3: false,
             problems: watch::Sender::new(BTreeMap::new()),
@@ -99,12 +102,14 @@ impl OpenPorts {
     /// Opens new ports of the current snapshot, and closes ports that are no longer in it.
     pub(crate) fn reconcile(&mut self, context: &Arc<EdgeContext>) {
         let snapshot = context.snapshot.load();
-        self.listeners.retain(|kind, close| {
-            if !snapshot.ports.contains_key(kind) {
-                close.cancel();
-            }
-            !close.is_cancelled()
-        });
+        for listeners in self.floating.values_mut().chain([&mut self.listeners]) {
+            listeners.retain(|kind, close| {
+                if !snapshot.ports.contains_key(kind) {
+                    close.cancel();
+                }
+                !close.is_cancelled()
+            });
+        }
         let mut problems = BTreeMap::new();
         self.waits_for_http3 = false;
         for kind in snapshot.ports.keys().copied() {
@@ -116,7 +121,7 @@ impl OpenPorts {
                 continue;
             }
             let close = CancellationToken::new();
-            match listener::open(context, kind, &self.addresses, &close) {
+            match listener::open(context, kind, (&self.addresses, Binding::Own), &close) {
                 Ok(()) => {
                     self.foreign.forget(kind);
                     self.listeners.insert(kind, close);
@@ -131,6 +136,7 @@ impl OpenPorts {
                 }
             }
         }
+        self.open_on_floating(context, &mut problems);
         self.problems.send_if_modified(|known| {
             for (kind, problem) in
                 problems.iter().filter(|(kind, problem)| known.get(*kind) != Some(*problem))
@@ -143,10 +149,42 @@ impl OpenPorts {
         });
     }
 
+    /// Opens the ports that are open on the node's own addresses also on the floating ones.
+    fn open_on_floating(&mut self, context: &Arc<EdgeContext>, problems: &mut BTreeMap<PortKind, String>) {
+        for (address, listeners) in &mut self.floating {
+            for kind in self.listeners.keys() {
+                let Entry::Vacant(entry) = listeners.entry(*kind) else { continue };
+                let close = CancellationToken::new();
+                match listener::open(context, *kind, (&[*address], Binding::Floating), &close) {
+                    Ok(()) => _ = entry.insert(close),
+                    Err(_) if context.http3.ports().any(|port| port == *kind) => self.waits_for_http3 = true,
+                    Err(error) => _ = problems.insert(*kind, error.to_string()),
+                }
+            }
+        }
+    }
+
+    /// Opens all ports also on a floating address, unless they are open on all addresses of the host.
+    pub(crate) fn add_floating(&mut self, context: &Arc<EdgeContext>, address: IpAddr) {
+        if !is_covered(self.addresses.iter().copied(), address) {
+            self.floating.entry(address).or_default();
+            self.reconcile(context);
+        }
+    }
+
+    pub(crate) fn remove_floating(&mut self, address: IpAddr) {
+        self.floating.remove(&address).iter().flat_map(BTreeMap::values).for_each(CancellationToken::cancel);
+    }
+
     /// Returns whether a port could not be opened and must be retried.
     pub(crate) fn has_problems(&self) -> bool {
         self.waits_for_http3
             || !self.problems.borrow().is_empty()
-            || self.listeners.values().any(CancellationToken::is_cancelled)
+            || self
+                .floating
+                .values()
+                .chain([&self.listeners])
+                .flat_map(BTreeMap::values)
+                .any(CancellationToken::is_cancelled)
     }
 }

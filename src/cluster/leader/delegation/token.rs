@@ -46,8 +46,7 @@ impl TokenChecks {
         addresses: &BTreeSet<IpAddr>,
         last: Option<TokenResult>,
     ) -> Option<TokenResult> {
-        let nodes: BTreeSet<IpAddr> =
-            state.nodes().values().flat_map(|node| node.spec.public_addresses.clone()).collect();
+        let nodes: BTreeSet<IpAddr> = state.all_public_addresses().collect();
         let is_published = state.settings()?.control_host == *name
             || state.control_aliases().any(|alias| alias == name)
             || state.resource_for(name).is_some_and(|resource| resource.host == *name);

@@ -71,6 +71,7 @@ fn visible_delegation<'a>(
             remove: Vec::new(),
             uses_addresses: false,
             has_provider: false,
+            uses_floating: false,
             needs_person: false,
             address_records: Vec::new(),
         },

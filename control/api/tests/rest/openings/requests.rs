@@ -154,6 +154,7 @@ pub(super) const OPEN_NOTHING: &str = "
     PostAnswers PostBalancing PostHeaders PostRedirect PostRedirectRemove PostMaintenance PostTargetShare
     DeleteAccessKey DeleteAdmission DeleteProvisioningKey DeleteApiKey DeleteToken DeleteTransferKey DeleteAccountLink DeleteUserSessions
     DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest
+    PutFloatingAddress PostFloatingMove PostFloatingResume DeleteFloatingAddress
     PutDnsProvider PostDnsProviderResume DeleteDnsProvider PostControlHost PostControlHostRemove
     PutAlertChannel DeleteAlertChannel PostAlertTest PostSiteTest PostRequestRetention PutPostgres DeletePostgres PutValkey DeleteValkey
     PutCertificate DeleteCertificate PostCertificateRenew PostCertificateRevoke PutIssuer DeleteIssuer PostIssuerAccountKey

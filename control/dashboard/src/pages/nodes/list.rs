@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use pangolin_core::model::record::UpgradeStep;
 use pangolin_wire::{
     NodeCondition, NodeConditionList, NodeLoad, QuorumStatus, UpgradeProgress, bytes_text,
-    endpoints::{GetNodeConditions, GetNodeLoads, GetTokens},
+    endpoints::{GetFloatingAddresses, GetNodeConditions, GetNodeLoads, GetTokens},
     micros_text,
 };
 
@@ -19,9 +19,11 @@ use crate::{
 
 pub(super) async fn show(ctx: PageContext) -> Shown {
     let (all, tokens) = (ctx.get(GetNodeConditions).await?, ctx.get(GetTokens).await?.tokens);
-    let (loads, problems) = tokio::join!(
+    let (loads, floating, problems) = tokio::join!(
         optional(ctx.get(GetNodeLoads)),
-        problems(&ctx, |problem| problem.subject.kind == "node" || problem.kind == "quorum")
+        optional(ctx.get(GetFloatingAddresses)),
+        problems(&ctx, |problem| problem.subject.kind == "node"
+            || ["quorum", "floating"].contains(&problem.kind.as_str()))
     );
     let loads = loads.map(|list| list.nodes).unwrap_or_default();
     let columns = [
@@ -51,6 +53,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
             (section("If a node fails", what_if, consequences::list(&consequences::of_any_failure(&all))))
             (section("Latency between nodes", "round trip", latencies(&all, &loads)))
         }
+        @if let Some(all) = floating { #live-floating { (super::floating::list(&ctx, &all.addresses)) } }
         (section("Join tokens", "", tokens::list(&ctx, &tokens, &all)))
     };
     Ok(Content::new("Nodes", main))

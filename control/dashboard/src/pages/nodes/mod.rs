@@ -3,6 +3,7 @@
 mod cells;
 mod consequences;
 mod detail;
+mod floating;
 mod join;
 mod list;
 mod operations;
@@ -32,6 +33,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/nodes/{name}/capacity", operations::capacity);
     routes.form("/nodes/{name}/replace", tokens::replace);
     routes.form("/nodes/{name}/remove", operations::remove);
+    floating::routes(routes);
 }
 
 /// Shows the current problems that belong to a page.

@@ -106,7 +106,9 @@ impl<'a> Resolver<'a> {
                 let voters =
                     self.running.iter().filter(|node| self.situation.voters.contains(&node.id)).count();
                 let keeps_majority = voters.saturating_sub(1) > self.situation.voters.len() / 2;
-                self.unchecked.extend((!has_failover || !keeps_majority).then(|| format!(
+                let is_floating =
+                    addresses.iter().all(|it| self.situation.state.floating_address(*it).is_some());
+                self.unchecked.extend((!is_floating && (!has_failover || !keeps_majority)).then(|| format!(
                     "whether visitors of {zone} try another address. Without a delegation, the address of a lost node \
                      stays in DNS: browsers usually wait and try the next one, but other programs can fail"
                 )));
@@ -225,12 +227,43 @@ impl<'a> Resolver<'a> {
         let addresses: Vec<IpAddr> =
             addresses.iter().copied().filter(|address| address.is_ipv6() == is_v6).collect();
         if addresses.iter().any(|address| self.owners.contains_key(address)) {
-            return vec![Need::new(cause.clone(), self.accepting(&addresses, port))];
+            let mut nodes = self.accepting(&addresses, port);
+            nodes.extend(self.floating_nodes(&addresses, port).0);
+            return vec![Need::new(cause.clone(), nodes)];
+        }
+        if addresses.iter().any(|address| self.situation.state.floating_address(*address).is_some()) {
+            return self.floating(&addresses, port);
         }
         if let Some(address) = addresses.first() {
             self.unchecked.insert(format!("{host} leads to {address}, which is not the address of a node"));
         }
         Vec::new()
+    }
+
+    /// Returns the running nodes that hold one of these floating addresses, and those that could.
+    fn floating_nodes(&self, addresses: &[IpAddr], port: Option<PortKind>) -> (Nodes, Nodes) {
+        let accepts = |id: &NodeId| {
+            self.running.iter().any(|node| node.id == *id)
+                && port.is_none_or(|port| !self.closed.contains(&(port, *id)))
+        };
+        let (mut holders, mut possible) = (Nodes::new(), Nodes::new());
+        for view in self.situation.floating().filter(|view| addresses.contains(&view.address)) {
+            if !self.situation.state.is_floating_paused(view.known) {
+                holders.extend(view.known.holder.filter(accepts));
+                possible.extend(view.candidates().filter(accepts));
+            }
+        }
+        possible.extend(&holders);
+        (holders, possible)
+    }
+
+    /// Returns the needs for floating addresses.
+    fn floating(&self, addresses: &[IpAddr], port: Option<PortKind>) -> Vec<Need> {
+        let (holders, possible) = self.floating_nodes(addresses, port);
+        // If the holder has just failed, the leader is about to replace it.
+        let is_narrower = holders != possible && !(holders.is_empty() && self.situation.has_leader);
+        let now = is_narrower.then(|| Need::new(Cause::Floating, holders));
+        now.into_iter().chain([Need::new(Cause::Edge, possible)]).collect()
     }
 
     /// Returns the running node with this address, unless its port for this purpose is blocked.
@@ -249,6 +282,11 @@ impl<'a> Resolver<'a> {
     /// Returns the needs for addresses that the cluster chooses. `None` is the control host.
     fn generated(&self, resource: Option<ResourceId>, is_v6: bool, port: Option<PortKind>) -> Vec<Need> {
         let state = &self.situation.state;
+        let mut floating = state.answered_floating();
+        floating.retain(|address| address.is_ipv6() == is_v6);
+        if !floating.is_empty() {
+            return self.floating(&floating, port);
+        }
         if !self.owners.keys().any(|address| address.is_ipv6() == is_v6) {
             return Vec::new();
         }

@@ -34,6 +34,8 @@ pub(super) enum Cause {
     Edge,
     /// They are in the current DNS answer, for all visitors or those of a region. Only a leader can change it.
     Answer(Option<Slug>),
+    /// They hold the floating addresses. Only a leader can move these.
+    Floating,
     /// They connect directly to the targets of this site.
     LocalSite(SiteId),
     /// The connector of this site has tunnels to them, but fewer than usual.
@@ -60,7 +62,7 @@ impl Need {
     /// Returns what happens if all nodes of this need are lost, and another data node remains.
     pub(super) fn consequence(&self, situation: &Situation, remaining: &Remaining<'_>) -> (Effect, Risk) {
         let recovers = match &self.cause {
-            Cause::Answer(_) => remaining.has_quorum,
+            Cause::Answer(_) | Cause::Floating => remaining.has_quorum,
             Cause::SingleTunnel { sockets } => {
                 remaining.moves_tunnels && (remaining.has_control_host || !sockets.is_subset(remaining.lost))
             }
@@ -123,6 +125,15 @@ impl Need {
                     "Keep several nodes in service, and use `pangolinctl dns answers RESOURCE all`.",
                 )
             }
+            Cause::Floating => Risk::new(
+                match recovers {
+                    true => format!("the floating addresses are at {nodes}, and need some seconds to move"),
+                    false => format!(
+                        "the floating addresses are at {nodes}, and can't move without a majority of the voters"
+                    ),
+                },
+                "Keep a majority of the voters. Before planned work, drain the node.",
+            ),
             Cause::LocalSite(site) => Risk::new(
                 format!("the targets in the local site {} work only from {nodes}", site_name(site)),
                 "Add a target in another site, or more nodes with `pangolinctl site local`.",

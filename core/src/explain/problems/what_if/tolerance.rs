@@ -56,7 +56,7 @@ impl Dependencies<'_> {
     fn failures_to_break(&self, need: &Need) -> Option<usize> {
         match need.cause {
             _ if need.is_ipv6_only => None,
-            Cause::Answer(_) | Cause::Tunnels => None,
+            Cause::Answer(_) | Cause::Floating | Cause::Tunnels => None,
             Cause::SingleTunnel { .. } => {
                 Some(need.nodes.len().max((self.running.len() + 1).saturating_sub(self.nodes_for_moves())))
             }

@@ -1,0 +1,185 @@
+//! Floating addresses.
+
+use std::net::IpAddr;
+
+use pangolin_core::{
+    Body, ClusterState,
+    decide::floating::FloatingView,
+    explain::problems::Situation,
+    model::{
+        Key,
+        cluster::keyring::SealedPlace,
+        floating::{FloatingChange, FloatingDriver, FloatingStep},
+    },
+    values::feature,
+};
+use pangolin_wire::{
+    AddFloatingAddress, Code, FloatingAddress, FloatingAddressList, MoveFloatingAddress,
+    endpoints::{
+        DeleteFloatingAddress, GetFloatingAddresses, PostFloatingMove, PostFloatingResume, PutFloatingAddress,
+    },
+};
+
+use crate::{
+    call::{AppliedChange, Call},
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+    settings::require_level,
+};
+
+/// Most bytes of a token, and of the URL of an API.
+const TEXT_MAX: usize = 500;
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(list);
+    routes.add(add);
+    routes.add(assign);
+    routes.add(resume);
+    routes.add(remove);
+}
+
+fn situation(call: &Call, state: &ClusterState) -> Situation {
+    Situation { state: state.clone(), ..call.app.node.situation() }
+}
+
+fn render(situation: &Situation, view: &FloatingView<'_>) -> FloatingAddress {
+    let (known, is_paused) = (view.known, situation.state.is_floating_paused(view.known));
+    let holder = known.holder.filter(|_| !is_paused);
+    let failure = situation.floating_failure(view).filter(|_| !is_paused);
+    let state = match failure {
+        _ if is_paused => "paused",
+        _ if known.tested.is_some() => "testing",
+        Some(_) => "failed",
+        None if view.is_in_effect() && holder.is_some_and(|node| situation.responds(node)) => "active",
+        None => "moving",
+    };
+    let obstacles = situation.floating_obstacles(view).into_iter().filter(|_| !is_paused);
+    let mut problems = Vec::from_iter(failure);
+    for problem in obstacles.map(|(node, reason)| format!("{}: {reason}", situation.name_of(node))) {
+        problems.extend((!problems.contains(&problem)).then_some(problem));
+    }
+    FloatingAddress {
+        address: view.address,
+        driver: known.driver.name().to_owned(),
+        state: state.to_owned(),
+        node_id: holder,
+        node: holder.map(|node| situation.name_of(node)),
+        epoch: known.epoch,
+        since: known.since.into(),
+        problems,
+    }
+}
+
+fn missing(address: IpAddr) -> ApiFailure {
+    ApiFailure::new(Code::NotFound, format!("{address} is not a floating address"))
+        .hint("To see the addresses, run `pangolinctl floating list`.")
+}
+
+async fn change(call: &Call, address: IpAddr, step: FloatingStep) -> Result<AppliedChange, ApiFailure> {
+    call.propose(Body::Floating(Box::new(FloatingChange { address, step }))).await
+}
+
+fn respond(
+    call: &Call,
+    changed: &AppliedChange,
+    address: IpAddr,
+    done: &str,
+) -> Result<ApiResponse<FloatingAddress>, ApiFailure> {
+    let situation = situation(call, &changed.state);
+    let view = situation.floating().find(|view| view.address == address).ok_or_else(|| missing(address))?;
+    Ok(ApiResponse::new(
+        changed.revision,
+        format!("floating address {address} {done}"),
+        render(&situation, &view),
+    ))
+}
+
+async fn list(call: CallTo<GetFloatingAddresses>) -> Reply<GetFloatingAddresses> {
+    let situation = situation(&call, &call.state);
+    let addresses = situation.floating().map(|view| render(&situation, &view)).collect();
+    Ok(ApiResponse::new(call.state.revision(), "floating addresses", FloatingAddressList { addresses }))
+}
+
+fn driver(call: &Call, address: IpAddr, wanted: AddFloatingAddress) -> Result<FloatingDriver, ApiFailure> {
+    let AddFloatingAddress { driver, token, url } = wanted;
+    let invalid = |field: &'static str, reason: String| Err(ApiFailure::invalid(reason).field(field));
+    for (field, text) in [("token", &token), ("url", &url)] {
+        if text.as_ref().is_some_and(|text| text.len() > TEXT_MAX) {
+            return invalid(field, format!("the {field} is too long: the limit is {TEXT_MAX} bytes"));
+        }
+    }
+    let token = token.as_deref().map(str::trim).filter(|token| !token.is_empty());
+    match (driver.trim().to_lowercase().as_str(), token) {
+        ("hetzner", Some(token)) => {
+            let token = call.app.node.identity().encrypt(&SealedPlace::FloatingToken(address), token)?;
+            Ok(FloatingDriver::Hetzner { url, token })
+        }
+        ("hetzner", None) => {
+            invalid("token", "the driver hetzner needs an API token that can write".to_owned())
+        }
+        ("link" | "command", _) if token.is_some() || url.is_some() => {
+            invalid("token", "only the driver hetzner has a token and a URL".to_owned())
+        }
+        ("link", _) => Ok(FloatingDriver::Link),
+        ("command", _) => Ok(FloatingDriver::Command),
+        _ => invalid("driver", format!("invalid driver {driver:?}: use link, hetzner or command")),
+    }
+}
+
+async fn add(call: CallTo<PutFloatingAddress>) -> Reply<PutFloatingAddress> {
+    let PutFloatingAddress(address) = call.path();
+    let driver = driver(&call, address, call.body()?)?;
+    require_level(&call.state, feature::SIXTH, "a floating address")?;
+    let changed = change(&call, address, FloatingStep::Added(driver)).await?;
+    respond(
+        &call,
+        &changed,
+        address,
+        if call.state.floating_address(address).is_some() { "updated" } else { "added" },
+    )
+}
+
+async fn assign(call: CallTo<PostFloatingMove>) -> Reply<PostFloatingMove> {
+    let (PostFloatingMove(address), MoveFloatingAddress { node_id }) = (call.path(), call.body()?);
+    let situation = situation(&call, &*call.latest().await);
+    let view = situation.floating().find(|view| view.address == address).ok_or_else(|| missing(address))?;
+    situation.state.nodes().get(&node_id).ok_or_else(|| ApiFailure::missing(&Key::Node(node_id)))?;
+    let name = situation.name_of(node_id);
+    let reason = match view.reason_against(node_id) {
+        _ if situation.state.is_floating_paused(view.known) => Some("the address is paused".to_owned()),
+        _ if view.known.tested.is_some() => Some("the address is still tested".to_owned()),
+        None if view.report(node_id).is_none() => Some("it has not reported that it could".to_owned()),
+        reason => reason,
+    };
+    if let Some(reason) = reason {
+        return Err(ApiFailure::new(Code::Conflict, format!("{name} can't take over {address}: {reason}"))
+            .field("nodeId"));
+    }
+    if view.known.holder == Some(node_id) {
+        let message = format!("floating address {address} is already at {name}");
+        return Ok(ApiResponse::new(situation.state.revision(), message, render(&situation, &view)));
+    }
+    let changed = change(&call, address, FloatingStep::Assigned { node: node_id, from_epoch: None }).await?;
+    respond(&call, &changed, address, &format!("assigned to {name}"))
+}
+
+async fn resume(call: CallTo<PostFloatingResume>) -> Reply<PostFloatingResume> {
+    let PostFloatingResume(address) = call.path();
+    call.latest().await.floating_address(address).ok_or_else(|| missing(address))?;
+    respond(&call, &change(&call, address, FloatingStep::Resumed).await?, address, "resumed")
+}
+
+async fn remove(call: CallTo<DeleteFloatingAddress>) -> Reply<DeleteFloatingAddress> {
+    let DeleteFloatingAddress(address) = call.path();
+    call.check_removal(|view| {
+        view.state.floating_address(address).map(drop).ok_or_else(|| missing(address))
+    })?;
+    let changed = change(&call, address, FloatingStep::Removed).await?;
+    let warning = call.state.published_floating().contains(&address).then(|| {
+        format!("visitors whose resolvers still have {address} can't connect. Remove it from the records that you have entered yourself")
+    });
+    Ok(ApiResponse::without_data(changed.revision, format!("floating address {address} removed"))
+        .with_warnings(warning))
+}

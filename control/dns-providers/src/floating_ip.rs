@@ -1,0 +1,157 @@
+//! The Floating IPs of Hetzner's Cloud API. An assignment starts an action, and the address is locked while that runs.
+
+use std::net::IpAddr;
+
+use http::Method;
+use pangolin_core::decide::dns_provider::ProviderError;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+
+use crate::{
+    Result, Settings,
+    client::printable,
+    hetzner::wait_for_action,
+    transport::{PAGES_MAX, Transport, failed, invalid_response, too_many_pages},
+};
+
+/// Reads and assigns one Floating IP for one server. It never repeats a request, because the caller must first check that the
+/// server is still the right one.
+pub struct FloatingIpClient {
+    transport: Transport,
+    /// The IDs of the Floating IP and of the server.
+    floating_ip: u64,
+    server: u64,
+}
+
+#[derive(Deserialize)]
+struct FloatingIp {
+    id: u64,
+    /// An IPv4 address, or an IPv6 network.
+    ip: String,
+    server: Option<u64>,
+    #[serde(default)]
+    blocked: bool,
+}
+
+#[derive(Deserialize)]
+struct Server {
+    id: u64,
+    public_net: Value,
+}
+
+/// Returns whether an address is that of the API, or in its IPv6 /64.
+fn contains(text: &str, address: IpAddr) -> bool {
+    match (text.split('/').next().and_then(|start| start.parse().ok()), address) {
+        (Some(IpAddr::V6(network)), IpAddr::V6(address)) => {
+            network.segments()[..4] == address.segments()[..4]
+        }
+        (found, _) => found == Some(address),
+    }
+}
+
+/// Returns the first entry of a list that is meant.
+async fn find<T: DeserializeOwned>(
+    http: &mut Transport,
+    list: &str,
+    is_meant: impl Fn(&T) -> bool,
+) -> Result<Option<T>> {
+    for page in 1..=PAGES_MAX {
+        let mut body: Value = http.get(&format!("/{list}?page={page}&per_page=50")).await?.json()?;
+        let entries = body.get_mut(list).map(Value::take).unwrap_or_default();
+        let entries: Vec<T> = serde_json::from_value(entries).map_err(invalid_response)?;
+        let found = entries.into_iter().find(&is_meant);
+        if found.is_some() || body["meta"]["pagination"]["next_page"].is_null() {
+            return Ok(found);
+        }
+    }
+    Err(too_many_pages())
+}
+
+fn redacted(error: ProviderError, token: &str) -> ProviderError {
+    match error {
+        ProviderError::Refused(text) => ProviderError::Refused(printable(&text, token)),
+        ProviderError::Failed(text) => ProviderError::Failed(printable(&text, token)),
+        other => other,
+    }
+}
+
+impl FloatingIpClient {
+    /// Finds the Floating IP that contains `address`, and the server with one of the `own` addresses.
+    ///
+    /// # Errors
+    /// The project of the token lacks one of them, or a request has failed.
+    pub async fn find(settings: &Settings, address: IpAddr, own: &[IpAddr]) -> Result<Self> {
+        let mut transport = Transport::new(settings)?;
+        let found = Self::find_ids(&mut transport, address, own).await;
+        let (floating_ip, server) = found.map_err(|error| redacted(error, &transport.token))?;
+        Ok(Self { transport, floating_ip, server })
+    }
+
+    async fn find_ids(http: &mut Transport, address: IpAddr, own: &[IpAddr]) -> Result<(u64, u64)> {
+        let floating = find(http, "floating_ips", |known: &FloatingIp| contains(&known.ip, address)).await?;
+        let floating = floating.ok_or_else(|| {
+            failed(format!("the token's project at Hetzner has no Floating IP with {address}"))
+        })?;
+        if floating.blocked {
+            return Err(failed(format!("Hetzner has blocked {address}")));
+        }
+        let is_own = |server: &Server| {
+            let listed =
+                ["ipv4", "ipv6"].into_iter().filter_map(|family| server.public_net[family]["ip"].as_str());
+            listed.into_iter().any(|text| own.iter().any(|own| contains(text, *own)))
+        };
+        let server = find(http, "servers", is_own).await?;
+        let server = server.ok_or_else(|| {
+            failed("no server in the token's project at Hetzner has a public address of this node")
+        })?;
+        Ok((floating.id, server.id))
+    }
+
+    /// Returns whether Hetzner routes the address to the server.
+    ///
+    /// # Errors
+    /// The request has failed.
+    pub async fn is_assigned(&mut self) -> Result<bool> {
+        #[derive(Deserialize)]
+        struct Body {
+            floating_ip: FloatingIp,
+        }
+        let response = self.transport.get(&format!("/floating_ips/{}", self.floating_ip)).await;
+        let body = response.and_then(|response| response.json::<Body>());
+        Ok(body.map_err(|error| redacted(error, &self.transport.token))?.floating_ip.server
+            == Some(self.server))
+    }
+
+    /// Assigns the address to the server, waits for the action, and reads the result back.
+    ///
+    /// # Errors
+    /// The address is locked by another action, or a request has failed. The assignment might still take effect.
+    pub async fn assign(&mut self) -> Result<()> {
+        let (http, path) =
+            (&mut self.transport, format!("/floating_ips/{}/actions/assign", self.floating_ip));
+        let assigning = async {
+            let response =
+                http.send(Method::POST, &path, json!({ "server": self.server }).to_string()).await?;
+            wait_for_action(http, response, "floating_ips").await
+        };
+        let assigned = assigning.await;
+        assigned.map_err(|error| redacted(error, &self.transport.token))?;
+        match self.is_assigned().await? {
+            true => Ok(()),
+            false => Err(failed("Hetzner has assigned the address to another server meanwhile")),
+        }
+    }
+}
+
+#[test]
+fn an_ipv6_address_belongs_to_its_network() {
+    for (text, address, expected) in [
+        ("192.0.2.1", "192.0.2.1", true),
+        ("192.0.2.1", "192.0.2.10", false),
+        ("2001:db8:0:1::/64", "2001:db8:0:1::5", true),
+        ("2001:db8:0:1::/64", "2001:db8:0:2::5", false),
+        ("", "192.0.2.1", false),
+    ] {
+        assert_eq!(contains(text, address.parse().expect("an address")), expected, "{text} {address}");
+    }
+}

@@ -1,0 +1,175 @@
+//! Decides which node holds each floating address.
+//!
+//! The leader assigns an address with a new epoch. Each data node follows the state with a [`Holder`], which tells it when to add,
+//! announce and remove the address, and reports the result. A new address first visits every node in service. Only then does DNS
+//! use it. An address moves when its holder can't serve, and never moves back automatically, because a move ends connections.
+
+mod holder;
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+pub use holder::{ADDRESS_LIFETIME, CONFIRM_INTERVAL, Holder, HolderStep, HolderView, LINK_HANDOVER};
+
+use crate::{
+    model::{
+        Actor, Body, Cause, Command, Fence,
+        floating::{FloatingAddress, FloatingChange, FloatingReport, FloatingStep},
+        observation::{Observations, Report},
+        record::{AdminState, Leadership, Node, NodeHealth, NodeRole},
+    },
+    state::ClusterState,
+    values::{NodeId, Timestamp},
+};
+
+/// One floating address, with the current reports of the nodes.
+#[derive(Clone, Copy)]
+pub struct FloatingView<'a> {
+    state: &'a ClusterState,
+    seen: &'a Observations,
+    now: Timestamp,
+    /// The address.
+    pub address: IpAddr,
+    /// Its record.
+    pub known: &'a FloatingAddress,
+}
+
+impl<'a> FloatingView<'a> {
+    /// Returns all addresses. `now` is the steady clock of this node.
+    pub fn all(
+        state: &'a ClusterState,
+        seen: &'a Observations,
+        now: Timestamp,
+    ) -> impl Iterator<Item = Self> {
+        state.floating_addresses().map(move |(address, known)| Self { state, seen, now, address, known })
+    }
+
+    fn node_report(&self, node: NodeId) -> Option<&'a Report> {
+        self.seen.fresh(self.now).find(|(id, _)| *id == node).map(|(_, report)| report)
+    }
+
+    /// Returns what a node reports about the address. `None`: it does not run, or has not checked it yet.
+    #[must_use]
+    pub fn report(&self, node: NodeId) -> Option<&'a FloatingReport> {
+        self.node_report(node)?.floating.get(&self.address)
+    }
+
+    /// Returns the data nodes in service.
+    pub fn serving_nodes(&self) -> impl Iterator<Item = &'a Node> + use<'a> {
+        self.state.nodes().values().filter(|node| node.spec.role == NodeRole::Data && node.in_service())
+    }
+
+    /// Returns why a node must not hold the address. A missing report is no reason, because a new leader has none at first.
+    #[must_use]
+    pub fn reason_against(&self, id: NodeId) -> Option<String> {
+        let Some(node) = self.state.nodes().get(&id) else { return Some("it was removed".to_owned()) };
+        let reason = match node.admin {
+            _ if node.spec.role != NodeRole::Data => "it is a witness",
+            _ if self.node_report(id).is_some_and(|report| report.stopping) => "it is shutting down",
+            _ if node.verdict == NodeHealth::Down => "it is down",
+            AdminState::Drained => "it is drained",
+            AdminState::Leaving => "it is leaving",
+            AdminState::Active if self.node_report(id).is_some_and(|report| report.serving != Some(true)) => {
+                "it does not serve visitors yet"
+            }
+            AdminState::Active => return self.report(id)?.obstacle.clone(),
+        };
+        Some(reason.to_owned())
+    }
+
+    /// Returns the nodes that can take the address over now.
+    pub fn candidates(&self) -> impl Iterator<Item = NodeId> + use<'a> {
+        let view = *self;
+        let ids = self.serving_nodes().map(|node| node.id);
+        ids.filter(move |id| view.report(*id).is_some() && view.reason_against(*id).is_none())
+    }
+
+    /// Returns whether the holder has directed the traffic to itself.
+    #[must_use]
+    pub fn is_in_effect(&self) -> bool {
+        self.known.holder.and_then(|holder| self.report(holder)?.held) == Some(self.known.epoch)
+    }
+
+    /// Returns whether another node has connected to the holder through the address, if there is another one.
+    fn is_reached(&self) -> bool {
+        let mut others = self.candidates().filter(|id| Some(*id) != self.known.holder).peekable();
+        others.peek().is_none()
+            || others.any(|id| self.report(id).and_then(|own| own.reached) == Some(self.known.epoch))
+    }
+
+    /// Returns the next step with its reason. `load` has the number of addresses of this family that each node holds.
+    fn next_step(&self, load: &BTreeMap<NodeId, usize>) -> Option<(FloatingStep, String)> {
+        let FloatingAddress { holder, epoch, tested, .. } = self.known;
+        let assign = |node, reason| Some((FloatingStep::Assigned { node, from_epoch: Some(*epoch) }, reason));
+        let others_at =
+            |id: NodeId| load.get(&id).copied().unwrap_or(0).saturating_sub((Some(id) == *holder).into());
+        let least_loaded = || self.candidates().min_by_key(|id| (others_at(*id), Some(*id) != *holder));
+        let name = |id| self.state.node_name(id);
+        let Some(holder) = *holder else {
+            // Otherwise, the test would begin with a conflict that another node has already found.
+            let is_ready = |node: &Node| self.candidates().any(|id| id == node.id);
+            return assign(
+                least_loaded().filter(|_| self.serving_nodes().all(is_ready))?,
+                "its test begins".to_owned(),
+            );
+        };
+        if let Some(reason) = self.reason_against(holder) {
+            return assign(least_loaded()?, format!("{} can't hold it: {reason}", name(holder)));
+        }
+        let tested = tested.as_ref().filter(|_| self.is_in_effect() && self.is_reached())?;
+        if !tested.contains(&holder) {
+            return Some((FloatingStep::Tested(*epoch), format!("it works at {}", name(holder))));
+        }
+        match self.serving_nodes().find(|node| !tested.contains(&node.id)) {
+            Some(next) => {
+                assign(self.candidates().find(|id| *id == next.id)?, "its test continues".to_owned())
+            }
+            None => match least_loaded()? {
+                best if best == holder => {
+                    Some((FloatingStep::Published, "it works at every node".to_owned()))
+                }
+                best => assign(best, format!("{} has the fewest floating addresses", name(best))),
+            },
+        }
+    }
+}
+
+pub(super) fn decide(
+    state: &ClusterState,
+    seen: &Observations,
+    leadership: Leadership,
+    now: Timestamp,
+) -> Vec<Command> {
+    let mut holders: BTreeMap<IpAddr, (NodeId, bool)> = state
+        .floating_addresses()
+        .filter_map(|(address, known)| Some((address, (known.holder?, known.tested.is_none()))))
+        .collect();
+    let mut commands = Vec::new();
+    for view in FloatingView::all(state, seen, now).filter(|view| !state.is_floating_paused(view.known)) {
+        let mut load = BTreeMap::new();
+        // Other addresses in their test don't count, or two of them would avoid each other forever.
+        let counts = |address: &IpAddr, is_published: bool| {
+            address.is_ipv4() == view.address.is_ipv4() && (is_published || *address == view.address)
+        };
+        for (_, (node, _)) in
+            holders.iter().filter(|(address, (_, is_published))| counts(address, *is_published))
+        {
+            *load.entry(*node).or_default() += 1;
+        }
+        let Some((step, reason)) = view.next_step(&load) else { continue };
+        match step {
+            FloatingStep::Assigned { node, .. } => {
+                _ = holders.insert(view.address, (node, view.known.tested.is_none()))
+            }
+            FloatingStep::Published => _ = holders.entry(view.address).and_modify(|holder| holder.1 = true),
+            _ => {}
+        }
+        commands.push(Command {
+            request: None,
+            at: now,
+            cause: Cause::new(Actor::Leader(leadership.node), reason),
+            fence: Fence::Term(leadership.term),
+            body: Body::Floating(Box::new(FloatingChange { address: view.address, step })),
+        });
+    }
+    commands
+}

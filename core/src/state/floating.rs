@@ -1,0 +1,172 @@
+//! The floating addresses of a cluster, and the commands that change them.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use super::{Applied, ClusterState};
+use crate::{
+    model::{
+        Object, Refusal,
+        access::admitted_network,
+        floating::{FLOATING_MAX, FloatingAddress, FloatingChange, FloatingDriver, FloatingStep},
+        record::{NodeHealth, NodeRole},
+    },
+    values::NodeId,
+};
+
+impl ClusterState {
+    /// Returns all floating addresses, sorted.
+    pub fn floating_addresses(&self) -> impl Iterator<Item = (IpAddr, &FloatingAddress)> {
+        self.floating.addresses.iter().map(|(address, known)| (*address, known))
+    }
+
+    /// Returns one floating address.
+    #[must_use]
+    pub fn floating_address(&self, address: IpAddr) -> Option<&FloatingAddress> {
+        self.floating.addresses.get(&address)
+    }
+
+    /// Returns whether no node claims an address. A restored cluster might be a copy of one that still runs.
+    #[must_use]
+    pub fn is_floating_paused(&self, known: &FloatingAddress) -> bool {
+        known.lineage != self.revision.lineage
+    }
+
+    /// Returns the floating addresses that belong into records at DNS providers.
+    #[must_use]
+    pub fn published_floating(&self) -> Vec<IpAddr> {
+        let published = self.floating_addresses().filter(|(_, known)| self.is_published(known));
+        published.map(|(address, _)| address).collect()
+    }
+
+    /// Returns those of them that the cluster's own name servers answer. If no node can take one over, it is left out.
+    #[must_use]
+    pub fn answered_floating(&self) -> Vec<IpAddr> {
+        let is_up = |id: NodeId| self.nodes.get(&id).is_some_and(|node| node.verdict == NodeHealth::Up);
+        let all = self.floating_addresses();
+        let answered = all.filter(|(_, known)| self.is_published(known) && known.holder.is_some_and(is_up));
+        answered.map(|(address, _)| address).collect()
+    }
+
+    /// Returns every address that leads to the cluster: those of the nodes, and the floating ones.
+    pub fn all_public_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let of_nodes = self.nodes.values().flat_map(|node| node.spec.public_addresses.iter().copied());
+        of_nodes.chain(self.floating.addresses.keys().copied())
+    }
+
+    fn is_published(&self, known: &FloatingAddress) -> bool {
+        known.tested.is_none() && !self.is_floating_paused(known)
+    }
+
+    pub(super) fn change_floating(&mut self, FloatingChange { address, step }: &FloatingChange) -> Applied {
+        let known = self.floating_address(*address).cloned();
+        let missing = || Refusal::Invalid(format!("{address} is not a floating address"));
+        let moved = || Refusal::Invalid(format!("the floating address {address} has moved meanwhile"));
+        let changed = match (step, known) {
+            (FloatingStep::Added(driver), known) => self.added_floating(*address, driver, known)?,
+            (_, None) => return Err(missing()),
+            (
+                FloatingStep::Assigned { from_epoch: Some(epoch), .. } | FloatingStep::Tested(epoch),
+                Some(known),
+            ) if *epoch != known.epoch => {
+                return Err(moved());
+            }
+            (FloatingStep::Assigned { node, .. }, Some(known)) => {
+                if self.nodes.get(node).is_none_or(|node| node.spec.role != NodeRole::Data) {
+                    return Err(Refusal::NotFound(Object::Node(*node)));
+                }
+                self.assigned_floating(known, Some(*node))
+            }
+            (FloatingStep::Tested(_), Some(mut known)) => {
+                known.tested.iter_mut().for_each(|tested| tested.extend(known.holder));
+                known
+            }
+            (FloatingStep::Published, Some(known)) => FloatingAddress { tested: None, ..known },
+            (FloatingStep::Resumed, Some(known)) if self.is_floating_paused(&known) => {
+                // The nodes of a restored cluster are new, so they must pass the test.
+                let tested = Some(BTreeSet::new());
+                self.assigned_floating(
+                    FloatingAddress { lineage: self.revision.lineage, tested, ..known },
+                    None,
+                )
+            }
+            (FloatingStep::Resumed, Some(known)) => known,
+            (FloatingStep::Removed, Some(_)) => {
+                self.floating.addresses.remove(address);
+                return Ok(None);
+            }
+        };
+        self.floating.addresses.insert(*address, changed);
+        Ok(None)
+    }
+
+    fn assigned_floating(&mut self, known: FloatingAddress, holder: Option<NodeId>) -> FloatingAddress {
+        // A restored cluster continues above all epochs of its original.
+        self.floating.last_epoch =
+            self.floating.last_epoch.max(self.revision.lineage.saturating_sub(1) << 32) + 1;
+        FloatingAddress { holder, epoch: self.floating.last_epoch, since: self.time, ..known }
+    }
+
+    fn added_floating(
+        &mut self,
+        address: IpAddr,
+        driver: &FloatingDriver,
+        known: Option<FloatingAddress>,
+    ) -> Result<FloatingAddress, Refusal> {
+        self.check_floating(address, driver)?;
+        Ok(
+            match known
+                .filter(|known| known.driver.name() == driver.name() && !self.is_floating_paused(known))
+            {
+                Some(known) => FloatingAddress { driver: driver.clone(), ..known },
+                None => {
+                    let new = FloatingAddress {
+                        driver: driver.clone(),
+                        holder: None,
+                        epoch: 0,
+                        since: self.time,
+                        tested: Some(BTreeSet::new()),
+                        lineage: self.revision.lineage,
+                    };
+                    self.assigned_floating(new, None)
+                }
+            },
+        )
+    }
+
+    fn check_floating(&self, address: IpAddr, driver: &FloatingDriver) -> Result<(), Refusal> {
+        let is_special = match address {
+            IpAddr::V4(v4) => v4.is_broadcast() || v4.is_link_local(),
+            IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.to_ipv4_mapped().is_some(),
+        };
+        if is_special || address.is_unspecified() || address.is_multicast() || address.is_loopback() {
+            return Err(Refusal::Invalid(format!(
+                "visitors can't connect to {address}: use a unicast address"
+            )));
+        }
+        let is_own = |node: &&crate::model::record::Node| {
+            node.spec.public_addresses.contains(&address) || node.spec.peer_address.ip() == address
+        };
+        if let Some(node) = self.nodes.values().find(is_own) {
+            return Err(Refusal::Invalid(format!(
+                "{address} is the own address of {}: use an additional one",
+                node.spec.name
+            )));
+        }
+        let mut others = self.floating_addresses().filter(|(other, _)| *other != address);
+        if self.floating_address(address).is_none() && self.floating.addresses.len() >= FLOATING_MAX {
+            return Err(Refusal::Limit { what: "floating addresses".into(), limit: FLOATING_MAX as u64 });
+        }
+        let is_hetzner = |driver: &FloatingDriver| matches!(driver, FloatingDriver::Hetzner { .. });
+        let moves_together = |(other, known): &(IpAddr, &FloatingAddress)| {
+            is_hetzner(driver)
+                && is_hetzner(&known.driver)
+                && admitted_network(*other) == admitted_network(address)
+        };
+        match others.find(moves_together) {
+            Some((other, _)) => Err(Refusal::Invalid(format!(
+                "Hetzner moves {address} together with {other}: use one address of each Floating IP"
+            ))),
+            None => Ok(()),
+        }
+    }
+}

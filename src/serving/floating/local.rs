@@ -1,0 +1,161 @@
+//! The part of a floating address on this host: its listeners, its place on an interface, and announcements.
+
+use std::{io, net::IpAddr, time::Duration};
+
+use pangolin_core::{
+    Timestamp,
+    decide::floating::{Holder, HolderStep, HolderView},
+};
+use pangolin_edge::EdgeError;
+use tracing::{info, warn};
+
+use super::{frames::Mac, interface::Interface, neighbours::Neighbours};
+
+/// How often the lifetime of the address is renewed.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+/// Before its first assignment, a `link` address must have had no host for this time.
+const VACANT_FOR: Duration = Duration::from_millis(1500);
+
+/// Why this host can't hold an address.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Obstacle {
+    #[error(
+        "no interface has a network that contains {0}: choose an address of the nodes' network, or another driver"
+    )]
+    NoNetwork(IpAddr),
+    #[error("no interface has the address at which this node listens for other nodes")]
+    NoInterface,
+    #[error(
+        "the node must not send ARP or neighbour advertisements: run `systemctl edit pangolin`, enter the lines `[Service]`, \
+         `AmbientCapabilities=CAP_NET_RAW`, `CapabilityBoundingSet=CAP_NET_RAW` and `RestrictAddressFamilies=AF_PACKET`, and \
+         restart it"
+    )]
+    NoRawSockets,
+    #[error("the node must not change addresses: give it the capability CAP_NET_ADMIN")]
+    NoAdministration,
+    #[error("the host configures {0} permanently, on {1}: remove it there")]
+    Permanent(IpAddr, String),
+    #[error("another host{} already has {}", mac_text(*.1), .0)]
+    InUse(IpAddr, Option<Mac>),
+    #[error("can't use the interface {0}: {1}")]
+    Interface(String, io::Error),
+    #[error("can't list the interfaces: {0}")]
+    List(io::Error),
+    #[error(transparent)]
+    Listen(#[from] EdgeError),
+}
+
+fn mac_text(mac: Option<Mac>) -> String {
+    mac.map(|mac| format!(" ({})", mac.map(|byte| format!("{byte:02x}")).join(":"))).unwrap_or_default()
+}
+
+/// A floating address on this host. Dropping it removes the address.
+pub(super) struct LocalAddress {
+    address: IpAddr,
+    interface: Interface,
+    /// Only for the driver `link`.
+    neighbours: Option<Neighbours>,
+    holder: Holder,
+    renewed_at: Option<Timestamp>,
+    opened_at: Timestamp,
+    /// When another host has last claimed the address.
+    claimed: Option<(Timestamp, Option<Mac>)>,
+}
+
+impl LocalAddress {
+    /// Checks that this host could hold an address. `own` is the node's address, whose interface the other drivers use.
+    pub(super) fn open(
+        address: IpAddr,
+        is_link: bool,
+        own: IpAddr,
+        now: Timestamp,
+    ) -> Result<Self, Obstacle> {
+        let find =
+            |is_meant: &dyn Fn(ipnet::IpNet) -> bool| Interface::find(is_meant).map_err(Obstacle::List);
+        let interface = match is_link {
+            true => find(&|network| network.addr() != address && network.contains(&address))?
+                .ok_or(Obstacle::NoNetwork(address)),
+            false if own.is_unspecified() => {
+                find(&|network| !network.addr().is_loopback() && network.addr() != address)?
+                    .ok_or(Obstacle::NoInterface)
+            }
+            false => find(&|network| network.addr() == own)?.ok_or(Obstacle::NoInterface),
+        }?;
+        let failed = |error| Obstacle::Interface(interface.name.clone(), error);
+        let is_forbidden = |error: &io::Error| {
+            error.kind() == io::ErrorKind::PermissionDenied
+                || error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT)
+        };
+        // This also removes what a killed process has left.
+        interface
+            .remove(address)
+            .map_err(|error| if is_forbidden(&error) { Obstacle::NoAdministration } else { failed(error) })?;
+        if let Some(other) = find(&|network| network.addr() == address)?.filter(|_| is_link) {
+            return Err(Obstacle::Permanent(address, other.name));
+        }
+        let neighbours = is_link.then(|| Neighbours::open(&interface, address)).transpose();
+        let neighbours = neighbours
+            .map_err(|error| if is_forbidden(&error) { Obstacle::NoRawSockets } else { failed(error) })?;
+        Ok(Self {
+            address,
+            interface,
+            neighbours,
+            holder: Holder::default(),
+            renewed_at: None,
+            opened_at: now,
+            claimed: None,
+        })
+    }
+
+    /// Returns whether no other host has an address that was never assigned. `None`: it is too early to know.
+    pub(super) fn vacancy(&self, now: Timestamp) -> Option<Result<(), Obstacle>> {
+        match self.claimed.filter(|(at, _)| now.since(*at) < VACANT_FOR) {
+            Some((_, mac)) => Some(Err(Obstacle::InUse(self.address, mac))),
+            None => (self.neighbours.is_none() || now.since(self.opened_at) >= VACANT_FOR).then_some(Ok(())),
+        }
+    }
+
+    /// Does what is due. `is_new`: the address has no holder yet.
+    pub(super) fn step(&mut self, mut view: HolderView, is_new: bool) -> Result<HolderStep, Obstacle> {
+        let claims = self.neighbours.as_ref().map(Neighbours::claims).unwrap_or_default();
+        self.claimed = claims.last().map(|claim| (view.now, claim.mac)).or(self.claimed);
+        view.announced = claims.iter().filter_map(|claim| claim.epoch).max();
+        view.is_elsewhere = !claims.is_empty();
+        let step = self.holder.step(&view);
+        self.apply(step, view.now, is_new)
+            .map_err(|error| Obstacle::Interface(self.interface.name.clone(), error))?;
+        Ok(step)
+    }
+
+    fn apply(&mut self, step: HolderStep, now: Timestamp, is_new: bool) -> io::Result<()> {
+        if !step.has_address {
+            self.remove()?;
+        } else if self.renewed_at.is_none_or(|at| now.since(at) >= RENEW_INTERVAL) {
+            self.interface.add(self.address)?;
+            if self.renewed_at.replace(now).is_none() {
+                info!(address = %self.address, interface = self.interface.name, epoch = step.holds, "added a floating address");
+            }
+        }
+        let Some(neighbours) = &self.neighbours else { return Ok(()) };
+        if let Some(epoch) = step.holds.filter(|_| step.announces) {
+            neighbours.announce(epoch)?;
+        }
+        if step.probes || is_new { neighbours.probe() } else { Ok(()) }
+    }
+
+    fn remove(&mut self) -> io::Result<()> {
+        if self.renewed_at.take().is_some() {
+            self.interface.remove(self.address)?;
+            info!(address = %self.address, "removed a floating address");
+        }
+        Ok(())
+    }
+}
+
+impl Drop for LocalAddress {
+    fn drop(&mut self) {
+        if let Err(error) = self.remove() {
+            warn!(address = %self.address, %error, "failed to remove a floating address; it expires within seconds");
+        }
+    }
+}
