@@ -33,7 +33,7 @@ async fn an_application_is_protected_with_a_pin_rules_and_passwords() {
     let set = ["access", "set", "wiki", "--basic", "ada", "--basic-file", password, "--grace", "unlimited"];
     let set = run(&server, &[&set[..], &rules].concat()).await;
     assert_eq!(text(&set.stdout), format!("{HOST} is protected\n"));
-    assert!(text(&set.stderr).contains("warning: rule 20 gives access without signing in"), "{set:?}");
+    assert!(text(&set.stderr).contains("everything is open to anyone from 10.0.0.0/8"), "{set:?}");
     let shown = ok(&server, &["access", "show", "wiki"]).await;
     for part in
         ["PIN           yes", "ada", "10 deny path /admin/*", "20 allow net 10.0.0.0/8", "unlimited", "600"]

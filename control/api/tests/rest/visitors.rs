@@ -29,7 +29,7 @@ async fn access_settings_are_changed_in_part_replaced_and_removed() {
     let more = json!({ "rules": { "5": "allow net 10.0.0.0/8", "10": null }, "isolatedGraceSeconds": null });
     let set: ResourceAccess = client.post(&path, &more).await.expect("set");
     assert!(set.pin && set.rules.len() == 1 && set.isolated_grace_seconds.is_none());
-    assert!(set.warnings[0].contains("rule 5 gives access without signing in"), "{:?}", set.warnings);
+    assert_eq!(set.warnings, Vec::<String>::new(), "the rule is correct");
     let state = server.cluster.state();
     assert_eq!(state.legacy_tables().access[&resource.resource_id].pin, stored.pin);
     let resource: Resource =

@@ -75,11 +75,12 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PostPort", r#"{"port": "$PORT", "admitSeconds": 60}"#, Visitors(&["ada 2 tv"])),
     ("DeleteAccess", "", Resource),
     ("PutAccessKey", r#"{"kind": "link"}"#, Visitors(&["link"])),
-    ("PostResourcePin v1", r#"{"pincode": null}"#, Removal),
+    // As in Pangolin, a resource without its last secret is public.
+    ("PostResourcePin v1", r#"{"pincode": null}"#, Nothing),
     ("PostResourcePassword v1", r#"{"password": "correct horse"}"#, Visitors(&["password"])),
-    ("PostResourcePassword v1", r#"{"password": null}"#, Removal),
+    ("PostResourcePassword v1", r#"{"password": null}"#, Nothing),
     ("PostResourceBasic v1", r#"{"user": "ci", "password": "correct horse"}"#, Visitors(&["basic"])),
-    ("PostResourceBasic v1", r#"{"user": null, "password": null}"#, Removal),
+    ("PostResourceBasic v1", r#"{"user": null, "password": null}"#, Nothing),
     (
         "PutResourceRule v1",
         r#"{"action": "DROP", "match": "PATH", "value": "/admin", "priority": 10}"#,
