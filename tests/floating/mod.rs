@@ -20,7 +20,7 @@ use self::lab::{Lab, SITE, VISITOR, stays};
 use crate::{
     cases::networks::ip,
     hosts::{TIMEOUT, back_up, restore_on_second_host},
-    vpn::lab::{connect, echoes, echoes_datagram, serve_echo, until},
+    vpn::lab::{connect, echoes, echoes_datagram, is_reset, serve_echo, until},
 };
 
 const V4: &str = "10.77.0.200";
@@ -56,7 +56,9 @@ async fn visitors_use_an_address_that_has_passed_its_test() {
     serve_echo(lab.host(SITE));
     lab.ctl(0, "publish echo.demo.test --to tcp://127.0.0.1:7 --public");
     ip(lab.host(VISITOR), "addr add 10.77.0.199/32 dev eth0\n");
+    ip(lab.host(1), "addr add 10.77.0.198/32 dev eth0\n");
     for (arguments, reason) in [
+        ("10.77.0.198 --driver link", "n2: the host already has 10.77.0.198"),
         ("10.77.0.199 --driver link", "already has 10.77.0.199"),
         ("203.0.113.9 --driver link", "no interface has a network that contains"),
         ("203.0.113.9 --driver command", "set floating.command"),
@@ -65,6 +67,7 @@ async fn visitors_use_an_address_that_has_passed_its_test() {
         let refused = lab.try_ctl(0, &format!("floating add {arguments}"));
         assert!(!refused.success && refused.stderr.contains(reason), "{arguments}: {refused:?}");
     }
+    assert_eq!(lab.holders("10.77.0.198"), [1], "an address of the host stays");
     assert!(!lab.ctl(0, "floating list").contains("link"));
     assert_eq!(lab.resolve(1, "web.demo.test", "A").len(), 3);
 
@@ -76,7 +79,10 @@ async fn visitors_use_an_address_that_has_passed_its_test() {
         assert_eq!(lab.resolve(1, "web.demo.test", kind), [address]);
         assert_eq!(lab.resolve(2, "control.demo.test", kind), [address]);
         let next = (lab.served_by_one(address, None) + 1) % 3;
+        let to = (address.parse().expect("an address"), 7);
+        let idle = until("a connection", || connect(lab.host(VISITOR), to).ok().filter(echoes));
         lab.ctl(0, &format!("floating move {address} n{}", next + 1));
+        assert!(is_reset(&idle), "a client that only waits learns of the move");
         assert_eq!(lab.served_by_one(address, None), next);
         until("ports", || serves_ports(&lab, address).then_some(()));
         if find_program(&["gtlsclient"]).is_some() {
@@ -91,6 +97,9 @@ async fn visitors_use_an_address_that_has_passed_its_test() {
     );
     assert!(lab.try_ctl(1, &format!("what-if {name}")).stdout.contains("need some seconds to move"));
 
+    assert!(
+        lab.try_ctl(0, &format!("floating add {V4} --driver command")).stderr.contains("remove it first")
+    );
     lab.ctl(0, "floating add 10.77.0.201 --driver link");
     assert_ne!(lab.served_by_one("10.77.0.201", None), lab.served_by_one(V4, None), "addresses spread");
     lab.ctl(0, &format!("floating remove {V4} --yes"));
@@ -171,6 +180,33 @@ async fn a_killed_holder_is_replaced_and_the_last_node_keeps_the_address() {
     until("the end of its lifetime", || lab.holders(V4).is_empty().then_some(()));
     lab.cluster.nodes[last].start().expect("it starts");
     until("the address after a restart without a quorum", || (lab.holders(V4) == [last]).then_some(()));
+}
+
+#[tokio::test]
+async fn an_address_leaves_an_interface_without_a_carrier() {
+    let second_network = |lab: &Lab| {
+        ip(
+            lab.host(VISITOR),
+            "link add lan type bridge forward_delay 0\naddr add 10.78.0.1/24 dev lan\nlink set lan up\n",
+        );
+        for node in 0..SITE {
+            let path = lab.host(node).path();
+            ip(
+                lab.host(VISITOR),
+                &format!(
+                    "link add p{node} master lan up type veth peer name eth1 netns {}\n",
+                    path.display()
+                ),
+            );
+            ip(lab.host(node), &format!("addr add 10.78.0.1{node}/24 dev eth1\nlink set eth1 up\n"));
+        }
+    };
+    let Some(lab) = Lab::start(3, second_network).await else { return };
+    lab.ctl(0, "floating add 10.78.0.200 --driver link");
+    let first = lab.served_by_one("10.78.0.200", None);
+    ip(lab.host(VISITOR), &format!("link set p{first} down\n"));
+    lab.served_by_one("10.78.0.200", Some(first));
+    until("the problem", || lab.try_ctl(0, "status").stdout.contains("eth1 has no carrier").then_some(()));
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ use crate::{cases::networks::ip, vpn::lab::until};
 
 const ADDRESS: &str = "203.0.113.9";
 const TOKEN: &str = "token-of-the-project";
-/// How long an action runs. The address is locked meanwhile.
+/// How long an action runs, which is assumed. The address is locked meanwhile.
 const ACTION_TIME: Duration = Duration::from_secs(2);
 
 /// One project with a server for each node, whose ID is its position, and one Floating IP.
@@ -135,6 +135,9 @@ async fn only_the_confirmed_holder_assigns_a_floating_ip() {
         !refused.success && refused.stderr.contains("401") && !refused.stderr.contains("another-token"),
         "{refused:?}"
     );
+    hetzner.lock().assigned = Some(99);
+    assert!(add(TOKEN).stderr.contains("assigned to the server 99, which is not a node"));
+    hetzner.lock().assigned = None;
     add(TOKEN).ok("floating add").expect("added");
     let first = lab.served_by_one(ADDRESS, None);
     assert!((0..SITE).all(|node| hetzner.lock().writers.contains(&node)), "every node was tested");
@@ -153,12 +156,13 @@ async fn only_the_confirmed_holder_assigns_a_floating_ip() {
     assert_eq!(lab.served_by_one(ADDRESS, Some(first)), next);
 }
 
-#[tokio::test]
-async fn only_the_confirmed_holder_runs_its_program() {
+/// Starts nodes with a program that notes its calls in `claim.log`, and fails if the file `claim.NODE` exists.
+async fn start_with_program() -> Option<Lab> {
     let configure = |lab: &Lab| {
         let (program, router) = (lab.cluster.dir().join("claim"), lab.host(ROUTER).path());
         let script = format!(
             "#!/bin/sh\nPATH=$PATH:/usr/sbin\necho \"$2 $3\" >> \"$0.log\"\n\
+             [ ! -e \"$0.$2\" ] || {{ echo no credentials >&2; exit 1; }}\n\
              nsenter --net={} ip route replace \"$1\" via \"10.77.0.1${{2#n}}\"\n",
             router.display()
         );
@@ -170,7 +174,24 @@ async fn only_the_confirmed_holder_runs_its_program() {
                 .expect("written");
         }
     };
-    let Some(lab) = Lab::start(3, configure).await else { return };
+    Lab::start(3, configure).await
+}
+
+#[tokio::test]
+#[ignore = "takes more than a minute"]
+async fn a_holder_whose_program_fails_lets_another_node_try() {
+    let Some(lab) = start_with_program().await else { return };
+    lab.ctl(0, &format!("floating add {ADDRESS} --driver command"));
+    let broken = (lab.served_by_one(ADDRESS, None) + 1) % 3;
+    std::fs::write(lab.cluster.dir().join(format!("claim.n{}", broken + 1)), "").expect("written");
+    let moved = lab.try_ctl(0, &format!("floating move {ADDRESS} n{}", broken + 1));
+    assert!(moved.stderr.contains("no credentials") && lab.serves(ADDRESS), "{moved:?}");
+    lab.served_by_one(ADDRESS, Some(broken));
+}
+
+#[tokio::test]
+async fn only_the_confirmed_holder_runs_its_program() {
+    let Some(lab) = start_with_program().await else { return };
     let calls = || std::fs::read_to_string(lab.cluster.dir().join("claim.log")).expect("calls");
     lab.ctl(0, &format!("floating add {ADDRESS} --driver command"));
     let first = lab.served_by_one(ADDRESS, None);

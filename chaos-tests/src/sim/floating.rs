@@ -131,8 +131,11 @@ impl World {
         let fault = self.rng.choose(&[Condition::CutOff, Condition::Frozen, Condition::Killed]);
         let host = &mut self.hosts[position];
         if host.condition == Condition::Killed {
-            // A new process removes what the former one has left.
-            (host.holder, host.view, host.holds, host.expires) = Default::default();
+            // A new process waits until the address of the former one has expired.
+            if host.expires > self.now {
+                return;
+            }
+            (host.holder, host.view, host.holds) = Default::default();
         }
         host.condition = fault.filter(|_| host.condition == Condition::Running).unwrap_or(Condition::Running);
         host.since = self.now;

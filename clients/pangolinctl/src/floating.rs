@@ -116,6 +116,10 @@ async fn add(session: &Session, Add { address, driver, token_file, url }: Add) -
     if !session.is_json() && session.parse::<FloatingAddress>(&answer)?.state == "testing" {
         print::remark(&format!("testing {address} at every node"));
     }
+    if !is_new {
+        // The nodes need this time to try a new token.
+        tokio::time::sleep(PROBLEM_TIME).await;
+    }
     let active = match until_active(session, address).await {
         Err(failure) if is_new && failure.is("conflict") => {
             session.call(DeleteFloatingAddress(address)).await?;
@@ -123,6 +127,14 @@ async fn add(session: &Session, Add { address, driver, token_file, url }: Add) -
         }
         result => result?,
     };
+    if !is_new && !active.problems.is_empty() {
+        return Err(Failure::new(format!(
+            "{address} was updated, but can't move: {}",
+            active.problems.join("; ")
+        ))
+        .code("conflict")
+        .hint("Correct this, and repeat the command."));
+    }
     answer.message = format!("{}; {} holds it", answer.message, or_dash(active.node.as_ref()));
     answer.data = json(&active)?;
     session.done(&answer)?;

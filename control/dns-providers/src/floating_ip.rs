@@ -39,6 +39,14 @@ struct Server {
     public_net: Value,
 }
 
+impl Server {
+    fn has_one_of(&self, addresses: &[IpAddr]) -> bool {
+        let mut listed =
+            ["ipv4", "ipv6"].into_iter().filter_map(|family| self.public_net[family]["ip"].as_str());
+        listed.any(|text| addresses.iter().any(|address| contains(text, *address)))
+    }
+}
+
 /// Returns whether an address is that of the API, or in its IPv6 /64.
 fn contains(text: &str, address: IpAddr) -> bool {
     match (text.split('/').next().and_then(|start| start.parse().ok()), address) {
@@ -95,16 +103,28 @@ impl FloatingIpClient {
         if floating.blocked {
             return Err(failed(format!("Hetzner has blocked {address}")));
         }
-        let is_own = |server: &Server| {
-            let listed =
-                ["ipv4", "ipv6"].into_iter().filter_map(|family| server.public_net[family]["ip"].as_str());
-            listed.into_iter().any(|text| own.iter().any(|own| contains(text, *own)))
-        };
-        let server = find(http, "servers", is_own).await?;
+        let server = find(http, "servers", |server: &Server| server.has_one_of(own)).await?;
         let server = server.ok_or_else(|| {
             failed("no server in the token's project at Hetzner has a public address of this node")
         })?;
         Ok((floating.id, server.id))
+    }
+
+    /// Checks that no other server than those with these addresses uses the Floating IP.
+    ///
+    /// # Errors
+    /// Another server does, or a request has failed.
+    pub async fn check_unused(&mut self, nodes: &[IpAddr]) -> Result<()> {
+        let Some(id) = self.assigned_server().await? else { return Ok(()) };
+        let node = find(&mut self.transport, "servers", |server: &Server| {
+            server.id == id && server.has_one_of(nodes)
+        })
+        .await;
+        node.map_err(|error| redacted(error, &self.transport.token))?.map(drop).ok_or_else(|| {
+            failed(format!(
+                "the Floating IP is assigned to the server {id}, which is not a node: unassign it at Hetzner"
+            ))
+        })
     }
 
     /// Returns whether Hetzner routes the address to the server.
@@ -112,14 +132,17 @@ impl FloatingIpClient {
     /// # Errors
     /// The request has failed.
     pub async fn is_assigned(&mut self) -> Result<bool> {
+        Ok(self.assigned_server().await? == Some(self.server))
+    }
+
+    async fn assigned_server(&mut self) -> Result<Option<u64>> {
         #[derive(Deserialize)]
         struct Body {
             floating_ip: FloatingIp,
         }
         let response = self.transport.get(&format!("/floating_ips/{}", self.floating_ip)).await;
         let body = response.and_then(|response| response.json::<Body>());
-        Ok(body.map_err(|error| redacted(error, &self.transport.token))?.floating_ip.server
-            == Some(self.server))
+        Ok(body.map_err(|error| redacted(error, &self.transport.token))?.floating_ip.server)
     }
 
     /// Assigns the address to the server, waits for the action, and reads the result back.

@@ -62,6 +62,7 @@ pub fn new_addresses(state: &ClusterState, seen: &Observations, now: Timestamp) 
                 .filter(|_| !is_forwarded)
                 .or_else(|| (is_alone && node.spec.role == NodeRole::Data).then(in_dns)?);
             let new = new.filter(|(new, _)| !still_works && !node.spec.public_addresses.contains(new));
+            let new = new.filter(|(new, _)| state.floating_address(*new).is_none());
             found.extend(new.map(|(new, evidence)| NewAddress { node: id, old: *old, new, evidence }));
         }
     }

@@ -78,7 +78,7 @@ pub struct FloatingChange {
 /// A change of one floating address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FloatingStep {
-    /// An operator has added it, or replaced its driver. With another kind of driver, it is tested again.
+    /// An operator has added it, or replaced its token. Until it is published, it can also get another driver.
     Added(FloatingDriver),
     /// It gets a holder and a new epoch.
     Assigned {

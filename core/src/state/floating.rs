@@ -8,7 +8,7 @@ use crate::{
         Object, Refusal,
         access::admitted_network,
         floating::{FLOATING_MAX, FloatingAddress, FloatingChange, FloatingDriver, FloatingStep},
-        record::{NodeHealth, NodeRole},
+        record::{Node, NodeHealth, NodeRole, NodeSpec},
     },
     values::NodeId,
 };
@@ -55,6 +55,16 @@ impl ClusterState {
 
     fn is_published(&self, known: &FloatingAddress) -> bool {
         known.tested.is_none() && !self.is_floating_paused(known)
+    }
+
+    /// Refuses a node that has a floating address as its own.
+    pub(super) fn check_not_floating(&self, spec: &NodeSpec) -> Result<(), Refusal> {
+        match spec.public_addresses.iter().find(|own| self.floating.addresses.contains_key(*own)) {
+            Some(own) => Err(Refusal::Invalid(format!(
+                "{own} is a floating address: use an address that only this host has"
+            ))),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn change_floating(&mut self, FloatingChange { address, step }: &FloatingChange) -> Applied {
@@ -113,6 +123,14 @@ impl ClusterState {
         known: Option<FloatingAddress>,
     ) -> Result<FloatingAddress, Refusal> {
         self.check_floating(address, driver)?;
+        if let Some(known) =
+            known.as_ref().filter(|known| self.is_published(known) && known.driver.name() != driver.name())
+        {
+            return Err(Refusal::Invalid(format!(
+                "{address} is in use with the driver {}: remove it first",
+                known.driver.name()
+            )));
+        }
         Ok(
             match known
                 .filter(|known| known.driver.name() == driver.name() && !self.is_floating_paused(known))
@@ -143,7 +161,7 @@ impl ClusterState {
                 "visitors can't connect to {address}: use a unicast address"
             )));
         }
-        let is_own = |node: &&crate::model::record::Node| {
+        let is_own = |node: &&Node| {
             node.spec.public_addresses.contains(&address) || node.spec.peer_address.ip() == address
         };
         if let Some(node) = self.nodes.values().find(is_own) {

@@ -94,6 +94,7 @@ impl ClusterState {
             return Err(Refusal::TokenExpired(token.id));
         }
         check_spec(&admitted.spec)?;
+        self.check_not_floating(&admitted.spec)?;
         self.check_level(&admitted.spec)?;
         let known = self.nodes.values().find(|node| node.spec.spki == admitted.spec.spki).cloned();
         if let Some(node) = known {
@@ -252,6 +253,7 @@ impl ClusterState {
 
     pub(crate) fn change_node(&mut self, id: NodeId, spec: &NodeSpec) -> Applied {
         check_spec(spec)?;
+        self.check_not_floating(spec)?;
         self.check_level(spec)?;
         self.check_peer_address(id, spec.peer_address)?;
         let now = self.time;

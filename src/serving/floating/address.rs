@@ -30,12 +30,18 @@ use crate::node::clock;
 /// Time between two steps on this host.
 const TICK: Duration = Duration::from_millis(200);
 /// Time after which a host that could not hold the address is checked again.
-const LOCAL_RETRY: Duration = Duration::from_secs(2);
+const LOCAL_RETRY: Duration = Duration::from_secs(1);
 /// Time in which a leader must confirm an epoch.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
-/// First and longest pause after a failure at a provider. A locked address is free again within seconds.
-const RETRY_MIN: Duration = Duration::from_millis(500);
+/// Pause while no leader confirms the epoch.
+const CONFIRM_RETRY: Duration = Duration::from_millis(500);
+/// Pause after a failure at a provider, and after one that has lasted.
+const RETRY_MIN: Duration = Duration::from_millis(1500);
 const RETRY_MAX: Duration = Duration::from_secs(15);
+/// A failure of the provider is reported after this time. At first, an action of the former holder often locks the address.
+const PROVIDER_PATIENCE: Duration = Duration::from_secs(20);
+/// A holder that can't direct the address to itself for this time lets another node try.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 /// First and longest time between two checks at a provider. A request of the former holder can arrive late. Hetzner allows one
 /// request each second for a whole project.
 const CHECK_MIN: Duration = Duration::from_secs(3);
@@ -138,6 +144,7 @@ impl<'a> FollowedAddress<'a> {
                 is_released: is_paused
                     || is_new
                     || (progress.has_address && assigned.is_none() && self.is_in_effect(&state)),
+                is_stuck: !self.is_link && self.is_true(&state, |view| view.is_stuck()),
                 ..HolderView::default()
             };
             let step = match local.step(view, is_new) {
@@ -172,9 +179,14 @@ impl<'a> FollowedAddress<'a> {
     }
 
     fn is_in_effect(&self, state: &ClusterState) -> bool {
+        self.is_true(state, |view| view.is_in_effect())
+    }
+
+    /// Evaluates a condition with the current reports.
+    fn is_true(&self, state: &ClusterState, condition: fn(&FloatingView<'_>) -> bool) -> bool {
         let seen = self.task.ctx.reports.snapshot();
         FloatingView::all(state, &seen, clock::steady())
-            .any(|view| view.address == self.address && view.is_in_effect())
+            .any(|view| view.address == self.address && condition(&view))
     }
 
     fn driver(&self, state: &ClusterState) -> Option<FloatingDriver> {
@@ -203,18 +215,19 @@ impl<'a> FollowedAddress<'a> {
 
     /// Returns when the router should be opened again.
     async fn follow_with(&self, driver: &FloatingDriver) {
-        let mut router = match Router::open(self.task, self.address, driver).await {
-            Ok(router) => router,
-            Err(error) => {
-                // A provider that fails for a moment must not move an address that works.
-                let is_routed = self.progress.borrow().routed.is_some();
-                match is_routed {
-                    true => self.update(|progress| progress.failure = Some(error.to_string())),
-                    false => self.update(|progress| progress.router = Some(Err(error.to_string()))),
-                }
-                return sleep(RETRY_MAX).await;
-            }
-        };
+        let Err(error) = self.follow_router(driver).await else { return };
+        // A provider that fails for a moment must not move an address that works.
+        self.update(|progress| match progress.routed {
+            Some(_) => progress.failure = Some(error.to_string()),
+            None => progress.router = Some(Err(error.to_string())),
+        });
+        sleep(RETRY_MAX).await;
+    }
+
+    async fn follow_router(&self, driver: &FloatingDriver) -> Result<(), RouterError> {
+        let assigned = self.assigned(&self.task.ctx.cluster.state());
+        self.update(|progress| progress.routed = progress.routed.filter(|epoch| Some(*epoch) == assigned));
+        let mut router = Router::open(self.task, self.address, driver).await?;
         self.update(|progress| progress.router = Some(Ok(())));
         let mut states = self.task.ctx.cluster.watch();
         loop {
@@ -225,47 +238,62 @@ impl<'a> FollowedAddress<'a> {
             });
             let moved = async { states.wait_for(|state| self.assigned(state) != assigned).await.is_ok() };
             tokio::select! {
-                () = self.hold(&mut router, assigned) => return,
+                ended = self.hold(&mut router, assigned) => return ended,
                 true = moved => {}
             }
         }
     }
 
-    /// Keeps an address directed here. Without an epoch, it returns after a while.
-    async fn hold(&self, router: &mut Router, epoch: Option<u64>) {
-        let Some(epoch) = epoch else { return sleep(STANDBY_CHECK).await };
-        let (mut retry, mut check) = (RETRY_MIN, CHECK_MIN);
+    /// Keeps an address directed here. It returns after a while without an epoch, and with an error if this node gives up.
+    async fn hold(&self, router: &mut Router, epoch: Option<u64>) -> Result<(), RouterError> {
+        let Some(epoch) = epoch else {
+            sleep(STANDBY_CHECK).await;
+            return Ok(());
+        };
+        let (mut failing_since, mut check) = (None, CHECK_MIN);
         loop {
             let pause = match self.direct(router, epoch).await {
-                Ok(false) => RETRY_MIN,
+                Ok(false) => CONFIRM_RETRY,
                 Ok(true) if self.is_link => CONFIRM_INTERVAL,
                 Ok(true) => {
                     self.update(|progress| (progress.routed, progress.failure) = (Some(epoch), None));
-                    retry = RETRY_MIN;
+                    failing_since = None;
                     let next = CHECK_MAX.min(check * 2);
                     std::mem::replace(&mut check, next)
                 }
                 Err(error) => {
-                    // The first attempts often find the address locked by the action of the former holder.
-                    if retry >= RETRY_MIN * 4 {
-                        warn!(address = %self.address, %error, "failed to direct a floating address to this node");
-                        self.update(|progress| progress.failure = Some(error.to_string()));
-                    }
-                    let next = RETRY_MAX.min(retry * 2);
-                    match error {
-                        RouterError::Provider(ProviderError::RateLimited(Some(wait))) => {
-                            wait.max(std::mem::replace(&mut retry, next))
-                        }
-                        _ => std::mem::replace(&mut retry, next),
-                    }
+                    self.note_failure(error, failing_since.get_or_insert_with(Instant::now).elapsed())?
                 }
             };
             sleep(pause).await;
         }
     }
 
+    /// Reports a failure that has lasted. Returns the pause until the next attempt.
+    fn note_failure(&self, error: RouterError, lasted: Duration) -> Result<Duration, RouterError> {
+        let (patience, wait) = match error {
+            RouterError::Provider(ProviderError::RateLimited(wait)) => {
+                (PROVIDER_PATIENCE, wait.unwrap_or_default())
+            }
+            RouterError::Provider(ProviderError::Failed(_)) => (PROVIDER_PATIENCE, Duration::ZERO),
+            _ => (RETRY_MIN, Duration::ZERO),
+        };
+        if lasted >= patience && self.progress.borrow().failure != Some(error.to_string()) {
+            warn!(address = %self.address, %error, "failed to direct a floating address to this node");
+            self.update(|progress| progress.failure = Some(error.to_string()));
+        }
+        match lasted >= GIVE_UP_AFTER {
+            true if self.progress.borrow().routed.is_none() => Err(error),
+            true => Ok(RETRY_MAX.max(wait)),
+            false => Ok(RETRY_MIN.max(wait)),
+        }
+    }
+
     /// Returns whether the address leads here. `false`: no leader has confirmed the epoch, so nothing was sent.
     async fn direct(&self, router: &mut Router, epoch: u64) -> Result<bool, RouterError> {
+        if !self.is_link {
+            drop(self.progress.subscribe().wait_for(|progress| progress.has_address).await);
+        }
         if !self.confirm(epoch).await {
             return Ok(false);
         }
@@ -279,7 +307,6 @@ impl<'a> FollowedAddress<'a> {
                 return Ok(false);
             }
         }
-        drop(self.progress.subscribe().wait_for(|progress| progress.has_address).await);
         router.claim(self.address, self.task.config.name.as_str(), epoch).await.map(|()| true)
     }
 

@@ -14,7 +14,7 @@ const ARP_REQUEST: [u8; 2] = [0, 1];
 /// The shortest Ethernet frame, without its checksum.
 const FRAME_MIN: usize = 60;
 const SOLICITATION: u8 = 135;
-const ADVERTISEMENT: u8 = 136;
+pub(super) const ADVERTISEMENT: u8 = 136;
 /// The flag of an advertisement that replaces what neighbours have cached.
 const OVERRIDE: u8 = 0x20;
 const SOURCE_MAC: u8 = 1;

@@ -1,24 +1,20 @@
 //! Finds the interface for a floating address, and adds and removes the address through netlink (rtnetlink(7)).
 
-use std::{io, net::IpAddr, os::fd::AsRawFd as _};
+use std::{io, net::IpAddr};
 
 use ipnet::IpNet;
 use nix::{
     ifaddrs::getifaddrs,
     libc,
-    sys::socket::{
-        AddressFamily, LinkAddr, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, recv, send,
-        socket,
-    },
+    net::if_::InterfaceFlags,
+    sys::socket::{LinkAddr, SockProtocol, SockaddrStorage},
 };
 use pangolin_core::decide::floating::ADDRESS_LIFETIME;
 
-/// `NLM_F_REQUEST | NLM_F_ACK`.
-const REQUEST: u16 = 0x01 | 0x04;
+use super::netlink::Netlink;
+
 /// `NLM_F_REPLACE | NLM_F_CREATE`.
 const CREATE_OR_REPLACE: u16 = 0x100 | 0x400;
-/// Length of `struct nlmsghdr`.
-const MESSAGE_HEADER: usize = 16;
 /// `IFA_F_NODAD`: an IPv6 address works immediately, although its former holder might still have it.
 const NO_DUPLICATE_DETECTION: u8 = 0x02;
 
@@ -54,7 +50,17 @@ impl Interface {
         }))
     }
 
-    /// Adds an address, or renews its lifetime. It is deprecated, so the host does not choose it for its own connections.
+    /// Returns whether it still exists with the same Ethernet address, and has a carrier.
+    pub(super) fn works(&self) -> io::Result<bool> {
+        Ok(getifaddrs()?.any(|entry| {
+            let link = entry.address.as_ref().and_then(SockaddrStorage::as_link_addr);
+            link.is_some_and(|link| (link.ifindex(), link.addr()) == (self.link.ifindex(), self.link.addr()))
+                && entry.flags.contains(InterfaceFlags::IFF_RUNNING)
+        }))
+    }
+
+    /// Adds an address, or renews its lifetime. The host does not choose it for its own connections: for IPv6 it is deprecated, and
+    /// for IPv4 it has no network.
     pub(super) fn add(&self, address: IpAddr) -> io::Result<()> {
         let lifetime = u32::try_from(ADDRESS_LIFETIME.as_secs()).map_err(io::Error::other)?;
         // `struct ifa_cacheinfo`: the preferred and the valid lifetime, and two times that the kernel sets.
@@ -86,29 +92,7 @@ impl Interface {
             more,
         ]
         .concat();
-        let length = u32::try_from(MESSAGE_HEADER + body.len()).map_err(io::Error::other)?;
-        let message = [
-            &length.to_ne_bytes()[..],
-            &kind.to_ne_bytes(),
-            &(REQUEST | flags).to_ne_bytes(),
-            &[0; 8],
-            &body,
-        ];
-        let socket = socket(
-            AddressFamily::Netlink,
-            SockType::Raw,
-            SockFlag::SOCK_CLOEXEC,
-            SockProtocol::NetlinkRoute,
-        )?;
-        send(socket.as_raw_fd(), &message.concat(), MsgFlags::empty())?;
-        // The kernel has executed the request when `send` returns. Its response starts with a negative error number, or 0.
-        let mut response = [0; MESSAGE_HEADER + 4];
-        recv(socket.as_raw_fd(), &mut response, MsgFlags::MSG_DONTWAIT)?;
-        let [.., a, b, c, d] = response;
-        match i32::from_ne_bytes([a, b, c, d]) {
-            0 => Ok(()),
-            error => Err(io::Error::from_raw_os_error(-error)),
-        }
+        Netlink::open(SockProtocol::NetlinkRoute)?.execute(kind, flags, &body)
     }
 }
 

@@ -7,9 +7,9 @@ use pangolin_core::{
     decide::floating::{Holder, HolderStep, HolderView},
 };
 use pangolin_edge::EdgeError;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
-use super::{frames::Mac, interface::Interface, neighbours::Neighbours};
+use super::{connections, frames::Mac, interface::Interface, neighbours::Neighbours};
 
 /// How often the lifetime of the address is renewed.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,19 +26,21 @@ pub(super) enum Obstacle {
     #[error("no interface has the address at which this node listens for other nodes")]
     NoInterface,
     #[error(
-        "the node must not send ARP or neighbour advertisements: run `systemctl edit pangolin`, enter the lines `[Service]`, \
+        "the node is not allowed to send ARP or neighbour advertisements: run `systemctl edit pangolin`, enter the lines `[Service]`, \
          `AmbientCapabilities=CAP_NET_RAW`, `CapabilityBoundingSet=CAP_NET_RAW` and `RestrictAddressFamilies=AF_PACKET`, and \
          restart it"
     )]
     NoRawSockets,
-    #[error("the node must not change addresses: give it the capability CAP_NET_ADMIN")]
+    #[error("the node is not allowed to change addresses: give it the capability CAP_NET_ADMIN")]
     NoAdministration,
-    #[error("the host configures {0} permanently, on {1}: remove it there")]
+    #[error("the host already has {0}, on {1}: remove it from the configuration of its network")]
     Permanent(IpAddr, String),
     #[error("another host{} already has {}", mac_text(*.1), .0)]
     InUse(IpAddr, Option<Mac>),
     #[error("can't use the interface {0}: {1}")]
     Interface(String, io::Error),
+    #[error("the interface {0} has no carrier, or has just changed")]
+    NoCarrier(String),
     #[error("can't list the interfaces: {0}")]
     List(io::Error),
     #[error(transparent)]
@@ -58,6 +60,8 @@ pub(super) struct LocalAddress {
     holder: Holder,
     renewed_at: Option<Timestamp>,
     opened_at: Timestamp,
+    /// When the interface was last known to work.
+    checked_at: Option<Timestamp>,
     /// When another host has last claimed the address.
     claimed: Option<(Timestamp, Option<Mac>)>,
 }
@@ -86,13 +90,14 @@ impl LocalAddress {
             error.kind() == io::ErrorKind::PermissionDenied
                 || error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT)
         };
-        // This also removes what a killed process has left.
+        // What a killed process has left expires within seconds.
+        if let Some(other) = find(&|network| network.addr() == address)? {
+            return Err(Obstacle::Permanent(address, other.name));
+        }
+        // This changes nothing, but needs the capability.
         interface
             .remove(address)
             .map_err(|error| if is_forbidden(&error) { Obstacle::NoAdministration } else { failed(error) })?;
-        if let Some(other) = find(&|network| network.addr() == address)?.filter(|_| is_link) {
-            return Err(Obstacle::Permanent(address, other.name));
-        }
         let neighbours = is_link.then(|| Neighbours::open(&interface, address)).transpose();
         let neighbours = neighbours
             .map_err(|error| if is_forbidden(&error) { Obstacle::NoRawSockets } else { failed(error) })?;
@@ -103,6 +108,7 @@ impl LocalAddress {
             holder: Holder::default(),
             renewed_at: None,
             opened_at: now,
+            checked_at: None,
             claimed: None,
         })
     }
@@ -117,6 +123,12 @@ impl LocalAddress {
 
     /// Does what is due. `is_new`: the address has no holder yet.
     pub(super) fn step(&mut self, mut view: HolderView, is_new: bool) -> Result<HolderStep, Obstacle> {
+        if self.checked_at.is_none_or(|at| view.now.since(at) >= RENEW_INTERVAL) {
+            if !self.interface.works().map_err(Obstacle::List)? {
+                return Err(Obstacle::NoCarrier(self.interface.name.clone()));
+            }
+            self.checked_at = Some(view.now);
+        }
         let claims = self.neighbours.as_ref().map(Neighbours::claims).unwrap_or_default();
         self.claimed = claims.last().map(|claim| (view.now, claim.mac)).or(self.claimed);
         view.announced = claims.iter().filter_map(|claim| claim.epoch).max();
@@ -137,14 +149,23 @@ impl LocalAddress {
             }
         }
         let Some(neighbours) = &self.neighbours else { return Ok(()) };
-        if let Some(epoch) = step.holds.filter(|_| step.announces) {
-            neighbours.announce(epoch)?;
+        let sent = match step.holds.filter(|_| step.announces) {
+            Some(epoch) => neighbours.announce(epoch),
+            None if step.probes || is_new => neighbours.probe(),
+            None => Ok(()),
+        };
+        // A full queue drops the packet, which is repeated anyway.
+        if let Err(error) = sent {
+            debug!(address = %self.address, %error, "failed to send a packet about a floating address");
         }
-        if step.probes || is_new { neighbours.probe() } else { Ok(()) }
+        Ok(())
     }
 
     fn remove(&mut self) -> io::Result<()> {
         if self.renewed_at.take().is_some() {
+            if let Err(error) = connections::reset(self.address) {
+                warn!(address = %self.address, %error, "failed to reset the connections to a floating address; idle clients will notice the move late");
+            }
             self.interface.remove(self.address)?;
             info!(address = %self.address, "removed a floating address");
         }

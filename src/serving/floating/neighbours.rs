@@ -1,4 +1,4 @@
-//! The socket through which a node announces a `link` address, and hears the claims of other hosts.
+//! The socket through which a node announces a `link` address, and receives the claims of other hosts.
 
 use std::{
     io,
@@ -6,8 +6,8 @@ use std::{
     os::fd::AsRawFd as _,
 };
 
-use nix::sys::socket::{MsgFlags, SockaddrIn6, bind, recv, recvfrom};
-use socket2::{Domain, Protocol, Socket, Type};
+use nix::sys::socket::{MsgFlags, bind, recv};
+use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::{
     frames::{self, Claim, Mac},
@@ -18,6 +18,24 @@ const ETHERNET_TYPE_ARP: u16 = 0x0806;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 /// Receivers ignore neighbour discovery with another hop limit (RFC 4861 §7.1.2).
 const HOP_LIMIT: u32 = 255;
+/// Most bytes of a packet that are read.
+const PACKET_MAX: usize = 128;
+/// A program of the kernel's packet filter that keeps only advertisements with that hop limit. No router has forwarded them.
+const ONLY_ADVERTISEMENTS: [SockFilter; 6] = {
+    const LOAD_BYTE: u16 = 0x30;
+    const JUMP_IF_EQUAL: u16 = 0x15;
+    const KEEP_BYTES: u16 = 0x06;
+    /// `SKF_NET_OFF`.
+    const IP_HEADER: u32 = 0xfff0_0000;
+    [
+        SockFilter::new(LOAD_BYTE, 0, 0, 0),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 3, frames::ADVERTISEMENT as u32),
+        SockFilter::new(LOAD_BYTE, 0, 0, IP_HEADER + 7),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 1, HOP_LIMIT),
+        SockFilter::new(KEEP_BYTES, 0, 0, u32::MAX),
+        SockFilter::new(KEEP_BYTES, 0, 0, 0),
+    ]
+};
 /// Most packets that one call reads, so that a flood can't occupy the node.
 const PACKETS_MAX: usize = 1000;
 
@@ -40,6 +58,7 @@ impl Neighbours {
             socket
         } else {
             let socket = Socket::new(Domain::IPV6, Type::RAW, Some(Protocol::ICMPV6))?;
+            socket.attach_filter(&ONLY_ADVERTISEMENTS)?;
             socket.bind_device(Some(interface.name.as_bytes()))?;
             socket.set_multicast_hops_v6(HOP_LIMIT)?;
             socket.set_multicast_loop_v6(false)?;
@@ -86,19 +105,11 @@ impl Neighbours {
     }
 
     fn receive(&self) -> io::Result<Option<Claim>> {
-        let mut packet = [0; 128];
+        let mut packet = [0; PACKET_MAX];
+        let length = recv(self.socket.as_raw_fd(), &mut packet, MsgFlags::empty())?;
         Ok(match self.address {
-            IpAddr::V4(address) => {
-                let length = recv(self.socket.as_raw_fd(), &mut packet, MsgFlags::empty())?;
-                frames::read_arp(&packet[..length], address)
-            }
-            IpAddr::V6(address) => {
-                let (length, from) = recvfrom::<SockaddrIn6>(self.socket.as_raw_fd(), &mut packet)?;
-                // Routers forward no packet with such a source, so a host on the internet can't send an epoch.
-                let is_on_link = from.is_some_and(|from| from.ip().is_unicast_link_local());
-                let claim = frames::read_advertisement(&packet[..length], address);
-                claim.map(|claim| Claim { epoch: claim.epoch.filter(|_| is_on_link), ..claim })
-            }
+            IpAddr::V4(address) => frames::read_arp(&packet[..length], address),
+            IpAddr::V6(address) => frames::read_advertisement(&packet[..length], address),
         })
     }
 }

@@ -8,6 +8,10 @@ use std::{
     time::Duration,
 };
 
+use nix::{
+    sys::signal::{Signal, killpg},
+    unistd::Pid,
+};
 use pangolin_core::{
     decide::dns_provider::ProviderError,
     model::floating::FloatingDriver,
@@ -78,9 +82,13 @@ impl Router {
                     token: token.map_err(ProviderError::Failed)?,
                     roots: Vec::new(),
                 };
-                let client =
+                let mut client =
                     Box::pin(FloatingIpClient::find(&settings, address, &task.config.public_addresses))
                         .await?;
+                let state = task.ctx.cluster.state();
+                if state.floating_address(address).is_some_and(|known| known.tested.is_some()) {
+                    Box::pin(client.check_unused(&Vec::from_iter(state.all_public_addresses()))).await?;
+                }
                 Ok(Self::Hetzner(Box::new(client)))
             }
         }
@@ -107,6 +115,15 @@ impl Router {
     }
 }
 
+/// The processes of the program. They end with it, so that none makes a change after its epoch.
+struct Group(Pid);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let _ = killpg(self.0, Signal::SIGKILL);
+    }
+}
+
 async fn run(program: &Path, arguments: [String; 3]) -> Result<(), RouterError> {
     let failed = |error| RouterError::Start(program.to_owned(), error);
     let mut command = Command::new(program);
@@ -117,7 +134,8 @@ async fn run(program: &Path, arguments: [String; 3]) -> Result<(), RouterError> 
         .stderr(Stdio::piped())
         .kill_on_drop(true);
     // Otherwise, the program could send messages to systemd in the name of the node.
-    let mut child = command.env_remove("NOTIFY_SOCKET").spawn().map_err(failed)?;
+    let mut child = command.env_remove("NOTIFY_SOCKET").process_group(0).spawn().map_err(failed)?;
+    let _group = child.id().and_then(|id| i32::try_from(id).ok()).map(|id| Group(Pid::from_raw(id)));
     let (errors, mut message) = (child.stderr.take(), Vec::new());
     let reading = async {
         if let Some(mut errors) = errors {

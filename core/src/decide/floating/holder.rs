@@ -37,6 +37,8 @@ pub struct HolderView {
     pub is_elsewhere: bool,
     /// Whether the address no longer needs this node: it is paused, or another node has directed the traffic to itself.
     pub is_released: bool,
+    /// Whether a provider has not followed the assignment, and so might still route the address to this node.
+    pub is_stuck: bool,
 }
 
 /// What a node must do now.
@@ -130,6 +132,7 @@ impl Holder {
             (None, Phase::Leaving { since, .. }) if !view.is_link || now.since(since) < LINK_HANDOVER => {
                 self.phase
             }
+            (None, Phase::Absent) if view.is_stuck => Phase::Leaving { epoch: 0, since: now },
             (None, _) => Phase::Absent,
         }
     }
@@ -231,5 +234,7 @@ mod tests {
         assert_eq!(clock.run(400), "p".repeat(400), "the provider still routes the address here");
         clock.view.is_released = true;
         assert_eq!(clock.run(1), "-");
+        (clock.view.is_released, clock.view.is_stuck) = (false, true);
+        assert_eq!(clock.run(2), "pp", "no other node can direct the address to itself");
     }
 }

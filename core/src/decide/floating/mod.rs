@@ -89,6 +89,14 @@ impl<'a> FloatingView<'a> {
         self.known.holder.and_then(|holder| self.report(holder)?.held) == Some(self.known.epoch)
     }
 
+    /// Returns whether the holder of a published address reports why it can't direct the traffic to itself.
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        let report = self.known.holder.and_then(|holder| self.report(holder));
+        let fails = report.is_some_and(|report| report.failure.is_some() || report.obstacle.is_some());
+        fails && self.known.tested.is_none() && !self.is_in_effect()
+    }
+
     /// Returns whether another node has connected to the holder through the address, if there is another one.
     fn is_reached(&self) -> bool {
         let mut others = self.candidates().filter(|id| Some(*id) != self.known.holder).peekable();

@@ -53,7 +53,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
             (section("If a node fails", what_if, consequences::list(&consequences::of_any_failure(&all))))
             (section("Latency between nodes", "round trip", latencies(&all, &loads)))
         }
-        @if let Some(all) = floating { #live-floating { (super::floating::list(&ctx, &all.addresses)) } }
+        @if let Some(all) = floating { (super::floating::list(&ctx, &all.addresses)) }
         (section("Join tokens", "", tokens::list(&ctx, &tokens, &all)))
     };
     Ok(Content::new("Nodes", main))

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use pangolin_core::Timestamp;
 use pangolin_wire::{
     SiteOutage, SiteSummary, SiteSummaryList, TunnelNode,
-    endpoints::{GetSiteSummaries, GetUsage, SitesQuery, UsageQuery},
+    endpoints::{GetFloatingAddresses, GetSiteSummaries, GetUsage, SitesQuery, UsageQuery},
 };
 
 use super::{STATES, path, resource_names, site_state};
@@ -41,13 +41,28 @@ pub(super) enum Layout {
 /// Returns the map of the first `limit` sites, those with problems first. It is kept up to date.
 pub(crate) async fn line_map(ctx: &PageContext, limit: usize) -> Markup {
     let query = SitesQuery { limit: Some(limit as u64), ..SitesQuery::default() };
-    let (list, rates) = tokio::join!(ctx.get_with(GetSiteSummaries, query), request_rates(ctx));
+    let (list, rates, holders) = tokio::join!(ctx.get_with(GetSiteSummaries, query), request_rates(ctx), floating_holders(ctx));
     html! {
         #live-sites {
             @match list {
                 Ok(list) if list.sites.is_empty() => (empty(ctx)),
                 Ok(list) => (table(ctx, &list, &rates, Layout::Summary)),
                 Err(failure) => p.soft { (with_code(&text::failure(&failure))) },
+            }
+            (holders)
+        }
+    }
+}
+
+/// Returns the nodes at which the visitors of floating addresses arrive.
+async fn floating_holders(ctx: &PageContext) -> Markup {
+    let all = if ctx.sees_cluster() { ctx.get(GetFloatingAddresses).await.ok() } else { None };
+    html! {
+        @for known in all.iter().flat_map(|all| &all.addresses) {
+            p.soft {
+                a href="/nodes#live-floating" { "Floating address" } " " code { (known.address) }
+                @if let Some(name) = &known.node { " at " (name) }
+                @if known.state != "active" { ": " (known.state) }
             }
         }
     }
