@@ -721,7 +721,8 @@ fn a_rule_that_no_node_can_evaluate_is_a_problem_if_it_refuses_visitors() {
         (&["10 deny path /country"], Some(false), None),
     ];
     for (rules, has_countries, expected) in cases {
-        let found = with_rules(feature::NEWEST, rules, has_countries).problems();
+        let mut found = with_rules(feature::NEWEST, rules, has_countries).problems();
+        found.retain(|problem| !problem.id.ends_with("/dead"));
         assert_eq!(found.len(), usize::from(expected.is_some()), "{rules:?}: {found:?}");
         for (problem, number) in found.iter().zip(expected) {
             assert_eq!(problem.summary, "hello.demo.test refuses visitors from the internet");

@@ -131,9 +131,11 @@ async fn planned_work_refuses_no_connection() {
             "handed over before the end"
         );
         lab.cluster.nodes[holder].start_ready().await.expect("it starts");
-        lab.recover().await;
+        // Without a pause, the other nodes can still be marked as down at the next stop.
         holder = lab.served_by_one(V4, Some(holder));
     }
+    lab.recover().await;
+    holder = lab.served_by_one(V4, None);
     lab.ctl(0, &format!("node drain n{}", holder + 1));
     let next = lab.served_by_one(V4, Some(holder));
     lab.ctl(0, &format!("node undrain n{}", holder + 1));

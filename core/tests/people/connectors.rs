@@ -17,6 +17,14 @@ fn tunnels(change: TunnelsChange) -> Body {
     Body::Tunnels(Box::new(change))
 }
 
+fn set_secret(lab: &mut Lab, field: &str, secret: Value) -> Result<(), Refusal> {
+    let (key, mut batch) = (Key::Site(SITE), Batch::default());
+    let mut spec = lab.state.spec(&key).expect("a site").to_json();
+    spec[field] = secret;
+    put(&mut batch, &lab.state, &key, &spec);
+    commit(&mut lab.state, batch).map(drop)
+}
+
 /// Each connector has the key with the bytes of its secret.
 fn registration(secret: Digest) -> Command {
     let tunnel_key = TunnelKey(secret.0);
@@ -114,7 +122,7 @@ fn a_site_can_lose_all_secrets_and_a_new_secret_ends_all_records() {
     assert_eq!(lab.state.site_spec(SITE).expect("a site").connector_secret, None);
     assert_eq!(lab.state.connector_secrets(SITE), []);
 
-    replaced.set(&Key::Site(SITE), json!({ "connectorSecret": Digest([30; 32]) }));
+    set_secret(&mut replaced, "connectorSecret", json!(Digest([30; 32]))).expect("accepted");
     assert_eq!(replaced.state.connector_secrets(SITE), [Digest([30; 32])]);
     assert!([FIRST, SPARE].iter().all(|secret| replaced.state.connector_record(SITE, *secret).is_none()));
 }
@@ -123,7 +131,7 @@ fn a_site_can_lose_all_secrets_and_a_new_secret_ends_all_records() {
 fn the_imported_secret_of_a_connector_that_has_not_signed_in_can_be_revoked() {
     let mut lab = Lab::new();
     lab.set(&Key::Site(SITE), json!({ "connectorSecret": null }));
-    lab.set(&Key::Site(SITE), json!({ "importedSecret": HASH }));
+    set_secret(&mut lab, "importedSecret", json!(HASH)).expect("accepted");
     let [imported] = lab.state.connector_secrets(SITE)[..] else { panic!("one secret") };
     lab.revoke(imported).expect("revoked");
     assert_eq!(lab.state.site_spec(SITE).expect("a site").imported_secret, None);
@@ -156,11 +164,10 @@ fn a_revoked_secret_of_an_import_does_not_return() {
     lab.revoke(lab.state.connector_secrets(SITE)[0]).expect("a site without a secret");
     let hash =
         "$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHRzYWx0c2FsdA$aGFzaGhhc2hoYXNoaGFzaGhhc2hoYXNoaGFzaGhhc2g";
-    lab.set(&Key::Site(SITE), json!({ "importedSecret": hash }));
+    set_secret(&mut lab, "importedSecret", json!(hash)).expect("accepted");
     let imported = lab.state.connector_secrets(SITE);
     assert_eq!(imported.len(), 1);
     lab.revoke(imported[0]).expect("revoked");
-    let refusal =
-        lab.try_set(&Key::Site(SITE), json!({ "importedSecret": hash })).expect_err("a revoked secret");
+    let refusal = set_secret(&mut lab, "importedSecret", json!(hash)).expect_err("a revoked secret");
     assert!(refusal.to_string().contains("was revoked"), "{refusal}");
 }

@@ -13,9 +13,7 @@ HOST="app.$ZONE"
 declare -A ADDRESSES=([n1]=192.0.2.10 [n2]=198.51.100.10 [n3]=203.0.113.10)
 # The address that moves, in the set-ups with a shared network.
 MOVING=''
-if [[ $SETUP == link || $SETUP == keepalived ]]; then
-    MOVING=192.0.2.100 ADDRESSES[n2]=192.0.2.11 ADDRESSES[n3]=192.0.2.12
-fi
+[[ $SETUP != link && $SETUP != keepalived ]] || MOVING=192.0.2.100
 export PANGOLIN_SOCKET="$WORK/n1/run/pangolin.sock"
 trap 'echo "error: $SETUP: failed to run $BASH_COMMAND" >&2' ERR
 

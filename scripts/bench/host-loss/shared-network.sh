@@ -5,20 +5,6 @@ ROUNDS=6
 # Seconds from the cut until a client continues, for the median and the worst round.
 MEDIAN_MAX=5 LONGEST_MAX=10
 
-share_network() {
-    ip link delete n3-router
-    ip link add shared type bridge forward_delay 0
-    for node in n1 n2 n3; do
-        ip -n "$node" link delete eth0
-        ip link add "$node" master shared up type veth peer name eth0 netns "$node"
-        ip -n "$node" address add "${ADDRESSES[$node]}/24" dev eth0
-        ip -n "$node" link set eth0 up
-        ip -n "$node" route add default via 192.0.2.1
-    done
-    ip address add 192.0.2.1/24 dev shared
-    ip link set shared up
-}
-
 start_keepalived() {
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out ca.pem -subj "/CN=$HOST" \
         -addext "subjectAltName=DNS:$HOST" 2>&1

@@ -95,3 +95,19 @@ create_network() {
     echo "nameserver $RESOLVER" > "$WORK/resolv.conf"
     mount --bind "$WORK/resolv.conf" /etc/resolv.conf
 }
+
+# share_network: moves the nodes to one bridge behind the router of the internet. Their ADDRESSES become 192.0.2.10 to 192.0.2.12.
+share_network() {
+    ADDRESSES["n2"]=192.0.2.11 ADDRESSES["n3"]=192.0.2.12
+    ip link delete n3-router
+    ip link add shared type bridge forward_delay 0
+    for node in n1 n2 n3; do
+        ip -n "$node" link delete eth0
+        ip link add "$node" master shared up type veth peer name eth0 netns "$node"
+        ip -n "$node" address add "${ADDRESSES[$node]}/24" dev eth0
+        ip -n "$node" link set eth0 up
+        ip -n "$node" route add default via 192.0.2.1
+    done
+    ip address add 192.0.2.1/24 dev shared
+    ip link set shared up
+}

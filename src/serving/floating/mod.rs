@@ -124,8 +124,10 @@ pub async fn hand_over(ctx: &NodeContext) {
     loop {
         let (state, seen) = (ctx.cluster.state(), ctx.reports.snapshot());
         let on_host = ctx.findings.floating_on_host.borrow().clone();
-        let movable = FloatingView::all(&state, &seen, clock::steady())
-            .filter(|view| on_host.contains(&view.address) && view.candidates().any(|node| node != ctx.node));
+        let movable = FloatingView::all(&state, &seen, clock::steady()).filter(|view| {
+            on_host.contains(&view.address)
+                && view.candidates().chain(view.reserves()).any(|node| node != ctx.node)
+        });
         let limit = |view: FloatingView<'_>| match view.known.driver {
             FloatingDriver::Link => 2 * LINK_HANDOVER,
             _ => PROVIDER_HANDOVER,

@@ -83,6 +83,19 @@ impl<'a> FloatingView<'a> {
         ids.filter(move |id| view.report(*id).is_some() && view.reason_against(*id).is_none())
     }
 
+    /// Returns the nodes that could take the address over, but are still marked as down after a restart. They are better than none.
+    pub fn reserves(&self) -> impl Iterator<Item = NodeId> + use<'a> {
+        let view = *self;
+        let serves = move |node: &&Node| {
+            (node.admin, node.verdict) == (AdminState::Active, NodeHealth::Down)
+                && view
+                    .node_report(node.id)
+                    .is_some_and(|report| report.serving == Some(true) && !report.stopping)
+                && view.report(node.id).is_some_and(|report| report.obstacle.is_none())
+        };
+        self.state.nodes().values().filter(serves).map(|node| node.id)
+    }
+
     /// Returns whether the holder has directed the traffic to itself.
     #[must_use]
     pub fn is_in_effect(&self) -> bool {
@@ -121,7 +134,11 @@ impl<'a> FloatingView<'a> {
             );
         };
         if let Some(reason) = self.reason_against(holder) {
-            return assign(least_loaded()?, format!("{} can't hold it: {reason}", name(holder)));
+            let reserve = || self.reserves().next().filter(|_| self.reserves().all(|id| id != holder));
+            return assign(
+                least_loaded().or_else(reserve)?,
+                format!("{} can't hold it: {reason}", name(holder)),
+            );
         }
         let tested = tested.as_ref().filter(|_| self.is_in_effect() && self.is_reached())?;
         if !tested.contains(&holder) {

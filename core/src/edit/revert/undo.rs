@@ -174,6 +174,10 @@ fn remove_withdrawn_rights(wanted: Option<&mut Spec>, key: &Key, now: &ClusterSt
 fn remove_former_members(wanted: Option<&mut Spec>, key: &Key, before: &ClusterState, now: &ClusterState) {
     let (Key::Resource(id), Some(Spec::Resource(wanted))) = (key, wanted) else { return };
     let org = wanted.org_id.clone();
+    // Nobody has left an organisation that was deleted.
+    if now.org_spec(&org).is_none() {
+        return;
+    }
     let is_member = |state: &ClusterState, user| {
         state.user_spec(user).is_some_and(|user| user.memberships.contains_key(&org))
     };

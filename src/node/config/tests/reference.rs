@@ -26,7 +26,7 @@ only the first.
 ";
 const HEADINGS: [(&str, &[&str]); 6] = [
     ("Node", &["node", "peer"]),
-    ("HTTPS, DNS and tunnels", &["edge", "dns", "tunnel", "local_targets"]),
+    ("HTTPS, DNS and tunnels", &["edge", "dns", "tunnel", "floating", "local_targets"]),
     ("Traefik", &["traefik"]),
     ("Backups", &["backup"]),
     ("Postgres and Valkey", &["postgres", "valkey"]),

@@ -41,7 +41,8 @@ pub(super) enum Layout {
 /// Returns the map of the first `limit` sites, those with problems first. It is kept up to date.
 pub(crate) async fn line_map(ctx: &PageContext, limit: usize) -> Markup {
     let query = SitesQuery { limit: Some(limit as u64), ..SitesQuery::default() };
-    let (list, rates, holders) = tokio::join!(ctx.get_with(GetSiteSummaries, query), request_rates(ctx), floating_holders(ctx));
+    let (list, rates, holders) =
+        tokio::join!(ctx.get_with(GetSiteSummaries, query), request_rates(ctx), floating_holders(ctx));
     html! {
         #live-sites {
             @match list {
