@@ -296,6 +296,8 @@ fn all_commands() -> Vec<Command> {
         FloatingStep::Published,
         FloatingStep::Resumed,
         FloatingStep::Removed,
+        FloatingStep::Withdrawn,
+        FloatingStep::Ended,
     ] {
         list.push(command(
             at,

@@ -41,7 +41,7 @@ test('an administrator sets up the VPN, and a member adds a device and admits a 
   await member.getByText('This network is allowed').waitFor();
   await inspect(member, 'vpn-devices');
   await page.goto(`${cluster.origin}/resources/lab/cinema/access`);
-  await page.locator('#admissions').getByText('member@example.com').waitFor();
+  await page.locator('#live-admissions').getByText('member@example.com').waitFor();
   await inspect(page, 'admissions');
   const ended = await submit(page, await page.getByRole('link', { name: /^End the admission of 127/ }).getAttribute('href'), {});
   assert.match(ended.command, /access admission end cinema 127/);

@@ -11,16 +11,16 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use pangolin_chaos::server::find_program;
+use pangolin_chaos::{server::find_program, testbed::network::tool};
 
 use self::lab::{Lab, SITE, VISITOR, stays};
 use crate::{
     cases::networks::ip,
     hosts::{TIMEOUT, back_up, restore_on_second_host},
-    vpn::lab::{connect, echoes, echoes_datagram, is_reset, serve_echo, until},
+    vpn::lab::{connect, echoes, echoes_datagram, is_reset, nft, serve_echo, until},
 };
 
 const V4: &str = "10.77.0.200";
@@ -102,9 +102,33 @@ async fn visitors_use_an_address_that_has_passed_its_test() {
     );
     lab.ctl(0, "floating add 10.77.0.201 --driver link");
     assert_ne!(lab.served_by_one("10.77.0.201", None), lab.served_by_one(V4, None), "addresses spread");
-    lab.ctl(0, &format!("floating remove {V4} --yes"));
+    assert!(lab.ctl(0, &format!("floating remove {V4} --yes")).contains("stops working in 120 s"));
     assert_eq!(lab.resolve(1, "web.demo.test", "A"), ["10.77.0.201"]);
+    assert!(lab.serves(V4) && serves_ports(&lab, V4), "resolvers still have it");
+    lab.ctl(0, &format!("floating remove {V4} --now --yes"));
     until("its removal", || lab.holders(V4).is_empty().then_some(()));
+    let has_socket = |node| {
+        let mut sockets = tool("ss");
+        sockets.args(["-Huan", "src", V4]);
+        !lab.run_on(node, sockets).stdout.is_empty()
+    };
+    let began = Instant::now();
+    until("the end of its UDP flows", || (!(0..SITE).any(has_socket)).then_some(()));
+    assert!(began.elapsed() < TIMEOUT / 4, "the flows have only expired");
+}
+
+#[tokio::test]
+async fn an_address_avoids_a_node_whose_port_is_blocked() {
+    let Some(lab) = Lab::start(3, |_| {}).await else { return };
+    lab.ctl(0, &format!("floating add {V4} --driver link"));
+    let blocked = lab.served_by_one(V4, None);
+    nft(
+        lab.host(blocked),
+        "table inet firewall { chain in { type filter hook input priority 0; tcp dport 443 reject; }; }",
+    );
+    let next = lab.served_by_one(V4, Some(blocked));
+    lab.ctl(0, &format!("node drain n{}", next + 1));
+    assert_eq!(lab.served_by_one(V4, Some(next)), 3 - blocked - next);
 }
 
 #[tokio::test]

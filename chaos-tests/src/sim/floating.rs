@@ -266,6 +266,30 @@ impl World {
 }
 
 #[test]
+fn a_removed_address_works_until_resolvers_have_forgotten_it() {
+    let mut world = World::new(SimRng::new(1));
+    world.wait(3 * SETTLED_AFTER).expect("it works");
+    world.commit_body(Body::Floating(Box::new(FloatingChange {
+        address: ADDRESS,
+        step: FloatingStep::Withdrawn,
+    })));
+    assert!(world.state.published_floating().is_empty());
+    world.wait(Duration::from_secs(118)).expect("it still works");
+    world.wait(Duration::from_secs(5)).expect("no violation");
+    assert!(world.state.floating_address(ADDRESS).is_none());
+}
+
+#[test]
+fn a_private_address_is_not_published_beside_public_ones() {
+    let (mut world, address) = (World::new(SimRng::new(1)), [192, 168, 7, 100].into());
+    for step in [FloatingStep::Added(FloatingDriver::Link), FloatingStep::Published] {
+        world.commit_body(Body::Floating(Box::new(FloatingChange { address, step })));
+    }
+    assert!(world.state.floating_address(address).is_some_and(|known| known.tested.is_none()));
+    assert!(world.state.published_floating().is_empty());
+}
+
+#[test]
 fn one_node_holds_the_address_through_all_faults() {
     for seed in 0..200 {
         run(SimRng::new(seed)).unwrap_or_else(|error| panic!("seed {seed}: {error}"));

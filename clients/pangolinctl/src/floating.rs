@@ -10,7 +10,8 @@ use clap::{Args, Subcommand};
 use pangolin_wire::{
     AddFloatingAddress, FloatingAddress, FloatingAddressList, MoveFloatingAddress,
     endpoints::{
-        DeleteFloatingAddress, GetFloatingAddresses, PostFloatingMove, PostFloatingResume, PutFloatingAddress,
+        DeleteFloatingAddress, GetFloatingAddresses, PostFloatingMove, PostFloatingResume,
+        PutFloatingAddress, RemoveFloatingQuery,
     },
 };
 
@@ -47,10 +48,13 @@ pub(crate) enum Verb {
         /// The floating address
         address: IpAddr,
     },
-    /// Remove an address. Visitors who still use it can't connect
+    /// Remove an address. It keeps working until resolvers have forgotten it
     Remove {
         /// The floating address
         address: IpAddr,
+        /// Stop serving it immediately
+        #[arg(long)]
+        now: bool,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -88,11 +92,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             answer.data = json(&until_active(session, address).await?)?;
             session.done(&answer)
         }
-        Verb::Remove { address, confirmation } => {
-            confirmation.ask(&format!(
-                "remove the floating address {address}; visitors who still use it can't connect"
-            ))?;
-            session.done(&session.call(DeleteFloatingAddress(address)).await?)
+        Verb::Remove { address, now, confirmation } => {
+            confirmation.ask(&format!("remove the floating address {address}"))?;
+            let query = RemoveFloatingQuery { now: now.then_some(true) };
+            session.done(&session.request(DeleteFloatingAddress(address), &query, &(), None).await?)
         }
     }
 }
@@ -138,7 +141,7 @@ async fn add(session: &Session, Add { address, driver, token_file, url }: Add) -
     answer.message = format!("{}; {} holds it", answer.message, or_dash(active.node.as_ref()));
     answer.data = json(&active)?;
     session.done(&answer)?;
-    if is_new && !session.is_json() {
+    if is_new && !session.is_json() && !pangolin_core::access::is_private(address) {
         print::remark(
             "If you enter the DNS records of your zones yourself, use this address there. `pangolinctl dns check` prints them.",
         );
@@ -153,7 +156,7 @@ async fn until_active(session: &Session, address: IpAddr) -> Result<FloatingAddr
         let found = find(session, address).await?;
         let known = found
             .ok_or_else(|| Failure::new(format!("{address} was removed meanwhile")).code("not_found"))?;
-        if known.state == "active" {
+        if known.state == "active" || known.state == "leaving" {
             return Ok(known);
         }
         let is_failing = known.state != "moving" && !known.problems.is_empty();

@@ -1,6 +1,6 @@
 //! Floating addresses: addresses for visitors, each of which one node holds at a time.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,9 @@ use crate::{
 
 /// Most floating addresses of a cluster. DNS answers contain at most 8 of each family.
 pub const FLOATING_MAX: usize = 8;
+
+/// A removed address keeps working for this time and the TTL, so that a DNS provider can change its records.
+pub const WITHDRAWAL_TIME: Duration = Duration::from_secs(90);
 
 /// How the traffic of an address follows its holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +57,8 @@ pub struct FloatingAddress {
     pub since: Timestamp,
     /// While it is tested: the nodes that have held it. `None`: it has passed the test, and DNS uses it.
     pub tested: Option<BTreeSet<NodeId>>,
+    /// After an operator has removed it: the time until which it still serves visitors with old DNS answers.
+    pub ends_at: Option<Timestamp>,
     /// The lineage in which an operator has added or resumed it. In another one, no node claims it.
     pub(crate) lineage: u64,
 }
@@ -93,8 +98,12 @@ pub enum FloatingStep {
     Published,
     /// An operator lets the nodes claim it again after a restore.
     Resumed,
-    /// An operator has removed it.
+    /// An operator has removed it, with immediate effect.
     Removed,
+    /// An operator has removed it. It leaves DNS, and ends when resolvers have forgotten it.
+    Withdrawn,
+    /// That time has come.
+    Ended,
 }
 
 /// What a data node reports about a floating address.

@@ -1,13 +1,16 @@
 //! The floating addresses of a cluster, and the commands that change them.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use super::{Applied, ClusterState};
 use crate::{
+    access::is_private,
     model::{
         Object, Refusal,
         access::admitted_network,
-        floating::{FLOATING_MAX, FloatingAddress, FloatingChange, FloatingDriver, FloatingStep},
+        floating::{
+            FLOATING_MAX, FloatingAddress, FloatingChange, FloatingDriver, FloatingStep, WITHDRAWAL_TIME,
+        },
         record::{Node, NodeHealth, NodeRole, NodeSpec},
     },
     values::NodeId,
@@ -34,7 +37,8 @@ impl ClusterState {
     /// Returns the floating addresses that belong into records at DNS providers.
     #[must_use]
     pub fn published_floating(&self) -> Vec<IpAddr> {
-        let published = self.floating_addresses().filter(|(_, known)| self.is_published(known));
+        let published =
+            self.floating_addresses().filter(|(address, known)| self.is_published(*address, known));
         published.map(|(address, _)| address).collect()
     }
 
@@ -43,7 +47,8 @@ impl ClusterState {
     pub fn answered_floating(&self) -> Vec<IpAddr> {
         let is_up = |id: NodeId| self.nodes.get(&id).is_some_and(|node| node.verdict == NodeHealth::Up);
         let all = self.floating_addresses();
-        let answered = all.filter(|(_, known)| self.is_published(known) && known.holder.is_some_and(is_up));
+        let answered = all
+            .filter(|(address, known)| self.is_published(*address, known) && known.holder.is_some_and(is_up));
         answered.map(|(address, _)| address).collect()
     }
 
@@ -53,8 +58,24 @@ impl ClusterState {
         of_nodes.chain(self.floating.addresses.keys().copied())
     }
 
-    fn is_published(&self, known: &FloatingAddress) -> bool {
-        known.tested.is_none() && !self.is_floating_paused(known)
+    fn is_in_use(&self, known: &FloatingAddress) -> bool {
+        known.tested.is_none() && known.ends_at.is_none() && !self.is_floating_paused(known)
+    }
+
+    /// Returns whether an address is private, although visitors use public ones. Then a router can forward to it, but DNS can't use it.
+    #[must_use]
+    pub fn is_behind_router(&self, address: IpAddr) -> bool {
+        let data = self.nodes.values().filter(|node| node.spec.role == NodeRole::Data);
+        is_private(address) && !data.flat_map(|node| &node.spec.public_addresses).any(|own| is_private(*own))
+    }
+
+    fn is_published(&self, address: IpAddr, known: &FloatingAddress) -> bool {
+        self.is_in_use(known) && !self.is_behind_router(address)
+    }
+
+    fn longest_address_ttl(&self) -> Duration {
+        let own = self.settings().map(|settings| settings.ttl);
+        Duration::from_secs(self.dns_providers().map(|one| one.spec.ttl).chain(own).max().unwrap_or(0).into())
     }
 
     /// Refuses a node that has a floating address as its own.
@@ -100,7 +121,15 @@ impl ClusterState {
                 )
             }
             (FloatingStep::Resumed, Some(known)) => known,
-            (FloatingStep::Removed, Some(_)) => {
+            (FloatingStep::Withdrawn, Some(known)) if self.is_published(*address, &known) => {
+                FloatingAddress {
+                    ends_at: Some(self.time + WITHDRAWAL_TIME + self.longest_address_ttl()),
+                    ..known
+                }
+            }
+            (FloatingStep::Withdrawn, Some(known)) if known.ends_at.is_some() => known,
+            (FloatingStep::Ended, Some(known)) if known.ends_at.is_none() => return Err(moved()),
+            (FloatingStep::Removed | FloatingStep::Withdrawn | FloatingStep::Ended, Some(_)) => {
                 self.floating.addresses.remove(address);
                 return Ok(None);
             }
@@ -124,7 +153,7 @@ impl ClusterState {
     ) -> Result<FloatingAddress, Refusal> {
         self.check_floating(address, driver)?;
         if let Some(known) =
-            known.as_ref().filter(|known| self.is_published(known) && known.driver.name() != driver.name())
+            known.as_ref().filter(|known| self.is_in_use(known) && known.driver.name() != driver.name())
         {
             return Err(Refusal::Invalid(format!(
                 "{address} is in use with the driver {}: remove it first",
@@ -135,7 +164,7 @@ impl ClusterState {
             match known
                 .filter(|known| known.driver.name() == driver.name() && !self.is_floating_paused(known))
             {
-                Some(known) => FloatingAddress { driver: driver.clone(), ..known },
+                Some(known) => FloatingAddress { driver: driver.clone(), ends_at: None, ..known },
                 None => {
                     let new = FloatingAddress {
                         driver: driver.clone(),
@@ -143,6 +172,7 @@ impl ClusterState {
                         epoch: 0,
                         since: self.time,
                         tested: Some(BTreeSet::new()),
+                        ends_at: None,
                         lineage: self.revision.lineage,
                     };
                     self.assigned_floating(new, None)

@@ -17,7 +17,7 @@ response! {
         address: IpAddr,
         /// `link`, `hetzner` or `command`.
         driver: String,
-        /// `testing`, `active`, `moving`, `failed` or `paused`. DNS uses it after its test, unless it is paused.
+        /// `testing`, `active`, `moving`, `failed`, `paused` or `leaving`. DNS uses it after its test, unless it is paused or leaving.
         state: String,
         /// The node to which it is assigned.
         node_id: Option<NodeId>,
@@ -27,6 +27,8 @@ response! {
         epoch: u64,
         /// The time of the last assignment.
         since: Moment,
+        /// If it is leaving: the time at which it stops working.
+        ends_at: Option<Moment>,
         /// Why it has failed, and why nodes in service can't hold it.
         problems: Vec<String>,
     }

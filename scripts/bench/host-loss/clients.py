@@ -21,7 +21,8 @@ URL = f"https://{HOST}/"
 TLS = ssl.create_default_context(cafile="ca.pem")
 # All times are in seconds. LIMIT is longer than the time for which Linux tries to connect to one address.
 # STALL is longer than a request takes on a busy machine.
-BEFORE, AFTER, STALL, LIMIT = (4, 15, 5, 150) if HOLDER else (10, 180, 5, 150)
+BEFORE, AFTER, STALL, LIMIT = (5, 15, 5, 150) if HOLDER else (10, 180, 5, 150)
+QUIET_BEFORE_CUT = 2
 TARGET = {"delegation": 40, "provider": 90}.get(SETUP)
 # The worst time for the cut: the resolver renews its answer just before the cluster removes the address.
 RENEWAL_AFTER_CUT = {"delegation": -2, "provider": 8}.get(SETUP)
@@ -109,6 +110,9 @@ def measure(request: Callable[[], object], cut: float, concurrent: bool) -> list
     attempts = []
     with ThreadPoolExecutor(BEFORE + AFTER) as pool:
         while time.monotonic() < cut + AFTER:
+            # No move of an address helps a request that only waits for its response.
+            if HOLDER and 0 < (until_cut := cut - time.monotonic()) < QUIET_BEFORE_CUT:
+                time.sleep(until_cut + 0.2)
             attempts.append(pool.submit(attempt))
             if not concurrent:
                 attempts[-1].result()

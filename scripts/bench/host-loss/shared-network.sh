@@ -60,7 +60,7 @@ cut_holders() {
     done
     jq -s --argjson median "$MEDIAN_MAX" --argjson longest "$LONGEST_MAX" '
         def figures: (map(.continued_s) | sort) as $times | {
-            median_s: (($times[(length - 1) / 2 | floor] + $times[length / 2 | floor]) / 2), worst_s: $times[-1],
+            median_s: (($times[(length - 1) / 2 | floor] + $times[length / 2 | floor]) * 5 | round / 10), worst_s: $times[-1],
             longest_request_s: (map(.longest_s) | max), failed: (map(.failed) | add)
         };
         {setup: .[0].setup, clients: (map(.clients) as $all | $all[0] | with_entries(.key as $name | .value = ($all | map(.[$name]) | figures)))}

@@ -20,7 +20,7 @@ const VACANT_FOR: Duration = Duration::from_millis(1500);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Obstacle {
     #[error(
-        "no interface has a network that contains {0}: choose an address of the nodes' network, or another driver"
+        "no interface has a network that contains {0} as the address of a host: choose an address of the nodes' network, or another driver"
     )]
     NoNetwork(IpAddr),
     #[error("no interface has the address at which this node listens for other nodes")]
@@ -45,6 +45,13 @@ pub(super) enum Obstacle {
     List(io::Error),
     #[error(transparent)]
     Listen(#[from] EdgeError),
+}
+
+/// Returns whether a host can have an address. Networks reserve their first one, and for IPv4 also the last.
+fn is_host_in(network: ipnet::IpNet, address: IpAddr) -> bool {
+    network.contains(&address)
+        && address != network.network()
+        && (address.is_ipv6() || address != network.broadcast())
 }
 
 fn mac_text(mac: Option<Mac>) -> String {
@@ -77,7 +84,7 @@ impl LocalAddress {
         let find =
             |is_meant: &dyn Fn(ipnet::IpNet) -> bool| Interface::find(is_meant).map_err(Obstacle::List);
         let interface = match is_link {
-            true => find(&|network| network.addr() != address && network.contains(&address))?
+            true => find(&|network| network.addr() != address && is_host_in(network, address))?
                 .ok_or(Obstacle::NoNetwork(address)),
             false if own.is_unspecified() => {
                 find(&|network| !network.addr().is_loopback() && network.addr() != address)?

@@ -10,6 +10,7 @@ use pangolin_core::{
         Key,
         cluster::keyring::SealedPlace,
         floating::{FloatingChange, FloatingDriver, FloatingStep},
+        record::NodeRole,
     },
     values::feature,
 };
@@ -51,6 +52,7 @@ fn render(situation: &Situation, view: &FloatingView<'_>) -> FloatingAddress {
     let state = match failure {
         _ if is_paused => "paused",
         _ if known.tested.is_some() => "testing",
+        _ if known.ends_at.is_some() => "leaving",
         Some(_) => "failed",
         None if view.is_in_effect() && holder.is_some_and(|node| situation.responds(node)) => "active",
         None => "moving",
@@ -68,6 +70,7 @@ fn render(situation: &Situation, view: &FloatingView<'_>) -> FloatingAddress {
         node: holder.map(|node| situation.name_of(node)),
         epoch: known.epoch,
         since: known.since.into(),
+        ends_at: known.ends_at.map(Into::into),
         problems,
     }
 }
@@ -133,12 +136,8 @@ async fn add(call: CallTo<PutFloatingAddress>) -> Reply<PutFloatingAddress> {
     let driver = driver(&call, address, call.body()?)?;
     require_level(&call.state, feature::SIXTH, "a floating address")?;
     let changed = change(&call, address, FloatingStep::Added(driver)).await?;
-    respond(
-        &call,
-        &changed,
-        address,
-        if call.state.floating_address(address).is_some() { "updated" } else { "added" },
-    )
+    let done = if call.state.floating_address(address).is_some() { "updated" } else { "added" };
+    Ok(respond(&call, &changed, address, done)?.with_more_warnings(warnings(&changed.state, address)))
 }
 
 async fn assign(call: CallTo<PostFloatingMove>) -> Reply<PostFloatingMove> {
@@ -176,10 +175,29 @@ async fn remove(call: CallTo<DeleteFloatingAddress>) -> Reply<DeleteFloatingAddr
     call.check_removal(|view| {
         view.state.floating_address(address).map(drop).ok_or_else(|| missing(address))
     })?;
-    let changed = change(&call, address, FloatingStep::Removed).await?;
-    let warning = call.state.published_floating().contains(&address).then(|| {
-        format!("visitors whose resolvers still have {address} can't connect. Remove it from the records that you have entered yourself")
+    let step = if call.query()?.now == Some(true) { FloatingStep::Removed } else { FloatingStep::Withdrawn };
+    let changed = change(&call, address, step).await?;
+    let message = match changed.state.floating_address(address).and_then(|known| known.ends_at) {
+        Some(end) => {
+            let seconds = end.since(changed.state.time()).as_secs();
+            format!("floating address {address} leaves DNS now, and stops working in {seconds} s")
+        }
+        None => format!("floating address {address} removed"),
+    };
+    let was_published = call.state.published_floating().contains(&address);
+    let warning = was_published
+        .then(|| format!("if you have entered DNS records with {address} yourself, replace them now"));
+    Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warning))
+}
+
+/// Returns what an operator might not expect of a new address.
+fn warnings(state: &ClusterState, address: IpAddr) -> Vec<String> {
+    let is_alone = state.nodes().values().filter(|node| node.spec.role == NodeRole::Data).count() < 2;
+    let private = state.is_behind_router(address).then(|| {
+        format!("{address} is private, so DNS keeps the public addresses of the nodes: let your router forward the ports to it")
     });
-    Ok(ApiResponse::without_data(changed.revision, format!("floating address {address} removed"))
-        .with_warnings(warning))
+    private
+        .into_iter()
+        .chain(is_alone.then(|| format!("{address} can't move until there is a second data node")))
+        .collect()
 }

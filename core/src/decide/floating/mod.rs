@@ -71,9 +71,37 @@ impl<'a> FloatingView<'a> {
             AdminState::Active if self.node_report(id).is_some_and(|report| report.serving != Some(true)) => {
                 "it does not serve visitors yet"
             }
-            AdminState::Active => return self.report(id)?.obstacle.clone(),
+            AdminState::Active => return self.obstacle(id),
         };
         Some(reason.to_owned())
+    }
+
+    /// Returns whether all nodes that have tested the HTTPS port of a node have failed to connect.
+    fn is_blocked(&self, id: NodeId) -> bool {
+        let ports = self.node_report(id).into_iter().flat_map(|own| &own.public_ports);
+        let mut https =
+            ports.filter(|(at, purpose)| *purpose == "https" && at.is_ipv4() == self.address.is_ipv4());
+        https.any(|(at, _)| {
+            let checks =
+                self.seen.fresh(self.now).filter_map(|(_, other)| other.port_checks.get(&id)?.get(at));
+            checks.map(Option::is_some).min() == Some(true)
+        })
+    }
+
+    /// Returns what prevents a running node from serving at the address. A blocked port counts only if another node is better: behind
+    /// some routers, no node reaches another one.
+    #[must_use]
+    pub fn obstacle(&self, id: NodeId) -> Option<String> {
+        let is_better = |node: &Node| {
+            self.node_report(node.id).is_some_and(|report| !report.stopping)
+                && self.report(node.id).is_some_and(|report| report.obstacle.is_none())
+                && !self.is_blocked(node.id)
+        };
+        let is_blocked = || self.is_blocked(id) && self.serving_nodes().any(is_better);
+        self.report(id)?
+            .obstacle
+            .clone()
+            .or_else(|| is_blocked().then(|| "its port for HTTPS is blocked".to_owned()))
     }
 
     /// Returns the nodes that can take the address over now.
@@ -125,6 +153,9 @@ impl<'a> FloatingView<'a> {
             |id: NodeId| load.get(&id).copied().unwrap_or(0).saturating_sub((Some(id) == *holder).into());
         let least_loaded = || self.candidates().min_by_key(|id| (others_at(*id), Some(*id) != *holder));
         let name = |id| self.state.node_name(id);
+        if self.known.ends_at.is_some_and(|end| end <= self.now) {
+            return Some((FloatingStep::Ended, "resolvers have forgotten it".to_owned()));
+        }
         let Some(holder) = *holder else {
             // Otherwise, the test would begin with a conflict that another node has already found.
             let is_ready = |node: &Node| self.candidates().any(|id| id == node.id);

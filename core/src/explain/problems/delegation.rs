@@ -153,11 +153,11 @@ pub fn failover_note(situation: &Situation) -> Option<String> {
     let delegations = Delegations::new(&situation.state, &answers);
     let direct = delegations.zones().filter(|zone| {
         delegations.uses_addresses(zone)
-            && !delegations.uses_floating(zone)
             && !situation.state.provider_above(zone).is_some_and(|one| one.has_failover())
     });
     let zones: Vec<String> = direct.take(ZONES_NAMED).map(ToString::to_string).collect();
-    (delegations.name_servers().len() > 1 && !zones.is_empty()).then(|| {
+    // With a floating address, the problem of the zone names the records to enter.
+    (delegations.name_servers().len() > 1 && situation.state.floating_addresses().next().is_none() && !zones.is_empty()).then(|| {
         format!(
             "failover needs a person: without a delegation of {}, the address of a failed or drained node stays in DNS until \
              you remove it. Some visitors then wait for minutes, and certificate orders can fail. Run `pangolinctl dns provider \

@@ -36,10 +36,8 @@ impl Situation {
     /// Returns what prevents the nodes in service from holding an address, or from reaching it during its test.
     #[must_use]
     pub fn floating_obstacles(&self, view: &FloatingView<'_>) -> Vec<(NodeId, String)> {
-        let reason = |node: NodeId| {
-            let report = view.report(node)?;
-            Some((node, report.obstacle.as_ref().or(report.failure.as_ref())?.clone()))
-        };
+        let reason =
+            |node: NodeId| Some((node, view.obstacle(node).or_else(|| view.report(node)?.failure.clone())?));
         view.serving_nodes().filter_map(|node| reason(node.id)).collect()
     }
 }

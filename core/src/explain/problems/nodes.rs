@@ -183,6 +183,8 @@ pub(super) fn blocked_ports(situation: &Situation) -> Vec<ClusterProblem> {
                 format!(
                     "Open the port in the firewalls of the host, its router and its provider.{}",
                     match node.admin {
+                        _ if !situation.state.published_floating().is_empty() && purpose == "https" =>
+                            String::new(),
                         _ if has_fixed_records && purpose == "https" => {
                             format!(
                                 " Until then, remove the records with {} at your DNS provider.",

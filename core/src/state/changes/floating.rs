@@ -9,8 +9,9 @@ use crate::{
 fn describe(state: &ClusterState, known: &FloatingAddress) -> String {
     let place =
         known.holder.map_or_else(|| "unassigned".to_owned(), |node| format!("at {}", state.node_name(node)));
-    let test = if known.tested.is_some() { ", in its test" } else { "" };
-    format!("{place} ({}{test})", known.driver.name())
+    let phases = [(known.tested.is_some(), ", in its test"), (known.ends_at.is_some(), ", leaving DNS")];
+    let phase = phases.into_iter().find_map(|(applies, text)| applies.then_some(text)).unwrap_or_default();
+    format!("{place} ({}{phase})", known.driver.name())
 }
 
 impl Changes<'_> {

@@ -59,7 +59,8 @@ pub(super) async fn serve(
     loop {
         let received = tokio::select! {
             biased;
-            () = close.cancelled() => return,
+            // Each flow keeps the socket open until its queue is closed.
+            () = close.cancelled() => return flows.lock().clear(),
             // Existing flows can still send responses.
             () = context.stop.cancelled() => return,
             received = socket.receive(&mut buffer) => received,

@@ -393,7 +393,8 @@ impl Client {
                 }
                 Err(failed) => failed,
             };
-            reached |= !matches!(failed.error, ClientError::Unreachable { .. });
+            // A floating address that moves resets the connections that are just being opened.
+            reached |= !matches!(&failed.error, ClientError::Unreachable { reason, .. } if !reason.contains("reset by peer"));
             if !reached || !failed.error.is_temporary() || Instant::now() + pause >= end {
                 return Err(warned.unwrap_or(failed).error);
             }

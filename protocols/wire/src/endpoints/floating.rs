@@ -2,8 +2,17 @@
 
 use std::net::IpAddr;
 
-use super::declaration::endpoints;
+use super::{declaration::endpoints, parameter::query};
 use crate::{AddFloatingAddress, FloatingAddress, FloatingAddressList, MoveFloatingAddress};
+
+query! {
+    /// Options for removing a floating address.
+    #[derive(Default)]
+    RemoveFloatingQuery {
+        /// Stop serving it immediately, although resolvers still have it.
+        "now" now: Option<bool>,
+    }
+}
 
 endpoints! {
     /// List the floating addresses, with their holders and problems.
@@ -18,7 +27,8 @@ endpoints! {
     /// Let the nodes of a restored cluster claim a floating address again.
     PostFloatingResume(address: IpAddr) = POST "/floating-address/{address}/resume"
         { permission: Administrator, response: 200 FloatingAddress }
-    /// Remove a floating address. Its holder stops serving it immediately.
+    /// Remove a floating address.
+    /// It leaves DNS immediately, and keeps working until resolvers have forgotten it.
     DeleteFloatingAddress(address: IpAddr) = DELETE "/floating-address/{address}"
-        { permission: Administrator, response: 200 () }
+        { permission: Administrator, query: RemoveFloatingQuery, response: 200 () }
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use maud::{Markup, html};
+use pangolin_core::model::record::NodeRole;
 use pangolin_wire::{
     FloatingAddress,
     endpoints::{
@@ -56,7 +57,7 @@ pub(super) fn list(ctx: &PageContext, all: &[FloatingAddress]) -> Markup {
             html! { span.links {
                 @match known.state.as_str() {
                     "paused" => (link("/floating/resume", "Resume")),
-                    "testing" => {},
+                    "testing" | "leaving" => {},
                     _ => (link("/floating/move", "Move")),
                 }
                 (link("/floating/remove", "Remove"))
@@ -111,7 +112,8 @@ async fn find(ctx: &PageContext) -> Result<FloatingAddress, PageError> {
 async fn assign(ctx: PageContext) -> Prepared {
     let (known, nodes) = (find(&ctx).await?, ctx.get(GetNodes).await?.nodes);
     let address = known.address;
-    let others = nodes.iter().filter(|node| Some(node.node_id) != known.node_id);
+    let others =
+        nodes.iter().filter(|node| node.role == NodeRole::Data && Some(node.node_id) != known.node_id);
     Ok(ChangeForm::new(format!("Move {address}"), &PostFloatingMove(address))
         .below("Nodes", "/nodes")
         .fields([Field::select(
@@ -120,7 +122,7 @@ async fn assign(ctx: PageContext) -> Prepared {
             others.map(|node| (node.node_id, node.name.to_string())),
         )
         .required()])
-        .warning("Open connections to this address end. Browsers connect again immediately.")
+        .warning("Open connections to this address end. If you use it now, reload this page afterwards.")
         .button("Move the address")
         .notice("Floating address moved")
         .command(move |command| command.run("floating move").word(address).argument("nodeId")))
@@ -142,8 +144,9 @@ async fn remove(ctx: PageContext) -> Prepared {
     Ok(ChangeForm::new(format!("Remove {address}"), &DeleteFloatingAddress(address))
         .below("Nodes", "/nodes")
         .dangerous()
-        .warning("Visitors whose resolvers still have this address can't connect.")
+        .warning("If you have entered DNS records with this address yourself, replace them first.")
         .consequence("The cluster's DNS records lead to the other floating addresses, or to the nodes.")
+        .consequence("The address keeps working for some minutes, until resolvers have forgotten it.")
         .button("Remove the address")
         .notice("Floating address removed")
         .command(move |command| command.run("floating remove").word(address)))

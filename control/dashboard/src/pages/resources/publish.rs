@@ -69,7 +69,7 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
         ("udp", "UDP"),
     ];
     let members_at_ports = format!(
-        "A port has no sign-in page. There, members sign in to their account, and allow their network for {}.",
+        "If a TCP or UDP port is for members, they first sign in to their account, and allow their network for {}.",
         lifetime::words(ADMIT_SECONDS)
     );
     let is_vpn_off = ctx.get(GetVpn).await.is_ok_and(|vpn| !vpn.enabled);
@@ -95,10 +95,11 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
                 .hint("Only for TCP and UDP. Empty: the port of the address. Outside the VPN, the firewalls of all nodes must allow it.")
                 .errors_of("ports")
                 .errors_of("privatePorts"),
-            Field::radios("access", "Who has access?", access).value("members").hint(members_at_ports).required(),
+            Field::radios("access", "Who has access?", access).value("members").required(),
             Field::secret("pin", "PIN").placeholder("6 to 12 digits").hint("Only for access with a PIN."),
         ])
         .consequence("The cluster adds the name to DNS, and provides a certificate.")
+        .consequence(members_at_ports)
         .consequence("You can add targets and change the access later.")
         .button("Publish the application")
         .notice("Application published")

@@ -132,7 +132,7 @@ impl Need {
                         "the floating addresses are at {nodes}, and can't move without a majority of the voters"
                     ),
                 },
-                "Keep a majority of the voters. Before planned work, drain the node.",
+                "Keep a majority of the voters. Even a planned move resets the open connections.",
             ),
             Cause::LocalSite(site) => Risk::new(
                 format!("the targets in the local site {} work only from {nodes}", site_name(site)),
