@@ -124,6 +124,7 @@ async fn the_metrics_match_their_documentation() {
             "pangolin_edge_forwarded_",
             "pangolin_service_",
             "pangolin_database_",
+            "pangolin_floating_",
             "pangolin_resource_",
         ];
         assert!(

@@ -126,6 +126,8 @@ async fn check_objects(client: &Client, release: &Path) {
         if was.zip(is).is_some_and(|(was, is)| (was..=was + ALSO_COUNTED_MAX).contains(&is)) {
             differences.retain(|difference| !difference.starts_with(".used.objects"));
         }
+        // They also count private ports.
+        differences.retain(|difference| !difference.starts_with(".used.ports: 4 became 5"));
         found.extend(differences.into_iter().map(|difference| format!("{path} {difference}")));
     }
     assert!(found.is_empty(), "{}: {found:#?}", release.display());

@@ -141,7 +141,7 @@ async fn add(session: &Session, Add { address, driver, token_file, url }: Add) -
     answer.message = format!("{}; {} holds it", answer.message, or_dash(active.node.as_ref()));
     answer.data = json(&active)?;
     session.done(&answer)?;
-    if is_new && !session.is_json() && !pangolin_core::access::is_private(address) {
+    if is_new && !session.is_json() && !pangolin_core::values::is_private(address) {
         print::remark(
             "If you enter the DNS records of your zones yourself, use this address there. `pangolinctl dns check` prints them.",
         );

@@ -20,7 +20,6 @@ pub(crate) use credentials::is_listed;
 use device::ClientDevice;
 pub use planned::PlannedAccess;
 pub use review::{blocking_rule, ipv6_warning, rule_warnings, rules_to_review};
-pub use rules::is_private;
 
 use crate::{
     access::device::DeviceProblem,

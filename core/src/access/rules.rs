@@ -1,10 +1,11 @@
 //! Finds the rule that applies to a request. A match can be ambiguous: the condition matches one reading of the request, but not
 //! another one that the service might use. Then the strictest action applies.
 
-use std::net::IpAddr;
-
 use super::{AccessPolicy, Reason, RequestFacts};
-use crate::model::rules::{Action, Condition, MatchResult, PathError, RequestPath, Rule, Values};
+use crate::{
+    model::rules::{Action, Condition, MatchResult, PathError, RequestPath, Rule, Values},
+    values::is_private,
+};
 
 /// The rule that applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,17 +112,4 @@ pub(crate) fn matches(
         Values::Device => crate::access::device::matches(policy, request),
     };
     Ok(if *not { result.negate() } else { result })
-}
-
-/// Returns whether an address belongs to a private network, so it has no location.
-#[must_use]
-pub fn is_private(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(v4) => {
-            let [first, second, ..] = v4.octets();
-            let is_shared = first == 100 && (64..128).contains(&second);
-            v4.is_private() || v4.is_loopback() || v4.is_link_local() || is_shared
-        }
-        IpAddr::V6(v6) => v6.is_loopback() || v6.is_unique_local() || v6.is_unicast_link_local(),
-    }
 }

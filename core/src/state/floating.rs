@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use super::{Applied, ClusterState};
 use crate::{
-    access::is_private,
     model::{
         Object, Refusal,
         access::admitted_network,
@@ -13,7 +12,7 @@ use crate::{
         },
         record::{Node, NodeHealth, NodeRole, NodeSpec},
     },
-    values::NodeId,
+    values::{NodeId, is_private},
 };
 
 impl ClusterState {

@@ -1,5 +1,6 @@
 //! Names, IDs, times, texts, encoding and feature levels. They depend on nothing else in this crate.
 
+mod address;
 pub mod codec;
 pub mod error_text;
 pub mod feature;
@@ -14,4 +15,4 @@ mod time;
 pub mod toml_error;
 pub mod typed;
 
-pub use self::{id::*, lists::*, moment::*, name::*, shell::*, text::*, time::*};
+pub use self::{address::*, id::*, lists::*, moment::*, name::*, shell::*, text::*, time::*};

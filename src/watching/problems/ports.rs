@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use pangolin_core::{NodeId, Report, access::is_private};
+use pangolin_core::{NodeId, Report, values::is_private};
 use pangolin_edge::Edge;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

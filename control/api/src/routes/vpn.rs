@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use ipnet::IpNet;
 use pangolin_core::{
     Body, ClusterState, NodeId,
-    access::{is_private, vpn::ProfileState},
+    access::vpn::ProfileState,
     explain::problems::vpn::gateway_failure,
     model::{
         Key,
@@ -17,6 +17,7 @@ use pangolin_core::{
         record::{Node, Resource},
         traffic::PortKind,
     },
+    values::is_private,
 };
 use pangolin_identity::wireguard;
 use pangolin_wire::{

@@ -10,8 +10,9 @@ use super::{
     work::Work,
 };
 use crate::{
-    access::{AccessPolicy, is_private, rules::matches},
+    access::{AccessPolicy, rules::matches},
     model::rules::{MatchResult, RequestPath, Rule, Values},
+    values::is_private,
 };
 
 /// The kinds of conditions, in the order in which they divide the classes.

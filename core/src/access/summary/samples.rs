@@ -16,7 +16,7 @@ use crate::{
 
 /// Replaces wildcards, and stands for methods and countries that no rule names. It is a character for private use.
 const UNNAMED: &str = "\u{e000}";
-/// The networks in which [`is_private`](crate::access::is_private) can change its result. The last one contains the IPv6
+/// The networks in which [`is_private`](crate::values::is_private) can change its result. The last one contains the IPv6
 /// addresses that count as IPv4.
 const SPECIAL_NETWORKS: &str = "10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.168.0.0/16 ::1/128 fc00::/7 fe80::/10 ::ffff:0:0/96";
 
