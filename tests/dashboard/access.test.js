@@ -74,7 +74,8 @@ test('a rule that would refuse everyone is saved only after a question, and is t
   await again({});
   assert.deepEqual((await read()).rules, { 10: 'deny asn 64496' });
   await until('the problem is listed', async () => /embassy\S* refuses visitors from the internet/i.test(await visit(page, '/problems')));
-  await submit(page, `${tab}/rules/10/remove`);
+  assert.match((await submit(page, `${tab}/rules/10/remove`)).error, /Nothing was saved yet.*public/);
+  await submit(page, `${tab}/rules/10/remove`, {}, { here: true, preview: false });
   assert.deepEqual((await read()).rules, {});
 });
 

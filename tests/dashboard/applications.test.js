@@ -124,7 +124,7 @@ test('a person with an account accepts the invitation of an organisation, and le
   const button = name => press(vic, vic.getByRole('button', { name }));
 
   await visit(vic, '/account');
-  await press(vic, vic.getByRole('link', { name: /^Leave/ }));
+  await visit(vic, await vic.getByRole('link', { name: /^Leave/ }).getAttribute('href'));
   await axe(vic);
   await screenshot(vic, 'leave');
   await button('Leave the organisation');
