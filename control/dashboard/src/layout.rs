@@ -95,7 +95,7 @@ const MENU: [MenuEntry; 6] = [
         needs_cluster: true,
         ..entry(
             "Cluster",
-            &["/nodes", "/floating", "/certificates", "/dns", "/backups", "/what-if"],
+            &["/nodes", "/certificates", "/dns", "/backups", "/what-if", "/floating"],
             CLUSTER_PROBLEMS,
         )
     },
