@@ -13,6 +13,7 @@ const VIEWS = [
   { width: 390, colorScheme: 'light' },
 ];
 const OTHER_ORG = new RegExp(`.{0,80}(${OTHER_NAME}|acme\\.test|[/=]acme\\b).{0,80}`);
+const CRAWL_TIMEOUT_MS = (process.env.DASHBOARD_ALL_VIEWS ? 40 : 10) * 60_000;
 /** The addresses of forms that an administrator has found. */
 const forms = [];
 const elementKinds = new Set();
@@ -64,7 +65,7 @@ test('the cluster gets 200 sites and 1,000 resources', async () => {
   await addUnusualNames(cluster);
 });
 
-test('every page is accessible, and fits into the window', () =>
+test('every page is accessible, and fits into the window', { timeout: CRAWL_TIMEOUT_MS }, () =>
   checkPages('administrator', (page, address, route) => {
     if (route.kind === 'form') forms.push(address);
     return checkViews(page, route);

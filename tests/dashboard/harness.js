@@ -33,8 +33,11 @@ const { chromium, findOverflow, findViolations, openProfile } = require('./suppo
 const { Cluster } = require('./support/cluster');
 const coverage = require('./support/coverage');
 const forms = require('./support/forms');
-const { until } = require('./support/processes');
+const { TIMEOUT_MS, until, within } = require('./support/processes');
 const users = require('./support/users');
+
+/** Time limit of a test without the option `timeout`. Some calls of Playwright, such as `evaluate`, have none. */
+const TEST_TIMEOUT_MS = 3 * TIMEOUT_MS;
 
 const run = process.env.DASHBOARD_RUN ?? assert.fail('run this file with scripts/ci/dashboard-test.sh');
 const cluster = new Cluster(path.join(run, 'shared'));
@@ -135,10 +138,11 @@ const takeErrors = page => pages.get(page).errors.splice(0);
 /** Defines a test like `test` of node:test. Pages that it opens are closed afterwards. */
 function test(name, ...rest) {
   const body = rest.pop();
-  runner.test(name, rest[0] ?? {}, async context => {
+  const { timeout = TEST_TIMEOUT_MS, ...options } = rest[0] ?? {};
+  runner.test(name, options, async context => {
     const errors = [];
     try {
-      await body(context);
+      await within('the end of the test', body(context), timeout);
     } catch (error) {
       const last = [...pages.keys()].at(-1);
       if (last) context.diagnostic(`the last page was ${last.url()}`);
@@ -147,7 +151,7 @@ function test(name, ...rest) {
     } finally {
       for (const [page, { close }] of pages) {
         errors.push(...takeErrors(page));
-        await close();
+        await within('the browser to close a page', close());
       }
       pages.clear();
     }
@@ -156,8 +160,13 @@ function test(name, ...rest) {
 }
 
 runner.after(async () => {
-  await (await browser)?.close();
+  // A socket or a program that a test has left open must not keep the file running.
+  setTimeout(() => {
+    console.log(`note: the tests have ended, but these are still open: ${process.getActiveResourcesInfo().join(', ')}`);
+    process.exit();
+  }, TIMEOUT_MS).unref();
   await Promise.all(clusters.flatMap(({ extras }) => extras.map(daemon => daemon.kill())));
+  await (await browser)?.close();
 });
 
 module.exports = {

@@ -34,10 +34,10 @@ test('a problem appears with its remedy, and updates keep the focus', async () =
 test('the first page is small, and shows each user only what they can read', async () => {
   await ctl('resource', 'create', 'overview.acme.test', '--org', 'acme');
   const page = await open('viewer');
-  const sizes = [];
-  page.on('requestfinished', request => sizes.push(request.sizes()));
   assert.match(await visit(page, '/'), /All 3 nodes are up/);
-  const bytes = (await Promise.all(sizes)).reduce((sum, size) => sum + size.responseBodySize + size.responseHeadersSize, 0);
+  // Playwright's `request.sizes()` has no time limit, so the page reports its own sizes.
+  const sizes = await page.evaluate(() => performance.getEntries().map(entry => entry.transferSize).filter(Boolean));
+  const bytes = sizes.reduce((sum, size) => sum + size, 0);
   assert.ok(sizes.length >= 3 && bytes <= FIRST_PAGE_MAX, `${sizes.length} responses have ${bytes} bytes`);
   assert.doesNotMatch(await visit(page, '/events'), /Undo/);
   const own = await open('org-administrator', { javaScript: false });

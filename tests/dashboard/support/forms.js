@@ -1,6 +1,6 @@
 // Fills in and sends the forms of the dashboard, and checks the commands that they show.
 const assert = require('node:assert/strict');
-const { execute } = require('./processes');
+const { execute, within } = require('./processes');
 
 /** Runs in the page: sets the fields of a form. Returns the names of its file inputs, by their keys. */
 function setFields(form, values) {
@@ -53,7 +53,7 @@ async function press(page, button) {
   page.once('load', finish).once('download', finish);
   try {
     const [response] = await Promise.all([page.waitForResponse(isForm), button.click()]);
-    const result = await finished;
+    const result = await within('the page after a form', finished);
     return { status: response.status(), download: result === page ? undefined : result };
   } finally {
     page.off('load', finish).off('download', finish);

@@ -25,6 +25,19 @@ async function until(what, check, timeout = TIMEOUT_MS) {
   }
 }
 
+/** Waits for a promise that has no time limit of its own. */
+async function within(what, promise, timeout = TIMEOUT_MS) {
+  let timer;
+  const expired = new Promise((_, reject) => {
+    timer = setTimeout(() => reject(new Error(`timed out waiting for ${what}`)), timeout);
+  });
+  try {
+    return await Promise.race([promise, expired]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
 /** The user's variables must not direct a program to another cluster. */
 const environment = () => Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^PANGOLIN_(?!PACKAGES)/.test(name)));
 
@@ -139,4 +152,4 @@ async function removeRunDirectory(directory) {
 
 if (require.main === module) process.stdin.on('close', () => removeRunDirectory(process.argv[2])).resume();
 
-module.exports = { Daemon, TIMEOUT_MS, createRunDirectory, execute, freePort, removeRunDirectory, succeed, until };
+module.exports = { Daemon, TIMEOUT_MS, createRunDirectory, execute, freePort, removeRunDirectory, succeed, until, within };
