@@ -21,7 +21,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("pangolin-tunnel", &["pangolin-core", "pangolin-http", "pangolin-peer"]),
     ("pangolin-edge", &["pangolin-core", "pangolin-http", "pangolin-peer"]),
     ("pangolin-acme", &["pangolin-http"]),
-    ("pangolin-dns-providers", &["pangolin-core", "pangolin-http"]),
+    ("pangolin-dns-providers", &["pangolin-core", "pangolin-dns", "pangolin-http"]),
     ("pangolin-identity", &["pangolin-core", "pangolin-http"]),
     (
         "pangolin-web",

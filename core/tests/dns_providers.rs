@@ -18,10 +18,12 @@ use pangolin_core::{
         dns_provider::{FailureKind, ProviderChange, ProviderFailure, ProviderProgress},
         record::{
             NodeHealth::{self, Down, Up},
+            NodeSpec,
             RecordKind::{self, A, Cname, Txt},
         },
     },
     state::Connection,
+    values::feature,
 };
 use serde_json::json;
 
@@ -30,6 +32,7 @@ use crate::facts::{self, DIRECTORY, command, full, host};
 const ZONE: &str = "demo.test";
 const PROOF: &str = "_acme-challenge.apps.demo.test";
 const BOTH: [&str; 2] = ["192.0.2.1", "192.0.2.2"];
+const ALL: [&str; 3] = ["192.0.2.1", "192.0.2.2", "192.0.2.3"];
 
 fn at(seconds: u64) -> Timestamp {
     Timestamp(1_800_000_000_000) + Duration::from_secs(seconds)
@@ -123,6 +126,16 @@ impl Lab {
         lab
     }
 
+    fn with_three_nodes() -> Self {
+        let mut lab = Self::connected();
+        lab.apply(Body::TokenCreated(Box::new(facts::token(3, at(600)))));
+        let spec = NodeSpec { feature_level: feature::NEWEST, ..facts::spec("n3", 3) };
+        lab.apply(facts::admitted(3, spec));
+        lab.mark(2, Up);
+        assert_eq!(lab.pass(0), ALL);
+        lab
+    }
+
     fn apply(&mut self, body: Body) {
         let outcome = self.state.apply(self.state.revision().index + 1, &command(at(self.second).0, body));
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
@@ -203,20 +216,38 @@ fn records_of_others_prevent_the_start_unless_they_are_replaced() {
 
 #[test]
 fn a_node_leaves_after_ten_seconds_and_returns_after_a_minute_or_when_it_is_needed() {
-    let mut lab = Lab::connected();
+    let mut lab = Lab::with_three_nodes();
+    let [first, second, third] = ALL;
     for (mark, seconds, expected) in [
-        (Some((1, Down)), 9, &BOTH[..]),
-        (None, 1, &BOTH[..1]),
-        (Some((1, Up)), 59, &BOTH[..1]),
+        (Some((2, Down)), 9, &ALL[..]),
         (None, 1, &BOTH),
-        (Some((1, Down)), 10, &BOTH[..1]),
-        (Some((1, Up)), 100, &BOTH[..1]),
-        (Some((0, Down)), 0, &BOTH),
-        (None, 10, &BOTH[1..]),
-        (Some((1, Down)), 600, &BOTH),
+        (Some((2, Up)), 59, &BOTH),
+        (None, 1, &ALL),
+        (Some((2, Down)), 10, &BOTH),
+        (Some((2, Up)), 100, &BOTH),
+        (Some((0, Down)), 0, &ALL),
+        (None, 10, &[second, third]),
+        (Some((1, Down)), 10, &[third]),
+        (Some((0, Up)), 0, &[first, third]),
+        (Some((0, Down)), 10, &[third]),
+        (Some((2, Down)), 600, &ALL),
     ] {
         mark.into_iter().for_each(|(node, verdict)| lab.mark(node, verdict));
         assert_eq!(lab.pass(seconds), expected, "at second {}", lab.second);
+    }
+}
+
+#[test]
+fn restarts_of_three_hosts_in_turn_never_leave_only_the_next_one() {
+    let mut lab = Lab::with_three_nodes();
+    for position in [0, 1, 2, 0, 1, 2] {
+        assert!(lab.pass(0).len() >= 2, "before the stop of {position}");
+        lab.mark(position, Down);
+        for _ in 0..22 {
+            let listed = lab.pass(1);
+            assert_eq!(listed.iter().filter(|address| *address != ALL[position]).count(), 2, "{listed:?}");
+        }
+        lab.mark(position, Up);
     }
 }
 
@@ -229,7 +260,7 @@ fn a_node_that_fails_every_ninety_seconds_causes_few_writes_in_a_day() {
             (0..steps).for_each(|_| assert_eq!(lab.pass(15)[0], BOTH[0]));
         }
     }
-    assert_eq!(lab.writes, 4);
+    assert_eq!(lab.writes, 8);
 }
 
 #[test]
@@ -338,6 +369,15 @@ fn reads_follow_a_new_term_failures_and_requested_pauses() {
         schedule.notice_change(now);
     });
     assert_eq!(with_second_writer, [0, 1, 2, 5, 35, 120, 420, 720, 1020]);
+}
+
+#[test]
+fn a_failover_ends_the_pause_after_failures_but_not_a_requested_one() {
+    let mut schedule = Schedule::new(at(0), Duration::ZERO);
+    (0..10).for_each(|_| schedule.fail(at(0), Duration::from_secs(20)));
+    assert!(!schedule.is_due(at(299), false));
+    schedule.hurry();
+    assert_eq!([19, 20].map(|second| schedule.is_due(at(second), false)), [false, true]);
 }
 
 #[test]

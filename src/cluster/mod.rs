@@ -2,6 +2,5 @@
 
 pub mod admin;
 pub mod bus;
-mod dns_provider;
 pub mod leader;
 pub mod membership;

@@ -60,6 +60,7 @@ use witness::start_witness;
 
 pub use self::context::NodeContext;
 use crate::{
+    cluster::admin::dns_providers::{ProviderTester, TrialHandler},
     cluster::{
         admin::{
             backend::ApiBackend, new_members::NewMembers, requests::AdminHandler, services::ConnectionTester,
@@ -450,10 +451,8 @@ async fn start_core(config: Config, member: Member, tasks: &mut Tasks) -> anyhow
             Alerts { ctx: ctx.clone(), keys: keyring.clone() }.run(shutdown.clone()),
         );
         peers.serve(Service::Connection, Arc::new(ConnectionTester(keyring.clone())));
-        peers.serve(
-            Service::DnsProvider,
-            Arc::new(crate::cluster::admin::dns_providers::ProviderTester(keyring.clone())),
-        );
+        peers.serve(Service::DnsProvider, Arc::new(ProviderTester(leader_tasks.clone())));
+        peers.serve(Service::DnsTrial, Arc::new(TrialHandler(leader_tasks.clone())));
         peers.serve_joins(Arc::new(JoinHandler { keyring, backend: backend.clone() }));
     }
     // Not before the log has been read: a node that responds to probes counts as working.

@@ -133,6 +133,10 @@ async fn a_key_for_certificates_is_refused_and_a_record_that_hides_a_name_is_rep
     let refused = connect(&lab.cluster, &DnsProcess::knot("", "    update-type: TXT\n"), "--dry-run");
     assert!(refused.stderr.contains("refuses the token"), "{refused:?}");
 
+    let without_aliases = DnsProcess::knot("*.demo CNAME cdn.test.", "    update-type: [A, AAAA, TXT]\n");
+    let refused = connect(&lab.cluster, &without_aliases, "--dry-run --replace *.demo.test");
+    assert!(refused.stderr.contains("allow the key to change CNAME"), "{refused:?}");
+
     lab.knot.update("add wiki.demo 60 TXT note");
     lab.connect("", &[0]).await;
     for line in ["org create lab", "domain create demo.test", "resource create wiki.demo.test"] {
@@ -144,6 +148,33 @@ async fn a_key_for_certificates_is_refused_and_a_record_that_hides_a_name_is_rep
     assert!(!why.contains("DNS answers 127."), "{why}");
     lab.knot.update("del wiki.demo TXT");
     within(30, "its end", || !is_reported()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for minutes"]
+async fn answers_from_before_a_move_cause_no_problem() {
+    let Some(mut lab) = Lab::start(1).await else { return };
+    lab.connect("", &[0]).await;
+    ctl_ok(&lab.cluster, "org create lab");
+    ctl_ok(&lab.cluster, "domain create demo.test");
+    (0..30).for_each(|n| drop(ctl_ok(&lab.cluster, &format!("resource create a{n}.demo.test"))));
+    // Then each name has had its turn.
+    sleep(Duration::from_secs(70)).await;
+    lab.cluster.join(1).await.expect("joined");
+    lab.expect(10, &[0, 1]).await;
+    let preview = ctl_ok(&lab.cluster, "what-if n1 -o json");
+    assert!(!preview.contains("lead only to"), "{preview}");
+    for line in ["node promote n2", "leader transfer --to n2"] {
+        within(60, line, || ctl(&lab.cluster, line).success).await;
+    }
+    ctl_ok(&lab.cluster, "node remove n1 --yes");
+    lab.cluster.nodes[0].kill();
+    for _ in 0..60 {
+        let problems = ctl(&lab.cluster, "problems").stdout;
+        assert!(!problems.contains("hides") && !problems.contains("other hosts"), "{problems}");
+        sleep(Duration::from_secs(1)).await;
+    }
+    lab.expect(1, &[1]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::{net::TcpListener, time::sleep};
 use warp::{Filter as _, http::Response, path::FullPath};
 
-use super::{ctl_ok, leader, wait_for_problem, within};
+use super::{ctl, ctl_ok, leader, wait_for_problem, within};
 use crate::hosts;
 
 /// The pause that the provider requests with the status 429.
@@ -27,6 +27,8 @@ struct Provider {
     requests: Vec<Instant>,
     /// The status of all responses. Their body is a cut list.
     fault: Option<u16>,
+    /// Whether it stores only the first value of each set, as some programs do.
+    has_one_value: bool,
 }
 
 impl Provider {
@@ -42,6 +44,8 @@ impl Provider {
                         .retain(|own| ["dnsName", "recordType"].iter().any(|field| own[field] != old[field]));
                 }
                 self.endpoints.extend(["create", "updateNew"].map(listed).concat());
+                let sets = self.endpoints.iter_mut().filter_map(|one| one["targets"].as_array_mut());
+                sets.filter(|_| self.has_one_value).for_each(|values| values.truncate(1));
                 (204, String::new())
             }
             (.., body) => (200, body.unwrap_or_else(|_| json!({})).to_string()),
@@ -58,11 +62,12 @@ impl Provider {
     }
 }
 
-async fn start(nodes: u8) -> (Cluster, Arc<Mutex<Provider>>) {
-    let cluster = Cluster::start(hosts::test_options(nodes)).await.expect("a cluster");
-    let (listener, provider) =
-        (TcpListener::bind("127.0.0.1:0").await.expect("a port"), Arc::<Mutex<Provider>>::default());
-    let (address, shared) = (listener.local_addr().expect("an address"), provider.clone());
+/// Returns the provider, and the command that connects it.
+async fn start_provider() -> (Arc<Mutex<Provider>>, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let provider = Arc::<Mutex<Provider>>::default();
+    let shared = provider.clone();
     let routes = warp::path::full().and(warp::body::bytes()).then(move |path: FullPath, body: Bytes| {
         let (status, body) = shared.lock().respond(path.as_str(), &body);
         async move {
@@ -74,9 +79,43 @@ async fn start(nodes: u8) -> (Cluster, Arc<Mutex<Provider>>) {
         }
     });
     tokio::spawn(warp::serve(routes).incoming(listener).run());
-    ctl_ok(&cluster, &format!("dns provider connect demo.test webhook --url http://{address} --yes"));
+    (provider, format!("dns provider connect demo.test webhook --url http://{address} --yes"))
+}
+
+async fn start(nodes: u8) -> (Cluster, Arc<Mutex<Provider>>) {
+    let cluster = Cluster::start(hosts::test_options(nodes)).await.expect("a cluster");
+    let (provider, connect) = start_provider().await;
+    ctl_ok(&cluster, &connect);
     within(5, "all addresses", || provider.lock().addresses() == 2 * usize::from(nodes)).await;
     (cluster, provider)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhook_that_cannot_fail_over_is_refused_unless_it_is_connected_already() {
+    let cluster = Cluster::start(hosts::test_options(2)).await.expect("a cluster");
+    let (provider, connect) = start_provider().await;
+    provider.lock().has_one_value = true;
+    let preview = ctl_ok(&cluster, &format!("{connect} --dry-run"));
+    assert!(
+        preview.contains("all names at each failover") && provider.lock().endpoints.is_empty(),
+        "{preview}"
+    );
+    // A follower passes the trial to the leader.
+    let follower = 1 - leader(&cluster).await;
+    let refused = hosts::pangolinctl(&cluster, follower, &connect.split(' ').collect::<Vec<_>>());
+    assert!(refused.code == Some(1) && refused.stderr.contains("only one address"), "{refused:?}");
+    assert!(
+        provider.lock().endpoints.is_empty() && !ctl_ok(&cluster, "dns provider list").contains("demo.test")
+    );
+
+    provider.lock().has_one_value = false;
+    assert!(!ctl_ok(&cluster, &connect).contains("fail over"));
+    within(5, "all addresses", || provider.lock().addresses() == 4).await;
+    provider.lock().has_one_value = true;
+    let repeated = ctl(&cluster, &connect);
+    assert!(repeated.success && repeated.stderr.contains("can't fail over"), "{repeated:?}");
+    let list = ctl_ok(&cluster, "dns provider list");
+    assert!(list.contains("needs a person") && list.contains("could not fail over"), "{list}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,11 @@
 mod failures;
 pub(crate) mod lab;
 
-use std::{io::ErrorKind, net::IpAddr};
+use std::{
+    io::ErrorKind,
+    net::{IpAddr, UdpSocket},
+    time::Duration,
+};
 
 use pangolin_chaos::connector::Connector;
 
@@ -31,12 +35,35 @@ async fn access_changes_within_a_second() {
 
 fn all_steps(lab: &Lab) {
     let (id, _) = lab.add_profile("laptop");
+    lookups_are_answered(lab);
     ports_stay_private(lab);
     applications_accept_profiles(lab);
     others_are_refused(lab);
     networks_are_admitted(lab);
     withdrawals_end_flows(lab, &id);
     gateways_can_be_changed(lab);
+}
+
+/// A large web page causes hundreds of queries at once, each from its own port.
+fn lookups_are_answered(lab: &Lab) {
+    until("the private name", || lab.resolve("nas"));
+    let answered = lab.device.network.within(|| {
+        let mut sockets = Vec::new();
+        for (id, kind) in (0..450_u16).zip([1, 28, 65].into_iter().cycle()) {
+            let header = [&id.to_be_bytes()[..], &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
+            let socket = UdpSocket::bind("0.0.0.0:0")?;
+            socket.set_read_timeout(Some(Duration::from_secs(20)))?;
+            socket.send_to(
+                &[&header[..], b"\x03nas\x04demo\x04test\0", &[0, kind, 0, 1]].concat(),
+                "100.88.0.1:53",
+            )?;
+            sockets.push(socket);
+            // The test is about the limits of the gateway, not about the buffers of the hosts on the way.
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        Ok(sockets.iter().take_while(|socket| socket.recv(&mut [0; 512]).is_ok()).count())
+    });
+    assert_eq!(answered.expect("sent"), 450);
 }
 
 fn gateways_can_be_changed(lab: &Lab) {

@@ -13,7 +13,7 @@ use pangolin_core::{
     UserId,
     decide::{
         database::{Reports, operation::Operation},
-        dns_provider::{ProviderError, ProviderRecords},
+        dns_provider::{ProviderError, ProviderRecords, Trial},
     },
     explain::problems::summary::Overview,
     model::{
@@ -222,8 +222,17 @@ pub trait NodePort: Send + Sync + 'static {
     fn read_dns_provider<'a>(
         &'a self,
         _connection: pangolin_core::state::Connection<'a>,
+        _replace: &'a std::collections::BTreeSet<pangolin_core::HostName>,
     ) -> BoxFuture<'a, Result<(ProviderRecords, Vec<String>), ApiFailure>> {
         Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node uses no DNS providers")) })
+    }
+
+    /// Lets the leader try a DNS provider on a scratch name.
+    fn try_dns_provider<'a>(
+        &'a self,
+        _connection: pangolin_core::state::Connection<'a>,
+    ) -> BoxFuture<'a, Trial> {
+        Box::pin(async { Trial::skipped("this node uses no DNS providers".to_owned()) })
     }
 
     /// Writes the wanted values at a DNS provider a last time, and deletes the marker.

@@ -1,10 +1,11 @@
-//! One interface for all providers.
+//! One interface for all providers with an HTTP API.
 
 use std::{collections::BTreeSet, mem};
 
 use pangolin_core::{
     HostName,
     decide::dns_provider::{ProviderError, ProviderRecords, RecordUpdate},
+    model::WebhookChanges,
     values::without_layout_controls,
 };
 
@@ -17,7 +18,9 @@ const MESSAGE_MAX: usize = 300;
 pub struct Client {
     api: Api,
     zone: HostName,
-    transport: Transport,
+    pub(crate) transport: Transport,
+    /// What the webhook is known to do. Without a trial, it gets updates of whole sets.
+    pub(crate) webhook_changes: WebhookChanges,
     /// `None` until the provider's zone is found.
     provider: Option<Provider>,
     /// The names that the next write can change.
@@ -43,6 +46,7 @@ impl Client {
             api: settings.api,
             zone: settings.zone,
             transport,
+            webhook_changes: WebhookChanges::Sets,
             provider: None,
             read_names: BTreeSet::new(),
         })
@@ -60,7 +64,7 @@ impl Client {
         let result = self.find_and_read(names).await;
         match result {
             Ok(_) => self.read_names.clone_from(names),
-            Err(ProviderError::RateLimited(_)) => {}
+            Err(ProviderError::RateLimited(_) | ProviderError::Interrupted) => {}
             // The operator might have created the zone again, with another ID.
             Err(_) => self.provider = None,
         }
@@ -84,7 +88,7 @@ impl Client {
             Provider::Route53(provider) => provider.write(http, update).await,
             Provider::Hetzner(provider) => provider.write(http, update).await,
             Provider::Desec(provider) => provider.write(http, update).await,
-            Provider::Webhook(provider) => provider.write(http, update).await,
+            Provider::Webhook(provider) => provider.write(http, update, self.webhook_changes).await,
         };
         result.map_err(|error| self.redact(error))
     }
@@ -114,7 +118,11 @@ impl Client {
         match error {
             ProviderError::Refused(text) => ProviderError::Refused(printable(&text, &self.transport.token)),
             ProviderError::Failed(text) => ProviderError::Failed(printable(&text, &self.transport.token)),
-            ProviderError::RateLimited(_) | ProviderError::Changed | ProviderError::Claimed => error,
+            ProviderError::RateLimited(_)
+            | ProviderError::Postponed(_)
+            | ProviderError::Interrupted
+            | ProviderError::Changed
+            | ProviderError::Claimed => error,
         }
     }
 }

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 
 use crate::{
     Result,
-    listing::{Entry, Listing, in_phases},
+    listing::{Entry, Listing},
+    phases::in_phases,
     spelling::{Escapes, url_encode, zone_candidates},
     transport::{PAGES_MAX, Response, Transport, incomplete_list, no_zone, too_many_pages},
 };

@@ -3,12 +3,15 @@
 //! Only the dynDNS API sets a TTL below the domain's minimum, and it allows two requests in two minutes. So it only
 //! creates sets of addresses, or lowers their TTL. Later bulk requests omit the TTL, which keeps it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use http::{Method, header};
 use pangolin_core::{
     HostName,
-    decide::dns_provider::{ProviderRecords, RecordUpdate, SetChange},
+    decide::dns_provider::{ProviderError, ProviderRecords, RecordUpdate, SetChange},
     model::record::RecordKind,
 };
 use serde::Deserialize;
@@ -16,7 +19,8 @@ use serde_json::{Value, json};
 
 use crate::{
     Api, Result,
-    listing::{Entry, Listing, Phase, in_phases},
+    listing::{Entry, Listing},
+    phases::{Phase, in_phases},
     spelling::{Escapes, relative, url_encode},
     transport::{PAGES_MAX, Response, Transport, incomplete_list, invalid_response, no_zone, too_many_pages},
 };
@@ -24,8 +28,10 @@ use crate::{
 const DYNDNS_ORIGIN: &str = "https://update.dedyn.io";
 /// The TTL that the dynDNS API sets.
 const DYNDNS_TTL: u32 = 60;
+/// The time in which the dynDNS API allows two requests.
+const DYNDNS_WINDOW: Duration = Duration::from_secs(120);
 /// The highest TTL that deSEC accepts.
-const TTL_MAX: u32 = 86_400;
+pub(crate) const TTL_MAX: u32 = 86_400;
 
 /// A domain at deSEC.
 pub(crate) struct Desec {
@@ -53,6 +59,7 @@ pub(crate) async fn find(http: &mut Transport, zone: &HostName) -> Result<Desec>
     let domains: Vec<Domain> = http.get(&format!("/domains/?owns_qname={zone}")).await?.json()?;
     let domain =
         domains.into_iter().find(|domain| zone.is_within(&domain.name)).ok_or_else(|| no_zone(zone))?;
+    http.domain = Some(domain.name.clone());
     Ok(Desec::new(domain.name, domain.minimum_ttl))
 }
 
@@ -99,13 +106,11 @@ impl Desec {
         let queries = self.dyndns_queries(update);
         let (mut first, mut last) = (Vec::new(), Vec::new());
         for (phase, change) in in_phases(update) {
-            let replaces_alias = update
-                .changes
-                .iter()
-                .any(|other| other.kind == RecordKind::Cname && other.name == change.name);
-            if phase != Phase::Addresses && !queries.is_empty() {
+            // Like a proof, the first marker can hide a wildcard above it.
+            let is_first_marker = phase == Phase::Marker && change.before.values.is_empty();
+            if (phase > Phase::Addresses || is_first_marker) && !queries.is_empty() {
                 last.push(self.wanted_set(change));
-            } else if !self.needs_dyndns(change) || !change.before.values.is_empty() || replaces_alias {
+            } else if !self.needs_dyndns(change) || phase == Phase::Addresses {
                 // The limit of the dynDNS API must not delay a failover, or leave a name empty.
                 first.push(self.wanted_set(change));
             }
@@ -116,7 +121,13 @@ impl Desec {
             let url = format!("{origin}/nic/update?{query}");
             let response = http.send_to(Method::GET, &url, String::new()).await?;
             if response.status != 200 || !response.body.starts_with(b"good") {
-                return Err(response.error(&response.message()));
+                return Err(match response.error(&response.message()) {
+                    // The bulk API has its own limits.
+                    ProviderError::RateLimited(pause) => {
+                        ProviderError::Postponed(pause.unwrap_or(DYNDNS_WINDOW))
+                    }
+                    other => other,
+                });
             }
         }
         self.patch(http, last).await

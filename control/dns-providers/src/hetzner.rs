@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Result,
-    listing::{Entry, Listing, in_phases},
+    listing::{Entry, Listing},
+    phases::in_groups,
     spelling::{Escapes, relative, url_encode, zone_candidates},
     transport::{PAGES_MAX, Response, Transport, failed, incomplete_list, no_zone, too_many_pages},
 };
@@ -23,7 +24,7 @@ const TTL_MIN: u32 = 60;
 /// The first pause before the status of an action is requested. It doubles, because these requests count too.
 const POLL_MIN: Duration = Duration::from_millis(250);
 /// The longest pause, which delays the next change.
-const POLL_MAX: Duration = Duration::from_secs(2);
+const POLL_MAX: Duration = Duration::from_secs(1);
 /// After this time, the outcome of an action is reported as unknown.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -160,8 +161,10 @@ impl Hetzner {
     }
 
     pub(crate) async fn write(&self, http: &mut Transport, update: &RecordUpdate) -> Result<()> {
-        for (_, change) in in_phases(update) {
-            for (method, path, body) in self.requests(change) {
+        for group in in_groups(update) {
+            http.check_interrupt()?;
+            let requests: Vec<_> = group.into_iter().flat_map(|change| self.requests(change)).collect();
+            for (method, path, body) in requests {
                 let response = http.send(method, &format!("/zones/{}/rrsets{path}", self.zone), body).await?;
                 wait_for_action(http, response, "zones").await?;
             }

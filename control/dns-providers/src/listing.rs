@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     HostName,
-    decide::dns_provider::{ProviderRecords, ProviderSet, RecordUpdate, SetChange},
+    decide::dns_provider::{ProviderRecords, ProviderSet, SetChange},
     model::record::RecordKind,
 };
 
@@ -78,42 +78,4 @@ impl<T> Listing<T> {
         wanted.extend(missing.iter().map(|value| format_value(change.kind, value, self.escapes)));
         wanted
     }
-}
-
-/// The order of changes in a write that is not atomic.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Phase {
-    /// A new value of the marker, and sets of addresses that remain or are new.
-    Addresses,
-    /// A TXT record hides a wildcard above it, so it needs the addresses for as long as it exists.
-    Texts,
-    /// Whole sets that are deleted.
-    Deletions,
-}
-
-/// Returns the marker and the other changes in a safe order. A CNAME record excludes all other records,
-/// so it is deleted directly before the first set that replaces it.
-pub(crate) fn in_phases(update: &RecordUpdate) -> Vec<(Phase, &SetChange)> {
-    let phase = |change: &SetChange| match change.kind {
-        RecordKind::Txt => Phase::Texts,
-        _ if change.after.values.is_empty() => Phase::Deletions,
-        _ => Phase::Addresses,
-    };
-    let (aliases, others): (Vec<_>, Vec<_>) =
-        update.changes.iter().partition(|change| change.kind == RecordKind::Cname);
-    let mut ordered: Vec<_> = others.into_iter().map(|change| (phase(change), change)).collect();
-    ordered.sort_by_key(|(phase, _)| *phase);
-    // A marker exists from before the first change until after the last one.
-    if update.marker.after.values.is_empty() {
-        ordered.push((Phase::Deletions, &update.marker));
-    } else {
-        ordered.insert(0, (Phase::Addresses, &update.marker));
-    }
-    for alias in aliases {
-        match ordered.iter().position(|(_, change)| change.name == alias.name) {
-            Some(index) => ordered.insert(index, (ordered[index].0, alias)),
-            None => ordered.push((Phase::Deletions, alias)),
-        }
-    }
-    ordered
 }

@@ -1,6 +1,6 @@
 //! Sends one request with the token, and converts its status to an error.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, header};
@@ -10,9 +10,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
-use crate::{Api, Result, Settings};
+use crate::{
+    Api, Result, Settings,
+    account::{Account, CountedRequest, Priority},
+};
 
 /// Timeout for a request and its response. A webhook contacts its provider during this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,7 +36,14 @@ pub(crate) struct Transport {
     pub(crate) token: Zeroizing<String>,
     /// `None` for plain HTTP.
     https: Option<HttpsClient>,
-    next_request: Instant,
+    pub(crate) account: Arc<Account>,
+    /// See [`CountedRequest::domain`].
+    pub(crate) domain: Option<HostName>,
+    pub(crate) priority: Priority,
+    /// Ends the wait for the account's limits, and a write at its next safe point.
+    pub(crate) interrupt: CancellationToken,
+    /// The number of requests so far.
+    pub(crate) requests: u32,
 }
 
 impl Transport {
@@ -43,7 +54,23 @@ impl Transport {
         let https =
             origin.starts_with("https:").then(|| HttpsClient::new(&settings.roots, user_agent.into()));
         let https = https.transpose().map_err(failed)?.map(|client| client.with_response_max(RESPONSE_MAX));
-        Ok(Self { api: settings.api, origin, base_path, token, https, next_request: Instant::now() })
+        Ok(Self {
+            api: settings.api,
+            origin,
+            base_path,
+            token,
+            https,
+            account: Arc::default(),
+            domain: None,
+            priority: Priority::default(),
+            interrupt: CancellationToken::new(),
+            requests: 0,
+        })
+    }
+
+    /// Returns an error if the caller has more urgent work.
+    pub(crate) fn check_interrupt(&self) -> Result<()> {
+        if self.interrupt.is_cancelled() { Err(ProviderError::Interrupted) } else { Ok(()) }
     }
 
     pub(crate) async fn get(&mut self, path: &str) -> Result<Response> {
@@ -57,8 +84,11 @@ impl Transport {
 
     /// Sends a request to a URL. It must not come from a response, because its server receives the token.
     pub(crate) async fn send_to(&mut self, method: Method, url: &str, body: String) -> Result<Response> {
-        sleep_until(self.next_request).await;
-        self.next_request = Instant::now() + self.interval(&method);
+        let counted = CountedRequest { is_write: !method.is_safe(), domain: self.domain.clone() };
+        while let Err(later) = self.account.admit(&counted, self.priority, Instant::now()) {
+            self.interrupt.run_until_cancelled(sleep_until(later)).await.ok_or(ProviderError::Interrupted)?;
+        }
+        self.requests = self.requests.wrapping_add(1);
         let request = self.request(method, url, body).map_err(failed)?;
         let response = async {
             match &self.https {
@@ -74,16 +104,6 @@ impl Transport {
         };
         let (head, body) = response.map_err(failed)?.into_parts();
         Ok(Response { status: head.status.as_u16(), headers: head.headers, body })
-    }
-
-    /// Returns the time until the next request. Otherwise each read of a long list would exceed the limit per second.
-    fn interval(&self, method: &Method) -> Duration {
-        Duration::from_millis(match (self.api, method.is_safe()) {
-            (Api::Route53, _) => 220,
-            (Api::Desec, true) => 110,
-            (Api::Desec, false) => 550,
-            _ => 0,
-        })
     }
 
     fn request(&self, method: Method, url: &str, body: String) -> http::Result<Request<Bytes>> {

@@ -1,4 +1,7 @@
-//! The webhook protocol of external-dns. The program decides the order within a request, so each phase has its own.
+//! The webhook protocol of external-dns. The program decides the order within a request, so each request changes one set.
+//!
+//! Many programs apply an update by deleting all old values, and then creating the new ones. These can usually create and delete
+//! single values, which leaves no gap. Others would delete the whole set instead, so the trial of `connect` decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,16 +9,17 @@ use http::Method;
 use pangolin_core::{
     HostName,
     decide::dns_provider::{ProviderRecords, RecordUpdate, SetChange},
-    model::record::RecordKind,
+    model::{WebhookChanges, record::RecordKind},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
     Result,
-    listing::{Entry, Listing, Phase, in_phases},
+    listing::{Entry, Listing},
+    phases::in_groups,
     spelling::{Escapes, parse_name},
-    transport::{Response, Transport, no_zone},
+    transport::{Response, Transport, failed, no_zone},
 };
 
 /// The zones of a webhook program.
@@ -55,7 +59,7 @@ struct Property {
     value: String,
 }
 
-#[derive(Default, PartialEq, Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Changes {
     create: Vec<Endpoint>,
@@ -82,11 +86,20 @@ impl Endpoint {
 }
 
 impl Changes {
-    fn update(&mut self, old: Endpoint, new: Endpoint) {
-        if old != new {
-            self.update_old.push(old);
-            self.update_new.push(new);
-        }
+    fn create(new: Endpoint) -> Self {
+        Self { create: vec![new], ..Self::default() }
+    }
+
+    fn delete(old: Endpoint) -> Self {
+        Self { delete: vec![old], ..Self::default() }
+    }
+
+    fn update(old: Endpoint, new: Endpoint) -> Self {
+        Self { update_old: vec![old], update_new: vec![new], ..Self::default() }
+    }
+
+    async fn send(self, http: &mut Transport) -> Result<()> {
+        http.send(Method::POST, "/records", json!(self).to_string()).await?.check()
     }
 }
 
@@ -130,37 +143,47 @@ impl Webhook {
         Ok(self.listing.records())
     }
 
-    pub(crate) async fn write(&self, http: &mut Transport, update: &RecordUpdate) -> Result<()> {
-        let changes = in_phases(update);
-        let mut wanted: Vec<_> = changes.iter().map(|(_, change)| self.wanted(change)).collect();
+    pub(crate) async fn write(
+        &self,
+        http: &mut Transport,
+        update: &RecordUpdate,
+        abilities: WebhookChanges,
+    ) -> Result<()> {
+        let groups = in_groups(update);
+        let mut wanted: Vec<_> = groups.iter().flatten().map(|change| self.wanted(change)).collect();
         raise_ttls(http, &mut wanted).await?;
-        // The key also says whether a request follows the one that deletes conflicting sets in its phase.
-        let mut requests = BTreeMap::<(Phase, bool), Changes>::new();
-        for ((phase, change), new) in changes.into_iter().zip(wanted) {
-            let entries = self.listing.entries(change).iter().map(|entry| entry.details.clone());
-            match self.current(change) {
-                Some(old) if !new.targets.is_empty() => {
-                    let mut interim = new.clone();
-                    if change.kind != RecordKind::Txt && !new.targets.is_subset(&old.targets) {
-                        interim.targets.extend(old.targets.iter().cloned());
+        let mut wanted = wanted.into_iter();
+        for group in groups {
+            http.check_interrupt()?;
+            for (change, new) in group.into_iter().zip(wanted.by_ref()) {
+                match self.current(change) {
+                    Some(old) if !new.targets.is_empty() && abilities.has_values() => {
+                        change_values(http, change, old, new, abilities).await?;
                     }
-                    requests.entry((phase, true)).or_default().update(old, interim.clone());
-                    requests.entry((Phase::Deletions, false)).or_default().update(interim, new);
+                    Some(old) if !new.targets.is_empty() => update_set(http, change, old, new).await?,
+                    _ => self.replace(http, change, new, &update.marker).await?,
                 }
-                _ => {
-                    requests.entry((phase, false)).or_default().delete.extend(entries);
-                    if !new.targets.is_empty() {
-                        requests.entry((phase, true)).or_default().create.push(new);
-                    }
-                }
-            }
-        }
-        for request in requests.values() {
-            if *request != Changes::default() {
-                http.send(Method::POST, "/records", json!(request).to_string()).await?.check()?;
             }
         }
         Ok(())
+    }
+
+    /// Deletes what a set has, and creates the wanted endpoint unless it is empty.
+    async fn replace(
+        &self,
+        http: &mut Transport,
+        change: &SetChange,
+        new: Endpoint,
+        marker: &SetChange,
+    ) -> Result<()> {
+        let delete: Vec<_> = self.listing.entries(change).iter().map(|entry| entry.details.clone()).collect();
+        if !delete.is_empty() {
+            if change.kind == RecordKind::Cname || !new.targets.is_empty() {
+                require(http, marker).await?;
+            }
+            Changes { delete, ..Changes::default() }.send(http).await?;
+        }
+        if new.targets.is_empty() { Ok(()) } else { Changes::create(new).send(http).await }
     }
 
     /// Returns the set as one endpoint, if it can be updated. Some programs list each record separately.
@@ -187,6 +210,64 @@ impl Webhook {
         }
         Endpoint { targets: self.listing.wanted(change), ttl: change.after.ttl, ..endpoint }
     }
+}
+
+/// Creates the missing values of a set, and then deletes the obsolete ones. The others are never touched.
+async fn change_values(
+    http: &mut Transport,
+    change: &SetChange,
+    old: Endpoint,
+    new: Endpoint,
+    abilities: WebhookChanges,
+) -> Result<()> {
+    // Some programs can't list a set whose values have different TTLs.
+    let single = |value: &String| Endpoint { targets: [value.clone()].into(), ..old.clone() };
+    for value in new.targets.difference(&old.targets) {
+        Changes::create(single(value)).send(http).await?;
+    }
+    if change.kind != RecordKind::Txt && old.targets.is_disjoint(&new.targets) {
+        require(http, change).await?;
+    }
+    for value in old.targets.difference(&new.targets) {
+        Changes::delete(single(value)).send(http).await?;
+    }
+    let changed = Endpoint { targets: new.targets.clone(), ..old };
+    if changed == new || change.kind == RecordKind::Txt {
+        Ok(())
+    } else if abilities == WebhookChanges::ValuesAndSets {
+        Changes::update(changed, new).send(http).await
+    } else {
+        Changes::delete(changed).send(http).await?;
+        Changes::create(new).send(http).await
+    }
+}
+
+/// Updates a whole set. New addresses get their own request, in case the program deletes the old values first.
+async fn update_set(http: &mut Transport, change: &SetChange, old: Endpoint, new: Endpoint) -> Result<()> {
+    let mut interim = new.clone();
+    if change.kind != RecordKind::Txt && old.targets.is_disjoint(&new.targets) {
+        interim.targets.extend(old.targets.iter().cloned());
+    }
+    for (from, to) in [(old, interim.clone()), (interim, new)] {
+        if from != to {
+            Changes::update(from, to).send(http).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a set has its new values, before the last address of a name is deleted. Some programs report success although the
+/// provider has refused a record.
+async fn require(http: &mut Transport, change: &SetChange) -> Result<()> {
+    let found = Webhook::default().read(http, &[change.name.clone()].into()).await?;
+    let set = found.get(&(change.name.clone(), change.kind));
+    if set.is_some_and(|set| set.values.is_superset(&change.after.values)) {
+        return Ok(());
+    }
+    Err(failed(format!(
+        "the webhook has accepted {} {}, but does not return it, so nothing was deleted: see the log of the program",
+        change.name, change.kind
+    )))
 }
 
 /// Applies the provider's minimum TTL, which only the program knows. Other adjustments could enable a proxy.

@@ -16,7 +16,7 @@ use crate::{
 pub(crate) const REMOVE_AFTER: Duration = Duration::from_secs(10);
 
 /// One value of a record set.
-pub(crate) type Value = (HostName, RecordKind, String);
+pub type Value = (HostName, RecordKind, String);
 
 /// The work of the leaders for one zone. The default is that of a paused connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

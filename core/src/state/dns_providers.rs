@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Applied, ClusterState, batch::Resolved};
 use crate::{
     model::{
-        DnsProviderSpec, Key, Refusal,
+        DnsProviderSpec, Key, Refusal, WebhookChanges,
         dns_provider::{FailureKind, ProviderChange, ProviderProgress, REMOVE_AFTER},
     },
     state::order_limits::validated_name,
@@ -88,7 +88,16 @@ impl Connection<'_> {
     /// Returns whether it works, and includes the addresses of the names below the zone.
     #[must_use]
     pub fn has_failover(&self) -> bool {
-        self.works() && !self.progress.is_blocked && !self.spec.keep.iter().any(HostName::is_wildcard)
+        self.works()
+            && !self.progress.is_blocked
+            && !self.spec.keep.iter().any(HostName::is_wildcard)
+            && self.spec.webhook_changes != Some(WebhookChanges::Neither)
+    }
+
+    /// Returns whether no write has succeeded since an operator has connected or resumed it.
+    #[must_use]
+    pub fn is_new(&self) -> bool {
+        self.progress.replaced_claims.is_some()
     }
 
     /// Returns for how long visitors can still get an address after its removal.

@@ -202,7 +202,10 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
         ),
         (
             Key::DnsProvider(host("shop.test")),
-            json!({ "provider": "webhook", "url": "http://localhost:8888", "roots": ["AQID"], "ttl": 30, "keep": ["shop.test"] }),
+            json!({
+                "provider": "webhook", "url": "http://localhost:8888", "roots": ["AQID"], "ttl": 30, "keep": ["shop.test"],
+                "webhookChanges": "sets",
+            }),
         ),
     ]
 }

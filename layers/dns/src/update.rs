@@ -239,13 +239,14 @@ impl UpdateClient {
         Ok(found)
     }
 
-    /// Tests whether the key can change these sets of addresses, by deleting a value that no host can have.
+    /// Tests whether the key can change these sets of addresses and aliases, by deleting a value that no host can have.
     ///
     /// # Errors
     /// The server does not answer, or refuses the update.
     pub async fn test_permission(&self, sets: &BTreeSet<(HostName, RecordKind)>) -> Result<()> {
         let deletions = sets.iter().map(|(name, kind)| match kind {
             RecordKind::A => entry(name, Class::NONE, 0, Rtype::A, Some("0.255.255.254")),
+            RecordKind::Cname => entry(name, Class::NONE, 0, Rtype::CNAME, Some("pangolin.invalid.")),
             _ => entry(name, Class::NONE, 0, Rtype::AAAA, Some("100::ffff:fffe")),
         });
         self.send(Vec::new(), deletions.collect::<Result<_>>()?).await.map(drop)

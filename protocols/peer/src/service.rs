@@ -52,11 +52,13 @@ pub enum Service {
     Packages = 20,
     /// Queries whether a node serves a revision.
     Served = 21,
+    /// Trials of a DNS provider on a scratch name.
+    DnsTrial = 22,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -78,6 +80,7 @@ impl Service {
         Self::Checks,
         Self::Packages,
         Self::Served,
+        Self::DnsTrial,
     ];
 
     /// The service with this number.
@@ -114,6 +117,7 @@ impl Service {
             | Self::Connection
             | Self::Traffic
             | Self::DnsProvider
+            | Self::DnsTrial
             | Self::Checks
             | Self::Packages
             | Self::Bus => false,

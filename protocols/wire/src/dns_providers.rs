@@ -37,6 +37,9 @@ response! {
         cache_seconds: u64,
         /// For how long visitors can get the address of a lost node; none = until a person removes it.
         failover_seconds: Option<u64>,
+        /// Why the failover through a webhook is uncertain or impossible.
+        #[serde(default)]
+        warning: Option<String>,
     }
 
     /// Response to `GET /dns/providers`.
@@ -49,6 +52,9 @@ response! {
     DnsProviderChanges {
         /// One text for each record, such as `add *.lab.example.com A 192.0.2.1`.
         changes: Vec<String>,
+        /// When a name can briefly have no address, because the provider makes one change at a time.
+        #[serde(default)]
+        gaps: Vec<String>,
     }
 }
 

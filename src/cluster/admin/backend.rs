@@ -24,7 +24,7 @@ use pangolin_core::{
     decide::{
         certificates::untrusted,
         database::{Reports, operation::Operation},
-        dns_provider::{ProviderError, ProviderRecords},
+        dns_provider::{ProviderError, ProviderRecords, Trial},
         remarks,
     },
     explain::problems::{self, summary::Overview},
@@ -404,8 +404,16 @@ impl NodePort for ApiBackend {
     fn read_dns_provider<'a>(
         &'a self,
         connection: pangolin_core::state::Connection<'a>,
+        replace: &'a std::collections::BTreeSet<pangolin_core::HostName>,
     ) -> BoxFuture<'a, Result<(ProviderRecords, Vec<String>), ApiFailure>> {
-        Box::pin(self.read_everywhere(connection))
+        Box::pin(self.read_everywhere(connection, replace))
+    }
+
+    fn try_dns_provider<'a>(
+        &'a self,
+        connection: pangolin_core::state::Connection<'a>,
+    ) -> BoxFuture<'a, Trial> {
+        Box::pin(self.try_on_leader(connection))
     }
 
     fn leave_dns_provider<'a>(

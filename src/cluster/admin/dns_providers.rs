@@ -1,42 +1,116 @@
 //! The requests to a DNS provider with which a connection begins and ends.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use pangolin_api::ApiFailure;
 use pangolin_core::{
     HostName, NodeId,
-    decide::dns_provider::{ProviderError, ProviderRecords},
-    model::DnsProviderSpec,
+    decide::dns_provider::{ProviderError, ProviderRecords, Trial},
+    model::{DnsProviderSpec, record::RecordKind},
     state::Connection,
 };
+use pangolin_dns_providers::{ProviderClient, TRIAL_TIMEOUT, try_provider};
 use pangolin_peer::{Handler, Service};
 use pangolin_wire::Code;
+use serde_json::json;
 use tokio::time::timeout;
 
 use super::{backend::ApiBackend, keyring::require_keys, services::data_nodes};
-use crate::{cluster::dns_provider::ProviderClient, node::keys::Keys};
+use crate::cluster::leader::{LeaderTasks, dns_providers::open_token};
 
-/// Longest time for the requests of one node.
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// Longest time for the reads of one node.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// Longest time for the last write. Hetzner needs seconds for each set, and `pangolinctl` 0.5 waits for 90 s.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(80);
+/// Additional time for a request to another node.
+const PEER_MARGIN: Duration = Duration::from_secs(1);
 
-async fn in_time<T>(requests: impl Future<Output = Result<T, ProviderError>>) -> Result<T, ProviderError> {
-    let late = || ProviderError::Failed(format!("there was no answer within {} s", TIMEOUT.as_secs()));
-    timeout(TIMEOUT, requests).await.map_err(|_| late())?
+async fn in_time<T>(
+    limit: Duration,
+    requests: impl Future<Output = Result<T, ProviderError>>,
+) -> Result<T, ProviderError> {
+    let late = || ProviderError::Failed(format!("there was no answer within {} s", limit.as_secs()));
+    timeout(limit, requests).await.map_err(|_| late())?
+}
+
+fn token(tasks: &LeaderTasks, zone: &HostName, spec: &DnsProviderSpec) -> Result<String, ProviderError> {
+    let keys =
+        tasks.keyring.as_ref().ok_or_else(|| ProviderError::Failed("a witness has no keys".to_owned()))?;
+    open_token(zone, spec, keys)
+}
+
+fn client(
+    tasks: &LeaderTasks,
+    zone: &HostName,
+    spec: &DnsProviderSpec,
+) -> Result<ProviderClient, ProviderError> {
+    ProviderClient::new(zone, spec, &token(tasks, zone, spec)?, &tasks.dns_accounts)
+}
+
+/// Returns the body of a request to another node. Version 0.5 would reject the result of the trial, which no request needs.
+fn peer_request(connection: Connection<'_>) -> Bytes {
+    let mut spec = json!(connection.spec);
+    spec.as_object_mut().map(|fields| fields.remove("webhookChanges"));
+    json!([connection.zone, spec]).to_string().into()
+}
+
+fn parse_peer_request(body: &[u8]) -> Result<(HostName, DnsProviderSpec), String> {
+    serde_json::from_slice(body).map_err(|error| error.to_string())
+}
+
+/// Reads, and waits once if the provider asks for a pause.
+async fn read_patiently(
+    client: &mut ProviderClient,
+    names: &BTreeSet<HostName>,
+) -> Result<ProviderRecords, ProviderError> {
+    let reads = async {
+        match client.read(names).await {
+            Err(ProviderError::RateLimited(Some(pause))) if pause < READ_TIMEOUT => {
+                tokio::time::sleep(pause).await
+            }
+            result => return result,
+        }
+        client.read(names).await
+    };
+    in_time(READ_TIMEOUT, reads).await
+}
+
+/// Runs a trial on this node. It removes its records even if the caller no longer waits.
+async fn run_trial(tasks: Arc<LeaderTasks>, zone: HostName, spec: DnsProviderSpec) -> Trial {
+    let trial = tokio::spawn(async move {
+        let _only_trial = tasks.dns_trial.lock().await;
+        match token(&tasks, &zone, &spec) {
+            Ok(token) => Box::pin(try_provider(&zone, &spec, &token, &tasks.dns_accounts)).await,
+            Err(error) => Trial::skipped(error.to_string()),
+        }
+    });
+    trial.await.unwrap_or_else(|error| Trial::skipped(error.to_string()))
 }
 
 /// Tests the access to a provider for other nodes.
-pub struct ProviderTester(pub Keys);
+pub struct ProviderTester(pub Arc<LeaderTasks>);
 
 impl Handler for ProviderTester {
     fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
-            let (zone, spec): (HostName, DnsProviderSpec) =
-                serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+            let (zone, spec) = parse_peer_request(&body)?;
             let read =
-                async { ProviderClient::new(&zone, &spec, &self.0)?.read(&[zone.clone()].into()).await };
-            Ok(in_time(read).await.err().map(|error| error.to_string()).unwrap_or_default().into())
+                async { read_patiently(&mut client(&self.0, &zone, &spec)?, &[zone.clone()].into()).await };
+            Ok(read.await.err().map(|error| error.to_string()).unwrap_or_default().into())
+        })
+    }
+}
+
+/// Tries a provider for the node that has received `connect`.
+pub struct TrialHandler(pub Arc<LeaderTasks>);
+
+impl Handler for TrialHandler {
+    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            let (zone, spec) = parse_peer_request(&body)?;
+            Ok(json!(run_trial(self.0.clone(), zone, spec).await).to_string().into())
         })
     }
 }
@@ -46,6 +120,7 @@ impl ApiBackend {
     pub(super) async fn read_everywhere(
         &self,
         connection: Connection<'_>,
+        replace: &BTreeSet<HostName>,
     ) -> Result<(ProviderRecords, Vec<String>), ApiFailure> {
         let Connection { state, zone, spec, .. } = connection;
         let refuse = |node: NodeId, reason: &str| {
@@ -55,25 +130,33 @@ impl ApiBackend {
             );
             ApiFailure::new(Code::Conflict, text)
         };
-        let client = ProviderClient::new(zone, spec, require_keys(self.keyring.as_ref())?);
+        let refuse_here = |error: ProviderError| match &error {
+            ProviderError::RateLimited(Some(pause)) => {
+                refuse(self.ctx.node, &error.to_string()).hint(format!("Try again in {} s.", pause.as_secs()))
+            }
+            _ => refuse(self.ctx.node, &error.to_string()),
+        };
+        require_keys(self.keyring.as_ref())?;
+        let client = client(&self.leader_tasks, zone, spec);
         let mut client = client.map_err(|error| ApiFailure::invalid(error.to_string()))?;
-        let found = in_time(client.read(&connection.names()))
-            .await
-            .map_err(|error| refuse(self.ctx.node, &error.to_string()))?;
+        let found = read_patiently(&mut client, &connection.names()).await.map_err(refuse_here)?;
         // A key for certificates can write the marker, and would only fail in the first failover.
-        if let ProviderClient::Dns(client) = &client {
-            let addresses = connection.intend_to_leave(state.time());
-            let sets = addresses.wanted().map(|(name, kind, _)| (name.clone(), *kind)).collect();
-            in_time(client.test_permission(&sets))
+        let addresses = connection.intend_to_leave(state.time());
+        let sets = addresses.wanted().map(|(name, kind, _)| (name.clone(), *kind)).collect();
+        in_time(READ_TIMEOUT, client.test_permission(&sets)).await.map_err(refuse_here)?;
+        let is_replaced =
+            |(name, kind): &&(HostName, RecordKind)| *kind == RecordKind::Cname && replace.contains(name);
+        let aliases: BTreeSet<_> = found.keys().filter(is_replaced).cloned().collect();
+        if !aliases.is_empty() {
+            let hint = "To replace an alias, allow the key to change CNAME records too, or delete the alias yourself.";
+            in_time(READ_TIMEOUT, client.test_permission(&aliases))
                 .await
-                .map_err(|error| refuse(self.ctx.node, &error.to_string()))?;
+                .map_err(|error| refuse_here(error).hint(hint))?;
         }
-        let body = Bytes::from(
-            serde_json::to_vec(&(zone, spec)).map_err(|error| ApiFailure::internal(error.to_string()))?,
-        );
+        let body = peer_request(connection);
         let others: Vec<NodeId> =
             data_nodes(state).map(|node| node.id).filter(|id| *id != self.ctx.node).collect();
-        let limit = TIMEOUT + Duration::from_secs(1);
+        let limit = READ_TIMEOUT + PEER_MARGIN;
         let tests: Vec<_> = others
             .iter()
             .map(|node| self.ctx.peers.request(*node, Service::DnsProvider, body.clone(), limit))
@@ -90,26 +173,28 @@ impl ApiBackend {
         Ok((found, warnings))
     }
 
+    /// Lets the leader try the provider, because it counts the requests of the account.
+    pub(super) async fn try_on_leader(&self, connection: Connection<'_>) -> Trial {
+        let leader = self.ctx.cluster.status().leader;
+        let Some(leader) = leader.filter(|node| *node != self.ctx.node && !self.ctx.is_witness(*node)) else {
+            return run_trial(self.leader_tasks.clone(), connection.zone.clone(), connection.spec.clone())
+                .await;
+        };
+        let limit = TRIAL_TIMEOUT + PEER_MARGIN;
+        let reply = self.ctx.peers.request(leader, Service::DnsTrial, peer_request(connection), limit).await;
+        let trial = reply.map_err(|error| error.to_string());
+        let trial = trial.and_then(|body| serde_json::from_slice(&body).map_err(|error| error.to_string()));
+        trial.unwrap_or_else(|reason| {
+            let leader = connection.state.node_name(leader);
+            Trial::skipped(format!(
+                "the leader {leader} has an older version, or does not respond ({reason})"
+            ))
+        })
+    }
+
     /// Writes the wanted values a last time, and deletes the marker.
     pub(super) async fn write_without_marker(&self, connection: Connection<'_>) -> Result<(), ProviderError> {
-        let keys =
-            self.keyring.as_ref().ok_or_else(|| ProviderError::Failed("a witness has no keys".to_owned()))?;
-        let mut client = ProviderClient::new(connection.zone, connection.spec, keys)?;
-        let requests = async {
-            // The last request of the leader can still be on its way.
-            for _ in 0..2 {
-                let found = client.read(&connection.names()).await?;
-                let comparison = connection.compare(&found);
-                let update = connection
-                    .update_without_marker(&found, comparison.changes)
-                    .filter(|_| !comparison.is_claimed);
-                match client.write(&update.ok_or(ProviderError::Claimed)?).await {
-                    Err(ProviderError::Changed) => {}
-                    result => return result,
-                }
-            }
-            Err(ProviderError::Changed)
-        };
-        in_time(requests).await
+        let mut client = client(&self.leader_tasks, connection.zone, connection.spec)?;
+        in_time(LEAVE_TIMEOUT, Box::pin(client.leave(connection))).await
     }
 }

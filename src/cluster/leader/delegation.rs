@@ -1,5 +1,6 @@
 //! Watches the parents of the cluster's zones: queries them, and reports their answers to all nodes.
 
+mod old_answers;
 mod query;
 mod token;
 
@@ -22,7 +23,7 @@ use pangolin_dns::Resolvers;
 use tokio::{sync::watch, time::sleep};
 use tracing::info;
 
-use self::{query::query_zone, token::TokenChecks};
+use self::{old_answers::WildcardHistory, query::query_zone, token::TokenChecks};
 use super::LeaderTasks;
 use crate::node::{clock, config::Config};
 
@@ -102,6 +103,21 @@ struct Schedule {
     answered: Instant,
     /// When the answer, the nodes or the names have last changed.
     changed: Instant,
+    wildcard: WildcardHistory,
+}
+
+impl Schedule {
+    fn new(now: Instant) -> Self {
+        Self {
+            names: Vec::new(),
+            turn: 0,
+            due: None,
+            is_running: false,
+            answered: now,
+            changed: now,
+            wildcard: WildcardHistory::default(),
+        }
+    }
 }
 
 /// The answers for a zone and for names within it. They get their times when they are stored.
@@ -130,15 +146,7 @@ impl Watched {
         }
         self.zones.retain(|zone, _| challenges.contains_key(zone));
         for (zone, challenges) in challenges {
-            let new = Schedule {
-                names: Vec::new(),
-                turn: 0,
-                due: None,
-                is_running: false,
-                answered: now,
-                changed: now,
-            };
-            let schedule = self.zones.entry(zone).or_insert(new);
+            let schedule = self.zones.entry(zone).or_insert_with(|| Schedule::new(now));
             if schedule.names != challenges || self.servers != servers {
                 (schedule.names, schedule.due, schedule.changed) = (challenges, None, now);
                 // Somebody might be waiting for a new name.
@@ -148,6 +156,7 @@ impl Watched {
             }
         }
         self.servers = servers;
+        self.follow_providers(state, now);
     }
 
     /// Stores results, and plans the next queries for their zones.
@@ -159,6 +168,7 @@ impl Watched {
             }
             let has_expired = now.duration_since(schedule.answered) >= ANSWER_LIFETIME;
             for (name, seen) in found {
+                let seen = &self.current_answer(state, zone, name, seen, now);
                 let (known, answer) = (self.answers.get(name), &seen.found);
                 let remains = |known: &DelegationSeen| {
                     (known.found == *answer && known.resolved == seen.resolved && known.token == seen.token)
@@ -175,7 +185,7 @@ impl Watched {
                 // The latest time decides between the reports of two leaders, also if their clocks differ.
                 let at = known.map_or(time, |known| time.max(known.at + Duration::from_millis(1)));
                 Arc::make_mut(&mut self.answers).insert(name.clone(), DelegationSeen { at, ..seen.clone() });
-                schedule.changed = now;
+                self.zones.entry(zone.clone()).and_modify(|schedule| schedule.changed = now);
                 // The answers decide which nested domains are watched.
                 self.revision = None;
             }

@@ -4,7 +4,7 @@ mod blueprints;
 pub(crate) mod certificates;
 pub mod delegation;
 mod distance;
-mod dns_providers;
+pub(crate) mod dns_providers;
 mod issuance;
 mod keyring;
 mod members;
@@ -26,6 +26,7 @@ use pangolin_core::{
     },
     model::record::{AdminState, NodeRole},
 };
+use pangolin_dns_providers::Accounts;
 use pangolin_raft::{Leader, Proposal, Timing};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
@@ -55,6 +56,10 @@ pub struct LeaderTasks {
     pub own_proofs: OwnProofs,
     /// What the parents of the zones answer.
     delegation: DelegationWatch,
+    /// The requests of this node to DNS providers.
+    pub(crate) dns_accounts: Accounts,
+    /// Held during the trial of a DNS provider, because two would use the same name.
+    pub(crate) dns_trial: tokio::sync::Mutex<()>,
     /// Timing of elections.
     timing: Timing,
     members: Mutex<members::Members>,
@@ -71,8 +76,17 @@ impl LeaderTasks {
         delegation: DelegationWatch,
         timing: Timing,
     ) -> Self {
-        let (members, distance) = (Mutex::default(), Mutex::default());
-        Self { ctx, keyring, own_proofs, delegation, timing, members, distance }
+        Self {
+            ctx,
+            keyring,
+            own_proofs,
+            delegation,
+            dns_accounts: Accounts::default(),
+            dns_trial: tokio::sync::Mutex::default(),
+            timing,
+            members: Mutex::default(),
+            distance: Mutex::default(),
+        }
     }
 
     /// Runs until shutdown.

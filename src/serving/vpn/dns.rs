@@ -21,7 +21,7 @@ use crate::node::NodeContext;
 
 /// Most queries that wait for a resolver, and most of one device. Each needs a socket.
 const FORWARDED_MAX: usize = 2048;
-const DEVICE_FORWARDED_MAX: usize = 128;
+const DEVICE_FORWARDED_MAX: usize = 512;
 /// A UDP flow ends after this time without a query. Most have only one or two.
 const UDP_IDLE: Duration = Duration::from_millis(500);
 /// Longest time for one exchange over TCP, including the wait for the query.
@@ -86,7 +86,7 @@ impl DeviceDns {
     /// Returns `None` for an invalid query, and above the limits.
     async fn reply(&self, device: &Device, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let query = DeviceQuery::read(query).filter(|_| device.admit_query())?;
-        let _permit = {
+        let private = {
             let state = self.ctx.cluster.state();
             let profile = state.vpn().profiles.get(&profile_id(device.key))?;
             let responds = |node| {
@@ -96,13 +96,13 @@ impl DeviceDns {
                     self.ctx.peers.is_suspect(node)
                 }
             };
-            if let Some(address) =
-                query.host().and_then(|name| gateway_answer(&state, (self.index, responds), profile, &name))
-            {
-                return query.reply(Some(address));
-            }
-            admit_with_reserve(&self.forwarded, profile.address, (FORWARDED_MAX, DEVICE_FORWARDED_MAX))?
+            query.host().and_then(|name| gateway_answer(&state, (self.index, responds), profile, &name))
         };
-        query.forward(&self.resolvers, transport).await
+        if private.is_some() && query.is_for_address() {
+            return query.reply(private);
+        }
+        let _permit =
+            admit_with_reserve(&self.forwarded, device.address, (FORWARDED_MAX, DEVICE_FORWARDED_MAX))?;
+        query.forward(&self.resolvers, transport, private).await
     }
 }

@@ -18,8 +18,8 @@ use crate::{
     session::Session,
 };
 
-/// Time for the tests from all nodes, and for the first write.
-const TIMEOUT: Duration = Duration::from_secs(90);
+/// Time for the tests from all nodes, the trial, and the first write.
+const TIMEOUT: Duration = Duration::from_secs(150);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
@@ -27,7 +27,7 @@ pub(crate) enum Verb {
     Connect(Connect),
     /// List the zones with their state, records and failover time
     List,
-    /// Continue after a restore, or take the records from another cluster
+    /// Try the provider again, continue after a restore, or take the records from another cluster
     Resume(Start),
     /// Delete the connection. The provider keeps the addresses of all data nodes
     Disconnect {
@@ -136,7 +136,13 @@ impl Start {
             session.request(endpoint(self.zone.clone()), &(), &body(is_dry_run), Some(TIMEOUT)).await
         };
         let text = |message: &str, found: DnsProviderChanges| {
-            format!("{message}:\n  {}", found.changes.join("\n  "))
+            let mut text = format!("{message}:\n  {}", found.changes.join("\n  "));
+            if !found.gaps.is_empty() {
+                text +=
+                    "\nThe provider makes one change at a time, so these can briefly have no address:\n  ";
+                text += &found.gaps.join("\n  ");
+            }
+            text
         };
         if self.dry_run || self.confirmation.is_given() {
             let answer = send(self.dry_run).await?;
@@ -149,6 +155,7 @@ impl Start {
         let preview = send(true).await?;
         print::remark(&text(&preview.message, session.parse(&preview)?));
         self.confirmation.confirm("This will make these changes.")?;
+        print::remark("trying the provider, which can take a minute");
         session.done(&send(false).await?)
     }
 }
@@ -172,6 +179,9 @@ fn describe(DnsProviderList { providers }: &DnsProviderList) -> String {
         lines.extend(one.records.iter().cloned());
         lines.extend(one.foreign_records.iter().map(|record| format!("{record} (not the cluster's)")));
         lines.extend(one.keep.iter().map(|name| format!("{name} is left as it is")));
+        lines.extend(one.warning.iter().map(|warning| {
+            format!("{warning}. To try it, run `pangolinctl dns provider resume {}`", one.zone)
+        }));
         lines.extend(one.error.iter().map(|error| format!("{}: {error}", one.zone)));
     }
     lines.join("\n")

@@ -4,7 +4,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use pangolin_core::{
     Body, ClusterState, HostName, RequestId,
-    decide::{delegation::Delegations, dns_provider::Foreign},
+    decide::{
+        delegation::Delegations,
+        dns_provider::{Foreign, ProviderRecords, SCRATCH_LABEL},
+    },
     model::{
         DnsProviderSpec, Key, Settings as _,
         cluster::keyring::SealedPlace,
@@ -18,6 +21,7 @@ use pangolin_wire::{
     endpoints::{DeleteDnsProvider, GetDnsProviders, PostDnsProviderResume, PutDnsProvider},
     random_id,
 };
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::identity::{encrypt, roots};
@@ -36,6 +40,10 @@ const TTL: u32 = 60;
 const TOKEN_MAX: usize = 4096;
 /// How long a request waits for the leader's first write. Only a write shows whether the token permits it.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a provider that changes one set at a time.
+const STEPWISE_WRITE_TIMEOUT: Duration = Duration::from_secs(45);
+/// The wait ends this long after the start of the request, because `pangolinctl` 0.5 waits for 90 s.
+const START_TIMEOUT: Duration = Duration::from_secs(80);
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(list);
@@ -69,6 +77,7 @@ fn render(connection: Connection<'_>) -> DnsProvider {
         written_at: progress.written_at.map(Into::into),
         cache_seconds: connection.cache_time().as_secs(),
         failover_seconds: connection.has_failover().then(|| connection.failover_time().as_secs()),
+        warning: connection.webhook_warning(),
     }
 }
 
@@ -116,7 +125,8 @@ async fn connect(call: CallTo<PutDnsProvider>) -> Reply<PutDnsProvider> {
     let token =
         token.map(|token| encrypt(&call, &SealedPlace::Password(key.clone()), token.trim())).transpose()?;
     let roots = pem.as_deref().map(roots).transpose()?.unwrap_or_default();
-    let mut spec = DnsProviderSpec { provider, server, url, token, roots, ttl: ttl.unwrap_or(TTL), keep };
+    let ttl = ttl.unwrap_or(TTL);
+    let mut spec = DnsProviderSpec { provider, server, url, token, roots, ttl, keep, webhook_changes: None };
     spec.prepare(&key, None)?;
     let progress = &state.dns_provider(&zone).map(|known| known.progress.clone()).unwrap_or_default();
     start(&call, Connection { state: &state, zone: &zone, spec: &spec, progress }, &replace, dry_run).await
@@ -147,13 +157,14 @@ fn refuse(marker: &HostName, foreign: &[Foreign]) -> ApiFailure {
     ApiFailure::new(Code::Conflict, text).hint(advice.collect::<Vec<_>>().join(" "))
 }
 
-/// Stores the settings, and lets the leader write with a new claim.
+/// Tries the provider, stores the settings, and lets the leader write with a new claim.
 async fn start(
     call: &Call,
     known: Connection<'_>,
     replace: &BTreeSet<HostName>,
     is_dry_run: bool,
 ) -> Result<ApiResponse<DnsProviderChanges>, ApiFailure> {
+    let deadline = Instant::now() + START_TIMEOUT;
     let Connection { state, zone, spec, .. } = known;
     let marker = known
         .marker_name()
@@ -166,7 +177,7 @@ async fn start(
         ))
         .field("replace"));
     }
-    let (found, mut warnings) = call.app.node.read_dns_provider(known).await?;
+    let (found, mut warnings) = call.app.node.read_dns_provider(known, replace).await?;
     let without_records = spec.keep.iter().filter(|name| found.keys().all(|(own, _)| own != *name));
     warnings.extend(without_records.map(|name| {
         format!(
@@ -175,13 +186,30 @@ async fn start(
     }));
     let progress = known.start(&found, replace, random_id(), call.app.cluster.time_of_most());
     let progress = progress.map_err(|foreign| refuse(&marker, &foreign))?;
-    let mut changes = Connection { progress: &progress, ..known }.compare(&found).describe();
-    changes.push(format!("write {marker} TXT, which stops any other cluster that uses these records"));
+    let describe = |spec: &DnsProviderSpec| {
+        describe_start(Connection { spec, progress: &progress, ..known }, &found, &marker)
+    };
     if is_dry_run {
         let message = format!("changes at the DNS provider of {zone}");
-        return Ok(ApiResponse::new(state.revision(), message, DnsProviderChanges { changes })
-            .with_warnings(warnings));
+        return Ok(ApiResponse::new(state.revision(), message, describe(spec)).with_warnings(warnings));
     }
+    let trial = call.app.node.try_dns_provider(known).await;
+    if let Some(reason) = known.trial_refusal(&trial) {
+        let outcome = match &trial.leftover {
+            Some(name) => format!("the zone was not connected, but {name} might still have records"),
+            None => "nothing was changed".to_owned(),
+        };
+        return Err(ApiFailure::new(
+            Code::Conflict,
+            format!("the webhook can't fail over: {reason}; {outcome}"),
+        )
+        .hint(
+            "See the log of the webhook program. You can also use another program, or delegate the zone.",
+        ));
+    }
+    warnings.extend(known.trial_warnings(&trial));
+    let spec = &DnsProviderSpec { webhook_changes: known.webhook_changes_after(&trial), ..spec.clone() };
+    let changes = describe(spec);
     call.replace(&Key::DnsProvider(zone.clone()), |_| Ok(Some(spec.clone().into()))).await?;
     let request = RequestId { client: ClientId(Uuid::new_v4().into_bytes()), serial: 1 };
     let change = ProviderChange { zone: zone.clone(), is_start: true, progress };
@@ -189,18 +217,30 @@ async fn start(
     let changed = changed.map_err(|failure| {
         failure.hint(format!("The connection might be paused: run `pangolinctl dns provider resume {zone}`."))
     })?;
-    warnings.extend(wait_for_write(call, zone).await);
+    let limit = if spec.provider.is_atomic() { WRITE_TIMEOUT } else { STEPWISE_WRITE_TIMEOUT };
+    warnings.extend(wait_for_write(call, zone, deadline.min(Instant::now() + limit)).await);
     let message = format!("the cluster keeps the records of {zone} at {}", spec.provider);
-    Ok(ApiResponse::new(changed.revision, message, DnsProviderChanges { changes }).with_warnings(warnings))
+    Ok(ApiResponse::new(changed.revision, message, changes).with_warnings(warnings))
+}
+
+fn describe_start(started: Connection<'_>, found: &ProviderRecords, marker: &HostName) -> DnsProviderChanges {
+    let comparison = started.compare(found);
+    let mut changes = comparison.describe();
+    changes.push(format!("write {marker} TXT, which stops any other cluster that uses these records"));
+    changes.push(format!(
+        "before all that, try the provider with temporary records at the name {SCRATCH_LABEL}"
+    ));
+    let gaps = started.gaps(&comparison.changes).iter().map(ToString::to_string).collect();
+    DnsProviderChanges { changes, gaps }
 }
 
 /// Returns a warning unless the leader's first write succeeds soon.
-async fn wait_for_write(call: &Call, zone: &HostName) -> Option<String> {
+async fn wait_for_write(call: &Call, zone: &HostName, deadline: Instant) -> Option<String> {
     let mut states = call.app.cluster.watch();
     let has_result = |one: Connection<'_>| one.progress.is_confirmed || one.progress.failure.is_some();
     drop(
-        tokio::time::timeout(
-            WRITE_TIMEOUT,
+        tokio::time::timeout_at(
+            deadline,
             states.wait_for(|state| state.dns_provider(zone).is_none_or(has_result)),
         )
         .await,
@@ -220,6 +260,11 @@ async fn disconnect(call: CallTo<DeleteDnsProvider>) -> Reply<DeleteDnsProvider>
     let mut warnings = vec![format!("failover of {zone} now needs a person, unless you delegate the zone")];
     if let Some(known) = state.dns_provider(&zone) {
         let progress = &known.intend_to_leave(call.app.cluster.time_of_most());
+        warnings.extend(listed(known.lasting_names()).map(|names| {
+            format!(
+                "these names and their wildcards keep their own addresses, so maintain those too: {names}"
+            )
+        }));
         if known.is_paused() {
             warnings.push(
                 "the connection was paused, so the records at the provider were not changed".to_owned(),

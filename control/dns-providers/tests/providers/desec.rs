@@ -1,8 +1,12 @@
 //! deSEC: cursors, bulk requests with a high minimum TTL, and dynDNS.
 
+use std::{sync::Arc, time::Duration};
+
 use pangolin_core::decide::dns_provider::ProviderError;
 use pangolin_dns_providers::Api;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::{
     conformance::{LAB, apply, plan},
@@ -13,6 +17,60 @@ conformance!();
 
 async fn start() -> StandIn {
     StandIn::start(Api::Desec, handle).await
+}
+
+/// The scope of a request and its time, for each one that was accepted, and the scopes of those that were not.
+#[derive(Default)]
+pub(crate) struct Throttle {
+    pub(crate) accepted: Vec<(&'static str, Instant)>,
+    pub(crate) refused: Vec<&'static str>,
+}
+
+/// Scope, count and seconds, from `docs/rate-limits.rst` of desec-stack. The empty scope has all requests.
+const RATES: [(&str, usize, u64); 8] = [
+    ("dyndns", 2, 120),
+    ("read", 10, 1),
+    ("read", 50, 60),
+    ("write", 2, 1),
+    ("write", 15, 60),
+    ("write", 100, 3600),
+    ("write", 300, 86_400),
+    ("", 2000, 86_400),
+];
+
+impl Throttle {
+    /// Returns the time until a request is allowed, if it is not allowed now.
+    fn wait(&mut self, request: &Request) -> Option<Duration> {
+        let scope = match request.route.as_str() {
+            "GET /nic/update" => "dyndns",
+            route if route.starts_with("GET") => "read",
+            _ => "write",
+        };
+        let waits = RATES.iter().filter(|(limited, ..)| scope.starts_with(limited)).filter_map(
+            |(limited, count, seconds)| {
+                let (_, at) =
+                    self.accepted.iter().rev().filter(|(own, _)| own.starts_with(limited)).nth(count - 1)?;
+                Duration::from_secs(*seconds).checked_sub(at.elapsed())
+            },
+        );
+        let wait = waits.max();
+        match wait {
+            Some(_) => self.refused.push(scope),
+            None => self.accepted.push((scope, Instant::now())),
+        }
+        wait
+    }
+}
+
+/// Starts a stand-in with the limits of the service.
+pub(crate) async fn start_limited() -> (StandIn, Arc<Mutex<Throttle>>) {
+    let throttle = Arc::<Mutex<Throttle>>::default();
+    let shared = throttle.clone();
+    let limited = move |zone: &mut Zone, request: &Request| match shared.lock().wait(request) {
+        Some(wait) => Reply { headers: format!("Retry-After: {}\r\n", wait.as_secs() + 1), ..reply(429, "") },
+        None => handle(zone, request),
+    };
+    (StandIn::start(Api::Desec, limited).await, throttle)
 }
 
 fn handle(zone: &mut Zone, request: &Request) -> Reply {
@@ -73,6 +131,6 @@ async fn the_limit_of_dyndns_does_not_delay_a_failover() {
     assert_eq!((server.count("/nic/update"), server.count("PATCH")), (1, 2));
     let update = plan(client, "3", &sets("192.0.2.1")).await;
     server.fail_after(1, |_| reply(429, ""));
-    assert_eq!(client.write(&update).await, Err(ProviderError::RateLimited(None)));
+    assert_eq!(client.write(&update).await, Err(ProviderError::Postponed(Duration::from_secs(120))));
     assert!(server.records().iter().all(|record| record.value != "192.0.2.2"));
 }

@@ -1,7 +1,10 @@
-//! Hetzner: relative names, and actions that finish only when the client asks for their status.
+//! Hetzner: relative names, and actions that change one set each and take seconds.
+
+use std::time::Duration;
 
 use pangolin_dns_providers::Api;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::{
     conformance::{LAB, apply, plan},
@@ -10,15 +13,28 @@ use crate::{
 
 conformance!();
 
+/// Seconds of actions. Thirty that the tests of dns-lexicon have recorded took 2 to 17 s, with a median of 4 s.
+const ACTION_SECONDS: [u64; 7] = [4, 2, 5, 17, 4, 3, 4];
+
 async fn start() -> StandIn {
-    StandIn::start(Api::Hetzner, handle).await
+    StandIn::start(Api::Hetzner, |zone, request| handle(zone, request, || Duration::ZERO)).await
+}
+
+/// Starts a stand-in that is as slow as the service.
+pub(crate) async fn start_slow() -> StandIn {
+    let mut times = ACTION_SECONDS.into_iter().cycle().map(Duration::from_secs);
+    StandIn::start(Api::Hetzner, move |zone, request| handle(zone, request, || times.next().unwrap())).await
+}
+
+fn error(status: u16, code: &str) -> Reply {
+    reply(status, json!({"error": {"code": code, "message": code}}))
 }
 
 fn action(status: &str) -> Value {
     json!({"action": {"id": 7, "status": status, "error": null}})
 }
 
-fn handle(zone: &mut Zone, request: &Request) -> Reply {
+fn handle(zone: &mut Zone, request: &Request, action_time: impl FnOnce() -> Duration) -> Reply {
     assert_eq!(request.headers["authorization"], format!("Bearer {TOKEN}"));
     match request.route.as_str() {
         "GET /v1/zones" if request.query["name"] == "example.com" => {
@@ -29,13 +45,16 @@ fn handle(zone: &mut Zone, request: &Request) -> Reply {
             list(zone, &request.query["name"], request.query["page"].parse().unwrap())
         }
         "GET /v1/zones/actions/7" => {
-            zone.records = zone.pending.take().unwrap();
-            reply(200, action("success"))
+            reply(200, action(if zone.pending.is_some() { "running" } else { "success" }))
         }
+        _ if zone.pending.is_some() => error(423, "locked"),
         _ => {
             let before = zone.records.clone();
-            change(zone, request);
-            assert!(zone.pending.replace(std::mem::replace(&mut zone.records, before)).is_none());
+            if !change(zone, request) {
+                return error(409, "conflict");
+            }
+            zone.pending =
+                Some((Instant::now() + action_time(), std::mem::replace(&mut zone.records, before)));
             reply(201, action("running"))
         }
     }
@@ -54,7 +73,8 @@ fn list(zone: &Zone, name: &str, page: usize) -> Reply {
     reply(200, json!({"rrsets": set.as_slice(), "meta": {"pagination": pagination}}))
 }
 
-fn change(zone: &mut Zone, request: &Request) {
+/// Returns false if the set exists already, or no longer.
+fn change(zone: &mut Zone, request: &Request) -> bool {
     let body = request.json();
     let ttl = || body["ttl"].as_u64().filter(|ttl| *ttl >= 60).unwrap();
     let route = request.route.replace(" /v1/zones/example.com/rrsets", "");
@@ -63,16 +83,21 @@ fn change(zone: &mut Zone, request: &Request) {
         ["POST", name, kind, "actions", "set_records"] => (name, kind, zone.remove(&full(name), kind)[0].ttl),
         ["POST", name, kind, "actions", "change_ttl"] => {
             let old = zone.remove(&full(name), kind);
-            return zone.records.extend(old.into_iter().map(|record| Record { ttl: ttl(), ..record }));
+            zone.records.extend(old.into_iter().map(|record| Record { ttl: ttl(), ..record }));
+            return true;
         }
-        ["DELETE", name, kind] => return assert!(!zone.remove(&full(name), kind).is_empty()),
+        ["DELETE", name, kind] => return !zone.remove(&full(name), kind).is_empty(),
         _ => panic!("unknown route {route}"),
     };
-    assert!(zone.remove(&full(name), kind).is_empty() && !items(&body["records"]).is_empty());
+    assert!(!items(&body["records"]).is_empty());
+    if !zone.remove(&full(name), kind).is_empty() {
+        return false;
+    }
     for record in items(&body["records"]) {
         zone.add(&full(name), kind, text(&record["value"]), ttl).extra =
             record["comment"].as_str().unwrap_or("").into();
     }
+    true
 }
 
 #[tokio::test]

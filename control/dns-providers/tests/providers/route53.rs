@@ -11,7 +11,7 @@ use crate::{
 
 conformance!(a_late_write_changes_nothing);
 
-async fn start() -> StandIn {
+pub(crate) async fn start() -> StandIn {
     StandIn::start(Api::Route53, handle).await
 }
 

@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
+    time::Instant,
 };
 
 pub(crate) const TOKEN: &str = "AKID:s3cr3t";
@@ -30,8 +31,10 @@ pub(crate) struct Record {
 pub(crate) struct Zone {
     pub(crate) records: Vec<Record>,
     last_id: usize,
-    /// The records after a running action.
-    pub(crate) pending: Option<Vec<Record>>,
+    /// When the running action ends, and the records after it.
+    pub(crate) pending: Option<(Instant, Vec<Record>)>,
+    /// The records after each call that the current request has made. They remain if a later call fails.
+    calls: Vec<Vec<Record>>,
 }
 
 impl Zone {
@@ -45,6 +48,12 @@ impl Zone {
 
     pub(crate) fn remove(&mut self, name: &str, kind: &str) -> Vec<Record> {
         self.records.extract_if(.., |record| record.name == name && record.kind == kind).collect()
+    }
+
+    /// Notes that resolvers can see the current records, in the middle of a request.
+    pub(crate) fn publish(&mut self) {
+        assert!(self.is_valid(), "conflicting records: {:?}", self.records);
+        self.calls.push(self.records.clone());
     }
 
     pub(crate) fn sets(&self) -> Vec<Vec<Record>> {
@@ -109,27 +118,41 @@ pub(crate) struct State {
     pub(crate) history: Vec<(String, Vec<Record>)>,
     /// Changes the reply to the request with this index in the history.
     fault: Option<(usize, fn(Reply) -> Reply)>,
+    /// Each state that resolvers could see, with its time.
+    pub(crate) published: Vec<(Instant, Vec<Record>)>,
+    /// One of this many writes fails. Every second failure has taken effect.
+    pub(crate) failing_writes: Option<usize>,
+    writes: usize,
+    /// Whether a request is open. Simulated time waits for it.
+    pub(crate) is_busy: bool,
 }
 
 pub(crate) struct StandIn {
-    api: Api,
-    url: String,
+    pub(crate) api: Api,
+    pub(crate) url: String,
     pub(crate) state: Arc<Mutex<State>>,
 }
 
 impl StandIn {
-    pub(crate) async fn start(api: Api, handle: fn(&mut Zone, &Request) -> Reply) -> Self {
+    pub(crate) async fn start(
+        api: Api,
+        mut handle: impl FnMut(&mut Zone, &Request) -> Reply + Send + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let state = Arc::<Mutex<State>>::default();
         let stand_in =
             Self { api, url: format!("http://{}", listener.local_addr().unwrap()), state: state.clone() };
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let request = receive(&mut stream).await;
-                let Reply { status, headers, body } = state.lock().respond(request, handle);
-                // Without a length, only the parser can detect a cut body.
-                let _ =
-                    stream.write_all(format!("HTTP/1.1 {status} \r\n{headers}\r\n{body}").as_bytes()).await;
+                state.lock().is_busy = true;
+                // The client can end a read at any moment.
+                if let Some(request) = receive(&mut stream).await {
+                    let Reply { status, headers, body } = state.lock().respond(request, &mut handle);
+                    // Without a length, only the parser can detect a cut body.
+                    let response = format!("HTTP/1.1 {status} \r\n{headers}\r\n{body}");
+                    let _ = stream.write_all(response.as_bytes()).await;
+                }
+                state.lock().is_busy = false;
             }
         });
         stand_in
@@ -162,26 +185,54 @@ impl StandIn {
 }
 
 impl State {
-    /// Each request is a transaction.
-    fn respond(&mut self, request: Request, handle: fn(&mut Zone, &Request) -> Reply) -> Reply {
+    fn note_published(&mut self, records: Vec<Record>) {
+        if self.published.last().is_none_or(|(_, last)| *last != records) {
+            self.published.push((Instant::now(), records));
+        }
+    }
+
+    /// Ends the running action if it is due.
+    pub(crate) fn finish_action(&mut self) {
+        if let Some((_, records)) = self.zone.pending.take_if(|(end, _)| *end <= Instant::now()) {
+            self.zone.records = records;
+            self.note_published(self.zone.records.clone());
+        }
+    }
+
+    /// Each request is a transaction, unless it publishes its calls.
+    fn respond(&mut self, request: Request, handle: &mut impl FnMut(&mut Zone, &Request) -> Reply) -> Reply {
+        self.finish_action();
+        let is_write = !request.route.starts_with("GET") || request.route.ends_with("/nic/update");
+        let is_write = is_write && !request.route.ends_with("/adjustendpoints");
+        self.writes += usize::from(is_write);
+        let fails =
+            |factor| is_write && self.failing_writes.is_some_and(|n| self.writes.is_multiple_of(n * factor));
+        let (is_failure, takes_effect) = (fails(1), fails(2));
+        if is_failure && !takes_effect {
+            return reply(500, "");
+        }
         let mut zone = self.zone.clone();
         let mut response = handle(&mut zone, &request);
         if let Some((_, fault)) = self.fault.filter(|(index, _)| *index == self.history.len()) {
             response = fault(response);
         }
-        if response.status < 300 {
+        let calls = std::mem::take(&mut zone.calls);
+        if response.status < 300 || !calls.is_empty() {
             assert!(zone.is_valid(), "conflicting records after {}", request.body);
             self.zone = zone;
         }
+        for records in calls.into_iter().chain([self.zone.records.clone()]) {
+            self.note_published(records);
+        }
         self.history.push((request.route, self.zone.records.clone()));
-        response
+        if is_failure { reply(504, "") } else { response }
     }
 }
 
-async fn receive(stream: &mut TcpStream) -> Request {
+async fn receive(stream: &mut TcpStream) -> Option<Request> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
-        head.push(stream.read_u8().await.unwrap());
+        head.push(stream.read_u8().await.ok()?);
     }
     let mut fields = [httparse::EMPTY_HEADER; 16];
     let mut parsed = httparse::Request::new(&mut fields);
@@ -189,13 +240,13 @@ async fn receive(stream: &mut TcpStream) -> Request {
     let headers: BTreeMap<String, String> =
         parsed.headers.iter().map(|h| (h.name.into(), String::from_utf8_lossy(h.value).into())).collect();
     let mut body = vec![0; headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
-    stream.read_exact(&mut body).await.unwrap();
+    stream.read_exact(&mut body).await.ok()?;
     let target = parsed.path.unwrap();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    Request {
+    Some(Request {
         route: format!("{} {path}", parsed.method.unwrap()),
         query: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
         headers,
         body: String::from_utf8(body).unwrap(),
-    }
+    })
 }

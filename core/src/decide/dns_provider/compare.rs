@@ -235,10 +235,6 @@ impl Connection<'_> {
         self.progress.values.contains_key(&(name.clone(), kind, value.to_owned()))
     }
 
-    fn is_new(&self) -> bool {
-        self.progress.replaced_claims.is_some()
-    }
-
     fn foreign_at(&self, found: &ProviderRecords, name: &HostName) -> Vec<Foreign> {
         let of_kind = |kind| {
             let ProviderSet { values, is_indirect, .. } = set_at(found, name, kind);
@@ -258,7 +254,10 @@ impl Connection<'_> {
         is_wanted: bool,
     ) -> Option<SetChange> {
         let before = set_at(found, name, kind);
-        let mut after = ProviderSet { ttl: self.spec.ttl, values: before.values.clone(), is_indirect: false };
+        // Another TTL would need an update of the whole set.
+        let keeps_ttl = self.spec.changes_single_values() && !self.is_new() && !before.values.is_empty();
+        let ttl = if keeps_ttl { before.ttl } else { self.spec.ttl };
+        let mut after = ProviderSet { ttl, values: before.values.clone(), is_indirect: false };
         after.values.retain(|value| !self.is_own(name, kind, value));
         let of_set = self.progress.values.range((name.clone(), kind, String::new())..);
         let of_set = of_set.take_while(|((own, own_kind, _), _)| own == name && *own_kind == kind);
@@ -276,8 +275,9 @@ impl Connection<'_> {
         })
     }
 
-    /// Returns the write for these changes, and the progress to commit before it. A new leader also writes without changes, so
-    /// that the provider refuses late requests of earlier ones.
+    /// Returns the write for these changes, and the progress to commit before it. At a provider with conditions, a new leader also
+    /// writes without changes, so that late requests of earlier ones are refused. At the others, the marker only changes with the
+    /// claim, because each write takes time and counts for limits.
     #[must_use]
     pub fn update(
         &self,
@@ -288,14 +288,20 @@ impl Connection<'_> {
         let writer = format!("{}:{}:", self.progress.claim, self.state.leadership()?.term);
         let mut update = self.update_without_marker(found, changes)?;
         let markers = &update.marker.before.values;
-        if update.changes.is_empty()
-            && markers.len() == 1
-            && markers.iter().all(|value| value.starts_with(&writer))
-        {
+        let has_conditions = self.spec.provider.has_conditions();
+        let is_own = |value: &String| {
+            if has_conditions { value.starts_with(&writer) } else { claim_of(value) == self.progress.claim }
+        };
+        let is_marked = markers.len() == 1 && markers.iter().all(is_own);
+        if update.changes.is_empty() && is_marked {
             return None;
         }
         let counter = self.progress.counter + 1;
-        update.marker.after.values.insert(format!("{writer}{counter}"));
+        if is_marked && !has_conditions {
+            update.marker.after = update.marker.before.clone();
+        } else {
+            update.marker.after.values.insert(format!("{writer}{counter}"));
+        }
         let mut created_names = self.progress.created_names.clone();
         created_names.extend(update.changes.iter().map(|change| change.name.clone()));
         let is_confirmed = self.progress.is_confirmed && update.changes.is_empty();
@@ -316,8 +322,9 @@ impl Connection<'_> {
     pub fn update_without_marker(
         &self,
         found: &ProviderRecords,
-        changes: Vec<SetChange>,
+        mut changes: Vec<SetChange>,
     ) -> Option<RecordUpdate> {
+        self.sort_safely(&mut changes);
         let after = ProviderSet { ttl: self.spec.ttl, ..ProviderSet::default() };
         let marker =
             SetChange { name: self.marker_name()?, kind: RecordKind::Txt, before: self.marker(found), after };

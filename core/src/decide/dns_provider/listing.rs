@@ -20,6 +20,10 @@ const RETURN_AFTER: Duration = Duration::from_secs(60);
 const RETURN_AFTER_MAX: Duration = Duration::from_secs(15 * 60);
 /// Time in the records after which earlier outages no longer count.
 const STABLE: Duration = Duration::from_secs(3600);
+/// With fewer working nodes in the records, one more failure would leave visitors without one. So a node returns at once.
+const LISTED_MIN: usize = 2;
+/// A node with more recent outages than this always waits, because each return costs two writes.
+const QUICK_RETURNS_MAX: u32 = 3;
 
 impl ProviderProgress {
     pub(super) fn update_nodes(
@@ -36,6 +40,13 @@ impl ProviderProgress {
         let active = || state.nodes().values().filter(is_active);
         let mut listed: Vec<&Node> =
             active().filter(|node| self.is_due(node, responding.contains(&node.id), now)).collect();
+        let missing = LISTED_MIN.saturating_sub(listed.iter().filter(|node| node.in_service()).count());
+        let outages = |node: &Node| self.outages.get(&node.id).map_or(0, |outages| outages.count);
+        let is_waiting = |node: &&Node| node.in_service() && listed.iter().all(|other| other.id != node.id);
+        let mut waiting: Vec<&Node> =
+            active().filter(is_waiting).filter(|node| outages(node) <= QUICK_RETURNS_MAX).collect();
+        waiting.sort_by_key(|node| outages(node));
+        listed.extend(waiting.into_iter().take(missing));
         let serving = Serving::of(state);
         if serving.open || !listed.iter().any(|node| node.in_service()) {
             listed.extend(serving.nodes);

@@ -37,9 +37,9 @@ pub struct SetChange {
 /// One write. A provider that can do so refuses all of it unless the marker still has its earlier value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordUpdate {
-    /// The TXT record that names the writer. It changes with each write.
+    /// The TXT record that names the writer. At a provider with conditions, it changes with each write.
     pub marker: SetChange,
-    /// The other changes. Addresses are before the proofs that depend on them.
+    /// The other changes. Those that create, update or delete addresses are each in their safest order.
     pub changes: Vec<SetChange>,
 }
 
@@ -52,6 +52,12 @@ pub enum ProviderError {
     /// The next request must wait, for this time if the provider has named one.
     #[error("the provider limits the number of requests")]
     RateLimited(Option<Duration>),
+    /// The rest of this write must wait for this time. Other requests need not.
+    #[error("the provider delays new sets of addresses for {} s", .0.as_secs())]
+    Postponed(Duration),
+    /// The caller has more urgent work, so the remaining requests were not sent.
+    #[error("the requests were interrupted")]
+    Interrupted,
     /// The marker has another value, so nothing was written.
     #[error("the records have changed since they were read")]
     Changed,

@@ -26,6 +26,8 @@ pub struct Schedule {
     reads: Vec<Timestamp>,
     regular_read: Timestamp,
     not_before: Timestamp,
+    /// The end of the pause that the provider has requested. A failover ends all other pauses.
+    refused_until: Timestamp,
     failures: u32,
     repairs: Vec<Timestamp>,
 }
@@ -35,8 +37,14 @@ impl Schedule {
     #[must_use]
     pub fn new(now: Timestamp, pause: Duration) -> Self {
         let not_before = now + pause.min(REQUESTED_PAUSE_MAX);
-        let mut new =
-            Self { reads: Vec::new(), regular_read: now, not_before, failures: 0, repairs: Vec::new() };
+        let mut new = Self {
+            reads: Vec::new(),
+            regular_read: now,
+            not_before,
+            refused_until: not_before,
+            failures: 0,
+            repairs: Vec::new(),
+        };
         new.expect_late_request(now);
         new
     }
@@ -75,8 +83,20 @@ impl Schedule {
     /// Notes a failure, after which the provider has requested this pause.
     pub fn fail(&mut self, now: Timestamp, requested: Duration) {
         let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.failures)).min(INTERVAL);
-        (self.failures, self.not_before) =
-            (self.failures.saturating_add(1), self.not_before.max(now + pause.max(requested)));
+        self.failures = self.failures.saturating_add(1);
+        self.refused_until = self.refused_until.max(now + requested);
+        self.not_before = self.refused_until.max(now + pause);
+    }
+
+    /// Notes that the remaining changes must wait for this time.
+    pub fn postpone(&mut self, now: Timestamp, pause: Duration) {
+        self.not_before = self.not_before.max(now + pause.clamp(FIRST_PAUSE, INTERVAL));
+    }
+
+    /// Notes that other addresses are wanted, which must not wait because of an earlier failure.
+    pub fn hurry(&mut self) {
+        self.not_before = self.refused_until;
+        self.failures = self.failures.min(1);
     }
 
     /// Returns whether another program keeps changing the records.

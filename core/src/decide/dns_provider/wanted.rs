@@ -16,6 +16,8 @@ use crate::{
 const OWNED_FOR: Duration = Duration::from_secs(86_400);
 /// The same for a proof and the addresses that it needs. This covers the reads after a new term.
 const PROOF_OWNED_FOR: Duration = Duration::from_secs(150);
+/// Most names below a zone that keep their addresses after a proof. Each makes a failover slower.
+const LASTING_NAMES_MAX: usize = 10;
 
 pub(super) fn with_wildcard(name: HostName) -> impl Iterator<Item = HostName> {
     name.wildcard().into_iter().chain([name])
@@ -39,7 +41,8 @@ impl<'a> Connection<'a> {
         let proved = next.values.keys().chain(&proofs).filter(|(_, kind, _)| *kind == RecordKind::Txt);
         // A proof takes each name between it and the zone out of the zone's wildcard.
         let between = proved.flat_map(|(name, ..)| self.names_below_zone(name).skip(1));
-        let mut wanted = self.addresses(between, &next.nodes);
+        let lasting = Connection { progress: &next, ..*self }.lasting_names();
+        let mut wanted = self.addresses(between.chain(lasting), &next.nodes);
         wanted.extend(proofs);
         next.set_wanted(wanted, now);
         next
@@ -49,8 +52,38 @@ impl<'a> Connection<'a> {
     #[must_use]
     pub fn intend_to_leave(&self, now: Timestamp) -> ProviderProgress {
         let mut next = self.progress.clone();
-        next.set_wanted(self.addresses([], &self.data_nodes().map(|node| node.id).collect()), now);
+        let nodes = self.data_nodes().map(|node| node.id).collect();
+        next.set_wanted(self.addresses(self.lasting_names(), &nodes), now);
         next
+    }
+
+    /// Returns the names below the zone whose addresses stay after their proof, because a published name would have none while
+    /// they are deleted, and again at each renewal.
+    #[must_use]
+    pub fn lasting_names(&self) -> BTreeSet<HostName> {
+        let created = &self.progress.created_names;
+        let is_needed = |name: &&HostName| {
+            *name != self.zone
+                && name.wildcard().is_ok_and(|wildcard| created.contains(&wildcard))
+                && self.has_no_safe_order(name)
+        };
+        let needed = created.iter().filter(is_needed).take(LASTING_NAMES_MAX);
+        needed.flat_map(|name| self.names_below_zone(name)).collect()
+    }
+
+    /// Returns the wanted addresses of the zone and its wildcard. Their change is a failover, a drain or a return.
+    #[must_use]
+    pub fn zone_values(&self) -> BTreeSet<Value> {
+        self.progress.wanted().filter(|(name, ..)| self.branch(name) == *self.zone).cloned().collect()
+    }
+
+    /// Returns the addresses that the provider has confirmed for the wildcard of the zone, if it has no others there.
+    #[must_use]
+    pub fn confirmed_addresses(&self) -> Option<BTreeSet<IpAddr>> {
+        let wildcard = self.zone.wildcard().ok()?;
+        let values = self.progress.wanted().filter(|(name, ..)| *name == wildcard);
+        let is_known = self.has_failover() && self.progress.is_confirmed && self.progress.foreign.is_empty();
+        is_known.then(|| values.filter_map(|(.., value)| value.parse().ok()).collect())
     }
 
     /// Returns whether a name belongs to a connection below this one.
@@ -94,6 +127,12 @@ impl<'a> Connection<'a> {
 }
 
 impl ProviderProgress {
+    /// Notes that the proofs of some branches only wait for the provider, so that their orders wait too.
+    pub fn postpone(&mut self, branches: &BTreeSet<HostName>) {
+        self.proof_errors.retain(|branch, _| !branches.contains(branch));
+        self.is_confirmed &= branches.is_empty();
+    }
+
     fn set_wanted(&mut self, wanted: BTreeSet<Value>, now: Timestamp) {
         self.is_confirmed &= self.wanted().eq(&wanted);
         self.values.values_mut().for_each(|ended| *ended = ended.or(Some(now)));

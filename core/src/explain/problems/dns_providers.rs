@@ -60,7 +60,7 @@ fn describe(situation: &Situation, connection: Connection<'_>) -> Option<(&'stat
                     "Check the permissions of the token, or run {connect} with a new one and all earlier options."
                 )
             }
-            FailureKind::Short if lost.is_empty() => return None,
+            FailureKind::Short if lost.is_empty() && !connection.is_new() => return None,
             FailureKind::Short | FailureKind::Lasting => {
                 "Check the provider, and the network of the leader. It tries again.".to_owned()
             }
@@ -115,7 +115,7 @@ pub(super) fn explains_records(situation: &Situation, zone: &HostName) -> bool {
     ) && situation.has_majority()
 }
 
-/// Returns the failover time of each zone with a provider. One node has no failover.
+/// Returns the failover time of each zone with a provider, and the warnings about webhooks. One node has no failover.
 #[must_use]
 pub fn provider_notes(situation: &Situation) -> Vec<String> {
     let has_majority = situation.voters.len() > 2;
@@ -125,5 +125,13 @@ pub fn provider_notes(situation: &Situation) -> Vec<String> {
         (zone, api, seconds) if has_majority => format!("failover of {zone} takes up to {seconds} s, with records at {api}"),
         (zone, ..) => format!("failover of {zone} needs a person, because only a majority changes records: add a node or a witness"),
     });
-    notes.collect()
+    let with_several = situation.state.dns_providers().filter(|one| one.progress.nodes.len() > 1);
+    let warnings = with_several.filter_map(|one| {
+        Some(format!(
+            "{}. To try it, run `pangolinctl dns provider resume {}`",
+            one.webhook_warning()?,
+            one.zone
+        ))
+    });
+    notes.chain(warnings).collect()
 }

@@ -21,7 +21,7 @@ use crate::{
 const KINDS: [RecordKind; 3] = [RecordKind::A, RecordKind::Aaaa, RecordKind::Cname];
 /// Most aliases that are followed. This ends loops.
 const ALIASES_MAX: usize = 8;
-/// The leader queries names in turns, so an answer from before a connection can remain for this time.
+/// The leader queries names in turns, so an answer from before a change of the wildcard can remain for this time.
 const ROUND_MAX: Duration = Duration::from_secs(300);
 
 /// Returns the ID of the problem that a hidden name has.
@@ -138,8 +138,11 @@ pub(super) fn at_providers(situation: &Situation) -> Vec<ClusterProblem> {
             .wildcard()
             .ok()
             .filter(|wildcard| delegations.leads_to_nodes(wildcard).is_some())?;
-        let is_current = seen.at >= answers.get(&wildcard)?.at
-            || situation.clock.since(connection.progress.since) > ROUND_MAX;
+        // An answer from before the change can't start a problem, but it does not end one either.
+        let changed_at = answers.get(&wildcard)?.at;
+        let is_current = seen.at >= changed_at
+            || situation.clock.since(changed_at) > ROUND_MAX
+            || state.problems.open.contains_key(&hidden_name_id(name));
         let answer = listed(seen.addresses()).unwrap_or_else(|| "no address".to_owned());
         let texts = (
             format!("a DNS record hides {name}"),

@@ -44,6 +44,40 @@ impl DnsApi {
     pub fn publication_time(self) -> Duration {
         Duration::from_secs(if self == Self::Rfc2136 { 3 } else { 60 })
     }
+
+    /// Returns whether the provider changes several sets in one step. Otherwise resolvers see the states in between.
+    #[must_use]
+    pub fn is_atomic(self) -> bool {
+        !matches!(self, Self::Hetzner | Self::Webhook)
+    }
+
+    /// Returns whether the provider can refuse a write because a record has changed since the read.
+    #[must_use]
+    pub fn has_conditions(self) -> bool {
+        matches!(self, Self::Cloudflare | Self::Rfc2136 | Self::Route53)
+    }
+}
+
+/// The requests with which a webhook program changes an existing set correctly. The protocol leaves this open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum WebhookChanges {
+    /// It creates and deletes single values, and it updates whole sets.
+    ValuesAndSets,
+    /// It creates and deletes single values.
+    Values,
+    /// It updates whole sets.
+    Sets,
+    /// It does neither, so it can't fail over.
+    Neither,
+}
+
+impl WebhookChanges {
+    /// Returns whether single values can change, so that the others are never absent.
+    #[must_use]
+    pub fn has_values(self) -> bool {
+        matches!(self, Self::ValuesAndSets | Self::Values)
+    }
 }
 
 impl fmt::Display for DnsApi {
@@ -83,6 +117,18 @@ pub struct DnsProviderSpec {
     #[serde(default)]
     #[schemars(extend("x-restore" = "current"))]
     pub keep: BTreeSet<HostName>,
+    /// For a webhook: what it could change in the trial of `connect`. Null: it was not tried.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 6, "x-restore" = "current"))]
+    pub webhook_changes: Option<WebhookChanges>,
+}
+
+impl DnsProviderSpec {
+    /// Returns whether this is a webhook that is known to change single values.
+    #[must_use]
+    pub fn changes_single_values(&self) -> bool {
+        self.webhook_changes.is_some_and(WebhookChanges::has_values)
+    }
 }
 
 impl Settings for DnsProviderSpec {

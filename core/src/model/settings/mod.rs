@@ -56,7 +56,7 @@ pub use blueprint::{
 };
 pub use branding::{LOGO_MAX, Logo, Operator};
 pub use cluster::{CapacitySpec, ClusterSpec};
-pub use dns_provider::{DNS_PROVIDERS_MAX, DnsApi, DnsProviderSpec};
+pub use dns_provider::{DNS_PROVIDERS_MAX, DnsApi, DnsProviderSpec, WebhookChanges};
 pub use domain::{DomainSpec, RecordSetSpec, ZoneSpec};
 pub use grant::{Grant, Grants};
 pub use health::HealthRequest;

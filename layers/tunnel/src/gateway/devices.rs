@@ -43,6 +43,8 @@ const DEVICE_FLOWS_MAX: usize = 1024;
 const QUERY_RATE: u32 = 100;
 /// Most new flows of a device in a second, including those of its queries. Each refusal is an entry in the request log.
 const FLOW_RATE: u32 = 300;
+/// So many queries, and so many flows, are allowed at once. A large web page needs three queries for each of its hosts.
+const BURST: u32 = 1000;
 /// Length of the queue to WireGuard. When it is full, the devices take turns.
 const OUT_QUEUE: usize = 256;
 /// Time between two handshakes that the gateway starts.
@@ -50,18 +52,21 @@ const CONTACT_INTERVAL: Duration = Duration::from_millis(2);
 /// The port for datagrams that are to be discarded (RFC 863).
 const DISCARD_PORT: u16 = 9;
 
-/// The end of the current second, and the number of events in it.
+/// A token bucket, stored as the time at which it is full again.
 #[derive(Default)]
-struct RateWindow(Mutex<(Option<Instant>, u32)>);
+struct TokenBucket(Mutex<Option<Instant>>);
 
-impl RateWindow {
-    fn admit(&self, limit: u32) -> bool {
-        let (now, (end, count)) = (Instant::now(), &mut *self.0.lock());
-        if end.is_none_or(|end| now >= end) {
-            (*end, *count) = (Some(now + Duration::from_secs(1)), 0);
+impl TokenBucket {
+    fn admit(&self, per_second: u32) -> bool {
+        let now = Instant::now();
+        let interval = Duration::from_secs(1) / per_second;
+        let mut full_at = self.0.lock();
+        let next = full_at.map_or(now, |at| at.max(now)) + interval;
+        let is_admitted = next <= now + interval * BURST;
+        if is_admitted {
+            *full_at = Some(next);
         }
-        *count = count.saturating_add(1);
-        *count <= limit
+        is_admitted
     }
 }
 
@@ -69,11 +74,13 @@ impl RateWindow {
 pub struct Device {
     /// Its public key.
     pub key: TunnelKey,
+    /// Its address in the VPN.
+    pub address: Ipv4Addr,
     /// `None` while it has no flows.
     stack: Mutex<Option<Stack>>,
     last_used: Mutex<Option<Timestamp>>,
-    flows: RateWindow,
-    queries: RateWindow,
+    flows: TokenBucket,
+    queries: TokenBucket,
 }
 
 impl Device {
@@ -128,7 +135,9 @@ impl Devices {
         let (stack, last_used, flows, queries) = Default::default();
         let mut all = self.0.by_address.write();
         !all.contains_key(&address)
-            && all.insert(address, Arc::new(Device { key, stack, last_used, flows, queries })).is_none()
+            && all
+                .insert(address, Arc::new(Device { key, address, stack, last_used, flows, queries }))
+                .is_none()
     }
 
     /// Removes the devices that are not wanted, ends their flows, and returns their keys.
@@ -265,18 +274,21 @@ mod tests {
         assert_eq!(take_all(20).len(), 64);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn one_device_cannot_use_all_flows_or_queries() {
         let (devices, _packets, flows) = gateway();
-        for expected in [300, 600, 900, 1024, 1024] {
-            (1..400).for_each(|port| devices.input(&syn(GREEDY, port, SERVICE)));
+        for expected in [1000, 1015, 1024, 1024] {
+            (1..1100).for_each(|port| devices.input(&syn(GREEDY, port, SERVICE)));
             assert_eq!(flows.len(), expected);
-            *devices.get(GREEDY).unwrap().flows.0.lock() = Default::default();
+            sleep(Duration::from_millis(50)).await;
         }
         devices.input(&syn(OTHER, 1, SERVICE));
         assert_eq!(flows.len(), 1025);
         for address in [GREEDY, OTHER] {
-            assert_eq!((0..500).filter(|_| devices.get(address).unwrap().admit_query()).count(), 100);
+            let admitted = || (0..2000).filter(|_| devices.get(address).unwrap().admit_query()).count();
+            assert_eq!(admitted(), 1000);
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(admitted(), 100);
         }
     }
 

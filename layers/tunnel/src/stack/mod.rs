@@ -46,7 +46,7 @@ pub(crate) const UDP_IDLE: Duration = Duration::from_secs(90);
 /// Length of the queue for outgoing packets: about 1.3 MB at the default MTU.
 const OUT_QUEUE: usize = 1024;
 /// Number of flows that can wait to be accepted. Others are rejected.
-const ACCEPT_QUEUE: usize = 256;
+const ACCEPT_QUEUE: usize = 1024;
 /// Number of probes that can wait to be handled.
 const PROBE_QUEUE: usize = 1024;
 /// Longer probes are truncated, which limits the memory of their queue. Valid ones fit the MTU.

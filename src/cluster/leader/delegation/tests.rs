@@ -9,15 +9,7 @@ fn zone() -> HostName {
 #[test]
 fn a_failed_query_replaces_an_answer_only_after_ten_minutes() {
     let (start, state) = (Instant::now(), ClusterState::default());
-    let schedule = Schedule {
-        names: Vec::new(),
-        turn: 0,
-        due: None,
-        is_running: false,
-        answered: start,
-        changed: start,
-    };
-    let mut watched = Watched { zones: [(zone(), schedule)].into(), ..Watched::default() };
+    let mut watched = Watched { zones: [(zone(), Schedule::new(start))].into(), ..Watched::default() };
     let failure = || ParentAnswer::Unknown("no answer".to_owned());
     // Seconds since the start, the answer; the stored answer, its time, and the pause before the next query.
     let cases = [
@@ -44,6 +36,31 @@ fn a_failed_query_replaces_an_answer_only_after_ten_minutes() {
 }
 
 #[test]
+fn answers_with_the_former_addresses_of_the_wildcard_follow_it() {
+    let start = Instant::now();
+    let names = ["*", "follows", "foreign"].map(|label| zone().child(label).expect("a name"));
+    let schedule = Schedule { names: names.to_vec(), ..Schedule::new(start) };
+    let mut watched = Watched { zones: [(zone(), schedule)].into(), ..Watched::default() };
+    let answer = |host: u8| ParentAnswer::Addresses([[192, 0, 2, host].into()].into());
+    // Seconds since the start, the position of the queried name, its address; the stored addresses of all names.
+    let cases = [
+        (0, 0, 1, &[1][..]),
+        (0, 1, 1, &[1, 1]),
+        (0, 2, 9, &[1, 1, 9]),
+        (100, 0, 2, &[2, 2, 9]),
+        (110, 1, 1, &[2, 2, 9]),
+        (200, 1, 1, &[2, 1, 9]),
+    ];
+    for (seconds, position, host, expected) in cases {
+        let found = vec![(names[position].clone(), DelegationSeen::new(Timestamp(0), answer(host)))];
+        let now = start + Duration::from_secs(seconds);
+        watched.store(&ClusterState::default(), &[(zone(), found)], now, Timestamp(seconds * 1000));
+        let stored = names.iter().filter_map(|name| Some(watched.answers.get(name)?.found.clone()));
+        assert!(stored.eq(expected.iter().copied().map(answer)), "{seconds}: {:?}", watched.answers);
+    }
+}
+
+#[test]
 fn long_answers_do_not_displace_short_ones_in_a_report() {
     let seen = |found| DelegationSeen::new(Timestamp(0), found);
     let long = |number| {
@@ -65,7 +82,7 @@ fn the_pause_grows_with_the_number_of_zones() {
 fn names_take_turns() {
     let names: Vec<HostName> = (0..20).map(|n| zone().child(&format!("a{n}")).expect("a name")).collect();
     let now = Instant::now();
-    let mut schedule = Schedule { names, turn: 0, due: None, is_running: false, answered: now, changed: now };
+    let mut schedule = Schedule { names, ..Schedule::new(now) };
     let turns = [(); 3].map(|()| schedule.next_names());
     assert!(turns.iter().all(|names| names.len() == NAMES_MAX && names[0] == schedule.names[0]));
     assert_eq!(turns.iter().flatten().collect::<BTreeSet<_>>().len(), 20);

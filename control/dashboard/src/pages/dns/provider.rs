@@ -53,9 +53,11 @@ pub(super) async fn show(ctx: &PageContext, domain: &DomainStatus) -> Markup {
                 @if let Some(at) = own.written_at { " Last write: " (time(at)) "." }
             }
             @if let Some(error) = &own.error { p.note.bad { (text::sentence(error)) } }
+            @if let Some(warning) = &own.warning { p.note.warn { (text::sentence(warning)) } }
             details { summary { "Records at the provider" } (lines(&own.records)) }
             p {
                 @if is_stopped { (link(&own.zone, "resume", "Resume")) }
+                @else if own.warning.is_some() { (link(&own.zone, "resume", "Try the webhook")) }
                 (link(&own.zone, "connect", "Connect again")) (link(&own.zone, "disconnect", "Disconnect"))
             }
         } @else if !is_delegated && ctx.can_change(None) {
@@ -91,20 +93,25 @@ fn start_form<E: Endpoint<Query: Default>>(
             Field::check("dryRun", "Only test the access, and list the changes"),
         ])
         .consequence(format!(
-            "The cluster writes the addresses of {zone} and *.{zone}, and TXT records for certificates."
+            "The cluster first tries the provider with temporary records, which can take a minute. It then writes the addresses of \
+             {zone} and *.{zone}, and TXT records for certificates."
         ))
         .button(verb)
         .action(move |submission| list_changes(submission, name.clone(), back.clone()))
 }
 
 async fn list_changes(submission: Arc<Submission>, zone: String, back: String) -> Result<Done, Failure> {
-    let DnsProviderChanges { changes } = submission.send().await?;
+    let DnsProviderChanges { changes, gaps } = submission.send().await?;
     let heading =
         if submission.body["dryRun"] == true { "Nothing was changed yet" } else { "DNS provider connected" };
     let main = html! {
         (crumbs(&[(zone.as_str(), back.as_str())]))
         (title(heading, "The changes at the provider:", html! { a.button.primary href=(back) { "Continue" } }))
         (lines(&changes))
+        @if !gaps.is_empty() {
+            p { "The provider makes one change at a time, so these can briefly have no address:" }
+            ul { @for gap in &gaps { li { (gap) } } }
+        }
     };
     Ok(Done::Show(Content::new(heading, main)))
 }

@@ -1,0 +1,71 @@
+//! The trial of `connect` tells the programs apart, and leaves nothing behind.
+
+use pangolin_core::{
+    decide::dns_provider::TrialResult,
+    model::{WebhookChanges, dns_provider::ProviderProgress},
+    state::Connection,
+};
+
+use crate::{
+    cloudflare,
+    conformance::LAB,
+    desec,
+    facts::host,
+    hetzner,
+    lab::Lab,
+    route53,
+    webhook::{Program, start_program},
+};
+
+#[tokio::test(start_paused = true)]
+async fn the_trial_finds_out_what_a_webhook_can_change() {
+    for (program, expected) in [
+        (Program::WholeSets, Ok(WebhookChanges::Sets)),
+        (Program::SkipsTexts, Ok(WebhookChanges::Sets)),
+        (Program::DeletesFirst, Ok(WebhookChanges::ValuesAndSets)),
+        (Program::CreatesFirst, Ok(WebhookChanges::Values)),
+        (Program::OneValue, Err("only one address")),
+        (Program::UpdatesOneValue, Err("after a change")),
+        (Program::NeedsLongTtl, Err("--ttl 600")),
+        (Program::HidesErrors, Err("--ttl 600")),
+    ] {
+        let lab = Lab::new(start_program(program).await);
+        let trial = lab.try_provider(LAB).await;
+        let progress = &ProviderProgress::default();
+        let new = Connection { state: &lab.state(), zone: &host(LAB), spec: &lab.spec(), progress };
+        match expected {
+            Ok(changes) => assert_eq!(trial.result, TrialResult::Works(changes), "{program:?}"),
+            Err(reason) => {
+                assert!(new.trial_refusal(&trial).is_some_and(|text| text.contains(reason)), "{trial:?}")
+            }
+        }
+        assert_eq!(trial.drops_texts, program == Program::SkipsTexts);
+        assert_eq!((trial.leftover, lab.server.records()), (None, Vec::new()), "{program:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hosted_providers_pass_the_trial_and_lose_the_records_of_an_earlier_one() {
+    let servers = [
+        cloudflare::start().await,
+        route53::start().await,
+        desec::start_limited().await.0,
+        hetzner::start_slow().await,
+    ];
+    for server in servers {
+        server.add("pangolin-connect-test.lab", "A", "192.0.2.3", "");
+        let lab = Lab::new(server);
+        let trial = lab.try_provider(LAB).await;
+        assert_eq!(trial.result, TrialResult::Works(WebhookChanges::Sets), "{:?}", lab.server.api);
+        assert_eq!((trial.leftover, lab.server.records()), (None, Vec::new()));
+        assert_eq!(lab.server.count("/nic/update"), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_of_others_at_the_scratch_name_stay() {
+    let lab = Lab::new(start_program(Program::DeletesFirst).await);
+    lab.server.add("pangolin-connect-test.lab", "A", "198.51.100.1", "");
+    assert!(matches!(lab.try_provider(LAB).await.result, TrialResult::Unknown(_)));
+    assert_eq!(lab.server.count("POST"), 0);
+}
