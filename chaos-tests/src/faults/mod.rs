@@ -6,6 +6,7 @@ mod cloned;
 mod date_ahead;
 mod disk_full;
 mod fault;
+mod floating;
 mod kill;
 mod link;
 mod membership;
@@ -91,6 +92,10 @@ pub const ALL: &[Kind] = kinds! {
     "cloned", "a copy of a running node starts on another host", true, cloned::create;
     "rolling-restart", "all nodes are restarted, one after the other", true, restart::create;
     "membership", "a node joins while the leader is killed, and then replaces it", true, membership::create;
+    "floating-cut-off", "the holder of a floating address can't reach the peer port of other nodes", true, |_| floating::create(floating::Trouble::CutOff);
+    "floating-paused", "the holder of a floating address is stopped (SIGSTOP) until it has moved", true, |_| floating::create(floating::Trouble::Paused);
+    "floating-killed", "kill -9 of the holder of a floating address", true, |_| floating::create(floating::Trouble::Killed);
+    "floating-no-quorum", "kill -9 of all nodes but the holder of a floating address", true, |_| floating::create(floating::Trouble::WithoutQuorum);
     "kill-postgres", "kill -9 of Postgres", true, |_| service::create(ServiceKind::Postgres, Signal::SIGKILL);
     "pause-postgres", "Postgres is stopped (SIGSTOP) for 1 to 20 seconds", true, |_| service::create(ServiceKind::Postgres, Signal::SIGSTOP);
     "kill-valkey", "kill -9 of Valkey", true, |_| service::create(ServiceKind::Valkey, Signal::SIGKILL);

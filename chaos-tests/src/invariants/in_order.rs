@@ -1,4 +1,4 @@
-//! No fault can excuse a panic, an exit without a reason or a start with an incomplete log.
+//! No fault can excuse a panic, an exit without a reason, a start with an incomplete log, or a floating address on two nodes.
 
 use crate::{
     history::{EventKind, History},

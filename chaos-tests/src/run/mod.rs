@@ -134,6 +134,10 @@ pub async fn run(options: &RunOptions) -> Result<CheckResult> {
         return Ok(CheckResult::True);
     }
     let mut kinds = faults::named(&options.faults)?;
+    // Together, they would double its time.
+    if options.profile == Profile::Smoke && options.faults.is_empty() {
+        kinds.retain(|kind| !kind.name.starts_with("floating-"));
+    }
     let missing = |kind: &faults::Kind| {
         faults::service_of(kind.name).filter(|service| Server::program(*service).is_none())
     };

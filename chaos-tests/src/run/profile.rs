@@ -7,7 +7,7 @@ use crate::{invariants::problems, load::clients::Load};
 /// A named size of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Profile {
-    /// Three nodes, every fault once and as short as possible: two minutes
+    /// Three nodes, every fault but those of floating addresses, once and as short as possible: two minutes
     Smoke,
     /// Five nodes, every fault once, then half an hour with several faults at a time
     Night,
