@@ -92,7 +92,7 @@ async fn start(nodes: u8) -> (Cluster, Arc<Mutex<Provider>>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_that_cannot_fail_over_is_refused_unless_it_is_connected_already() {
-    let cluster = Cluster::start(hosts::test_options(2)).await.expect("a cluster");
+    let cluster = Cluster::start(hosts::test_options(3)).await.expect("a cluster");
     let (provider, connect) = start_provider().await;
     provider.lock().has_one_value = true;
     let preview = ctl_ok(&cluster, &format!("{connect} --dry-run"));
@@ -101,7 +101,7 @@ async fn a_webhook_that_cannot_fail_over_is_refused_unless_it_is_connected_alrea
         "{preview}"
     );
     // A follower passes the trial to the leader.
-    let follower = 1 - leader(&cluster).await;
+    let follower = (leader(&cluster).await + 1) % 3;
     let refused = hosts::pangolinctl(&cluster, follower, &connect.split(' ').collect::<Vec<_>>());
     assert!(refused.code == Some(1) && refused.stderr.contains("only one address"), "{refused:?}");
     assert!(
@@ -109,8 +109,8 @@ async fn a_webhook_that_cannot_fail_over_is_refused_unless_it_is_connected_alrea
     );
 
     provider.lock().has_one_value = false;
-    assert!(!ctl_ok(&cluster, &connect).contains("fail over"));
-    within(5, "all addresses", || provider.lock().addresses() == 4).await;
+    assert!(ctl_ok(&cluster, &connect).contains("can only update whole sets"));
+    within(5, "all addresses", || provider.lock().addresses() == 6).await;
     provider.lock().has_one_value = true;
     let repeated = ctl(&cluster, &connect);
     assert!(repeated.success && repeated.stderr.contains("can't fail over"), "{repeated:?}");

@@ -19,7 +19,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 /// Routine reads use one of this many requests. A new leader does not know what earlier ones have sent, so the share is small.
 const ROUTINE_DIVISOR: u32 = 3;
-/// One of this many requests is available for routine reads without a pause, such as those of a new leader.
+/// One of this many requests is available without a pause, for the reads after an election or a failed write.
 const BURST_DIVISOR: u32 = 10;
 /// A limit for an hour or more has a reserve for this many failovers.
 const RESERVED_FAILOVERS: usize = 5;
@@ -40,6 +40,8 @@ enum Counted {
     All,
     Reads,
     WritesOfDomain,
+    /// All requests, in a bucket that refills evenly within the window.
+    Bucket,
 }
 
 /// At most `count` requests within any `window`.
@@ -58,7 +60,7 @@ fn limits_of(api: DnsApi) -> Vec<Limit> {
     match api {
         DnsApi::Cloudflare => vec![limit(Counted::All, 1200, 5 * MINUTE, 5)],
         DnsApi::Route53 => vec![limit(Counted::All, 5, SECOND, 0)],
-        DnsApi::Hetzner => vec![limit(Counted::All, 3600, HOUR, 40)],
+        DnsApi::Hetzner => vec![limit(Counted::Bucket, 3600, HOUR, 40)],
         DnsApi::Desec => vec![
             limit(Counted::Reads, 10, SECOND, 0),
             limit(Counted::Reads, 50, MINUTE, 2),
@@ -84,6 +86,7 @@ impl Limit {
     fn counts(&self, earlier: &CountedRequest, request: &CountedRequest) -> bool {
         match self.counted {
             Counted::All => true,
+            Counted::Bucket => false,
             Counted::Reads => !earlier.is_write && !request.is_write,
             Counted::WritesOfDomain => {
                 earlier.is_write && request.is_write && earlier.domain == request.domain
@@ -96,11 +99,15 @@ impl Limit {
         self.window + (self.window / 5).min(2 * SECOND)
     }
 
-    /// Returns how many requests are allowed with this priority. A fifth always remains for proofs and reads.
+    /// Returns how many requests are allowed with this priority. The rest of a long window covers the routine reads.
     fn allowed(&self, priority: Priority, zones: usize) -> usize {
         let count = self.count as usize;
-        let failovers = if self.window >= HOUR { RESERVED_FAILOVERS } else { 1 };
-        let reserve = (zones * self.per_failover * failovers).min(count - count / 5);
+        let needed = zones * self.per_failover;
+        let reserve = if self.window >= HOUR {
+            (needed * RESERVED_FAILOVERS).min(count / 2)
+        } else {
+            needed.min(count - count / 5)
+        };
         if priority == Priority::Failover { count } else { count - reserve }
     }
 }
@@ -112,6 +119,8 @@ struct Usage {
     sent: VecDeque<(Instant, CountedRequest)>,
     /// When all routine reads so far would have ended at their pace.
     routine_end: Option<Instant>,
+    /// When the bucket is full again.
+    full_at: Option<Instant>,
 }
 
 /// The requests of this node to one account. The default has no limits.
@@ -141,23 +150,31 @@ impl Account {
             let (at, _) = counted.nth(limit.allowed(priority, zones.count()) - 1)?;
             Some(*at + limit.safe_window())
         };
-        match self.limits.iter().filter_map(free_at).max() {
-            Some(later) if later > now => Err(later),
-            _ => {
-                usage.sent.push_back((now, request.clone()));
-                Ok(())
-            }
+        if let Some(later) = self.limits.iter().filter_map(free_at).max().filter(|later| *later > now) {
+            return Err(later);
         }
+        if let Some(bucket) = self.limits.iter().find(|limit| limit.counted == Counted::Bucket) {
+            let spacing = bucket.window / bucket.count;
+            let full_at = usage.full_at.map_or(now, |at| at.max(now)) + spacing;
+            let capacity = spacing * bucket.allowed(priority, usage.zones.len()) as u32;
+            if full_at > now + capacity {
+                return Err(now + (full_at - now).saturating_sub(capacity));
+            }
+            usage.full_at = Some(full_at);
+        }
+        usage.sent.push_back((now, request.clone()));
+        Ok(())
     }
 
-    /// Returns when a routine read with this number of requests can start. The zones take turns.
-    pub(crate) fn plan_routine_read(&self, requests: u32, now: Instant) -> Instant {
+    /// Returns when a routine read with this number of requests can start. The zones take turns, apart from a burst.
+    pub(crate) fn plan_routine_read(&self, requests: u32, is_burst: bool, now: Instant) -> Instant {
         let Some(limit) = self.limits.last() else { return now };
         let spacing = limit.window * ROUTINE_DIVISOR / limit.count;
         let mut usage = self.usage.lock();
         let start = usage.routine_end.map_or(now, |end| end.max(now));
         usage.routine_end = Some(start + spacing * requests);
-        now + (start - now).saturating_sub(spacing * (limit.count / BURST_DIVISOR))
+        let advance = if is_burst { spacing * (limit.count / BURST_DIVISOR) } else { Duration::ZERO };
+        now + (start - now).saturating_sub(advance)
     }
 }
 
@@ -215,10 +232,22 @@ mod tests {
     }
 
     #[test]
+    fn hetzner_allows_another_request_each_second() {
+        let account = Account { limits: limits_of(DnsApi::Hetzner), ..desec(50) };
+        let request = CountedRequest { is_write: true, domain: None };
+        let start = Instant::now();
+        let count =
+            |priority, now| (0..5000).filter(|_| account.admit(&request, priority, now).is_ok()).count();
+        assert_eq!(count(Priority::Ordinary, start), 1800);
+        assert_eq!(count(Priority::Ordinary, start + MINUTE), 60);
+        assert_eq!(count(Priority::Failover, start + MINUTE), 1800);
+    }
+
+    #[test]
     fn routine_reads_use_a_third_of_the_daily_limit_after_a_burst() {
         let account = desec(50);
         let start = Instant::now();
-        let pauses = Vec::from_iter((0..2000).map(|_| account.plan_routine_read(1, start) - start));
+        let pauses = Vec::from_iter((0..2000).map(|_| account.plan_routine_read(1, true, start) - start));
         assert_eq!(pauses.iter().filter(|pause| pause.is_zero()).count(), 201);
         assert_eq!(pauses.iter().filter(|pause| **pause < DAY).count(), 867);
     }

@@ -119,6 +119,7 @@ impl Client {
             ProviderError::Refused(text) => ProviderError::Refused(printable(&text, &self.transport.token)),
             ProviderError::Failed(text) => ProviderError::Failed(printable(&text, &self.transport.token)),
             ProviderError::RateLimited(_)
+            | ProviderError::NoZone(_)
             | ProviderError::Postponed(_)
             | ProviderError::Interrupted
             | ProviderError::Changed

@@ -26,6 +26,8 @@ const RESPONSE_MAX: usize = 8 << 20;
 pub(crate) const PAGES_MAX: usize = 50;
 /// Longest waiting time that is accepted, in seconds. No provider counts requests for more than a day.
 const WAIT_MAX: i64 = 24 * 60 * 60;
+/// Longest wait for the limits of the account. A longer one is a failure, so that `status` reports it.
+const OWN_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The access to one API.
 pub(crate) struct Transport {
@@ -86,6 +88,9 @@ impl Transport {
     pub(crate) async fn send_to(&mut self, method: Method, url: &str, body: String) -> Result<Response> {
         let counted = CountedRequest { is_write: !method.is_safe(), domain: self.domain.clone() };
         while let Err(later) = self.account.admit(&counted, self.priority, Instant::now()) {
+            if later > Instant::now() + OWN_WAIT_MAX {
+                return Err(ProviderError::RateLimited(None));
+            }
             self.interrupt.run_until_cancelled(sleep_until(later)).await.ok_or(ProviderError::Interrupted)?;
         }
         self.requests = self.requests.wrapping_add(1);
@@ -201,7 +206,9 @@ pub(crate) fn too_many_pages() -> ProviderError {
 }
 
 pub(crate) fn no_zone(zone: &HostName) -> ProviderError {
-    failed(format!("the provider lists no zone that contains {zone}: create one, or allow the access to it"))
+    ProviderError::NoZone(format!(
+        "the provider lists no zone that contains {zone}: create one, or allow the access to it"
+    ))
 }
 
 #[cfg(test)]

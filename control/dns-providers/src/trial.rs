@@ -14,33 +14,35 @@ use pangolin_core::{
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Accounts, ProviderClient, Result, account::Priority, desec, spelling::zone_candidates};
+use crate::{
+    Accounts, ProviderClient, Result, account::Priority, desec, spelling::zone_candidates,
+    webhook::READ_PAUSES,
+};
 
 /// Addresses for documentation (RFC 5737), before and after the change. One stays, as in a failover.
 const BEFORE: [&str; 2] = ["192.0.2.1", "192.0.2.2"];
 const AFTER: [&str; 2] = ["192.0.2.1", "192.0.2.3"];
 const TEXT: &str = "pangolin-test";
-/// Longest time for the changes, and for the removal. Hetzner needs up to 17 s for each of three and two.
-const CHANGES_TIMEOUT: Duration = Duration::from_secs(45);
+/// Longest time for the changes, and for the removal. Hetzner usually needs 5 s for each of three and two.
+const CHANGES_TIMEOUT: Duration = Duration::from_secs(40);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(25);
 /// The longest time of a trial.
 pub const TRIAL_TIMEOUT: Duration = CHANGES_TIMEOUT.saturating_add(REMOVAL_TIMEOUT);
-/// Milliseconds between the reads after a write. Some providers list a record only when it is published.
-const READ_PAUSES: [u64; 4] = [0, 500, 1000, 2000];
 /// The lowest TTLs of providers that refuse short ones.
 const HIGHER_TTLS: [u32; 2] = [600, 3600];
 
-/// Tries the provider of a zone, and removes the records again.
+/// Tries the provider of a zone, and removes the records again. `is_resolved`: names below the zone have addresses now.
 pub async fn try_provider(
     zone: &HostName,
     spec: &DnsProviderSpec,
     token: &str,
     accounts: &Accounts,
+    is_resolved: bool,
 ) -> Trial {
     let mut scratch = None;
     let changes = async {
         let new_client = |zone: &HostName| ProviderClient::new(zone, spec, token, accounts);
-        let found = Scratch::find(zone, spec, new_client).await?;
+        let found = Scratch::find(zone, spec, is_resolved, new_client).await?;
         scratch.insert(found).try_changes(spec.provider).await
     };
     let late = ProviderError::Failed(format!("the trial took more than {} s", CHANGES_TIMEOUT.as_secs()));
@@ -48,16 +50,8 @@ pub async fn try_provider(
     let Some(mut scratch) = scratch else {
         return Trial::skipped(result.err().map(|error| error.to_string()).unwrap_or_default());
     };
-    let result = match result {
-        // The key or the program might only be allowed to change the zone itself.
-        Ok(TrialResult::Fails(reason))
-            if scratch.name.parent().as_ref() != Some(zone) && !scratch.has_written =>
-        {
-            TrialResult::Unknown(reason)
-        }
-        Ok(result) => result,
-        Err(error) => TrialResult::Unknown(format!("{error} (at {})", scratch.name)),
-    };
+    let result =
+        result.unwrap_or_else(|error| TrialResult::Unknown(format!("{error} (at {})", scratch.name)));
     // Nothing would remove the records later, so this can use the reserve.
     scratch.client.set_priority(Priority::Failover, &CancellationToken::new());
     let is_removed = timeout(REMOVAL_TIMEOUT, scratch.remove()).await == Ok(Ok(()));
@@ -70,8 +64,6 @@ struct Scratch {
     ttl: u32,
     /// The result of the last read. `None` if a write has followed.
     found: Option<ProviderRecords>,
-    /// Whether the provider has ever returned an address of the trial.
-    has_written: bool,
     drops_texts: bool,
 }
 
@@ -86,6 +78,7 @@ impl Scratch {
     async fn find(
         zone: &HostName,
         spec: &DnsProviderSpec,
+        is_resolved: bool,
         new_client: impl Fn(&HostName) -> Result<ProviderClient>,
     ) -> Result<Self> {
         let scratch_name = |parent: &HostName| {
@@ -95,15 +88,17 @@ impl Scratch {
         let mut name = scratch_name(zone)?;
         let mut found =
             client.read(&zone.wildcard().into_iter().chain([zone.clone(), name.clone()]).collect()).await?;
-        let above = if found.is_empty() { zone_candidates(zone) } else { Vec::new() };
+        let is_empty = found.keys().all(|(own, _)| *own == name);
+        let above = if is_empty { zone_candidates(zone) } else { Vec::new() };
         for parent in above.iter().skip(1) {
             let mut outer = new_client(parent)?;
             let outer_name = scratch_name(parent)?;
-            // An error usually means that the provider's zone ends below this name.
-            let Ok(records) =
-                outer.read(&parent.wildcard().into_iter().chain([outer_name.clone()]).collect()).await
-            else {
-                break;
+            let records = match outer
+                .read(&parent.wildcard().into_iter().chain([outer_name.clone()]).collect())
+                .await
+            {
+                Err(ProviderError::NoZone(_) | ProviderError::Refused(_)) => break,
+                result => result?,
             };
             if records.keys().any(|(name, _)| name.is_wildcard()) {
                 client = outer;
@@ -112,6 +107,11 @@ impl Scratch {
                 break;
             }
         }
+        if is_empty && is_resolved && name.is_within(zone) {
+            return Err(ProviderError::Failed(format!(
+                "its records could hide a wildcard above {zone}. Afterwards, `pangolinctl dns provider resume {zone}` can try it"
+            )));
+        }
         let is_own = |value: &str| BEFORE.contains(&value) || AFTER.contains(&value) || value == TEXT;
         found.retain(|(own, _), _| *own == name);
         if !found.values().flat_map(|set| &set.values).all(|value| is_own(value)) {
@@ -119,7 +119,7 @@ impl Scratch {
         }
         // A short TTL would use one of the two dynDNS requests that the first write needs.
         let ttl = if spec.provider == DnsApi::Desec { desec::TTL_MAX } else { spec.ttl };
-        Ok(Self { client, name, ttl, found: Some(found), has_written: false, drops_texts: false })
+        Ok(Self { client, name, ttl, found: Some(found), drops_texts: false })
     }
 
     async fn try_changes(&mut self, api: DnsApi) -> Result<TrialResult> {
@@ -167,7 +167,8 @@ impl Scratch {
                 return Ok(TrialResult::Fails(reason));
             }
         }
-        Ok(TrialResult::Fails(self.describe("the creation", mismatch)))
+        // The program or its key might only be allowed to change the zone and its wildcard.
+        Ok(TrialResult::Unknown(self.describe("the creation", mismatch)))
     }
 
     fn describe(&self, step: &str, mismatch: &Mismatch) -> String {
@@ -211,7 +212,13 @@ impl Scratch {
 
     /// Writes addresses, and waits until the provider returns them.
     async fn set(&mut self, addresses: &[&str]) -> Result<Option<Mismatch>> {
-        match self.write(addresses).await {
+        let had_addresses = !self.current(RecordKind::A).await?.values.is_empty();
+        let mut result = self.write(addresses).await;
+        // One failure of the provider says nothing about the program.
+        if matches!(result, Err(ProviderError::Failed(_))) {
+            result = self.write(addresses).await;
+        }
+        match result {
             Err(ProviderError::Failed(reason)) => return Ok(Some(Mismatch::Error(reason))),
             other => other?,
         }
@@ -220,7 +227,10 @@ impl Scratch {
             sleep(Duration::from_millis(pause)).await;
             self.found = None;
             returned = self.current(RecordKind::A).await?.values;
-            self.has_written |= !returned.is_empty();
+            // The address that stays is gone, so this is no delay.
+            if had_addresses && returned.is_empty() && !addresses.is_empty() {
+                break;
+            }
             if returned.iter().eq(addresses.iter().copied()) {
                 return Ok(None);
             }
@@ -233,7 +243,8 @@ impl Scratch {
             return Ok(());
         }
         match self.set(&[]).await? {
-            None => Ok(()),
+            None if self.current(RecordKind::Txt).await?.values.is_empty() => Ok(()),
+            None => Err(ProviderError::Failed(format!("the TXT record at {} was not removed", self.name))),
             Some(mismatch) => Err(ProviderError::Failed(self.describe("the removal", &mismatch))),
         }
     }

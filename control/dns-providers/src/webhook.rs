@@ -3,7 +3,10 @@
 //! Many programs apply an update by deleting all old values, and then creating the new ones. These can usually create and delete
 //! single values, which leaves no gap. Others would delete the whole set instead, so the trial of `connect` decides.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use http::Method;
 use pangolin_core::{
@@ -13,6 +16,7 @@ use pangolin_core::{
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use crate::{
     Result,
@@ -21,6 +25,9 @@ use crate::{
     spelling::{Escapes, parse_name},
     transport::{Response, Transport, failed, no_zone},
 };
+
+/// Milliseconds before each read that waits for a write. Some providers list a record only when it is published.
+pub(crate) const READ_PAUSES: [u64; 5] = [0, 500, 1000, 2000, 4000];
 
 /// The zones of a webhook program.
 #[derive(Default)]
@@ -161,7 +168,7 @@ impl Webhook {
                         change_values(http, change, old, new, abilities).await?;
                     }
                     Some(old) if !new.targets.is_empty() => update_set(http, change, old, new).await?,
-                    _ => self.replace(http, change, new, &update.marker).await?,
+                    _ => self.replace(http, change, new, &update.marker, abilities).await?,
                 }
             }
         }
@@ -175,6 +182,7 @@ impl Webhook {
         change: &SetChange,
         new: Endpoint,
         marker: &SetChange,
+        abilities: WebhookChanges,
     ) -> Result<()> {
         let delete: Vec<_> = self.listing.entries(change).iter().map(|entry| entry.details.clone()).collect();
         if !delete.is_empty() {
@@ -183,7 +191,21 @@ impl Webhook {
             }
             Changes { delete, ..Changes::default() }.send(http).await?;
         }
-        if new.targets.is_empty() { Ok(()) } else { Changes::create(new).send(http).await }
+        if new.targets.is_empty() {
+            return Ok(());
+        }
+        if change.kind == RecordKind::Txt && abilities.has_values() {
+            // One program stores only the first text of a request.
+            for value in &new.targets {
+                Changes::create(Endpoint { targets: [value.clone()].into(), ..new.clone() })
+                    .send(http)
+                    .await?;
+            }
+            return Ok(());
+        }
+        Changes::create(new).send(http).await?;
+        // The next change would hide a wildcard that has not been created.
+        if change.name.is_wildcard() { require(http, change).await } else { Ok(()) }
     }
 
     /// Returns the set as one endpoint, if it can be updated. Some programs list each record separately.
@@ -220,7 +242,9 @@ async fn change_values(
     new: Endpoint,
     abilities: WebhookChanges,
 ) -> Result<()> {
-    // Some programs can't list a set whose values have different TTLs.
+    // Some programs can't list a set whose values have different TTLs. Another one lists the TTL 0 for sets with several values.
+    let is_ttl_unknown = old.ttl == 0 && old.targets != new.targets;
+    let old = if is_ttl_unknown { Endpoint { ttl: new.ttl, ..old } } else { old };
     let single = |value: &String| Endpoint { targets: [value.clone()].into(), ..old.clone() };
     for value in new.targets.difference(&old.targets) {
         Changes::create(single(value)).send(http).await?;
@@ -256,16 +280,19 @@ async fn update_set(http: &mut Transport, change: &SetChange, old: Endpoint, new
     Ok(())
 }
 
-/// Checks that a set has its new values, before the last address of a name is deleted. Some programs report success although the
+/// Checks that a set has its new values, before a change that would otherwise leave a name without an address. Some programs report success although the
 /// provider has refused a record.
 async fn require(http: &mut Transport, change: &SetChange) -> Result<()> {
-    let found = Webhook::default().read(http, &[change.name.clone()].into()).await?;
-    let set = found.get(&(change.name.clone(), change.kind));
-    if set.is_some_and(|set| set.values.is_superset(&change.after.values)) {
-        return Ok(());
+    for pause in READ_PAUSES {
+        sleep(Duration::from_millis(pause)).await;
+        let found = Webhook::default().read(http, &[change.name.clone()].into()).await?;
+        let set = found.get(&(change.name.clone(), change.kind));
+        if set.is_some_and(|set| set.values.is_superset(&change.after.values)) {
+            return Ok(());
+        }
     }
     Err(failed(format!(
-        "the webhook has accepted {} {}, but does not return it, so nothing was deleted: see the log of the program",
+        "the webhook has accepted {} {}, but does not return it, so the other changes were not sent: see the log of the program",
         change.name, change.kind
     )))
 }

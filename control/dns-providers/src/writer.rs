@@ -18,14 +18,14 @@ use pangolin_core::{
     model::dns_provider::{ProviderFailure, ProviderProgress, Value},
     state::Connection,
 };
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep_until},
-};
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::{Accounts, ProviderClient, account::Priority};
+
+/// Least time between two routine reads of a zone that don't wait for their turn.
+const EARLY_READ_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// What the writers need from the leader. Tests implement it with simulated time.
 pub trait Leader: Sync {
@@ -164,6 +164,8 @@ struct Writer<'a, L> {
     is_urgent: bool,
     /// The number of requests in the last read.
     read_cost: u32,
+    /// When a routine read has last started before its turn.
+    early_read: Option<Instant>,
 }
 
 /// What a round has found out about the branches below the zone.
@@ -186,6 +188,7 @@ impl<'a, L: Leader> Writer<'a, L> {
             addresses: connection.zone_values(),
             is_urgent: !progress.is_confirmed,
             read_cost: 2,
+            early_read: None,
         }
     }
 
@@ -245,14 +248,32 @@ impl<'a, L: Leader> Writer<'a, L> {
         };
         let round = async {
             if is_routine {
-                let turn = self.accounts.of(known.spec).plan_routine_read(self.read_cost, Instant::now());
-                interrupt.run_until_cancelled(sleep_until(turn)).await.ok_or(ProviderError::Interrupted)?;
+                interrupt
+                    .run_until_cancelled(self.wait_for_turn(wanted))
+                    .await
+                    .ok_or(ProviderError::Interrupted)?;
             }
             self.run_round(wanted, &interrupt).await
         };
         tokio::select! {
             result = Box::pin(round) => result,
             never = watch => never,
+        }
+    }
+
+    /// Waits until the account has time for a routine read, or until the public answer shows that the records are wrong.
+    async fn wait_for_turn(&mut self, known: Connection<'_>) {
+        let is_burst = self.client.is_none() || self.schedule.is_recheck(self.clock());
+        let turn = self.accounts.of(known.spec).plan_routine_read(self.read_cost, is_burst, Instant::now());
+        let own = known.confirmed_addresses();
+        while Instant::now() < turn {
+            let public = self.zone.leader.public_addresses(known.zone);
+            let differs = own.as_ref().zip(public.last()).is_some_and(|(own, public)| own != public);
+            if differs && self.early_read.is_none_or(|at| at.elapsed() >= EARLY_READ_INTERVAL) {
+                self.early_read = Some(Instant::now());
+                return;
+            }
+            self.zone.leader.tick().await;
         }
     }
 
@@ -269,7 +290,8 @@ impl<'a, L: Leader> Writer<'a, L> {
                 none.insert(ProviderClient::new(known.zone, known.spec, &token, self.accounts)?)
             }
         };
-        let priority = if is_urgent && self.is_urgent { Priority::Failover } else { Priority::Ordinary };
+        let uses_reserve = is_urgent && self.is_urgent && !self.schedule.keeps_failing();
+        let priority = if uses_reserve { Priority::Failover } else { Priority::Ordinary };
         client.set_priority(priority, interrupt);
         Ok(client)
     }

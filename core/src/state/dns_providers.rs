@@ -1,12 +1,13 @@
 //! The connections to DNS providers, and their progress.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{Applied, ClusterState, batch::Resolved};
 use crate::{
     model::{
         DnsProviderSpec, Key, Refusal, WebhookChanges,
-        dns_provider::{FailureKind, ProviderChange, ProviderProgress, REMOVE_AFTER},
+        dns_provider::{FailureKind, ProviderChange, ProviderProgress, REMOVE_AFTER, Value},
+        record::RecordKind,
     },
     state::order_limits::validated_name,
     values::HostName,
@@ -14,6 +15,8 @@ use crate::{
 
 /// Time until a lost node is marked as down, with an election.
 const DETECTION: Duration = Duration::from_secs(3);
+/// Time for each set of addresses below the zone, at a provider that changes one at a time. This is the average at Hetzner.
+const SET_TIME: Duration = Duration::from_secs(6);
 
 impl ClusterState {
     /// Returns the connection of a zone.
@@ -110,7 +113,11 @@ impl Connection<'_> {
     /// Returns for how long visitors can get the address of a lost node.
     #[must_use]
     pub fn failover_time(&self) -> Duration {
-        DETECTION + REMOVE_AFTER + self.cache_time()
+        let is_further =
+            |(name, kind, _): &&Value| *kind != RecordKind::Txt && self.branch(name) != *self.zone;
+        let further = self.progress.wanted().filter(|_| !self.spec.provider.is_atomic()).filter(is_further);
+        let sets: BTreeSet<_> = further.map(|(name, kind, _)| (name, kind)).collect();
+        DETECTION + REMOVE_AFTER + self.cache_time() + sets.iter().map(|_| SET_TIME).sum::<Duration>()
     }
 
     /// Returns the name directly below the zone that contains a name, or the zone for itself and its wildcard. Each branch has

@@ -174,7 +174,8 @@ impl UpdateClient {
                 None => break,
             }
         }
-        Err(self.failure(format!("it does not serve {}, or has delegated it", self.zone)))
+        let reason = self.failure(format!("it does not serve {}, or has delegated it", self.zone));
+        Err(ProviderError::NoZone(reason.to_string()))
     }
 
     /// Sends a signed update. Returns whether its prerequisites hold.

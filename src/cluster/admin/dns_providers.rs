@@ -81,8 +81,9 @@ async fn read_patiently(
 async fn run_trial(tasks: Arc<LeaderTasks>, zone: HostName, spec: DnsProviderSpec) -> Trial {
     let trial = tokio::spawn(async move {
         let _only_trial = tasks.dns_trial.lock().await;
+        let is_resolved = tasks.public_addresses(&zone).iter().any(|addresses| !addresses.is_empty());
         match token(&tasks, &zone, &spec) {
-            Ok(token) => Box::pin(try_provider(&zone, &spec, &token, &tasks.dns_accounts)).await,
+            Ok(token) => Box::pin(try_provider(&zone, &spec, &token, &tasks.dns_accounts, is_resolved)).await,
             Err(error) => Trial::skipped(error.to_string()),
         }
     });

@@ -40,6 +40,13 @@ impl LeaderTasks {
     pub(super) async fn dns_providers_loop(&self, keys: &Keys) {
         keep_records(&LeadingNode { tasks: self, keys }, &self.dns_accounts).await;
     }
+
+    /// Returns the addresses that the public name servers return for a zone and its wildcard, as far as they are known.
+    pub(crate) fn public_addresses(&self, zone: &HostName) -> Vec<BTreeSet<IpAddr>> {
+        let answers = self.delegation.answers().unwrap_or_default();
+        let names = std::iter::once(zone.clone()).chain(zone.wildcard());
+        names.filter_map(|name| Some(answers.get(&name)?.addresses().clone())).collect()
+    }
 }
 
 struct LeadingNode<'a> {
@@ -62,9 +69,7 @@ impl Leader for LeadingNode<'_> {
     }
 
     fn public_addresses(&self, zone: &HostName) -> Vec<BTreeSet<IpAddr>> {
-        let answers = self.tasks.delegation.answers().unwrap_or_default();
-        let names = std::iter::once(zone.clone()).chain(zone.wildcard());
-        names.filter_map(|name| Some(answers.get(&name)?.addresses().clone())).collect()
+        self.tasks.public_addresses(zone)
     }
 
     fn token(&self, connection: Connection<'_>) -> Result<String, ProviderError> {

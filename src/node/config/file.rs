@@ -122,7 +122,8 @@ pub(super) struct DnsSection {
     /// If a file can't be used, the node starts without it, and `pangolind config` warns but exits with 0.
     pub(super) regions: Option<Paths>,
     /// Up to three resolvers that find the name servers of parent zones, such as `["192.0.2.53:53"]`. You can also name an
-    /// authoritative server of the parent zone. Default: those in `/etc/resolv.conf`.
+    /// authoritative server of the parent zone. Devices in the VPN use them too, and need one that resolves internet names.
+    /// Default: those in `/etc/resolv.conf`.
     #[serde(default)]
     pub(super) resolvers: Vec<SocketAddr>,
     /// Whether this node watches the delegations while it leads. The default is `false` if all its public addresses are loopback

@@ -224,7 +224,7 @@ impl Lab {
     }
 
     pub(crate) async fn try_provider(&self, zone: &str) -> Trial {
-        self.run(Box::pin(try_provider(&host(zone), &self.spec(), TOKEN, &self.accounts))).await
+        self.run(Box::pin(try_provider(&host(zone), &self.spec(), TOKEN, &self.accounts, false))).await
     }
 
     /// Does what `connect` does, optionally without its trial. Returns the gaps that it announces.

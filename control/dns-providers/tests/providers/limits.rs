@@ -42,7 +42,26 @@ async fn fifteen_zones_stay_below_the_limits_of_desec_and_fail_over_after_a_day(
     // Ten seconds until the node leaves the records, and two writes a second.
     assert!(seconds <= 22, "{seconds} s");
     assert!(throttle.refused.iter().all(|scope| *scope == "dyndns"), "{:?}", throttle.refused);
-    assert!((800..1500).contains(&throttle.accepted.len()), "{} requests", throttle.accepted.len());
+    assert!((600..1400).contains(&throttle.accepted.len()), "{} requests", throttle.accepted.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn zones_whose_writes_fail_leave_the_reserve() {
+    let (server, throttle) = desec::start_limited().await;
+    let mut lab = Lab::new(server);
+    for number in 0..8 {
+        lab.connect(&format!("z{number}.example.com"), &[], false).await;
+    }
+    lab.settle().await;
+    lab.server.state.lock().failing_writes = Some(1);
+    lab.set_admin(1, AdminState::Drained);
+    lab.step = Duration::from_secs(10);
+    lab.wait(16 * 3600).await;
+    lab.step = Duration::from_millis(100);
+    lab.server.state.lock().failing_writes = None;
+    lab.set_admin(2, AdminState::Drained);
+    assert!(lab.until("the drain", || lab.count("example.com", NODES[2]) == 0).await <= 10);
+    assert!(throttle.lock().refused.iter().all(|scope| *scope == "dyndns"));
 }
 
 #[tokio::test(start_paused = true)]

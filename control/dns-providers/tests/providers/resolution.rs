@@ -91,6 +91,7 @@ async fn no_name_loses_its_address(failing_writes: Option<usize>) {
         lab.publish(&names);
         lab.connect(LAB, &[], true).await;
         lab.server.state.lock().failing_writes = failing_writes;
+        lab.server.state.lock().failures_take_effect = true;
         lab.settle().await;
         renew(&lab, &[LAB, APPS, SHOP, DEEP]).await;
         [APPS, SHOP].iter().for_each(|domain| lab.order(domain));
@@ -179,6 +180,17 @@ async fn without_a_trial_a_program_that_deletes_first_has_an_announced_gap() {
     assert!(lab.state().dns_provider(&host(LAB)).unwrap().webhook_warning().unwrap().contains("not tried"));
     fail_and_drain(&mut lab).await;
     assert_eq!(names_without_address(&lab, &[WIKI]), [WIKI].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wildcard_that_a_program_has_not_created_is_not_hidden() {
+    let lab = Lab::new(start_program(Program::SkipsWildcards).await);
+    lab.server.add("*", "A", NODES[0], "");
+    let before = lab.server.records();
+    lab.connect(LAB, &[], true).await;
+    lab.wait(60).await;
+    assert!(lab.state().dns_provider(&host(LAB)).unwrap().progress.failure.is_some());
+    assert_eq!(lab.server.records(), before);
 }
 
 #[tokio::test(start_paused = true)]

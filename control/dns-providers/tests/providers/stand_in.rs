@@ -120,8 +120,10 @@ pub(crate) struct State {
     fault: Option<(usize, fn(Reply) -> Reply)>,
     /// Each state that resolvers could see, with its time.
     pub(crate) published: Vec<(Instant, Vec<Record>)>,
-    /// One of this many writes fails. Every second failure has taken effect.
+    /// One of this many writes fails.
     pub(crate) failing_writes: Option<usize>,
+    /// Whether every second failed write has taken effect.
+    pub(crate) failures_take_effect: bool,
     writes: usize,
     /// Whether a request is open. Simulated time waits for it.
     pub(crate) is_busy: bool,
@@ -207,7 +209,8 @@ impl State {
         self.writes += usize::from(is_write);
         let fails =
             |factor| is_write && self.failing_writes.is_some_and(|n| self.writes.is_multiple_of(n * factor));
-        let (is_failure, takes_effect) = (fails(1), fails(2));
+        let is_failure = fails(1);
+        let takes_effect = self.failures_take_effect && fails(2);
         if is_failure && !takes_effect {
             return reply(500, "");
         }

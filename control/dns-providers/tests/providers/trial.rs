@@ -69,3 +69,25 @@ async fn records_of_others_at_the_scratch_name_stay() {
     assert!(matches!(lab.try_provider(LAB).await.result, TrialResult::Unknown(_)));
     assert_eq!(lab.server.count("POST"), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_failed_request_does_not_change_the_result() {
+    for period in [4, 5, 6] {
+        let lab = Lab::new(start_program(Program::DeletesFirst).await);
+        lab.server.state.lock().failing_writes = Some(period);
+        assert_eq!(lab.try_provider(LAB).await.result, TrialResult::Works(WebhookChanges::ValuesAndSets));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_that_cannot_write_the_scratch_name_keeps_its_earlier_result() {
+    let lab = Lab::new(start_program(Program::DeletesFirst).await);
+    lab.connect(LAB, &[], true).await;
+    lab.settle().await;
+    lab.server.state.lock().failing_writes = Some(1);
+    let trial = lab.try_provider(LAB).await;
+    assert!(matches!(trial.result, TrialResult::Unknown(_)), "{trial:?}");
+    let state = lab.state();
+    let known = state.dns_provider(&host(LAB)).unwrap();
+    assert_eq!(known.webhook_changes_after(&trial), Some(WebhookChanges::ValuesAndSets));
+}

@@ -31,6 +31,8 @@ pub(crate) enum Program {
     HidesErrors,
     /// Like `WholeSets`, but it skips TXT records.
     SkipsTexts,
+    /// Like `DeletesFirst`, but it reports success although the provider refuses wildcards.
+    SkipsWildcards,
 }
 
 async fn start() -> StandIn {
@@ -108,7 +110,9 @@ impl Program {
 
     fn create(self, zone: &mut Zone, endpoint: &Value) -> Option<()> {
         let (name, kind) = key(endpoint);
-        if self == Self::SkipsTexts && kind == "TXT" {
+        if (self == Self::SkipsTexts && kind == "TXT")
+            || (self == Self::SkipsWildcards && name.starts_with('*'))
+        {
             return Some(());
         }
         let least_ttl = if matches!(self, Self::NeedsLongTtl | Self::HidesErrors) { 600 } else { 30 };

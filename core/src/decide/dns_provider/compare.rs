@@ -255,7 +255,7 @@ impl Connection<'_> {
     ) -> Option<SetChange> {
         let before = set_at(found, name, kind);
         // Another TTL would need an update of the whole set.
-        let keeps_ttl = self.spec.changes_single_values() && !self.is_new() && !before.values.is_empty();
+        let keeps_ttl = self.spec.changes_single_values() && !self.is_new() && before.ttl > 0;
         let ttl = if keeps_ttl { before.ttl } else { self.spec.ttl };
         let mut after = ProviderSet { ttl, values: before.values.clone(), is_indirect: false };
         after.values.retain(|value| !self.is_own(name, kind, value));

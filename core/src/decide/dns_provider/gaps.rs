@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::SetChange;
+use super::{SetChange, wanted::LASTING_NAMES_MAX};
 use crate::{
     model::{DnsApi, record::RecordKind},
     state::Connection,
@@ -20,6 +20,8 @@ pub enum Gap {
     Ttl(HostName),
     /// The proof for a domain below the zone needs addresses for the domain and its wildcard.
     FirstProof,
+    /// The A and AAAA records of a name are separate sets.
+    Ipv6,
     /// A webhook program is not known to change single values.
     WholeSets,
 }
@@ -35,11 +37,16 @@ impl fmt::Display for Gap {
                 f,
                 "{name}, while its TTL changes. To avoid this, change it at the provider first, or keep the TTL with --ttl"
             ),
-            Self::FirstProof => f.write_str(
-                "a domain below the zone that is published itself and has published names below it, at its first wildcard certificate",
+            Self::FirstProof => write!(
+                f,
+                "a domain below the zone that is published itself and has published names below it, once, at its next wildcard \
+                 certificate. With more than {LASTING_NAMES_MAX} such domains, also at renewals"
+            ),
+            Self::Ipv6 => f.write_str(
+                "for visitors without IPv4: a name that gets or loses its own records, because its A records come first and go last",
             ),
             Self::WholeSets => f.write_str(
-                "all names at each failover, unless the trial shows that the webhook program changes single values",
+                "all names at each failover, if the webhook program can't change single values and deletes before it creates",
             ),
         }
     }
@@ -74,6 +81,9 @@ impl Connection<'_> {
         }
         if !self.spec.keep.iter().any(HostName::is_wildcard) {
             gaps.push(Gap::FirstProof);
+        }
+        if self.progress.wanted().any(|(_, kind, _)| *kind == RecordKind::Aaaa) {
+            gaps.push(Gap::Ipv6);
         }
         if is_webhook && !self.spec.changes_single_values() {
             gaps.push(Gap::WholeSets);

@@ -52,6 +52,9 @@ pub enum ProviderError {
     /// The next request must wait, for this time if the provider has named one.
     #[error("the provider limits the number of requests")]
     RateLimited(Option<Duration>),
+    /// The provider has no zone that contains the name, or hides it from this token.
+    #[error("{0}")]
+    NoZone(String),
     /// The rest of this write must wait for this time. Other requests need not.
     #[error("the provider delays new sets of addresses for {} s", .0.as_secs())]
     Postponed(Duration),

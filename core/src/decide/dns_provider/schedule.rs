@@ -12,6 +12,8 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(300);
 /// The first pause after a failure. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
+/// The number of attempts of a failover before it loses its priority.
+const URGENT_ATTEMPTS: u32 = 6;
 /// Longest pause that a provider can request.
 const REQUESTED_PAUSE_MAX: Duration = Duration::from_secs(86_400);
 /// Seconds after which the records are read again if a late request might have changed them.
@@ -66,6 +68,18 @@ impl Schedule {
     pub fn is_due(&self, now: Timestamp, is_confirmed: bool) -> bool {
         let is_planned = self.reads.iter().chain([&self.regular_read]).any(|at| *at <= now);
         now >= self.not_before && (is_planned || !is_confirmed || self.failures > 0)
+    }
+
+    /// Returns whether the read that is due looks for a late request.
+    #[must_use]
+    pub fn is_recheck(&self, now: Timestamp) -> bool {
+        self.reads.iter().any(|at| *at <= now)
+    }
+
+    /// Returns whether the attempts have failed for a minute. Further ones must not use the reserve of the account.
+    #[must_use]
+    pub fn keeps_failing(&self) -> bool {
+        self.failures >= URGENT_ATTEMPTS
     }
 
     /// Notes that the records are right. `is_repair`: they were not, although the cluster had changed nothing.

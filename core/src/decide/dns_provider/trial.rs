@@ -57,8 +57,11 @@ impl Connection<'_> {
         let found = match trial.result {
             TrialResult::Works(changes) => Some(changes),
             TrialResult::Fails(_) => Some(WebhookChanges::Neither),
-            // The program might have been replaced, and deleting one value could then delete all.
-            TrialResult::Unknown(_) => None,
+            TrialResult::Unknown(_) => {
+                let known =
+                    self.state.dns_provider(self.zone).filter(|known| known.spec.url == self.spec.url);
+                known.and_then(|known| known.spec.webhook_changes)
+            }
         };
         found.filter(|_| self.can_store_trial())
     }
@@ -71,7 +74,19 @@ impl Connection<'_> {
     #[must_use]
     pub fn trial_warnings(&self, trial: &Trial) -> Vec<String> {
         let mut warnings = Vec::from_iter(match &trial.result {
-            TrialResult::Works(_) => None,
+            TrialResult::Works(_) if self.spec.provider != DnsApi::Webhook => None,
+            TrialResult::Works(changes) if !changes.has_values() => Some(
+                "the webhook program can only update whole sets. If it deletes the old values first, names have no address for a \
+                 moment at each failover"
+                    .to_owned(),
+            ),
+            TrialResult::Works(_) => (!self.can_store_trial()).then(|| {
+                format!(
+                    "a failover can leave names without an address for a moment, until you run `pangolinctl upgrade finish`, and \
+                     then `pangolinctl dns provider resume {}`",
+                    self.zone
+                )
+            }),
             TrialResult::Fails(reason) => Some(format!("the provider can't fail over: {reason}")),
             TrialResult::Unknown(reason) => Some(format!(
                 "the failover was not tried: {reason}. To check it, drain a node, and look at the records"

@@ -17,7 +17,7 @@ const OWNED_FOR: Duration = Duration::from_secs(86_400);
 /// The same for a proof and the addresses that it needs. This covers the reads after a new term.
 const PROOF_OWNED_FOR: Duration = Duration::from_secs(150);
 /// Most names below a zone that keep their addresses after a proof. Each makes a failover slower.
-const LASTING_NAMES_MAX: usize = 10;
+pub(super) const LASTING_NAMES_MAX: usize = 10;
 
 pub(super) fn with_wildcard(name: HostName) -> impl Iterator<Item = HostName> {
     name.wildcard().into_iter().chain([name])
