@@ -31,8 +31,7 @@ const DELEGATION_PATIENCE: Duration = Duration::from_secs(3);
 /// Pause between two requests for the zones.
 const PAUSE: Duration = Duration::from_millis(200);
 /// What to do if the command can't find out the zones.
-const CHECK_DELEGATION: &str =
-    "Add records for this node at your DNS provider. When it runs, `pangolinctl dns check ZONE` prints them.";
+const CHECK_DELEGATION: &str = "This node might need records at your DNS provider. When it runs, `pangolinctl dns check ZONE` prints them.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Join {

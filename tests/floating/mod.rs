@@ -95,6 +95,11 @@ async fn visitors_use_an_address_that_has_passed_its_test() {
     assert!(
         lab.ctl(1, "why host web.demo.test").contains(&format!("{name} holds the floating address {V4}"))
     );
+    let why = lab.ctl(1, &format!("why {V4}"));
+    assert!(
+        why.contains(&format!("node {name}")) && why.contains(&format!("holds the floating address {V4}")),
+        "{why}"
+    );
     assert!(lab.try_ctl(1, &format!("what-if {name}")).stdout.contains("need some seconds to move"));
 
     assert!(

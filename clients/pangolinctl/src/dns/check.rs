@@ -12,8 +12,7 @@ use super::CHECK_TIMEOUT;
 use crate::{failure::Failure, print, session::Session};
 
 /// The alternative to A records.
-const DELEGATE: &str =
-    "delegate the zone instead, for DNS failover and wildcard certificates. This needs port 53:";
+const DELEGATE: &str = "delegate the zone instead, for wildcard certificates, and for failover without a floating address. This needs port 53:";
 
 pub(super) async fn run(
     session: &Session,

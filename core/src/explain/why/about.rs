@@ -60,7 +60,7 @@ pub enum FindError {
 
 impl About {
     /// Finds an object by name: a host name or the short name of its resource, the ID or name of a node, the ID, short name or `ORG/SHORT-NAME` of a
-    /// site, or a name or the ID of a certificate. Objects that `principal` can't read are not found. Removed objects
+    /// site, or a name or the ID of a certificate. A floating address finds its holder. Objects that `principal` can't read are not found. Removed objects
     /// are found as long as the decision log contains them.
     ///
     /// # Errors
@@ -72,6 +72,13 @@ impl About {
         name: &str,
     ) -> Result<Self, FindError> {
         let search = Search { history: History::of(state), principal, name };
+        let floating = name.parse().ok().and_then(|address| state.floating_address(address));
+        if let Some(holder) = floating.and_then(|known| known.holder)
+            && kind.is_none()
+            && principal.can_read_cluster()
+        {
+            return Ok(Self::Node(holder));
+        }
         match kind {
             Some(Kind::Host) => search.host().map(Self::Host),
             Some(Kind::Certificate) => search.certificate().map(Self::Certificate),

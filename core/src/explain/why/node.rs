@@ -19,6 +19,11 @@ pub(super) fn why(history: &History<'_>, id: NodeId) -> Option<Explanation> {
     let Some(node) = history.state.nodes().get(&id) else { return removed_node(history, &object) };
     let mut facts = vec![verdict(history, node), admin(history, node), role(history, node)];
     facts.extend(leadership(history, node));
+    let held = history.state.floating_addresses().filter(|(_, known)| known.holder == Some(id));
+    facts.extend(held.map(|(address, _)| {
+        let decision = history.edit(&Object::Cluster, &[&format!("floating address {address}")]);
+        history.fact(format!("holds the floating address {address}"), [decision])
+    }));
     facts.push(sites(history, id));
     facts.extend(capacity(history, id));
     facts.extend(history.state.cluster_spec().into_iter().flat_map(|spec| &spec.proxies).map(

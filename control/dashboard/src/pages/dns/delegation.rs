@@ -60,7 +60,7 @@ fn instructions(domain: &DomainStatus) -> Markup {
     let parent = html! { "at the registrar of " b { (name) } ", or at the DNS provider of its parent zone" };
     let delegate = html! {
         details {
-            summary { "Delegate the zone instead, for DNS failover and wildcard certificates" }
+            summary { "Delegate the zone instead, for wildcard certificates, and for failover without a floating address" }
             .stack {
                 p { "Open port 53 of the nodes, for TCP and UDP. Then add these records " (parent) "." }
                 (records_to_copy(&domain.required_records))
