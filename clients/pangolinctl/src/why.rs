@@ -93,8 +93,8 @@ fn query(subject: &[String], org: Option<&str>) -> Result<WhyQuery, Failure> {
     // The address of a website. Short names of organisations, sites and nodes have no dot.
     let host = visited_host(name).map(|host| host.to_string()).ok().filter(|host| host.contains('.'));
     let name = host.as_deref().unwrap_or(name.trim());
-    if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_./*".contains(&b)) {
-        return Err(Failure::usage(format!("invalid name {name:?}: use letters, digits, - _ . / *")));
+    if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_./*:".contains(&b)) {
+        return Err(Failure::usage(format!("invalid name {name:?}: use letters, digits, - _ . / * :")));
     }
     let org = match org {
         Some(org) if kind == Some("site") && !name.contains('/') && name.parse::<u64>().is_err() => {
