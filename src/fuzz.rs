@@ -62,7 +62,8 @@ struct Files {
 }
 
 static FILES: LazyLock<Files> = LazyLock::new(|| {
-    let (cluster, node) = (ClusterId([1; 16]), NodeId(7));
+    let cluster = ClusterId([1; 16]);
+    let node = NodeId(7);
     let key = NodeKey::generate().expect("a key");
     let authority = AuthorityKey::create("fuzz").expect("an authority");
     let request = key.csr_der().expect("a request");

@@ -129,7 +129,8 @@ fn run(verb: Verb) -> anyhow::Result<()> {
             }
             #[cfg(debug_assertions)]
             allocator::counting::serve()?;
-            let (traffic, control) = (runtime()?, control_runtime()?);
+            let traffic = runtime()?;
+            let control = control_runtime()?;
             let reason_file = pangolin_wire::client::stop_reason_file(&config.socket());
             // There is usually none.
             let _ = std::fs::remove_file(&reason_file);

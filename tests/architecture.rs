@@ -263,7 +263,8 @@ fn only_core_uses_earlier_commands_and_tables() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let folders =
         ["src", "control", "clients", "layers", "protocols", "raft", "storage"].map(|dir| root.join(dir));
-    let (files, mut wrong) = (product_files(folders.to_vec()), Vec::new());
+    let files = product_files(folders.to_vec());
+    let mut wrong = Vec::new();
     for (path, code) in &files {
         let used = EARLIER_COMMANDS.split_whitespace().filter(|name| code.contains(name));
         wrong.extend(used.map(|name| format!("{}: {name}", path.display())));
@@ -280,7 +281,8 @@ fn names_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
     let name = |text: &'a str| text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next();
     let mut names = Vec::new();
     for (at, _) in code.match_indices(prefix) {
-        let (rest, mut depth) = (&code[at + prefix.len()..], 0);
+        let rest = &code[at + prefix.len()..];
+        let mut depth = 0;
         names.extend(name(rest));
         for (at, c) in rest.char_indices() {
             depth += i32::from(c == '{') - i32::from(c == '}');
@@ -310,7 +312,8 @@ fn names_above(file: &str, code: &str) -> Vec<String> {
 #[test]
 fn no_import_in_core_runs_upwards() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src");
-    let (files, mut wrong) = (product_files(vec![root.clone()]), Vec::new());
+    let files = product_files(vec![root.clone()]);
+    let mut wrong = Vec::new();
     for (path, code) in &files {
         let file = path.strip_prefix(&root).expect("below the root").to_string_lossy();
         if !["lib.rs", "fuzz.rs", "samples.rs"].contains(&&*file) {

@@ -197,10 +197,11 @@ async fn a_recovery_key_refuses_files_that_the_cluster_has_not_written() {
     let segment = wait_for_archive(&client).await;
     assert!(!pangolinctl(&cluster, 0, &["status"]).stdout.contains("backup new-key"));
     cluster.nodes[0].kill();
-    let (backups, key) =
-        (cluster.nodes[0].state_dir().join("backups"), text.parse::<RecoveryKey>().expect("a key"));
+    let backups = cluster.nodes[0].state_dir().join("backups");
+    let key = text.parse::<RecoveryKey>().expect("a key");
     // The forger knows the public half, which is in each file, and has a keyring of their own.
-    let (public, keyring) = (key.public(), Keyring::create().expect("a keyring"));
+    let public = key.public();
+    let keyring = Keyring::create().expect("a keyring");
     for name in [name, segment] {
         let bytes = std::fs::read(backups.join(&name)).expect("read");
         let (mut header, opened, _) = backup::open(&bytes, Key::Recovery(&key)).expect("opened");

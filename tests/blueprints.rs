@@ -34,8 +34,8 @@ struct Docker(watch::Sender<Vec<Value>>);
 
 impl Docker {
     fn start(socket: &Path) -> Arc<Self> {
-        let (listener, docker) =
-            (UnixListener::bind(socket).expect("a socket"), Arc::new(Self(watch::Sender::default())));
+        let listener = UnixListener::bind(socket).expect("a socket");
+        let docker = Arc::new(Self(watch::Sender::default()));
         let shared = Arc::clone(&docker);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -47,7 +47,8 @@ impl Docker {
     }
 
     async fn respond(&self, mut stream: UnixStream) -> std::io::Result<()> {
-        let (mut head, mut reader) = (String::new(), BufReader::new(&mut stream));
+        let mut head = String::new();
+        let mut reader = BufReader::new(&mut stream);
         while reader.read_line(&mut head).await? > 2 {}
         let path = head.split([' ', '?']).nth(1).unwrap_or_default();
         let mut containers = self.0.subscribe();
@@ -68,8 +69,8 @@ impl Docker {
     /// Replaces the running containers. Each publishes the backend of the site under its name.
     fn run(&self, lab: &Lab, names: &[&str]) {
         let container = |name: &&str| {
-            let (at, label) =
-                (lab.site.backend_at, |path: &str| format!("pangolin.public-resources.{name}.{path}"));
+            let at = lab.site.backend_at;
+            let label = |path: &str| format!("pangolin.public-resources.{name}.{path}");
             json!({
                 "Id": "a".repeat(64), "Names": [format!("/{name}")], "State": "running",
                 "Ports": [{ "PrivatePort": at.port(), "Type": "tcp" }],
@@ -120,7 +121,8 @@ impl Lab {
 
     /// Waits until a request reaches the backend, or until the edge responds itself.
     async fn wait_until_served(&self, name: &str, is_public: bool) {
-        let (https, host) = (self.cluster.https_client().await.expect("the authority"), self.host(name));
+        let https = self.cluster.https_client().await.expect("the authority");
+        let host = self.host(name);
         wait_for(&format!("{name} is served"), async || {
             let page = https.get(self.cluster.nodes[self.node].https(), &host, "/", TIMEOUT).await.ok()?;
             assert!(is_public || page.header("x-backend").is_none(), "{name} is not protected");
@@ -136,7 +138,8 @@ impl Lab {
 
     /// Writes a blueprint as an editor on Windows saves it.
     fn write_file(&self, names: &[&str]) {
-        let (ip, port) = (self.site.backend_at.ip(), self.site.backend_at.port());
+        let ip = self.site.backend_at.ip();
+        let port = self.site.backend_at.port();
         let resource = |name: &&str| {
             let auth =
                 if *name == "vault" { "    auth:\n      pincode: \"{{env.VAULT_PIN}}\"\n" } else { "" };
@@ -153,7 +156,8 @@ impl Lab {
     }
 
     async fn start_connector(&self, settings: &[(&str, &str)]) -> Process {
-        let (cluster, client) = (&self.cluster, self.cluster.nodes[0].client());
+        let cluster = &self.cluster;
+        let client = self.cluster.nodes[0].client();
         let known: wire::Site = client.get(&format!("/site/{}", self.site.id)).await.expect("the site");
         let endpoints: Vec<String> =
             cluster.nodes.iter().map(|node| format!("https://{}", node.https())).collect();
@@ -175,9 +179,13 @@ impl Lab {
 /// Runs a Newt, or else `pangolin-connector`.
 async fn publish_and_unpublish(program: Option<&Path>) {
     let (cluster, site) = newt::start_cluster().await;
-    let (mut lab, folder) = (Lab { cluster, site, node: 0 }, tempfile::tempdir().expect("a folder"));
-    let (socket, file) = (folder.path().join("docker.sock"), lab.cluster.dir().join("blueprint.yaml"));
-    let (docker, socket, file) = (Docker::start(&socket), socket.to_string_lossy(), file.to_string_lossy());
+    let mut lab = Lab { cluster, site, node: 0 };
+    let folder = tempfile::tempdir().expect("a folder");
+    let socket = folder.path().join("docker.sock");
+    let file = lab.cluster.dir().join("blueprint.yaml");
+    let docker = Docker::start(&socket);
+    let socket = socket.to_string_lossy();
+    let file = file.to_string_lossy();
     lab.write_file(&["vault"]);
     docker.run(&lab, &["web"]);
     let settings = [("DOCKER_SOCKET", &*socket), ("BLUEPRINT_FILE", &*file), ("VAULT_PIN", "012345")];
@@ -261,8 +269,10 @@ async fn the_connector_publishes_a_blueprint_file_and_labels() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_protected_resource_is_handed_over_and_opens_only_when_its_restrictions_are_lifted() {
     let (cluster, site) = newt::start_cluster().await;
-    let (lab, folder) = (Lab { cluster, site, node: 0 }, tempfile::tempdir().expect("a folder"));
-    let (socket, host) = (folder.path().join("docker.sock"), lab.host("web"));
+    let lab = Lab { cluster, site, node: 0 };
+    let folder = tempfile::tempdir().expect("a folder");
+    let socket = folder.path().join("docker.sock");
+    let host = lab.host("web");
     let file = lab.cluster.dir().join("imported.yaml");
     let target = json!({ "site": "lab", "url": format!("http://{}", lab.site.backend_at) });
     let resources = json!({ "web": { "host": host, "access": { "sign_in": {} }, "targets": [target] } });

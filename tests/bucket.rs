@@ -59,7 +59,8 @@ impl Store {
         let address = listener.local_addr().expect("an address");
         tokio::spawn(async move {
             while let Ok((connection, _)) = listener.accept().await {
-                let (acceptor, service) = (acceptor.clone(), service.clone());
+                let acceptor = acceptor.clone();
+                let service = service.clone();
                 tokio::spawn(async move {
                     let Ok(connection) = acceptor.accept(connection).await else { return };
                     let server = auto::Builder::new(TokioExecutor::new());

@@ -52,7 +52,8 @@ async fn publish(
     method: &str,
     (host, port): (&str, u16),
 ) -> (Resource, Vec<SocketAddr>) {
-    let (client, number) = (cluster.nodes[0].client().with_deadline(TIMEOUT), free_port(cluster));
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let number = free_port(cluster);
     let name = json!({ "fullDomain": format!("port{number}.{}", cluster.options.zone) });
     let resource: Resource = client.put(&format!("/org/{ORG}/resource"), &name).await.expect("a resource");
     let path = format!("/resource/{}", resource.resource_id);
@@ -128,7 +129,8 @@ async fn datagrams_of_any_length_pass_every_node_and_longer_ones_are_counted() {
     let rules = json!({ "port": format!("{}/udp", addresses[0].port()), "proxyProtocol": "v2" });
     let path = format!("/resource/{}/port", resource.resource_id);
     let _: Value = cluster.nodes[0].client().post(&path, &rules).await.expect("changed");
-    let (longest, too_long) = (content(DATAGRAM_MAX - 28), content(DATAGRAM_MAX - 27));
+    let longest = content(DATAGRAM_MAX - 28);
+    let too_long = content(DATAGRAM_MAX - 27);
     let client = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     for at in addresses {
         // A busy host can lose a fragment.
@@ -153,7 +155,8 @@ async fn a_target_is_reached_at_its_second_address_if_the_first_does_not_respond
     }
     let mut cluster = start_cluster().await;
     // The connector gets its own list of hosts.
-    let (hosts, script) = (cluster.dir().join("hosts"), cluster.dir().join("connector-with-hosts"));
+    let hosts = cluster.dir().join("hosts");
+    let script = cluster.dir().join("connector-with-hosts");
     std::fs::write(&hosts, "127.0.0.31 web\n127.0.0.32 web\n").expect("written");
     let text = format!(
         "#!/bin/sh\nexec unshare --mount sh -c 'mount --bind \"$0\" /etc/hosts && exec \"$@\"' '{}' '{}' \"$@\"\n",
@@ -179,7 +182,8 @@ async fn a_target_is_reached_at_its_second_address_if_the_first_does_not_respond
         }
     });
     // A listener with a full queue ignores further connections.
-    let (silent, first) = (TcpSocket::new_v4().expect("a socket"), SocketAddr::from(([127, 0, 0, 31], port)));
+    let silent = TcpSocket::new_v4().expect("a socket");
+    let first = SocketAddr::from(([127, 0, 0, 31], port));
     silent.bind(first).expect("the same port");
     let _silent = silent.listen(0).expect("it listens");
     let _queued = TcpStream::connect(first).await.expect("connected");

@@ -441,7 +441,9 @@ async fn check_isolated_node(time: Duration) {
     cluster.nodes[1].kill();
     cluster.nodes[2].process().expect("it runs").freeze();
     let began = Instant::now();
-    let (mut answers, mut isolated_since, mut challenges) = (0, None, 0);
+    let mut answers = 0;
+    let mut isolated_since = None;
+    let mut challenges = 0;
     while isolated_since.is_none_or(|since| began.elapsed() < since + time) {
         assert!(
             isolated_since.is_some() || began.elapsed() < TIMEOUT,
@@ -541,7 +543,8 @@ async fn dns_answers_stay_correct_when_each_node_is_killed_in_turn() {
     }
     for node in 0..3 {
         cluster.nodes[node].kill();
-        let (killed, other) = (cluster.nodes[node].name.as_str(), &cluster.nodes[(node + 1) % 3]);
+        let killed = cluster.nodes[node].name.as_str();
+        let other = &cluster.nodes[(node + 1) % 3];
         wait_for("the leader has marked the node as down", || async {
             let status: ClusterStatus = other.client().get("/cluster/status").await.ok()?;
             let mut nodes = status.nodes.iter();

@@ -51,8 +51,8 @@ async fn a_real_client_uses_http3_also_after_the_loss_of_its_node() {
     let mut site = Site::publish(&cluster, "lab", "hello", None).await.expect("a site");
     site.wait_for_tunnels(&cluster, START_TIMEOUT).await.expect("tunnels");
     let https = cluster.https_client().await.expect("the authority");
-    let (at, host): (Vec<_>, _) =
-        (cluster.nodes.iter().map(|node| node.https()).collect(), site.host.clone());
+    let at: Vec<_> = cluster.nodes.iter().map(|node| node.https()).collect();
+    let host = site.host.clone();
     for (node, is_announced) in [(0, true), (1, true), (2, false)] {
         site.wait_until_served_by(&cluster, &https, node).await.expect("served");
         let page = https.get(at[node], &host, "/", TIMEOUT).await.expect("a page");

@@ -289,7 +289,9 @@ fn is_accepted(cluster: &Cluster, node: usize, cookie: &[u8]) -> bool {
         for message in before.chain(with_cookie).chain(after).chain([query(LAST, &valid_cookie)]) {
             socket.send(&message).expect("sent");
         }
-        let (mut truncated_before, mut truncated_after, mut complete) = (0, 0, 0);
+        let mut truncated_before = 0;
+        let mut truncated_after = 0;
+        let mut complete = 0;
         while let Some(reply) = receive(&socket).filter(|reply| reply.header().id() != LAST) {
             let header = reply.header();
             match (header.id() & 0xf000, header.tc()) {

@@ -43,17 +43,20 @@ fn with_list(field: &str, item: &str, count: usize) -> Vec<u8> {
 /// because the node is busy.
 async fn send_at_once(cluster: &mut Cluster, site: &Site, document: Vec<u8>) -> Vec<Value> {
     let pid = cluster.nodes[0].process().expect("it runs").pid();
-    let (node, https) = (&cluster.nodes[0], cluster.https_client().await.expect("a client"));
+    let node = &cluster.nodes[0];
+    let https = cluster.https_client().await.expect("a client");
     let key = json!({ "name": "ci", "scope": { "org": "demo" } });
     let key: CreatedApiKey = node.client().put("/api-key", &key).await.expect("a key");
-    let (key, document) = (key.key.expect("its secret"), bytes::Bytes::from(document));
+    let key = key.key.expect("its secret");
+    let document = bytes::Bytes::from(document);
     let send = async || {
         let request = Request::builder()
             .method(Method::PUT)
             .uri("/api/v1/org/demo/manifest/large?dryRun=true")
             .header(header::HOST, "control.demo.test")
             .header(header::AUTHORIZATION, format!("Bearer {key}"));
-        let (request, began) = (request.body(document.clone()).expect("a request"), Instant::now());
+        let request = request.body(document.clone()).expect("a request");
+        let began = Instant::now();
         let stream = https.connect(node.https(), "control.demo.test").await.expect("a connection");
         let response = pangolin_http::send(Box::new(stream), request, 16 << 20).await.expect("a response");
         (response.into_body(), began.elapsed())

@@ -97,7 +97,8 @@ async fn the_example_of_the_manual_is_applied_reviewed_and_exported() {
     };
     let resources = Value::Object((0..1000).map(resource).collect());
     let large = json!({ "version": 1, "manifest": "large", "org": "acme", "resources": resources });
-    let (id, mut responses) = (Uuid::new_v4(), Vec::new());
+    let id = Uuid::new_v4();
+    let mut responses = Vec::new();
     for node in [0, 1] {
         let client = cluster.nodes[node].client().with_deadline(TIMEOUT);
         let sent =

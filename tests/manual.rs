@@ -36,7 +36,8 @@ pub(crate) fn check_commands(parser: &Command) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|dir| dir.join("Cargo.lock").exists());
     let root = root.expect("the workspace");
     let mut paths = vec![root.join("README.md"), root.join("docs")];
-    let (mut checked, mut wrong) = (0, Vec::new());
+    let mut checked = 0;
+    let mut wrong = Vec::new();
     while let Some(path) = paths.pop() {
         if path.is_dir() {
             paths.extend(path.read_dir().expect("a folder").map(|entry| entry.expect("an entry").path()));
@@ -81,7 +82,9 @@ fn check_page(parser: &Command, page: &str) -> Vec<Result<(), String>> {
 
 /// Returns the inline code of a page, the lines of its `sh` blocks, and the lines with a prompt in other blocks.
 fn snippets(page: &str) -> Vec<Snippet> {
-    let (mut found, mut language, mut pending) = (Vec::new(), None, String::new());
+    let mut found = Vec::new();
+    let mut language = None;
+    let mut pending = String::new();
     for (line, text) in (1..).zip(page.lines().map(str::trim)) {
         if let Some(name) = text.strip_prefix("```") {
             language = language.is_none().then_some(name);
@@ -106,8 +109,10 @@ fn snippets(page: &str) -> Vec<Snippet> {
 
 /// Splits a line of a shell into commands, and these into words. Removes quotes and the comment.
 fn shell_commands(code: &str) -> Vec<Vec<String>> {
-    let (mut commands, mut words) = (Vec::new(), Vec::new());
-    let (mut word, mut quote): (Option<String>, Option<char>) = (None, None);
+    let mut commands = Vec::new();
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut quote: Option<char> = None;
     for character in code.chars() {
         match (quote, character) {
             (Some(open), _) if open == character => quote = None,

@@ -156,7 +156,9 @@ async fn a_restored_catalog_does_not_restore_revoked_permissions() {
     let key: CreatedApiKey = client.put("/api-key", &robot).await.expect("a key");
     let body = json!({ "name": "www", "fullDomain": "www.acme.example" });
     let resource: Resource = client.put("/org/acme/resource", &body).await.expect("a resource");
-    let (site, key, resource) = (site.site.site_id, key.api_key.api_key_id, resource.resource_id);
+    let site = site.site.site_id;
+    let key = key.api_key.api_key_id;
+    let resource = resource.resource_id;
 
     let person = json!({ "email": "ada@acme.example", "name": "Ada", "administrator": true });
     let user: User = client.put("/user", &person).await.expect("a user");
@@ -261,7 +263,8 @@ async fn a_cluster_is_restored_from_backups_after_the_loss_of_all_hosts() {
     cluster.nodes[0].kill();
     std::fs::remove_dir_all(cluster.nodes[0].state_dir()).expect("removed");
 
-    let (from, file) = (saved.to_str().expect("text").to_owned(), cluster.dir().join("recovery.key"));
+    let from = saved.to_str().expect("text").to_owned();
+    let file = cluster.dir().join("recovery.key");
     let file = file.to_str().expect("text").to_owned();
     let restore = ["--restore", &from, "--recovery-key-file", &file];
     std::fs::write(&file, "pgr1.x").expect("written");
@@ -320,7 +323,8 @@ async fn an_interrupted_recovery_can_be_completed() {
     cluster.nodes[0].terminate(TIMEOUT).expect("a clean shutdown");
     let state = cluster.nodes[0].state_dir();
     let text = |path: &Path| path.to_str().expect("text").to_owned();
-    let (before, after) = (text(&cluster.dir().join("before")), text(&cluster.dir().join("after")));
+    let before = text(&cluster.dir().join("before"));
+    let after = text(&cluster.dir().join("after"));
     run(&["cp", "-a", &text(&state), &before]);
     let done = pangolind(&cluster, 0, "recover", &["--force-new-cluster"], "demo\n");
     assert!(done.success, "{done:?}");

@@ -42,7 +42,8 @@ async fn plain_requests_http2_and_websockets_pass_a_relay() {
 }
 
 async fn check_protocols(cluster: &Cluster, site: &Site, https: &Https, position: usize) {
-    let (at, host) = (cluster.nodes[position].https(), site.host.as_str());
+    let at = cluster.nodes[position].https();
+    let host = site.host.as_str();
     let page = https.get(at, host, "/", TIMEOUT).await.expect("a page");
     assert_eq!(page.header("x-backend"), Some("relay"));
 

@@ -363,7 +363,8 @@ async fn restore_and_check(cluster: &mut Cluster, backups: &Path, release: &Path
 /// Sends requests whose names or reasons are stored in the state.
 fn leave_texts_in_the_state(cluster: &Cluster, node: usize) {
     let zone = &cluster.options.zone;
-    let (host, name) = (format!("texts-{node}.{zone}"), format!("record-{node}.{zone}"));
+    let host = format!("texts-{node}.{zone}");
+    let name = format!("record-{node}.{zone}");
     let target = ["target", "create", "--resource", &host, "--site", "lab", "--ip", "::1", "--port", "80"];
     for (arguments, is_accepted) in [
         (&["resource", "create", &host][..], true),

@@ -205,7 +205,8 @@ async fn a_node_that_is_cut_off_from_the_leader_does_not_count_in_the_failure_to
     }
     let cluster = start(3, 3).await;
     let first = leader(&cluster).await;
-    let (other, behind) = ((first + 1) % 3, (first + 2) % 3);
+    let other = (first + 1) % 3;
+    let behind = (first + 2) % 3;
     let nft = |line: &str| assert!(Command::new("nft").arg(line).status().expect("nft runs").success());
     let wait_for_tolerance = async |expected: usize| {
         for node in [first, other] {

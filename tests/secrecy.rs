@@ -32,7 +32,8 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 
 async fn wait_until_served(cluster: &Cluster, node: usize, certificate: &str) {
     let visitor = Https::trusting(certificate).expect("a client");
-    let (at, end) = (cluster.nodes[node].https(), Instant::now() + TIMEOUT);
+    let at = cluster.nodes[node].https();
+    let end = Instant::now() + TIMEOUT;
     while let Err(error) = visitor.get(at, HOST, "/", Duration::from_secs(5)).await {
         assert!(Instant::now() < end, "node {node} does not serve it: {error:#}");
         sleep(Duration::from_millis(100)).await;
@@ -46,7 +47,8 @@ async fn files_logs_and_responses_contain_no_private_key() {
     let key = rcgen::KeyPair::generate().expect("a key");
     let params = rcgen::CertificateParams::new(vec![HOST.to_owned()]).expect("names");
     let certificate = params.self_signed(&key).expect("signed").pem();
-    let (chain, key_file) = (cluster.dir().join("own.pem"), cluster.dir().join("own.key"));
+    let chain = cluster.dir().join("own.pem");
+    let key_file = cluster.dir().join("own.key");
     std::fs::write(&chain, &certificate).expect("written");
     std::fs::write(&key_file, key.serialize_pem()).expect("written");
     // In PKCS #8, the secret number of a P-256 key (RFC 5915) follows 36 bytes that are the same for all keys.

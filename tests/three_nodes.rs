@@ -249,7 +249,9 @@ async fn acknowledged_writes_survive_when_all_nodes_are_killed() {
     let written = Arc::new(AtomicUsize::new(0));
     for node in &cluster.nodes {
         for writer in 0..2 {
-            let (socket, name, written) = (node.socket(), node.name.clone(), Arc::clone(&written));
+            let socket = node.socket();
+            let name = node.name.clone();
+            let written = Arc::clone(&written);
             writers.spawn(async move {
                 let client = Client::unix(socket);
                 let mut acknowledged = Vec::new();

@@ -55,7 +55,8 @@ struct Traefik {
 /// Starts Traefik with a route and a middleware of its own, and adds it to the configuration of the node.
 fn start_traefik(program: &Path, cluster: &Cluster, position: usize) -> Traefik {
     let node = &cluster.nodes[position];
-    let (own_host, directory) = (own_host(cluster), cluster.dir().join(format!("traefik-{}", node.name)));
+    let own_host = own_host(cluster);
+    let directory = cluster.dir().join(format!("traefik-{}", node.name));
     let (pair, _) = self_signed(&own_host, &["demo.test", "*.demo.test"]);
     let own = json!({ "tls": { "certificates": [{ "certFile": pair["chain"], "keyFile": pair["key"] }] }, "http": {
         "routers": { "own": { "rule": format!("Host(`{own_host}`)"), "service": "ping@internal", "tls": {} } },
@@ -154,7 +155,8 @@ async fn traefik_applies_middlewares_in_both_arrangements() {
     site.wait_for_tunnels(&cluster, START_TIMEOUT).await.expect("tunnels");
     let https = cluster.https_client().await.expect("the authority");
     let public: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.https()).collect();
-    let (host, marked) = (site.host.as_str(), ["http/1.1 200", "x-backend: hello", "x-mark: yes"]);
+    let host = site.host.as_str();
+    let marked = ["http/1.1 200", "x-backend: hello", "x-mark: yes"];
 
     // The third node has no Traefik yet, so it refuses the resource.
     ctl(&cluster, &["resource", "update", host, "--middleware", "mark@file"]);
@@ -237,7 +239,9 @@ async fn an_imported_certificate_cannot_take_the_name_of_another_organisation() 
     let _traefik = start_traefik(&program, &cluster, 0);
     cluster.init().await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
-    let (wiki, own, plain) = ("wiki.demo.test", "own.other.test", "plain.other.test");
+    let wiki = "wiki.demo.test";
+    let own = "own.other.test";
+    let plain = "plain.other.test";
     for line in [
         "org create other",
         "--org other domain create other.test",
@@ -247,7 +251,8 @@ async fn an_imported_certificate_cannot_take_the_name_of_another_organisation() 
     ] {
         pangolinctl(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).ok(line).expect("created");
     }
-    let (https, at) = (cluster.https_client().await.expect("the authority"), cluster.nodes[0].https());
+    let https = cluster.https_client().await.expect("the authority");
+    let at = cluster.nodes[0].https();
     for host in [wiki, own, "control.demo.test"] {
         wait_for(host, || certificate(&https, at, host)).await;
     }
@@ -299,8 +304,8 @@ async fn each_name_keeps_its_trusted_certificate_through_reloads() {
     let run = |line: &str| {
         pangolinctl(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).ok(line).expect("done").stdout
     };
-    let (mut clients, operator) =
-        (vec![(own_host(&cluster), traefik.own_client)], cluster.nodes[0].client().with_deadline(TIMEOUT));
+    let mut clients = vec![(own_host(&cluster), traefik.own_client)];
+    let operator = cluster.nodes[0].client().with_deadline(TIMEOUT);
     // In each domain, another resource has only the internal certificate.
     for (domain, imported, host, other) in
         [("a.test", "*.a.test", "wiki.a.test", "a.test"), ("b.test", "b.test", "b.test", "*.b.test")]
@@ -319,7 +324,8 @@ async fn each_name_keeps_its_trusted_certificate_through_reloads() {
             Https::trusting(request["chain"].as_str().expect("PEM")).expect("the certificate"),
         ));
     }
-    let (https, at) = (cluster.https_client().await.expect("the authority"), cluster.nodes[0].https());
+    let https = cluster.https_client().await.expect("the authority");
+    let at = cluster.nodes[0].https();
     for round in 0..20 {
         let new = format!("r{round}.demo.test");
         run(&format!("resource create {new}"));
@@ -359,11 +365,13 @@ async fn check_addresses_and_names(
 /// Checks that a TLS port leads to its target without decryption, only for allowed visitors, and only while it is open.
 async fn check_tls_port(cluster: &Cluster, https: &Https, site: &Site, public: &[SocketAddr]) {
     let host = format!("vault.{}", cluster.options.zone);
-    let (host, site_id) = (host.as_str(), site.id.to_string());
+    let host = host.as_str();
+    let site_id = site.id.to_string();
     let (target, der) = tls_backend(host).await;
     let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der));
     let client = Https::trusting(&pem).expect("the certificate of the target");
-    let (ip, port) = (target.ip().to_string(), target.port().to_string());
+    let ip = target.ip().to_string();
+    let port = target.port().to_string();
     let destination = ["--site", site_id.as_str(), "--ip", ip.as_str(), "--port", port.as_str()];
     ctl(cluster, &["resource", "create", host]);
     ctl(

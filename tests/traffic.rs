@@ -176,7 +176,8 @@ async fn local_site(cluster: &SharedCluster, client: &Client, name: &str) -> Sit
 #[tokio::test]
 async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     let (cluster, client, site) = with_site("ports", Some(1)).await;
-    let (number, second) = (free_port(&cluster), free_port(&cluster));
+    let number = free_port(&cluster);
+    let second = free_port(&cluster);
     let game = create_resource(&cluster, "game").await;
 
     // TCP, from every node, with the client's address.
@@ -257,10 +258,12 @@ impl Web {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let at = listener.local_addr().expect("an address");
         let web = Self { at, health: Arc::new(AtomicU16::new(200)), connectors: watch::Sender::new(false) };
-        let (health, connectors) = (Arc::clone(&web.health), web.connectors.clone());
+        let health = Arc::clone(&web.health);
+        let connectors = web.connectors.clone();
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let (health, mut answered) = (Arc::clone(&health), connectors.subscribe());
+                let health = Arc::clone(&health);
+                let mut answered = connectors.subscribe();
                 tokio::spawn(async move {
                     let mut head = Vec::new();
                     while !head.ends_with(b"\r\n\r\n") {
@@ -510,7 +513,8 @@ async fn a_resource_with_two_sites_stays_available_when_one_fails() {
     let second = create_target(&client, &both, two.id, two.backend_at, Method::Http).await;
 
     let https = cluster.https_client().await.expect("the authority");
-    let (at, host) = (cluster.nodes[0].https(), both.full_domain.as_str());
+    let at = cluster.nodes[0].https();
+    let host = both.full_domain.as_str();
     let answers = |count: usize| {
         let https = &https;
         async move {
@@ -535,7 +539,8 @@ async fn a_resource_with_two_sites_stays_available_when_one_fails() {
     let _: Target = client.post(&format!("/target/{}/share", second.target_id), &share).await.expect("set");
     assert_eq!(answers(8).await.expect("responses"), ["one"]);
     let state = |id| {
-        let (client, path) = (&client, format!("/resource/{}/targets", both.resource_id));
+        let client = &client;
+        let path = format!("/resource/{}/targets", both.resource_id);
         async move {
             let list: TargetList = client.get(&path).await.ok()?;
             list.targets.into_iter().find(|target| target.target_id == id)?.state

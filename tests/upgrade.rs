@@ -73,9 +73,12 @@ impl Writer {
         let clients: Vec<Client> = cluster.nodes.iter().map(|node| node.client()).collect();
         let stopped = Arc::clone(&stop);
         let task = tokio::spawn(async move {
-            let (mut done, mut failed, mut slowest) = (0, Vec::new(), Duration::ZERO);
+            let mut done = 0;
+            let mut failed = Vec::new();
+            let mut slowest = Duration::ZERO;
             while !stopped.load(Ordering::Relaxed) {
-                let (id, began) = (Uuid::new_v4(), Instant::now());
+                let id = Uuid::new_v4();
+                let began = Instant::now();
                 let body = json!({ "orgId": format!("{prefix}{done}"), "name": "Written" });
                 let mut last = String::new();
                 let mut turn = 0;
@@ -156,7 +159,8 @@ impl Upgrader {
             .spawn()
             .expect("pangolinctl");
         let end = Instant::now() + RUN_PATIENCE;
-        let (mut out, mut err) = (child.stdout.take().expect("out"), child.stderr.take().expect("err"));
+        let mut out = child.stdout.take().expect("out");
+        let mut err = child.stderr.take().expect("err");
         let mut reading = tokio::spawn(async move {
             let mut texts = [String::new(), String::new()];
             let [stdout, stderr] = &mut texts;

@@ -56,7 +56,8 @@ pub(crate) fn run() -> Result<bool> {
         let position = ((REQUESTS - 1) as f64 * share) as usize;
         round(nanos[position].as_secs_f64() * 1e6)
     };
-    let (median, p99) = (micros(0.5), micros(0.99));
+    let median = micros(0.5);
+    let p99 = micros(0.99);
     print_line(&format!(
         "{RESOURCES} resources, {rules} rules: p50 {median} us, p99 {p99} us; {allowed} of {REQUESTS} allowed"
     ));

@@ -47,7 +47,8 @@ pub(crate) fn manifest(org: &str, name: &str, resources: u32, port: u16) -> Resu
 /// The cluster does not start, or the command fails.
 pub(crate) async fn run(options: &Options) -> Result<bool> {
     let cluster = pangolin::start(pangolin::prepare(pangolin::options(3)?)?).await?;
-    let (node, file) = (cluster.any_node()?, cluster.dir().join("manifest.yaml"));
+    let node = cluster.any_node()?;
+    let file = cluster.dir().join("manifest.yaml");
     let _: Org = node.client().put("/org", &CreateOrg { org_id: "bench".parse()?, name: None }).await?;
     let limit = SECONDS_MAX * f64::from(options.resources.max(1000)) / 1000.0;
     let mut checks = Vec::new();

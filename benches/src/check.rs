@@ -20,12 +20,14 @@ pub(crate) struct Check {
 
 impl Check {
     pub(crate) fn at_least(what: impl Into<String>, is: f64, limit: f64) -> Self {
-        let (at_least, at_most) = (Some(limit), None);
+        let at_least = Some(limit);
+        let at_most = None;
         Self { what: what.into(), is, at_least, at_most, ok: is >= limit }
     }
 
     pub(crate) fn at_most(what: impl Into<String>, is: f64, limit: f64) -> Self {
-        let (at_least, at_most) = (None, Some(limit));
+        let at_least = None;
+        let at_most = Some(limit);
         Self { what: what.into(), is, at_least, at_most, ok: is <= limit }
     }
 

@@ -85,7 +85,8 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
         Sample::of(&transfers.iter().map(part).collect::<Vec<_>>()).figures()
     };
     let longest_writes = figures(|transfer| transfer.longest_write);
-    let (kills, transfers) = (Sample::of(&kills).figures(), figures(|transfer| transfer.took));
+    let kills = Sample::of(&kills).figures();
+    let transfers = figures(|transfer| transfer.took);
     let (traffic, traffic_checks) = traffic::run(&options.traffic).await?;
     let mut checks = Vec::new();
     let limits = limits(options);
@@ -121,7 +122,8 @@ struct Transfer {
 
 /// Returns the time from each kill to the next write, and the transfers.
 async fn measure_writes(options: &Options) -> Result<(Vec<Duration>, Vec<Transfer>)> {
-    let (mut kills, mut transfers) = (Vec::new(), Vec::new());
+    let mut kills = Vec::new();
+    let mut transfers = Vec::new();
     if options.kills + options.transfers == 0 {
         return Ok((kills, transfers));
     }

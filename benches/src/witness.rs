@@ -47,7 +47,8 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
     cluster.join_as(WITNESS, NodeRole::Witness).await?;
     cluster.wait_until_healthy(START_TIMEOUT).await?;
     let witness = cluster.nodes[WITNESS].process().context("the witness does not run")?.pid();
-    let (mut written, mut memory_mb) = (0u64, 0.0_f64);
+    let mut written = 0u64;
+    let mut memory_mb = 0.0_f64;
     let end = Instant::now() + Duration::from_secs(options.seconds);
     while Instant::now() < end {
         let org = CreateOrg { org_id: format!("o{written}").parse()?, name: None };

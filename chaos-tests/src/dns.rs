@@ -119,13 +119,15 @@ fn read(bytes: &[u8]) -> Result<Answer> {
     ensure!(reader.number()? == ID, "the answer has the wrong id");
     let flags = reader.number()?;
     ensure!(flags & 0x8000 != 0, "the message is not an answer");
-    let (questions, answers) = (reader.number()?, reader.number()?);
+    let questions = reader.number()?;
+    let answers = reader.number()?;
     reader.skip(4)?;
     for _ in 0..questions {
         reader.name()?;
         reader.skip(4)?;
     }
-    let (mut addresses, mut serial) = (Vec::new(), None);
+    let mut addresses = Vec::new();
+    let mut serial = None;
     for _ in 0..answers {
         reader.name()?;
         let kind = reader.number()?;

@@ -86,7 +86,8 @@ impl Network {
 
 /// Configures a program to run as a user with these supplementary groups. Call this after [`Network::enter`].
 pub(crate) fn switch_user(command: &mut Command, user: &User, groups: Vec<Gid>) {
-    let (uid, gid) = (user.uid, user.gid);
+    let uid = user.uid;
+    let gid = user.gid;
     #[expect(
         unsafe_code,
         reason = "`Command::uid` takes effect before the namespace is entered, which needs root"

@@ -57,7 +57,8 @@ pub(crate) fn enter_network_namespace(namespace: BorrowedFd<'_>) -> io::Result<(
 pub(crate) fn create_mount_namespace() -> io::Result<()> {
     // SAFETY: the argument is a number. The call changes only this thread.
     checked(unsafe { libc::unshare(libc::CLONE_NEWNS) })?;
-    let (none, root) = (std::ptr::null(), c"/".as_ptr());
+    let none = std::ptr::null();
+    let root = c"/".as_ptr();
     // SAFETY: the string ends with a zero byte. The other arguments can be null for a change of propagation (mount(2)).
     checked(unsafe { libc::mount(none, root, none, libc::MS_REC | libc::MS_PRIVATE, none.cast()) })
         .map(|_| ())

@@ -333,7 +333,8 @@ async fn wait_until_caught_up(cluster: &mut Cluster, stopwatch: &mut Stopwatch) 
         let is_timeout = stopwatch.started.elapsed() >= TIMEOUT;
         let mut unresponsive = String::new();
         for node in &mut cluster.nodes {
-            let (name, answers) = (node.name.clone(), is_timeout && health(&node.client()).await.is_some());
+            let name = node.name.clone();
+            let answers = is_timeout && health(&node.client()).await.is_some();
             let Some(process) = node.process() else { continue };
             if let Some(status) = process.exit_status() {
                 anyhow::bail!("{name} has exited unexpectedly ({status})\n{}", process.tail());

@@ -48,7 +48,8 @@ pub fn clean() -> Result<Cleaned> {
 }
 
 fn clean_within(folder: &Path) -> Result<Cleaned> {
-    let (mut cleaned, mut kept) = (Cleaned::default(), Vec::new());
+    let mut cleaned = Cleaned::default();
+    let mut kept = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
         if !entry.file_name().to_string_lossy().starts_with(PREFIX) || !entry.file_type()?.is_dir() {
@@ -96,7 +97,8 @@ fn end_writers(folder: &Path) -> Vec<i32> {
 /// Whether the owner of a directory still runs; none if the file is invalid.
 fn is_running(owner: &str) -> Option<bool> {
     let (pid, began) = owner.split_once(' ')?;
-    let (pid, began): (u32, u64) = (pid.parse().ok()?, began.parse().ok()?);
+    let pid: u32 = pid.parse().ok()?;
+    let began: u64 = began.parse().ok()?;
     Some(start_time(pid) == Some(began))
 }
 
@@ -138,7 +140,8 @@ mod tests {
             let log = File::create(log).expect("a log");
             Command::new("sleep").arg("60").stdout(log).spawn().expect("started")
         };
-        let (mut left, mut other) = (sleeper(&stale.join("log")), sleeper(&kept[0].join("log")));
+        let mut left = sleeper(&stale.join("log"));
+        let mut other = sleeper(&kept[0].join("log"));
         let cleaned = clean_within(place.path()).expect("cleaned");
         let left_pid = i32::try_from(left.id()).expect("a process id");
         assert_eq!(cleaned, Cleaned { folders: vec![stale], processes: vec![left_pid] });

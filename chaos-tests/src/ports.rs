@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn clusters_of_one_process_have_different_addresses() {
-        let (one, two) = (own_addresses(3), own_addresses(3));
+        let one = own_addresses(3);
+        let two = own_addresses(3);
         assert!(one.iter().all(|a| a.is_loopback() && !two.contains(a)));
     }
 

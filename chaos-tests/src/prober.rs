@@ -104,7 +104,9 @@ async fn send_requests(
             () = stop.cancelled() => break,
             _ = ticks.tick() => {}
         }
-        let (https, host, probes) = (https.clone(), host.clone(), Arc::clone(&probes));
+        let https = https.clone();
+        let host = host.clone();
+        let probes = Arc::clone(&probes);
         requests.spawn(async move {
             let probe = probe_within(&https, at, &host, limit).await;
             probes.lock().unwrap_or_else(PoisonError::into_inner).push(probe);

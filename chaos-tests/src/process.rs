@@ -183,12 +183,14 @@ pub fn run(mut command: Command, input: &str, limit: Duration) -> Result<Output>
     let mut stdin = tempfile::tempfile()?;
     std::io::Write::write_all(&mut stdin, input.as_bytes())?;
     std::io::Seek::rewind(&mut stdin)?;
-    let (stdout, stderr) = (tempfile::tempfile()?, tempfile::tempfile()?);
+    let stdout = tempfile::tempfile()?;
+    let stderr = tempfile::tempfile()?;
     command.stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
     let child = configure_child(&mut command).spawn().with_context(|| format!("cannot start {program}"))?;
     let mut process = Process { name: program, child, log: PathBuf::new() };
     let status = process.wait(limit);
-    let (stdout, stderr) = (read_back(stdout)?, read_back(stderr)?);
+    let stdout = read_back(stdout)?;
+    let stderr = read_back(stderr)?;
     let Some(status) = status else {
         bail!("{} has not ended within {limit:?}; so far: {stdout}{stderr}", process.name)
     };

@@ -70,14 +70,17 @@ impl Server {
     /// # Errors
     /// It is not installed, or does not start.
     pub async fn create(kind: ServiceKind, address: SocketAddr, host: Host) -> Result<Self> {
-        let (dir, password) = (leftovers::create_folder()?, random_secret());
+        let dir = leftovers::create_folder()?;
+        let password = random_secret();
         // Other users of the host must not read the password.
         std::fs::set_permissions(dir.path(), Permissions::from_mode(0o700))?;
         let mut server = Self { kind, address, password, host, process: None, dir };
         match kind {
             ServiceKind::Postgres => server.create_database()?,
             ServiceKind::Valkey => {
-                let (ip, port, password) = (address.ip(), address.port(), &server.password);
+                let ip = address.ip();
+                let port = address.port();
+                let password = &server.password;
                 std::fs::write(
                     server.file("valkey.conf"),
                     format!("bind {ip}\nport {port}\nsave \"\"\nrequirepass {password}\n"),
@@ -153,7 +156,8 @@ impl Server {
         };
         let log = self.file("log");
         let starts = || std::fs::read_to_string(&log).unwrap_or_default().matches(READY).count();
-        let (before, until) = (starts(), Instant::now() + START_TIMEOUT);
+        let before = starts();
+        let until = Instant::now() + START_TIMEOUT;
         let process = self.process.insert(Process::spawn(self.kind.name(), command, &log)?);
         while starts() == before {
             ensure!(
@@ -234,7 +238,8 @@ impl Server {
     /// # Errors
     /// This does not happen in time.
     pub async fn wait_until_used(&self, cluster: &Cluster, limit: Duration) -> Result<()> {
-        let (client, until) = (cluster.any_node()?.client().with_deadline(limit), Instant::now() + limit);
+        let client = cluster.any_node()?.client().with_deadline(limit);
+        let until = Instant::now() + limit;
         loop {
             let list: ServiceList = client.get(&format!("/{}", self.kind.name())).await?;
             let nodes = list.connections.first().map(|connection| &connection.nodes);

@@ -36,7 +36,8 @@ impl Library {
     /// # Errors
     /// There is no C compiler, or it fails.
     pub fn build(folder: &Path) -> Result<Self> {
-        let (source, path) = (folder.join("shim.c"), folder.join("shim.so"));
+        let source = folder.join("shim.c");
+        let path = folder.join("shim.so");
         std::fs::write(&source, SOURCE)?;
         let mut command = Command::new("cc");
         command.args(["-shared", "-fPIC", "-O2", "-Wall", "-o"]).arg(&path).arg(&source).arg("-ldl");

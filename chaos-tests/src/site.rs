@@ -126,7 +126,8 @@ impl Site {
         let client = cluster.any_node()?.client().with_deadline(STEP_TIMEOUT);
         let (backend, at) = start_backend(cluster, label, &host).await?;
         // The client repeats a request after a timeout, and then gets only a secret that it has sent.
-        let (newt_id, secret) = (Some(random_id()), Some(random_secret()));
+        let newt_id = Some(random_id());
+        let secret = Some(random_secret());
         let site = CreateSite { name: name.to_owned(), newt_id, secret, ..CreateSite::default() };
         let created: CreatedSite = client.put(&format!("/org/{org}/site"), &site).await?;
         let full_domain = owner.host(label);

@@ -26,7 +26,8 @@ impl Slowdown {
     #[must_use]
     pub fn watch() -> Self {
         let samples = Arc::<Mutex<Vec<Sample>>>::default();
-        let (weak_samples, mut threads) = (Arc::downgrade(&samples), BTreeMap::new());
+        let weak_samples = Arc::downgrade(&samples);
+        let mut threads = BTreeMap::new();
         let mut sum = Sample { at: Instant::now(), ran: Duration::ZERO, waited: Duration::ZERO };
         std::thread::spawn(move || {
             while let Some(samples) = weak_samples.upgrade() {

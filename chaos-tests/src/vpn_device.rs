@@ -52,13 +52,14 @@ impl VpnDevice {
     /// # Errors
     /// This process is not root.
     pub fn new(network: Network) -> Result<Self> {
-        let (dir, mut command) = (leftovers::create_folder()?, Command::new("unshare"));
+        let dir = leftovers::create_folder()?;
+        let mut command = Command::new("unshare");
         command
             .args(["--mount", "--pid", "--kill-child", "--mount-proc", "sh", "-c", START])
             .current_dir(dir.path());
         network.enter(&mut command);
-        let (process, end) =
-            (Process::spawn("device", command, &dir.path().join("log"))?, Instant::now() + COMMAND_TIMEOUT);
+        let process = Process::spawn("device", command, &dir.path().join("log"))?;
+        let end = Instant::now() + COMMAND_TIMEOUT;
         while !dir.path().join("ready").exists() {
             ensure!(Instant::now() < end, "the device does not start\n{}", process.tail());
             std::thread::sleep(Duration::from_millis(20));
@@ -69,8 +70,9 @@ impl VpnDevice {
     /// Returns the command for a shell script on the device, in its own directory.
     #[must_use]
     pub fn command(&self, script: &str) -> Command {
-        let (pid, dir, mut command) =
-            (self.process.pid(), self.dir.path().display(), Command::new("nsenter"));
+        let pid = self.process.pid();
+        let dir = self.dir.path().display();
+        let mut command = Command::new("nsenter");
         command.args([format!("--target={pid}"), format!("--pid=/proc/{pid}/ns/pid_for_children")]);
         command.args(["--mount", "--net", "sh", "-c", &format!("cd {dir}\n{script}")]);
         command.env_clear().env("PATH", format!("{dir}:/usr/sbin:/usr/bin:/sbin:/bin"));

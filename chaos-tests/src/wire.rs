@@ -81,7 +81,8 @@ impl Wire {
     /// # Errors
     /// Errors of the kernel.
     pub(crate) fn connect(network: &Network, cable: &str, end: &str) -> Result<Self> {
-        let (cable, end) = (cable.to_owned(), end.to_owned());
+        let cable = cable.to_owned();
+        let end = end.to_owned();
         let (link, tap) = network.within(move || {
             let link = kernel::open_raw_socket(&cable)
                 .with_context(|| format!("opening a raw socket on {cable}"))?;
@@ -156,7 +157,8 @@ impl Forwarder {
         let mut rng = SeededRng::new(u64::from(std::process::id()));
         let mut queue = BinaryHeap::<QueuedFrame>::new();
         let mut buffer = vec![0; FRAME_MAX];
-        let (mut number, mut busy_until) = (0, [Instant::now(); 2]);
+        let mut number = 0;
+        let mut busy_until = [Instant::now(); 2];
         while !self.counters.end.load(Ordering::Relaxed) {
             let now = Instant::now();
             while queue.peek().is_some_and(|Reverse((due, ..))| *due <= now) {
@@ -250,7 +252,8 @@ mod tests {
             loss: 0.3,
             overtaking: 0.2,
         };
-        let (mut lost, mut overtook) = (0, 0);
+        let mut lost = 0;
+        let mut overtook = 0;
         for _ in 0..10_000 {
             match choose_action(&bad, &mut rng) {
                 FrameAction::Lost => lost += 1,

@@ -30,7 +30,8 @@ fn clean(program: &Path, place: &Path, user: Option<u32>) -> Output {
 }
 
 fn text_of(output: &Output) -> String {
-    let (out, error) = (&output.stdout, &output.stderr);
+    let out = &output.stdout;
+    let error = &output.stderr;
     format!("{}{}", String::from_utf8_lossy(out), String::from_utf8_lossy(error))
 }
 

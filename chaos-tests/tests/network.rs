@@ -76,7 +76,8 @@ fn blocked_packets_are_dropped_and_counted_in_one_direction() {
     let mut stream = connect(&virtual_network, at, TIMEOUT).expect("connected");
     echo(&mut stream, 100);
 
-    let (one, two) = (virtual_network.plugs[0].address, virtual_network.plugs[1].address);
+    let one = virtual_network.plugs[0].address;
+    let two = virtual_network.plugs[1].address;
     virtual_network.block("f1", &[Rule::all([two], [one])]).expect("blocked");
     assert_eq!(virtual_network.dropped("f1").expect("counted"), 0);
     connect(&virtual_network, at, Duration::from_millis(500)).expect_err("no answer comes back");

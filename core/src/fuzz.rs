@@ -57,7 +57,8 @@ pub fn state(bytes: &[u8]) {
 /// Applies a log: commands, each after its length in two bytes. It must be possible to derive plans from the result and
 /// to encode it, and a second node must get the same state.
 pub fn log(mut bytes: &[u8]) {
-    let (mut one, mut other) = (ClusterState::default(), ClusterState::default());
+    let mut one = ClusterState::default();
+    let mut other = ClusterState::default();
     let mut index = 0;
     while let Some((length, rest)) = bytes.split_first_chunk() {
         let (entry, rest) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));

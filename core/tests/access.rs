@@ -211,7 +211,8 @@ impl Facts {
 #[test]
 fn every_case_has_the_expected_result_and_reason() {
     let mut facts = Facts::default();
-    let (mut count, mut wrong) = (0, Vec::new());
+    let mut count = 0;
+    let mut wrong = Vec::new();
     for line in CASES.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if line.contains('|') {
             count += 1;

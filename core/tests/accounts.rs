@@ -64,7 +64,8 @@ impl TestCluster {
     }
 
     fn open_session(&mut self, id: u8, until: u64, second_factor: Option<SecondFactor>) -> String {
-        let (user, id) = (self.ada, SessionId([id; 16]));
+        let user = self.ada;
+        let id = SessionId([id; 16]);
         self.change(AccountChange::SessionOpened {
             user,
             id,
@@ -189,7 +190,8 @@ fn selected_users_members_and_administrators_have_access() {
     cluster.apply(NOW, Body::Catalog(Box::new(create)));
     let bob = cluster.state.user_with_email("bob@example.com").expect("a user").id;
     let allows = |cluster: &TestCluster, user: UserId| {
-        let (resource, user) = (&cluster.state.resources()[&RESOURCE], &cluster.state.users()[&user]);
+        let resource = &cluster.state.resources()[&RESOURCE];
+        let user = &cluster.state.users()[&user];
         let sign_in = PlannedSignIn::of(&cluster.state, resource)?;
         Some(sign_in.allows(&user.email, &roles_in(&cluster.state, user, &resource.org)))
     };
@@ -371,7 +373,8 @@ fn guests_belong_to_a_protected_resource() {
     let mut cluster = TestCluster::new();
     let set = |cluster: &mut TestCluster, settings: AccessSettings, guests: &[&str]| {
         let guests = guests.iter().map(ToString::to_string).collect();
-        let (settings, resource) = (Some(Box::new(settings)), RESOURCE);
+        let settings = Some(Box::new(settings));
+        let resource = RESOURCE;
         cluster.identity(IdentityChange::AccessSet { resource, settings, sign_in: None, guests })
     };
     let protected = AccessSettings::default;

@@ -39,7 +39,8 @@ struct Lab(ClusterState);
 
 impl Lab {
     fn apply(&mut self, body: Body) {
-        let (index, at) = (self.0.revision().index + 1, self.0.time().0 + 1);
+        let index = self.0.revision().index + 1;
+        let at = self.0.time().0 + 1;
         self.0.apply(index, &command(at, body)).into_result().expect("accepted");
     }
 
@@ -146,7 +147,8 @@ fn planned_alerts_stay_the_same_for_the_next_leader() {
 fn a_restored_channel_gets_the_open_problems() {
     let mut lab = Lab(small_cluster());
     lab.run("warning +site:a send");
-    let (then, mut batch) = (lab.0.clone(), Batch::default());
+    let then = lab.0.clone();
+    let mut batch = Batch::default();
     batch.delete(&then, Key::AlertChannel(slug("ops")));
     commit(&mut lab.0, batch).expect("deleted");
     assert!(lab.0.alerts().is_empty());
@@ -174,7 +176,9 @@ fn a_node_reports_a_minute_without_a_leader_and_its_end() {
         (vec![(10, 50), (52, 90), (93, 100)], vec!["70 started", "105 resolved"]),
         (vec![(0, 70), (80, 200)], vec!["60 started", "75 resolved", "140 started"]),
     ] {
-        let (mut watch, mut sent, mut ids) = (OutageWatch::default(), Vec::new(), Vec::new());
+        let mut watch = OutageWatch::default();
+        let mut sent = Vec::new();
+        let mut ids = Vec::new();
         for second in 0..200_u64 {
             let has_none = outages.iter().any(|(from, to)| (*from..*to).contains(&second));
             let now = Now { steady: Timestamp(second * 1000), clock: Timestamp((second + 500) * 1000) };

@@ -75,7 +75,8 @@ fn fields(path: &str, shape: &Shape, value: Option<&Value>, found: &mut BTreeSet
 #[test]
 fn every_setting_is_stored_and_read_again() {
     let state = full_cluster();
-    let (mut all, mut set) = (BTreeSet::new(), BTreeSet::new());
+    let mut all = BTreeSet::new();
+    let mut set = BTreeSet::new();
     // Restrictions follow from the changes of resources. The tests of blueprints store them, and read them again.
     Kind::ALL
         .iter()
@@ -97,7 +98,8 @@ fn every_setting_is_stored_and_read_again() {
 
 #[test]
 fn every_object_can_be_deleted_and_created_again() {
-    let (small, full) = (small_cluster(), full_cluster());
+    let small = small_cluster();
+    let full = full_cluster();
     let mut state = full.clone();
     commit(&mut state, difference(&full, &small)).expect("deleted");
     assert_eq!(
@@ -116,8 +118,8 @@ fn every_object_can_be_deleted_and_created_again() {
 #[test]
 fn a_field_that_nobody_uses_changes_no_bytes() {
     let mut state = small_cluster();
-    let (key, tag) =
-        (Key::Site(SiteId(2)), |state: &ClusterState| state.spec(&Key::Site(SiteId(2))).map(Spec::tag));
+    let key = Key::Site(SiteId(2));
+    let tag = |state: &ClusterState| state.spec(&Key::Site(SiteId(2))).map(Spec::tag);
     let has_field = |state: &ClusterState| {
         state.encode().expect("encoded").windows(11).any(|part| part == b"{\"manifest\"")
     };
@@ -132,7 +134,8 @@ fn a_field_that_nobody_uses_changes_no_bytes() {
 #[test]
 fn objects_can_swap_names_and_ports() {
     let mut state = full_cluster();
-    let (wiki, open) = (find(&state, Kind::Resource, "wiki"), find(&state, Kind::Resource, "open"));
+    let wiki = find(&state, Kind::Resource, "wiki");
+    let open = find(&state, Kind::Resource, "open");
     let changes = [
         (&open, json!({ "fullDomain": "wiki.full.example", "niceId": "wiki", "ports": { "2053/udp": {} } })),
         (
@@ -153,16 +156,19 @@ fn objects_can_swap_names_and_ports() {
 fn a_refused_batch_changes_nothing_and_names_the_field() {
     let state = full_cluster();
     let key = |kind, name| find(&state, kind, name);
-    let (wiki, open, rack) =
-        (key(Kind::Resource, "wiki"), key(Kind::Resource, "open"), key(Kind::Site, "rack"));
-    let (domain, target) = (key(Kind::Domain, "full.example"), key(Kind::Target, "https://10.0.0.5:8443"));
-    let (org, admin, hello) =
-        (Key::Org(slug("full")), key(Kind::Role, "Admin"), Key::Resource(ResourceId(4)));
+    let wiki = key(Kind::Resource, "wiki");
+    let open = key(Kind::Resource, "open");
+    let rack = key(Kind::Site, "rack");
+    let domain = key(Kind::Domain, "full.example");
+    let target = key(Kind::Target, "https://10.0.0.5:8443");
+    let org = Key::Org(slug("full"));
+    let admin = key(Kind::Role, "Admin");
+    let hello = Key::Resource(ResourceId(4));
     let of_port = key(Kind::Target, "udp://10.0.0.5:53");
     let new = Kind::Domain.key(Batch::default().new_id()).expect("a key");
     let records = |name, kind| Key::RecordSet(host(name).into(), kind);
-    let (alias, foreign) =
-        (records("full.example", RecordKind::Cname), records("other.example", RecordKind::A));
+    let alias = records("full.example", RecordKind::Cname);
+    let foreign = records("other.example", RecordKind::A);
     for (key, change, field, text) in [
         (&open, json!({ "fullDomain": "wiki.full.example" }), "fullDomain", "is taken by resource"),
         (&open, json!({ "fullDomain": "a.example.org" }), "fullDomain", "not in the domain full.example"),
@@ -217,8 +223,8 @@ fn a_refused_batch_changes_nothing_and_names_the_field() {
 fn a_batch_is_refused_if_an_object_has_changed() {
     let mut state = small_cluster();
     let key = Key::Target(TargetId(5));
-    let (first, second) =
-        (edit(&state, &[(&key, json!({ "port": 81 }))]), edit(&state, &[(&key, json!({}))]));
+    let first = edit(&state, &[(&key, json!({ "port": 81 }))]);
+    let second = edit(&state, &[(&key, json!({}))]);
     commit(&mut state, first).expect("accepted");
     assert!(
         matches!(commit(&mut state, second), Err(Refusal::Batch(problem)) if problem.fault == Fault::Changed)
@@ -230,7 +236,9 @@ fn organisations_can_only_change_what_belongs_to_them() {
     let mut state = full_cluster();
     let actor = facts::full::add_key(&mut state, "KEYOFTHEFULLORG", &json!({ "orgId": "full" }));
     let key = |kind, name| find(&state, kind, name);
-    let (open, rack, org) = (key(Kind::Resource, "open"), key(Kind::Site, "rack"), Key::Org(slug("full")));
+    let open = key(Kind::Resource, "open");
+    let rack = key(Kind::Site, "rack");
+    let org = Key::Org(slug("full"));
     let new = Kind::Domain.key(Batch::default().new_id()).expect("a key");
     let ports: serde_json::Map<_, _> = (2000..2005).map(|port| (format!("{port}/tcp"), json!({}))).collect();
     for (key, change, expected) in [
@@ -264,7 +272,8 @@ fn organisations_can_only_change_what_belongs_to_them() {
 #[test]
 fn invalid_values_name_their_field() {
     let state = full_cluster();
-    let (wiki, target) = (find(&state, Kind::Resource, "wiki"), Key::Target(TargetId(5)));
+    let wiki = find(&state, Kind::Resource, "wiki");
+    let target = Key::Target(TargetId(5));
     for (key, change, field) in [
         (&target, json!({ "weight": 0 }), "weight"),
         (&target, json!({ "port": "80" }), "port"),
@@ -307,7 +316,8 @@ fn clients_can_send_back_what_they_have_read() {
 #[test]
 fn decisions_name_fields_and_objects_but_no_secrets() {
     let state = full_cluster();
-    let (wiki, target) = (find(&state, Kind::Resource, "wiki"), Key::Target(TargetId(5)));
+    let wiki = find(&state, Kind::Resource, "wiki");
+    let target = Key::Target(TargetId(5));
     let records = Key::RecordSet(host("full.example").into(), RecordKind::Mx);
     for (key, change, expected) in [
         (
@@ -339,7 +349,8 @@ fn decisions_name_fields_and_objects_but_no_secrets() {
 
 #[test]
 fn a_long_batch_is_staged_and_applied_at_once() {
-    let (mut state, mut batch) = (small_cluster(), Batch::default());
+    let mut state = small_cluster();
+    let mut batch = Batch::default();
     for number in 0..2000 {
         let id = ResourceId(batch.new_id());
         let resource = ResourceSpec::new(

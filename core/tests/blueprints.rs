@@ -61,8 +61,8 @@ fn cluster_at(level: FeatureLevel) -> ClusterState {
         "version": 1, "manifest": "m1", "org": "acme", "domains": { "acme.example": {} },
         "sites": { "a": site("a"), "b": site("b") }, "resources": { "blog": { "host": "blog.apps.acme.example" } },
     });
-    let (mut state, manifest) =
-        (facts::applied(&facts::beginning()), Manifest::read(&document).expect("valid"));
+    let mut state = facts::applied(&facts::beginning());
+    let manifest = Manifest::read(&document).expect("valid");
     facts::upgrade(&mut state, level);
     let plan =
         manifest::plan(&state, &manifest, &Principal::operator("root"), PlanOptions::default(), &PlainHashes);
@@ -80,7 +80,8 @@ fn request(state: &mut ClusterState, mut batch: Batch) -> String {
 }
 
 fn edit(state: &mut ClusterState, kind: Kind, name: &str, changes: &Value) -> String {
-    let (key, mut batch) = (find(state, kind, name), Batch::default());
+    let key = find(state, kind, name);
+    let mut batch = Batch::default();
     let mut changed = state.spec(&key).expect("there").merged(changes).expect("valid");
     if let (Spec::Resource(spec), Some(enabled)) = (&mut changed, changes["enabled"].as_bool()) {
         std::sync::Arc::make_mut(spec).set_enabled(enabled);

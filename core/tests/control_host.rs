@@ -39,7 +39,8 @@ fn set(state: &ClusterState, name: &str) -> Result<ClusterState, String> {
 }
 
 fn publish(state: &ClusterState, name: &str) -> Result<ClusterState, String> {
-    let (org, domain) = (slug("acme"), DomainId(3));
+    let org = slug("acme");
+    let domain = DomainId(3);
     let created = CatalogChange::ResourceCreated {
         id: None,
         org,
@@ -137,7 +138,8 @@ fn records_that_control_the_new_name_are_refused_and_not_restored() {
 
 #[test]
 fn records_that_point_to_the_former_names_are_an_obstacle() {
-    let (state, now) = (set(&cluster(), "control.new.test").expect("set"), Timestamp(1));
+    let state = set(&cluster(), "control.new.test").expect("set");
+    let now = Timestamp(1);
     let server = |name| ParentAnswer::Servers([(host(name), Default::default())].into());
     for (answer, count) in [
         (server("n1.demo.test"), 1),

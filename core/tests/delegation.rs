@@ -45,7 +45,8 @@ impl Lab {
             lab.apply(Body::NodeVerdict { node, verdict: NodeHealth::Up });
         }
         lab.change(C::IssuersSet(vec![Issuer { rates: Rates::LETS_ENCRYPT, ..issuer() }]));
-        let (directory, url) = (DIRECTORY.to_owned(), format!("{DIRECTORY}/account"));
+        let directory = DIRECTORY.to_owned();
+        let url = format!("{DIRECTORY}/account");
         lab.change(C::AccountKeyMade { directory: directory.clone(), key: sealed() });
         lab.change(C::AccountRegistered { directory, url, caa: Vec::new() });
         lab.apply(Body::CertificateIssued(Box::new(certificate(names()))));
@@ -63,11 +64,13 @@ impl Lab {
 
     /// Creates a domain, and publishes its name with one target.
     fn publish(&mut self, name: &str, method: Method) -> ResourceId {
-        let (org, site) = (slug("acme"), SiteId(2));
+        let org = slug("acme");
+        let site = SiteId(2);
         let catalog = |change| Body::Catalog(Box::new(change));
         self.apply(catalog(CatalogChange::DomainCreated { id: None, org: org.clone(), name: host(name) }));
         let domain = *self.state.domains().keys().max().expect("a domain");
-        let (host, name) = (host(name), name.to_owned());
+        let host = host(name);
+        let name = name.to_owned();
         self.apply(catalog(CatalogChange::ResourceCreated {
             id: None,
             org,
@@ -77,7 +80,8 @@ impl Lab {
             host,
         }));
         let resource = *self.state.resources().keys().max().expect("a resource");
-        let (host, port) = ("10.0.0.5".to_owned(), 80);
+        let host = "10.0.0.5".to_owned();
+        let port = 80;
         self.apply(catalog(CatalogChange::TargetCreated {
             id: None,
             resource,
@@ -108,7 +112,8 @@ impl Lab {
         let Step::Plan { directory, replaces } = &task.step else { panic!("{task:?}") };
         self.change(order_planned(&self.state, &task, directory, *replaces));
         let renewal = self.state.issuance().renewal_of(&task.names).expect("a renewal state");
-        let (id, generation) = (renewal.id, renewal.generation);
+        let id = renewal.id;
+        let generation = renewal.generation;
         let attempt = renewal.order.as_ref().expect("an order").attempt;
         for step in steps {
             self.change(C::OrderMoved { id, generation, attempt, step });
@@ -383,7 +388,8 @@ fn certificates_are_problems_from_the_first_failure() {
 #[test]
 fn a_name_with_an_alias_needs_one_for_its_challenge() {
     let mut lab = Lab::new();
-    let (name, challenge) = (host("app.shop.test"), "_acme-challenge.app.shop.test");
+    let name = host("app.shop.test");
+    let challenge = "_acme-challenge.app.shop.test";
     let domain = CatalogChange::DomainCreated { id: None, org: slug("acme"), name: name.clone() };
     lab.apply(Body::Catalog(Box::new(domain)));
     let names = vec![host("*.app.shop.test"), name.clone()];
@@ -418,8 +424,8 @@ fn other_addresses_are_no_problem_if_they_might_be_a_proxy() {
             lab.answer("_acme-challenge.shop.test", ParentAnswer::Alias(target));
         },
         |lab| {
-            let (network, source) =
-                ("203.0.113.0/24".parse().expect("a network"), Some(ClientSource::XForwardedFor));
+            let network = "203.0.113.0/24".parse().expect("a network");
+            let source = Some(ClientSource::XForwardedFor);
             lab.apply(Body::Routing(Box::new(RoutingChange::ProxySet { network, source })));
         },
         |lab| lab.change(C::Imported(certificate(vec![host("shop.test")]))),

@@ -88,7 +88,8 @@ fn of_ada() -> ClientDevice {
 #[test]
 fn a_device_counts_while_its_person_is_active_and_belongs_to_the_resource() {
     let mut lab = Lab::new();
-    let (user, resource) = (Key::User(ADA), Key::Resource(lab.resource()));
+    let user = Key::User(ADA);
+    let resource = Key::Resource(lab.resource());
     assert_eq!(lab.device(2, Some("ada@corp.test"), false), UNKNOWN);
     assert_eq!(lab.device(2, Some("eve@corp.test"), true), INACTIVE);
     assert_eq!(lab.device(2, None, true), ClientDevice::Known { person: None, until: UNTIL });
@@ -109,7 +110,8 @@ fn a_device_counts_while_its_person_is_active_and_belongs_to_the_resource() {
 #[test]
 fn a_restore_brings_back_no_device_and_no_authority_and_keeps_the_requirement() {
     let mut lab = Lab::new();
-    let (org, resource) = (Key::Org(slug("acme")), lab.resource());
+    let org = Key::Org(slug("acme"));
+    let resource = lab.resource();
     lab.set(&org, json!({ "deviceAuthorities": ["AQID"] }));
     lab.add(3, "laptop").expect("a device");
     let before = lab.clone();

@@ -318,7 +318,8 @@ fn a_connection_below_the_zone_takes_its_names() {
 #[test]
 fn a_proof_replaces_no_alias_and_hides_no_wildcard_and_pauses_after_three_failures() {
     for (other, domain) in [(PROOF, "apps.demo.test"), ("*.apps.demo.test", "x.apps.demo.test")] {
-        let (mut lab, proof) = (Lab::connected(), format!("_acme-challenge.{domain}"));
+        let mut lab = Lab::connected();
+        let proof = format!("_acme-challenge.{domain}");
         lab.set(other, Cname).values = ["cdn.test".to_owned()].into();
         for _ in 0..3 {
             assert!(lab.uses_dns(domain));

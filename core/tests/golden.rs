@@ -231,9 +231,11 @@ fn all_commands() -> Vec<Command> {
     list.extend(devices().map(|change| command(at, Body::Devices(Box::new(change)))));
     list.push(command(at, Body::Problems(Box::new(problems()))));
     let [added, sent, planned] = [1, 2, 3].map(|index| Revision { lineage: 1, index });
-    let (before, after) = (ChannelProgress::default(), ChannelProgress { added, sent, planned });
+    let before = ChannelProgress::default();
+    let after = ChannelProgress { added, sent, planned };
     list.push(command(at, Body::Alerts(Box::new(AlertsChange { channel: slug("ops"), before, after }))));
-    let (added, removed) = (vec![host("*.demo.test"), host("a.demo.test")], vec![host("b.demo.test")]);
+    let added = vec![host("*.demo.test"), host("a.demo.test")];
+    let removed = vec![host("b.demo.test")];
     list.push(command(at, Body::Certificates(Box::new(CertificatesChange::DirectNames { added, removed }))));
     list.push(command(at, Body::Database(Box::new(database()))));
     let lifted = TunnelsChange::RestrictionLifted { org: slug("acme"), host: host("a.demo.test") };
@@ -308,7 +310,8 @@ fn all_commands() -> Vec<Command> {
 }
 
 fn vpn() -> [VpnChange; 5] {
-    let (user, session) = (UserId(1), SessionId([1; 16]));
+    let user = UserId(1);
+    let session = SessionId([1; 16]);
     let profile = NewProfile {
         user,
         name: "phone".to_owned(),
@@ -373,7 +376,9 @@ fn problems() -> ProblemsChange {
 
 /// Only their bytes matter here: `tests/devices.rs` has their effects.
 fn devices() -> [DeviceChange; 3] {
-    let (key, name, until) = (Digest([1; 32]), "phone".to_owned(), Timestamp(6));
+    let key = Digest([1; 32]);
+    let name = "phone".to_owned();
+    let until = Timestamp(6);
     let device = Device { user: UserId(300), name: name.clone(), created: Timestamp(5), until };
     let certificate = RevokedCertificate { name, until };
     [
@@ -385,8 +390,11 @@ fn devices() -> [DeviceChange; 3] {
 
 /// Only their bytes matter here: `tests/people.rs` has their effects.
 fn people() -> Vec<PeopleChange> {
-    let (user, id, text) = (UserId(300), SessionId([4; 16]), || "text".to_owned());
-    let (email, roles) = (Some(text()), BTreeSet::from([RoleId(7)]));
+    let user = UserId(300);
+    let id = SessionId([4; 16]);
+    let text = || "text".to_owned();
+    let email = Some(text());
+    let roles = BTreeSet::from([RoleId(7)]);
     let confirmation = Confirmation {
         provider: slug("sso"),
         subject: text(),
@@ -433,7 +441,9 @@ fn people() -> Vec<PeopleChange> {
 
 /// Batches. Their bytes contain the names and defaults of all settings.
 fn batches() -> Vec<Body> {
-    let (empty, mut all, mut one) = (ClusterState::default(), Batch::default(), Batch::default());
+    let empty = ClusterState::default();
+    let mut all = Batch::default();
+    let mut one = Batch::default();
     for (key, mut json) in facts::full::objects(&mut all) {
         // Version 0.3 has recorded this batch.
         if matches!(key, Key::DnsProvider(_)) {
@@ -452,7 +462,8 @@ fn batches() -> Vec<Body> {
 /// An administrator uses a link, creates a second factor and signs in.
 fn accounts() -> Vec<Body> {
     use AccountChange as A;
-    let (user, until) = (UserId(2_000_006), Timestamp(2_000_000_000_000));
+    let user = UserId(2_000_006);
+    let until = Timestamp(2_000_000_000_000);
     let id = || "abcdefghijklmn2".to_owned();
     let session = Session {
         secret: Digest([1; 32]),
@@ -495,7 +506,8 @@ fn accounts() -> Vec<Body> {
 /// A new authority for the nodes, sign-ins with an identity provider and a passkey, and a mail server.
 fn identity() -> Vec<Body> {
     use IdentityChange as I;
-    let (user, until) = (UserId(2_000_006), Timestamp(2_000_000_000_000));
+    let user = UserId(2_000_006);
+    let until = Timestamp(2_000_000_000_000);
     let id = || slug("google");
     let provider = IdentityProvider {
         name: "Google".to_owned(),
@@ -534,7 +546,8 @@ fn identity() -> Vec<Body> {
         device: String::new(),
     };
     let opened = |byte, second_factor| {
-        let (id, session) = (SessionId([byte; 16]), session(byte));
+        let id = SessionId([byte; 16]);
+        let session = session(byte);
         Body::Account(Box::new(AccountChange::SessionOpened {
             user,
             id,
@@ -572,7 +585,8 @@ fn identity() -> Vec<Body> {
         change(I::ProviderRemoved(id())),
     ]);
     // Guests of a resource, and an access token in the address for programs that can't send it in another way.
-    let (resource, settings) = (ResourceId(4), || Some(Box::new(AccessSettings::default())));
+    let resource = ResourceId(4);
+    let settings = || Some(Box::new(AccessSettings::default()));
     let guests: BTreeSet<String> = ["*@example.com".to_owned(), "joe@example.org".to_owned()].into();
     let patch = Patch::AccessOfGuests { settings: settings(), sign_in: None, guests: guests.clone() };
     let update = ObjectChange { condition: None, action: Action::Update(Object::Resource(resource), patch) };
@@ -661,7 +675,8 @@ fn access() -> Vec<Body> {
 /// An invitation is used, the request is repeated, and another connector uses the same invitation.
 fn invitations() -> Vec<Body> {
     use TunnelsChange as F;
-    let (site, secret) = (SiteId(2), Digest([4; 32]));
+    let site = SiteId(2);
+    let secret = Digest([4; 32]);
     let used = |connector| F::InvitationUsed { site, secret, connector_secret: Digest([connector; 32]) };
     [
         F::ConnectorInvited { site: SiteId(9999), secret, lifetime_s: 60 },
@@ -697,7 +712,8 @@ fn routing() -> Vec<Body> {
         Action::Update(Object::Target(TargetId(5)), Patch::RoutedTarget(TargetPatch::default(), patch));
     let headers = |name: Option<&str>| {
         let field = |name: &str| HeaderField { name: name.to_owned(), value: "a b".to_owned() };
-        let (resource, request) = (ResourceId(4), name.map(|name| vec![field(name)]));
+        let resource = ResourceId(4);
+        let request = name.map(|name| vec![field(name)]);
         Body::Routing(Box::new(RoutingChange::HeadersSet { resource, request, response: Some(Vec::new()) }))
     };
     let redirect = |path: &str, status: Option<u16>| {
@@ -732,8 +748,9 @@ fn routing() -> Vec<Body> {
 /// Objects are changed in part, under a condition, and created with their settings.
 fn objects() -> Vec<Body> {
     use Action::{Catalog, Create, Update};
-    let (target, resource, site) =
-        (Object::Target(TargetId(5)), Object::Resource(ResourceId(4)), Object::Site(SiteId(2)));
+    let target = Object::Target(TargetId(5));
+    let resource = Object::Resource(ResourceId(4));
+    let site = Object::Site(SiteId(2));
     let check =
         HealthCheckPatch { path: Some(Some("/up".to_owned())), interval: Some(7), ..Default::default() };
     let everything = TargetPatch {
@@ -1018,7 +1035,9 @@ fn traffic() -> Vec<Body> {
         ..PortRules::usual(kind)
     };
     let opened = |kind, rules| T::PortOpened { resource, kind, rules };
-    let (tcp, reserved, udp) = (PortKind::Tcp(25_565), PortKind::Tcp(443), PortKind::Udp(25_565));
+    let tcp = PortKind::Tcp(25_565);
+    let reserved = PortKind::Tcp(443);
+    let udp = PortKind::Udp(25_565);
     [
         T::BalancingSet { resource, balancing: Balancing::Address },
         T::BalancingSet { resource: ResourceId(99), balancing: Balancing::Cookie },

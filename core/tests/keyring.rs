@@ -201,7 +201,8 @@ fn a_new_authority_is_used_when_every_node_trusts_it() {
     let before = current(&cluster);
     let new = || AuthorityChange::Created(Authority { certificate: vec![9], key: sealed() });
     let ready = |node, step| AuthorityChange::Ready { node, step };
-    let (trust, certify) = (AuthorityStep::Trust, AuthorityStep::Certify);
+    let trust = AuthorityStep::Trust;
+    let certify = AuthorityStep::Certify;
 
     assert!(change(&mut cluster, ready(FIRST, trust)).contains("over"), "there is no replacement");
     assert_eq!(change(&mut cluster, new()), "done");

@@ -339,7 +339,8 @@ proptest! {
                 continue;
             }
             prop_assert_eq!(new.len(), 1, "{:?} added no decision", entry);
-            let (decision, command) = (new[0], entry.as_ref().expect("a command"));
+            let decision = new[0];
+            let command = entry.as_ref().expect("a command");
             prop_assert_eq!((decision.revision, decision.at), (state.revision(), state.time()));
             prop_assert_eq!(&decision.cause, &command.cause);
             prop_assert!(!decision.changes.is_empty() && !decision.text().is_empty());

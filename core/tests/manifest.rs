@@ -54,7 +54,8 @@ impl Services for Counter {
 
 /// Returns the cluster with all settings, except those that record what sites have published. Documents don't have them.
 fn full_cluster() -> ClusterState {
-    let (mut state, mut batch) = (facts::full::full_cluster(), Batch::default());
+    let mut state = facts::full::full_cluster();
+    let mut batch = Batch::default();
     for (key, field) in [
         (find(&state, Kind::Site, "rack"), "blueprintWarnings"),
         (find(&state, Kind::Resource, "wiki"), "origin"),
@@ -135,7 +136,8 @@ fn merged(document: &Value, changes: &Value) -> Value {
 }
 
 fn edit(state: &mut ClusterState, key: &Key, change: &Value) {
-    let (mut batch, spec) = (Batch::default(), state.spec(key).expect("an object"));
+    let mut batch = Batch::default();
+    let spec = state.spec(key).expect("an object");
     put(&mut batch, state, key, &spec.merged(change).expect("valid").to_json());
     commit(state, batch).expect("accepted");
 }
@@ -328,7 +330,8 @@ fn hosts_can_be_swapped_and_targets_reordered() {
 #[test]
 fn a_rename_keeps_the_id_and_a_replacement_warns() {
     let (mut state, base) = cluster();
-    let (id, docs) = (find(&state, Kind::Resource, "wiki"), json!({ "host": "docs.example.com" }));
+    let id = find(&state, Kind::Resource, "wiki");
+    let docs = json!({ "host": "docs.example.com" });
     let replaced = merged(&base, &json!({ "resources": { "wiki": null, "docs": docs } }));
     let warnings = plan(&state, &replaced, NONE).expect("a plan").warnings;
     assert!(warnings[0].contains("`renamed_from: wiki`") && warnings[1].contains("nobody has access"));
@@ -344,8 +347,8 @@ fn a_rename_keeps_the_id_and_a_replacement_warns() {
 #[test]
 fn manual_changes_are_reverted_except_for_enabled() {
     let (mut state, base) = cluster();
-    let (key, target) =
-        (find(&state, Kind::Resource, "wiki"), find(&state, Kind::Target, "http://10.0.0.5:80"));
+    let key = find(&state, Kind::Resource, "wiki");
+    let target = find(&state, Kind::Target, "http://10.0.0.5:80");
     edit(&mut state, &key, &json!({ "enabled": false }));
     edit(&mut state, &target, &json!({ "enabled": false }));
     assert_eq!(plan(&state, &base, NONE).expect("a plan").changes, []);
@@ -360,7 +363,8 @@ fn middlewares_and_blueprints_stay_until_a_document_names_them() {
     let (mut state, base) = cluster();
     let base = merged(&base, &json!({ "sites": { "a": {} } }));
     apply(&mut state, &base, ALL);
-    let (resource, site) = (find(&state, Kind::Resource, "wiki"), find(&state, Kind::Site, "a"));
+    let resource = find(&state, Kind::Resource, "wiki");
+    let site = find(&state, Kind::Site, "a");
     edit(&mut state, &resource, &json!({ "middlewares": ["crowdsec@file"] }));
     edit(&mut state, &site, &json!({ "blueprints": { "domains": ["example.com"] } }));
     assert_eq!(plan(&state, &base, NONE).expect("a plan").changes, []);
@@ -384,7 +388,8 @@ fn the_tag_covers_only_the_objects_involved() {
         (find(&state, Kind::Resource, "wiki"), json!({ "name": "Other" }), true),
         (find(&state, Kind::Target, "http://10.0.0.5:80"), json!({ "weight": 2 }), true),
     ] {
-        let (mut changed, earlier) = (state.clone(), plan(&state, &wanted, NONE).expect("a plan"));
+        let mut changed = state.clone();
+        let earlier = plan(&state, &wanted, NONE).expect("a plan");
         edit(&mut changed, &key, &change);
         assert_eq!(earlier.tag, tag);
         assert_eq!(plan(&changed, &wanted, NONE).expect("a plan").tag != tag, is_involved, "{key}");
@@ -475,7 +480,8 @@ fn settings(state: &ClusterState) -> Vec<String> {
 #[test]
 fn every_setting_survives_export_deletion_and_apply() {
     let full = full_cluster();
-    let (mut state, exported) = (full.clone(), export(&full, &slug("full"), None).expect("a document"));
+    let mut state = full.clone();
+    let exported = export(&full, &slug("full"), None).expect("a document");
     assert!(!exported.to_string().contains("argon2") && !exported.to_string().contains("Id\""), "{exported}");
     assert!(apply(&mut state, &exported, NONE).is_empty());
     apply(&mut state, &json!({ "version": 1, "manifest": "all", "org": "full" }), ALL);
@@ -506,7 +512,8 @@ proptest! {
         ]),
     ) {
         static FULL: std::sync::LazyLock<ClusterState> = std::sync::LazyLock::new(full_cluster);
-        let (mut document, mut all) = (export(&FULL, &slug("full"), None).expect("a document"), Vec::new());
+        let mut document = export(&FULL, &slug("full"), None).expect("a document");
+        let mut all = Vec::new();
         pointers(&document, "", &mut all);
         let value = other.unwrap_or_else(|| document.pointer(source.get::<String>(&all)).cloned().expect("a value"));
         *document.pointer_mut(place.get::<String>(&all)).expect("a value") = value;

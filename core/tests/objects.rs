@@ -78,7 +78,8 @@ fn a_health_check_keeps_other_settings_and_starts_with_defaults() {
 #[test]
 fn the_rules_of_a_port_keep_other_settings() {
     let mut state = applied(&beginning());
-    let (resource, kind) = (ResourceId(4), PortKind::Tcp(25_565));
+    let resource = ResourceId(4);
+    let kind = PortKind::Tcp(25_565);
     let rules = PortRules { idle: 77, ..PortRules::usual(kind) };
     let opened = TrafficChange::PortOpened { resource, kind, rules };
     apply(&mut state, Body::Traffic(Box::new(opened)));

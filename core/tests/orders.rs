@@ -51,7 +51,8 @@ impl TestCluster {
 
     fn register_account(&mut self, directory: &str) {
         self.change(C::AccountKeyMade { directory: directory.to_owned(), key: sealed() });
-        let (directory, url) = (directory.to_owned(), format!("{directory}/account"));
+        let url = format!("{directory}/account");
+        let directory = directory.to_owned();
         self.change(C::AccountRegistered { directory, url, caa: vec!["ca.test".to_owned()] });
     }
 
@@ -379,7 +380,8 @@ fn no_response(again: Timestamp, give_up: bool) -> OrderStep {
 #[test]
 fn an_order_that_is_being_issued_is_dropped_only_if_it_cannot_succeed() {
     let other = || Issuer { name: slug("other"), directory: OTHER.to_owned(), ..issuer() };
-    let (later, before) = (NOW + DAY, Timestamp(NOW.0 - 1));
+    let later = NOW + DAY;
+    let before = Timestamp(NOW.0 - 1);
     // (issuers, expiry of the order, previous failures, new issuers, whether the order is dropped after another
     // failure)
     let cases = [

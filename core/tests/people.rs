@@ -146,13 +146,16 @@ impl Lab {
     }
 
     fn add_passkey(&mut self, user: UserId) -> Result<(), Refusal> {
-        let (device, created) = ("phone".to_owned(), Timestamp(NOW));
+        let device = "phone".to_owned();
+        let created = Timestamp(NOW);
         let passkey = Passkey { user, algorithm: -7, public_key: vec![1], signatures: 0, device, created };
         self.apply(Body::Identity(Box::new(IdentityChange::PasskeyAdded { id: vec![user.0 as u8], passkey })))
     }
 
     fn add_token(&mut self, user: UserId, by_administrator: bool) -> Result<(), Refusal> {
-        let (name, secret, created) = (self.id(), Digest([1; 32]), Timestamp(NOW));
+        let name = self.id();
+        let secret = Digest([1; 32]);
+        let created = Timestamp(NOW);
         let token = PersonalToken {
             user,
             name,
@@ -209,7 +212,8 @@ fn people(change: PeopleChange) -> Body {
 }
 
 fn opening(user: UserId, id: SessionId, second_factor: Option<SecondFactor>) -> Body {
-    let (created, until) = (Timestamp(NOW), Timestamp(NOW + 30 * DAY));
+    let created = Timestamp(NOW);
+    let until = Timestamp(NOW + 30 * DAY);
     let session = Session { secret: Digest([1; 32]), created, until, factors: 1, device: String::new() };
     account(AccountChange::SessionOpened { user, id, session, second_factor })
 }
@@ -228,10 +232,14 @@ fn a_suspended_user_has_no_way_back() {
         .and(lab.add_passkey(eve))
         .and(lab.add_token(eve, false))
         .expect("credentials");
-    let (key, other_key) = (lab.add_key(Some(eve)).expect("a key"), lab.add_key(None).expect("a key"));
+    let key = lab.add_key(Some(eve)).expect("a key");
+    let other_key = lab.add_key(None).expect("a key");
     for actor in [key, other_key] {
-        let (name, secret, created) = ("link".to_owned(), Digest([1; 32]), Timestamp(NOW));
-        let (resource, kind) = (ResourceId(4), AccessKeyKind::Link);
+        let name = "link".to_owned();
+        let secret = Digest([1; 32]);
+        let created = Timestamp(NOW);
+        let resource = ResourceId(4);
+        let kind = AccessKeyKind::Link;
         let key = Box::new(AccessKey { resource, kind, name, secret, created, until: None, uses_left: None });
         for body in [Body::Access(Box::new(AccessChange::KeyCreated { id: lab.id(), key })), lab.link(None)] {
             lab.apply_as(actor.clone(), body);
@@ -240,7 +248,9 @@ fn a_suspended_user_has_no_way_back() {
     let invited =
         TunnelsChange::ConnectorInvited { site: SiteId(2), secret: Digest([2; 32]), lifetime_s: 60 };
     lab.apply_as(Actor::User(eve), Body::Tunnels(Box::new(invited)));
-    let (name, secret, created) = ("for Ada".to_owned(), Digest([1; 32]), Timestamp(NOW));
+    let name = "for Ada".to_owned();
+    let secret = Digest([1; 32]);
+    let created = Timestamp(NOW);
     let token = PersonalToken {
         user: ADA,
         name,
@@ -294,7 +304,8 @@ fn a_suspended_user_has_no_way_back() {
 fn links_and_proofs_end_with_every_change_of_credentials() {
     let mut lab = Lab::new();
     lab.add_passkey(ADA).and(lab.sign_in(ADA)).expect("a passkey and a session");
-    let (invitation, first) = (lab.link(Some(ADA)), SessionId([1; 16]));
+    let invitation = lab.link(Some(ADA));
+    let first = SessionId([1; 16]);
     lab.apply(invitation).expect("a link");
     fn removed(credential: CredentialId) -> Body {
         people(PeopleChange::CredentialRemoved { user: ADA, credential, keep: None })
@@ -354,7 +365,8 @@ fn links_and_proofs_end_with_every_change_of_credentials() {
 fn a_new_credential_needs_a_recent_sign_in_with_the_strongest_factor() {
     let mut lab = Lab::new();
     let missing = |lab: &Lab, factors, age| {
-        let (created, device) = (Timestamp(NOW), String::new());
+        let created = Timestamp(NOW);
+        let device = String::new();
         let session = Session { secret: Digest([1; 32]), created, until: created, factors, device };
         lab.state.missing_proof(ADA, &session, created + RECENT_SIGN_IN * age)
     };
@@ -435,7 +447,9 @@ fn what_a_provider_has_given_ends_with_its_reason() {
     let mut lab = Lab::new();
     let eve = lab.at_provider("1", "eve@corp.test", &[EDITORS]).expect("a new user");
     lab.at_provider("2", "ada@corp.test", &[EDITORS]).expect("linked");
-    let (all, home, none) = (json!({ "acme": [], "lab": [EDITORS] }), json!({ "acme": [] }), json!({}));
+    let all = json!({ "acme": [], "lab": [EDITORS] });
+    let home = json!({ "acme": [] });
+    let none = json!({});
     let link = CredentialId::Provider(slug("corp"), "1".to_owned());
     let unlink = people(PeopleChange::CredentialRemoved { user: eve, credential: link, keep: None });
     type Change<'a> = &'a dyn Fn(&mut Lab);
@@ -478,7 +492,8 @@ fn sessions_are_checked_with_the_provider_or_are_short() {
     let own: Vec<_> =
         lab.state.accounts().sessions.iter().map(|(key, session)| (*key, session.until.0 - NOW)).collect();
     assert_eq!([own[0].1, own[1].1], [DAY / 2, 30 * DAY]);
-    let (session, previous) = (own[1].0, Timestamp(NOW));
+    let session = own[1].0;
+    let previous = Timestamp(NOW);
     let check = |previous, answer| {
         people(PeopleChange::SessionsChecked(vec![SessionCheck { session, previous, answer }]))
     };
@@ -535,8 +550,11 @@ fn accounts_of_a_provider_from_level_2_get_the_same_rules() {
     facts::upgrade(&mut lab.state, feature::SECOND);
     let provider = Lab::new().state.identity().providers[&slug("corp")].clone();
     let provider = Box::new(IdentityProvider { roles: Vec::new(), ..provider });
-    let (email, id) = (Some("eve@corp.test".to_owned()), SessionId([99; 16]));
-    let (subject, name, roles) = ("1".to_owned(), String::new(), [].into());
+    let email = Some("eve@corp.test".to_owned());
+    let id = SessionId([99; 16]);
+    let subject = "1".to_owned();
+    let name = String::new();
+    let roles = [].into();
     let confirmation =
         Confirmation { provider: slug("corp"), subject, email, name, roles, id, session: None };
     for change in

@@ -258,7 +258,9 @@ fn records_of_operators_replace_generated_ones_in_every_region() {
         let regions = zone.regional.get(&host("hello.demo.test")).into_iter().flat_map(BTreeMap::values);
         regions.map(|sets| sets.keys().copied().collect()).collect()
     };
-    let (v4, v6, https) = (RecordKind::A, RecordKind::Aaaa, RecordKind::HTTPS);
+    let v4 = RecordKind::A;
+    let v6 = RecordKind::Aaaa;
+    let https = RecordKind::HTTPS;
     assert_eq!(kinds(&cluster), [[v4, v6, https], [v4, v6, https]]);
     for (data, expected) in [
         (RecordData::Txt(b"v=spf1 -all".to_vec()), vec![vec![v4, v6, https]; 2]),
@@ -310,7 +312,8 @@ fn read_binding(data: &RecordData) -> Binding {
     at += 1;
     let mut parameters = Vec::new();
     while at < bytes.len() {
-        let (key, length) = (number(at), usize::from(number(at + 2)));
+        let key = number(at);
+        let length = usize::from(number(at + 2));
         parameters.push((key, bytes[at + 4..at + 4 + length].to_vec()));
         at += 4 + length;
     }
@@ -708,7 +711,8 @@ fn a_new_secret_removes_the_wireguard_peer_of_a_site() {
 
 #[test]
 fn a_used_provisioning_key_gets_no_secret_after_the_operator_has_replaced_it() {
-    let (mut cluster, id) = (Cluster::new(), "a".repeat(15));
+    let mut cluster = Cluster::new();
+    let id = "a".repeat(15);
     cluster.apply(Body::Tunnels(Box::new(TunnelsChange::ProvisioningKeyCreated {
         id: id.clone(),
         org: cluster.state.sites()[&SITE].org.clone(),
@@ -718,7 +722,9 @@ fn a_used_provisioning_key_gets_no_secret_after_the_operator_has_replaced_it() {
         lifetime_s: None,
     })));
     let provision = |secret| {
-        let (key, connector_id, connector_secret) = (id.clone(), "b".repeat(15), Digest([secret; 32]));
+        let key = id.clone();
+        let connector_id = "b".repeat(15);
+        let connector_secret = Digest([secret; 32]);
         Body::Tunnels(Box::new(TunnelsChange::SiteProvisioned {
             key,
             name: None,
@@ -736,7 +742,8 @@ fn a_used_provisioning_key_gets_no_secret_after_the_operator_has_replaced_it() {
     let mut batch = Batch::default();
     batch.put(&cluster.state, Key::Site(site), &replaced.into());
     facts::full::commit(&mut cluster.state, batch).expect("changed");
-    let (index, at) = (cluster.state.revision().index + 1, cluster.state.time().0 + 1);
+    let index = cluster.state.revision().index + 1;
+    let at = cluster.state.time().0 + 1;
     let refusal = cluster.state.apply(index, &command(at, provision(3))).into_result().expect_err("refused");
     assert!(refusal.to_string().contains("has been used up"), "{refusal}");
 }
@@ -774,8 +781,10 @@ fn a_removed_node_is_no_longer_a_peer_and_has_an_empty_plan() {
 fn with_ports() -> Cluster {
     let mut cluster = Cluster::new();
     for (method, port) in [(Method::Tcp, 22), (Method::Udp, 53)] {
-        let (resource, host) = (ResourceId(4), "10.0.0.9".to_owned());
-        let (id, health_check) = (None, None);
+        let resource = ResourceId(4);
+        let host = "10.0.0.9".to_owned();
+        let id = None;
+        let health_check = None;
         cluster.catalog(C::TargetCreated { id, resource, site: SITE, method, host, port, health_check });
     }
     for kind in [PortKind::Tcp(2222), PortKind::Udp(2222)] {
@@ -826,7 +835,8 @@ fn only_ports_with_a_route_can_be_relayed() {
         let targets = cluster.state.targets_at(SITE).filter(|target| wanted.contains(&target.method));
         targets.map(|target| target.tunnel_port).collect()
     };
-    let (http, udp) = (ports(&[Method::Http]), ports(&[Method::Udp]));
+    let http = ports(&[Method::Http]);
+    let udp = ports(&[Method::Udp]);
     assert_eq!(relayed_ports(&cluster), (ports(&[Method::Http, Method::Tcp]), udp));
     assert!(!plan::is_routed(&cluster.state, SiteId(99), http[0], false));
 

@@ -60,7 +60,8 @@ impl Lab {
         };
         lab.apply(Body::TokenCreated(Box::new(token(3, Timestamp(u64::MAX)))));
         lab.apply(admitted(3, spec("n3", 3)));
-        let (tunnel_key, version) = (TunnelKey([9; 32]), "1".to_owned());
+        let tunnel_key = TunnelKey([9; 32]);
+        let version = "1".to_owned();
         lab.apply(Body::ConnectorRegistered { site: SITE, tunnel_key, version, multi_homed: true });
         lab.nodes = lab.state.nodes().keys().copied().collect();
         let alive = Reachability { alive: true, since: Timestamp(0) };
@@ -95,7 +96,8 @@ impl Lab {
 
     /// Node `from` has not reached node `to` for this many seconds.
     fn cut(&mut self, from: usize, to: usize, seconds: u64) {
-        let (to, since) = (self.nodes[to - 1], NOW - Duration::from_secs(seconds));
+        let to = self.nodes[to - 1];
+        let since = NOW - Duration::from_secs(seconds);
         self.report(from).peers.insert(to, Reachability { alive: false, since });
     }
 
@@ -105,7 +107,8 @@ impl Lab {
     }
 
     fn add_target(&mut self, method: Method, health_check: Option<HealthCheck>) -> TargetId {
-        let (resource, host) = (RESOURCE, "10.0.0.6".to_owned());
+        let resource = RESOURCE;
+        let host = "10.0.0.6".to_owned();
         let change = CatalogChange::TargetCreated {
             id: None,
             resource,
@@ -121,7 +124,8 @@ impl Lab {
 
     /// The other nodes have these results for port 443 of `n3`.
     fn check_port(&mut self, errors: [Option<&str>; 2]) {
-        let (n3, address) = (self.nodes[2], "192.0.2.3:443".parse().expect("an address"));
+        let n3 = self.nodes[2];
+        let address = "192.0.2.3:443".parse().expect("an address");
         self.report(3).public_ports.insert(address, "https".to_owned());
         for (n, error) in (1..).zip(errors) {
             self.report(n).port_checks.insert(n3, [(address, error.map(str::to_owned))].into());
@@ -506,7 +510,8 @@ fn faults_of_sites_and_applications_are_found() {
 
 #[test]
 fn only_a_resource_that_an_operator_has_paused_has_no_problems() {
-    let (start, end) = (Timestamp(NOW.0 - 1).to_string(), Timestamp(NOW.0 + 1).to_string());
+    let start = Timestamp(NOW.0 - 1).to_string();
+    let end = Timestamp(NOW.0 + 1).to_string();
     for (maintenance, count) in [
         (json!({ "enabled": true }), 0),
         (json!({ "start": start, "end": end }), 0),
@@ -514,7 +519,9 @@ fn only_a_resource_that_an_operator_has_paused_has_no_problems() {
         (json!({ "start": end }), 1),
         (json!({ "automatic": true }), 1),
     ] {
-        let (mut lab, key, mut batch) = (Lab::new(), Key::Resource(RESOURCE), Batch::default());
+        let mut lab = Lab::new();
+        let key = Key::Resource(RESOURCE);
+        let mut batch = Batch::default();
         facts::upgrade(&mut lab.state, feature::THIRD);
         let spec = lab.state.spec(&key).expect("a resource").merged(&json!({ "maintenance": maintenance }));
         batch.put(&lab.state, key, &spec.expect("valid"));
@@ -566,7 +573,9 @@ fn the_summary_is_one_sentence() {
 
 /// Runs the leader once a second. The site is offline during these ranges of seconds. Returns the events with their times.
 fn events(offline: &[std::ops::Range<u64>], new_leader_at: u64, seconds: u64) -> Vec<(u64, String)> {
-    let (mut lab, mut tracker, mut events) = (Lab::new(), Tracker::default(), Vec::new());
+    let mut lab = Lab::new();
+    let mut tracker = Tracker::default();
+    let mut events = Vec::new();
     facts::upgrade(&mut lab.state, feature::THIRD);
     let healthy = lab.reports.clone();
     for second in 0..seconds {
@@ -579,7 +588,8 @@ fn events(offline: &[std::ops::Range<u64>], new_leader_at: u64, seconds: u64) ->
             tracker = Tracker::default();
         }
         let time = |second| NOW + Duration::from_secs(second);
-        let (mut found, now) = (lab.problems(), Now { steady: time(second), clock: time(second) });
+        let mut found = lab.problems();
+        let now = Now { steady: time(second), clock: time(second) };
         tracker.observe(&mut found, lab.state.problems(), now);
         assert_eq!(
             found.first().and_then(|problem| problem.since),
@@ -610,9 +620,12 @@ fn lasting_problems_are_events_and_flapping_ones_are_not_repeated() {
 
 #[test]
 fn an_application_is_recorded_each_time_that_it_fails_completely() {
-    let (mut lab, mut tracker, mut events) = (Lab::new(), Tracker::default(), Vec::new());
+    let mut lab = Lab::new();
+    let mut tracker = Tracker::default();
+    let mut events = Vec::new();
     facts::upgrade(&mut lab.state, feature::THIRD);
-    let (both, healthy) = ([TARGET, lab.add_target(Method::Http, None)], lab.reports.clone());
+    let both = [TARGET, lab.add_target(Method::Http, None)];
+    let healthy = lab.reports.clone();
     // Each phase has 20 seconds: the number of failing targets, and whether the site is offline.
     let phases = [(2, false), (1, false), (2, false), (2, true), (0, false)];
     for (second, (failing, is_offline)) in (0..).zip(phases.into_iter().flat_map(|phase| [phase; 20])) {
@@ -622,7 +635,8 @@ fn an_application_is_recorded_each_time_that_it_fails_completely() {
             lab.close_tunnels();
         }
         let time = NOW + Duration::from_secs(second);
-        let (mut found, now) = (lab.problems(), Now { steady: time, clock: time });
+        let mut found = lab.problems();
+        let now = Now { steady: time, clock: time };
         tracker.observe(&mut found, lab.state.problems(), now);
         if let Some(change) = tracker.due(&found, lab.state.problems(), now) {
             lab.apply(Body::Problems(Box::new(change)));
@@ -664,7 +678,9 @@ fn the_recorded_problems_are_limited() {
 
 #[test]
 fn a_resource_with_middlewares_fails_if_no_node_has_a_working_traefik() {
-    let (mut lab, key, mut batch) = (Lab::new(), Key::Resource(RESOURCE), Batch::default());
+    let mut lab = Lab::new();
+    let key = Key::Resource(RESOURCE);
+    let mut batch = Batch::default();
     facts::upgrade(&mut lab.state, feature::THIRD);
     let spec = lab.state.spec(&key).expect("a resource").merged(&json!({ "middlewares": ["crowdsec@file"] }));
     batch.put(&lab.state, key, &spec.expect("valid"));
@@ -694,7 +710,9 @@ fn a_nearly_full_state_names_the_largest_organisation() {
 
 /// Returns a cluster with these rules, in which only the first node can have a database with countries.
 fn with_rules(level: feature::FeatureLevel, rules: &[&str], has_countries: Option<bool>) -> Lab {
-    let (mut lab, key, mut batch) = (Lab::new(), Key::Resource(RESOURCE), Batch::default());
+    let mut lab = Lab::new();
+    let key = Key::Resource(RESOURCE);
+    let mut batch = Batch::default();
     facts::upgrade(&mut lab.state, level);
     let spec = lab.state.spec(&key).expect("a resource").merged(&json!({ "access": { "rules": rules } }));
     batch.put(&lab.state, key, &spec.expect("valid"));

@@ -209,7 +209,8 @@ fn a_restore_brings_back_ports_weights_and_local_sites() {
         let outcome = state.apply(index, &command(0, body));
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
     };
-    let (resource, kind) = (ResourceId(4), PortKind::Tcp(2222));
+    let resource = ResourceId(4);
+    let kind = PortKind::Tcp(2222);
     for change in [
         TrafficChange::BalancingSet { resource, balancing: Balancing::Cookie },
         TrafficChange::ShareSet { target: TargetId(5), share: Share { weight: 3, priority: 1 } },
@@ -218,7 +219,8 @@ fn a_restore_brings_back_ports_weights_and_local_sites() {
     ] {
         apply(&mut state, Body::Traffic(Box::new(change)));
     }
-    let (catalog, expected) = (state.catalog(), state.legacy_tables().traffic.clone());
+    let catalog = state.catalog();
+    let expected = state.legacy_tables().traffic.clone();
     apply(&mut state, Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource))));
     apply(&mut state, Body::Catalog(Box::new(CatalogChange::SiteRemoved(SiteId(2)))));
     assert!(
@@ -250,7 +252,8 @@ fn a_restore_brings_back_routing_settings() {
     ] {
         apply(&mut state, Body::Routing(Box::new(change)));
     }
-    let (catalog, expected) = (state.catalog(), state.legacy_tables().routing.clone());
+    let catalog = state.catalog();
+    let expected = state.legacy_tables().routing.clone();
     apply(&mut state, Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource))));
     assert_eq!(state.legacy_tables().routing, &Routing::default());
     assert_eq!(restore(&mut state, &catalog), Outcome::Done(None));
@@ -307,7 +310,8 @@ fn a_restore_brings_back_access_settings_but_not_changed_secrets_or_revoked_keys
     assert_eq!(state.legacy_tables().access[&resource].rules, ["1 deny"]);
 
     let removal = Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource)));
-    let (mut later, index) = (state.clone(), state.revision().index + 1);
+    let mut later = state.clone();
+    let index = state.revision().index + 1;
     later.apply(index, &command(0, removal));
     let without = later.catalog();
     assert_eq!(restore(&mut later, &backup), Outcome::Done(None));
@@ -332,7 +336,9 @@ fn a_restore_brings_back_dns_settings_but_not_removed_keys() {
     };
     let dns = |change| Body::Dns(Box::new(change));
     let certificates = |change| Body::Certificates(Box::new(change));
-    let (resource, zone, key) = (ResourceId(4), facts::host("demo.test"), facts::host("transfer.key"));
+    let resource = ResourceId(4);
+    let zone = facts::host("demo.test");
+    let key = facts::host("transfer.key");
     let address = "192.0.2.53:53".parse().expect("an address");
     let signing = |key: u8| DnsChange::SigningStarted {
         zone: zone.clone(),
@@ -352,7 +358,8 @@ fn a_restore_brings_back_dns_settings_but_not_removed_keys() {
         apply(&mut state, dns(change));
     }
     apply(&mut state, certificates(CertificatesChange::IssuersSet(vec![facts::issuer()])));
-    let (catalog, expected) = (state.catalog(), state.dns().clone());
+    let catalog = state.catalog();
+    let expected = state.dns().clone();
     // Removes all of these settings.
     apply(&mut state, Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource))));
     apply(&mut state, dns(secondary(None)));

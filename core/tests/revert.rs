@@ -25,7 +25,8 @@ use crate::facts::{
 fn run(state: &ClusterState, bodies: impl IntoIterator<Item = Body>) -> ClusterState {
     let mut state = state.clone();
     for body in bodies {
-        let (index, at) = (state.revision().index + 1, state.time().0 + 1);
+        let index = state.revision().index + 1;
+        let at = state.time().0 + 1;
         state.apply(index, &command(at, body)).into_result().expect("accepted");
     }
     state
@@ -33,7 +34,8 @@ fn run(state: &ClusterState, bodies: impl IntoIterator<Item = Body>) -> ClusterS
 
 /// Merges changes into objects, and deletes those whose changes are null.
 fn edited(state: &ClusterState, changes: &[(&Key, Value)]) -> ClusterState {
-    let (mut after, mut batch) = (state.clone(), Batch::default());
+    let mut after = state.clone();
+    let mut batch = Batch::default();
     for (key, change) in changes {
         match state.spec(key) {
             _ if change.is_null() => batch.delete(state, (*key).clone()),
@@ -77,7 +79,9 @@ fn differences(one: &ClusterState, other: &ClusterState) -> Vec<String> {
 
 /// Deletes everything that [`full_cluster`] has added, except objects of one kind.
 fn without_objects(full: &ClusterState, kept: Option<Kind>) -> ClusterState {
-    let (mut state, small, mut batch) = (full.clone(), small_cluster(), Batch::default());
+    let mut state = full.clone();
+    let small = small_cluster();
+    let mut batch = Batch::default();
     for change in full.spec_changes(&small).filter(|change| Some(change.key.kind()) != kept) {
         match change.after {
             Some(spec) => batch.put(full, change.key.clone(), spec),
@@ -165,8 +169,8 @@ fn decisions(prefix: &str, shape: &'static Shape) -> Vec<(String, &'static Shape
         _ => return Vec::new(),
     };
     let with_inner = |(name, field): (&String, &'static Shape)| {
-        let (path, is_open) =
-            (format!("{prefix}{name}"), field.restore == Some(Restore::Stricter) && field.stricter.is_none());
+        let path = format!("{prefix}{name}");
+        let is_open = field.restore == Some(Restore::Stricter) && field.stricter.is_none();
         let inner = if is_open { decisions(&format!("{path}."), field) } else { Vec::new() };
         [(path, field)].into_iter().chain(inner)
     };
@@ -185,7 +189,8 @@ fn every_field_has_a_decision_for_restores() {
 
 #[test]
 fn an_object_that_reuses_an_id_is_another_object() {
-    let (full, org) = (full_cluster(), Key::Org(slug("full")));
+    let full = full_cluster();
+    let org = Key::Org(slug("full"));
     // After a restore, users could return with their memberships.
     let (empty, _) = restored(&full, &small_cluster());
     let mut now = empty.clone();
@@ -209,10 +214,12 @@ fn an_object_that_reuses_an_id_is_another_object() {
 #[test]
 fn a_change_is_refused_if_an_object_that_the_judge_has_read_changes_first() {
     let full = full_cluster();
-    let (wiki, wildcard) = (find(&full, Kind::Resource, "wiki"), Key::Resource(ResourceId(900)));
+    let wiki = find(&full, Kind::Resource, "wiki");
+    let wildcard = Key::Resource(ResourceId(900));
     let domain = full.get::<ResourceSpec>(&wiki).expect("there").domain_id;
     let spec = json!({ "orgId": "full", "name": "All", "domainId": domain, "fullDomain": "*.full.example" });
-    let (before, mut batch) = (edited(&full, &[(&wildcard, spec)]), Batch::default());
+    let before = edited(&full, &[(&wildcard, spec)]);
+    let mut batch = Batch::default();
     batch.delete(&before, wiki.clone());
     let judgement = judge(&before, &edited(&before, &[(&wiki, Value::Null)]));
     assert!(
@@ -231,10 +238,13 @@ fn a_change_is_refused_if_an_object_that_the_judge_has_read_changes_first() {
 fn withdrawn_access_stays_withdrawn() {
     let full = full_cluster();
     let [wiki, open, nas] = ["wiki", "open", "nas"].map(|name| find(&full, Kind::Resource, name));
-    let (site, user) = (find(&full, Kind::Site, "rack"), find(&full, Kind::User, "ada@example.com"));
-    let (org, sso) = (Key::Org(slug("full")), Key::Provider(slug("sso")));
+    let site = find(&full, Kind::Site, "rack");
+    let user = find(&full, Kind::User, "ada@example.com");
+    let org = Key::Org(slug("full"));
+    let sso = Key::Provider(slug("sso"));
     let on = json!({ "enabled": true });
-    let (no_factor, all_nodes) = (json!({ "secondFactor": false }), json!({ "enabled": true, "local": [] }));
+    let no_factor = json!({ "secondFactor": false });
+    let all_nodes = json!({ "enabled": true, "local": [] });
     let target = find(&full, Kind::Target, "https://10.0.0.5:8443");
     let unverified = json!({ "tlsVerify": false, "tlsRoots": [] });
     let then = edited(&full, &[(&wiki, on), (&site, all_nodes), (&org, no_factor), (&target, unverified)]);
@@ -296,8 +306,9 @@ fn withdrawn_access_stays_withdrawn() {
     let replaced = json!(Sealed { content: vec![9], ..sealed() });
     for (key, field) in [(Key::Mail, "/credentials/password"), (Key::AlertChannel(slug("hook")), "/webhook")]
     {
-        let (mut now, mut json, mut batch) =
-            (then.clone(), then.spec(&key).expect("there").to_json(), Batch::default());
+        let mut now = then.clone();
+        let mut json = then.spec(&key).expect("there").to_json();
+        let mut batch = Batch::default();
         *json.pointer_mut(field).expect("a field") = replaced.clone();
         put(&mut batch, &now, &key, &json);
         commit(&mut now, batch).expect("accepted");
@@ -378,7 +389,8 @@ fn a_local_site_whose_nodes_have_left_does_not_return_for_all_nodes() {
 
 #[test]
 fn a_signed_zone_keeps_its_key() {
-    let (full, zone) = (full_cluster(), Key::Zone(host("demo.test")));
+    let full = full_cluster();
+    let zone = Key::Zone(host("demo.test"));
     let unsigned = edited(&full, &[(&zone, Value::Null)]);
     let key = json!({ "signingKey": { "public": vec![2; 64], "private": sealed(), "made_at": 6 } });
     let now = edited(&unsigned, &[(&zone, key)]);
@@ -390,7 +402,8 @@ fn a_signed_zone_keeps_its_key() {
 
 #[test]
 fn secrets_of_a_retired_key_are_encrypted_again_or_stay_away() {
-    let (full, zone) = (full_cluster(), Key::Zone(host("demo.test")));
+    let full = full_cluster();
+    let zone = Key::Zone(host("demo.test"));
     let own = Sealed { content: vec![9], ..sealed() };
     let key = json!({ "signingKey": { "public": vec![2; 64], "private": own, "made_at": 6 } });
     let unsigned = edited(&full, &[(&zone, Value::Null)]);
@@ -419,7 +432,8 @@ fn secrets_of_a_retired_key_are_encrypted_again_or_stay_away() {
 #[test]
 fn an_undo_keeps_later_changes_or_names_them() {
     let before = full_cluster();
-    let (wiki, open) = (find(&before, Kind::Resource, "wiki"), find(&before, Kind::Resource, "open"));
+    let wiki = find(&before, Kind::Resource, "wiki");
+    let open = find(&before, Kind::Resource, "open");
     let after = edited(&before, &[(&wiki, json!({ "name": "Mistake", "access": { "pin": null } }))]);
     let now = edited(&after, &[(&wiki, json!({ "access": { "guests": [] } })), (&open, Value::Null)]);
     assert_eq!(
@@ -475,7 +489,8 @@ fn access_settings(user: u64, role: u64) -> impl Strategy<Value = Value> {
     let condition = prop::sample::select(vec!["", " path /a", " method POST", " country DE"]);
     let rules = prop::collection::btree_map(1..5, (action, condition), 0..4);
     let guests = some(vec![json!("*@example.org"), json!("one@example.org")]);
-    let (origins, people) = (some(vec![json!("https://a.example")]), (prop::option::of(users), guests));
+    let origins = some(vec![json!("https://a.example")]);
+    let people = (prop::option::of(users), guests);
     (prop::bool::weighted(0.3), secret(), secret(), secret(), people, origins, rules).prop_map(
         |(public, pin, password, basic, people, origins, rules)| {
             let (users, guests) = if public { (None, Vec::new()) } else { people };
@@ -491,13 +506,15 @@ fn access_settings(user: u64, role: u64) -> impl Strategy<Value = Value> {
 /// Returns whether each of many requests has access. Visitors know the secret `known`.
 fn admitted(state: &ClusterState, key: &Key, user: &Key, known: &str) -> Vec<bool> {
     let Key::User(user) = user else { panic!("no user") };
-    let (spec, name) = (&state.get::<ResourceSpec>(key).expect("there").access, host("wiki.full.example"));
+    let spec = &state.get::<ResourceSpec>(key).expect("there").access;
+    let name = host("wiki.full.example");
     let plan = pangolin_core::plan(state, NodeId(1));
     let Some(access) = plan.edge.routes.get(&name).expect("a route").access.as_ref() else {
         return vec![true; 160];
     };
     let policy = access.policy().expect("valid rules");
-    let (roles, user) = (roles_in(state, &state.users()[user], &slug("full")), user.to_string());
+    let roles = roles_in(state, &state.users()[user], &slug("full"));
+    let user = user.to_string();
     let knows =
         |secret: Option<&pangolin_core::model::Secret<String>>| secret.is_some_and(|hash| hash.0 == known);
     let session = |factors| Session::Open {
@@ -541,8 +558,10 @@ fn admitted(state: &ClusterState, key: &Key, user: &Key, known: &str) -> Vec<boo
 #[test]
 fn a_restore_admits_no_request_that_is_refused_now() {
     let full = full_cluster();
-    let (wiki, user) = (find(&full, Kind::Resource, "wiki"), find(&full, Kind::User, "ada@example.com"));
-    let (org, role) = (Key::Org(slug("full")), find(&full, Kind::Role, "staff"));
+    let wiki = find(&full, Kind::Resource, "wiki");
+    let user = find(&full, Kind::User, "ada@example.com");
+    let org = Key::Org(slug("full"));
+    let role = find(&full, Kind::Role, "staff");
     let settings =
         || (access_settings(user.id().expect("an ID"), role.id().expect("an ID")), prop::bool::weighted(0.2));
     let set = |state: &ClusterState, (access, factor): (Value, bool)| {
@@ -550,7 +569,8 @@ fn a_restore_admits_no_request_that_is_refused_now() {
             state,
             &[(&org, json!({ "secondFactor": factor })), (&user, json!({ "administrator": false }))],
         );
-        let (mut json, mut batch) = (state.spec(&wiki).expect("there").to_json(), Batch::default());
+        let mut json = state.spec(&wiki).expect("there").to_json();
+        let mut batch = Batch::default();
         (json["access"], json["enabled"]) = (access, true.into());
         put(&mut batch, &state, &wiki, &json);
         commit(&mut state, batch).expect("accepted");

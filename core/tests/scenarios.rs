@@ -146,7 +146,9 @@ impl Scenario {
     }
 
     fn publish(&mut self, name: &str, site: &str) {
-        let (site, org, name) = (self.site(site), slug("acme"), facts::host(name));
+        let site = self.site(site);
+        let org = slug("acme");
+        let name = facts::host(name);
         let domain = CatalogChange::DomainCreated {
             id: None,
             org: org.clone(),
@@ -273,7 +275,8 @@ impl Scenario {
                 self.set_capacity(name, |capacity| Capacity { sites, ..capacity });
             }
             ["site", name, "lies", "in", region] => {
-                let (site, region) = (self.site(name), Some(slug(region)));
+                let site = self.site(name);
+                let region = Some(slug(region));
                 self.change(Body::Tunnels(Box::new(TunnelsChange::SiteRegionSet { site, region })));
             }
             ["node", name, "leaves"] => {
@@ -281,14 +284,16 @@ impl Scenario {
             }
             ["leader", name] => {
                 self.term += 1;
-                let (term, node) = (self.term, self.node(name));
+                let term = self.term;
+                let node = self.node(name);
                 self.change(Body::LeaderStarted { term, node });
             }
             ["site", name] => self.add_site(name),
             ["resource", host, "behind", site] => self.publish(host, site),
             ["site", name, "is", "at", home, ref rest @ ..] => {
                 let standbys = rest.iter().skip(1).map(|name| self.node(name)).collect();
-                let (site, home) = (self.site(name), self.node(home));
+                let site = self.site(name);
+                let home = self.node(home);
                 self.change(Body::SitePlaced { site, home, standbys });
             }
             ["site", name, "has", "one", "tunnel", "at", "a", "time"] => {
@@ -321,14 +326,17 @@ impl Scenario {
                 }
             }
             [name, "is", "dead", "for", seconds, "s"] => {
-                let (dead, seen) = (self.node(name), self.seen(false, seconds));
+                let dead = self.node(name);
+                let seen = self.seen(false, seconds);
                 self.reports.remove(&dead);
                 for report in self.reports.values_mut() {
                     report.peers.insert(dead, seen);
                 }
             }
             [name, "misses", other, "for", seconds, "s"] => {
-                let (name, other, seen) = (self.node(name), self.node(other), self.seen(false, seconds));
+                let name = self.node(name);
+                let other = self.node(other);
+                let seen = self.seen(false, seconds);
                 self.reports.get_mut(&name).expect("a report").peers.insert(other, seen);
             }
             [name, "is", "silent"] => {
@@ -337,17 +345,20 @@ impl Scenario {
             }
             [ref names @ .., "caught", "up", "for", seconds, "s"] => {
                 for name in names {
-                    let (node, time) = (self.node(name), Duration::from_millis(millis(seconds)));
+                    let node = self.node(name);
+                    let time = Duration::from_millis(millis(seconds));
                     self.voting.caught_up_for.insert(node, time);
                 }
             }
             ["tunnel", site, name, "for", seconds, "s"] => {
-                let (site, seen) = (self.site(site.trim_end_matches(':')), self.seen(true, seconds));
+                let site = self.site(site.trim_end_matches(':'));
+                let seen = self.seen(true, seconds);
                 let node = self.node(name);
                 self.reports.get_mut(&node).expect("a report").tunnels.insert(site, seen);
             }
             ["socket", site, name] => {
-                let (site, node) = (self.site(site.trim_end_matches(':')), self.node(name));
+                let site = self.site(site.trim_end_matches(':'));
+                let node = self.node(name);
                 self.reports.get_mut(&node).expect("a report").sockets.insert(site);
             }
             ["distance", site, ref measured @ ..] => {
@@ -359,7 +370,8 @@ impl Scenario {
                 report.expect("a node with the control socket").attachments.insert(site, attachment);
             }
             ["tunnel", site, ref names @ ..] => {
-                let (site, seen) = (self.site(site.trim_end_matches(':')), self.seen(true, "1"));
+                let site = self.site(site.trim_end_matches(':'));
+                let seen = self.seen(true, "1");
                 for name in names {
                     let node = self.node(name);
                     self.reports.get_mut(&node).expect("a report").tunnels.insert(site, seen);
@@ -437,7 +449,8 @@ impl Scenario {
 
     /// Returns the leader's decisions, as scenarios describe them.
     fn decisions(&mut self) -> Vec<String> {
-        let (leader, now) = (self.leader(), Timestamp(self.now));
+        let leader = self.leader();
+        let now = Timestamp(self.now);
         let mut seen = Observations::default();
         for (node, report) in &self.reports {
             seen.insert(*node, now, report.clone());

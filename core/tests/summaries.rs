@@ -290,7 +290,8 @@ fn request() -> impl Strategy<Value = Request> {
 }
 
 fn check(policy: &AccessPolicy, request: &Request) -> (Access, Reason) {
-    let (host, device) = (host("app.test"), ClientDevice::Known { person: None, until: Timestamp(u64::MAX) });
+    let host = host("app.test");
+    let device = ClientDevice::Known { person: None, until: Timestamp(u64::MAX) };
     let facts = RequestFacts {
         method: request.method,
         path: &request.path,

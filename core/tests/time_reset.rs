@@ -40,7 +40,8 @@ impl Lab {
         let mut state = applied(&beginning());
         facts::upgrade(&mut state, feature::FIFTH);
         let mut lab = Self { state, ada: UserId(0), requests: 0 };
-        let (email, name) = ("ada@example.com".to_owned(), "Ada".to_owned());
+        let email = "ada@example.com".to_owned();
+        let name = "Ada".to_owned();
         let user = CatalogChange::UserCreated { id: None, email, name, administrator: true };
         let Some(Object::User(user)) = lab.apply(0, Body::Catalog(Box::new(user))) else { panic!("no user") };
         lab.ada = user;
@@ -86,14 +87,17 @@ fn account(change: AccountChange) -> Body {
 
 fn sign_in(user: UserId, created: u64, until: u64, second_factor: Option<SecondFactor>) -> Body {
     let id = SessionId(u128::from(created).to_be_bytes());
-    let (created, until) = (Timestamp(created), Timestamp(until));
+    let created = Timestamp(created);
+    let until = Timestamp(until);
     let session = Session { secret: SECRET, created, until, factors: 1, device: String::new() };
     account(AccountChange::SessionOpened { user, id, session, second_factor })
 }
 
 fn share_link(until: Option<Timestamp>) -> Body {
-    let (resource, kind, name, created) =
-        (ResourceId(4), AccessKeyKind::Link, "link".to_owned(), Timestamp(0));
+    let resource = ResourceId(4);
+    let kind = AccessKeyKind::Link;
+    let name = "link".to_owned();
+    let created = Timestamp(0);
     let key = AccessKey { resource, kind, name, secret: SECRET, created, until, uses_left: None };
     Body::Access(Box::new(AccessChange::KeyCreated { id: ID.to_owned(), key: Box::new(key) }))
 }

@@ -151,7 +151,8 @@ impl Lab {
 
     fn site(&mut self) -> SiteId {
         let number = self.state.sites().len();
-        let (name, connector_id) = (format!("s{number}"), format!("{number:015}"));
+        let name = format!("s{number}");
+        let connector_id = format!("{number:015}");
         let created = C::SiteCreated {
             id: None,
             org: slug("acme"),
@@ -176,7 +177,8 @@ impl Lab {
     }
 
     fn target(&mut self, resource: ResourceId, site: SiteId, method: Method) -> TargetId {
-        let (host, port) = ("10.0.0.5".to_owned(), 80);
+        let host = "10.0.0.5".to_owned();
+        let port = 80;
         let created = C::TargetCreated { id: None, resource, site, method, host, port, health_check: None };
         let Some(Object::Target(id)) = self.catalog(created) else { panic!("no target") };
         id
@@ -239,7 +241,8 @@ impl Lab {
     }
 
     fn situation(&self) -> Situation {
-        let (mut seen, mut node) = (Observations::default(), self.ids[0]);
+        let mut seen = Observations::default();
+        let mut node = self.ids[0];
         for (id, report) in self.ids.iter().zip(&self.reports) {
             if let Some(report) = report {
                 seen.insert(*id, NOW, report.clone());
@@ -411,7 +414,8 @@ fn names_need_the_hosts_that_their_parent_names() {
 #[test]
 fn names_need_a_node_in_their_answers_that_accepts_visitors() {
     fn block(lab: &mut Lab, n: u8) {
-        let (id, at) = (lab.id(n), SocketAddr::from((address(n), 443)));
+        let id = lab.id(n);
+        let at = SocketAddr::from((address(n), 443));
         lab.report(n).public_ports.insert(at, "https".to_owned());
         lab.report(1).port_checks.insert(id, [(at, Some("timeout".to_owned()))].into());
     }

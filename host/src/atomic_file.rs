@@ -69,7 +69,8 @@ mod tests {
     #[test]
     fn a_failure_keeps_the_old_content_and_no_other_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, temporary) = (&dir.path().join("a"), &dir.path().join("a.new"));
+        let path = &dir.path().join("a");
+        let temporary = &dir.path().join("a.new");
         let file = AtomicFile { path, temporary, mode: 0o600, durability: Durability::New };
         fs::write(temporary, "from a crash").unwrap();
         file.write(b"old").unwrap();

@@ -83,7 +83,9 @@ mod tests {
 
     #[tokio::test]
     async fn waiting_callers_share_a_request_and_requests_are_limited() {
-        let (catch_ups, begun, release) = (CatchUps::default(), AtomicU32::new(0), Notify::new());
+        let catch_ups = CatchUps::default();
+        let begun = AtomicU32::new(0);
+        let release = Notify::new();
         let first = catch_ups.join(APART, async {
             begun.fetch_add(1, Ordering::SeqCst);
             release.notified().await;
@@ -101,7 +103,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_request_is_repeated_for_the_next_caller() {
-        let (catch_ups, succeeded) = (CatchUps::default(), AtomicU32::new(0));
+        let catch_ups = CatchUps::default();
+        let succeeded = AtomicU32::new(0);
         let failing = catch_ups.join(Duration::ZERO, async {
             tokio::task::yield_now().await;
             false

@@ -152,8 +152,10 @@ impl Cluster {
             .read(&log, config.report_progress)
             .await
             .map_err(|error| RaftError::Ended(error.to_string()))?;
-        let (state, checkpoints) = (machine.watch(), machine.checkpoints());
-        let (nearest, waiting_members) = (Nearest::default(), WaitingMembers::default());
+        let state = machine.watch();
+        let checkpoints = machine.checkpoints();
+        let nearest = Nearest::default();
+        let waiting_members = WaitingMembers::default();
         let evidence = Arc::new(Evidence::new(log.0.clone(), config.loss));
         let network = Network {
             evidence: evidence.clone(),
@@ -409,7 +411,8 @@ impl Cluster {
     pub async fn failed(&self) -> RaftError {
         // These metrics change seldom, all others with every heartbeat. Both end with Raft.
         let mut server = self.inner.raft.server_metrics();
-        let (mut store, mut rollback) = (self.inner.log.failure(), self.rollback());
+        let mut store = self.inner.log.failure();
+        let mut rollback = self.rollback();
         loop {
             if let Some(fork) = rollback.borrow_and_update().fork {
                 return RaftError::Forked(fork);

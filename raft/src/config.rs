@@ -134,8 +134,9 @@ impl Clock {
 fn suspended() -> Duration {
     let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
     loop {
-        let (before, all, after) =
-            (read(ClockId::Monotonic), read(ClockId::Boottime), read(ClockId::Monotonic));
+        let before = read(ClockId::Monotonic);
+        let all = read(ClockId::Boottime);
+        let after = read(ClockId::Monotonic);
         // Otherwise, the thread was interrupted between the two calls.
         if after - before < Duration::from_millis(1) {
             return all.saturating_sub(before);
@@ -233,7 +234,8 @@ mod tests {
     fn the_timeout_of_a_batch_grows_with_its_size() {
         let lan = Timing::lan();
         assert_eq!(append_patience(&lan, 0), lan.election_min);
-        let (one, all) = (append_patience(&lan, 1), append_patience(&lan, ENTRIES_PER_MESSAGE));
+        let one = append_patience(&lan, 1);
+        let all = append_patience(&lan, ENTRIES_PER_MESSAGE);
         assert!(one >= lan.election_max && all >= Duration::from_secs(10) && all < Duration::from_secs(20));
     }
 

@@ -40,8 +40,8 @@ pub(crate) async fn track_leadership(inner: Weak<Inner>) {
             server.borrow_and_update();
             let leader = inner.leader();
             inner.known_leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
-            let (led, claims) =
-                (inner.led_term(), leader == Some(inner.node) || inner.raft.as_leader().is_ok());
+            let led = inner.led_term();
+            let claims = leader == Some(inner.node) || inner.raft.as_leader().is_ok();
             if led.is_some() {
                 inner.step_down_if_unfit();
             }
@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn only_possible_leaders_check_again() {
-        let (beat, left) = (Duration::from_millis(100), Duration::from_millis(420));
+        let beat = Duration::from_millis(100);
+        let left = Duration::from_millis(420);
         let cases = [
             ("a follower", None, false, Leadership { term: None, check_after: None }),
             ("a leader", Some((7, left)), true, Leadership { term: Some(7), check_after: Some(left) }),

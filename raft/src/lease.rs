@@ -59,9 +59,11 @@ mod tests {
 
     #[test]
     fn a_suspension_ends_the_lease() {
-        let (timing, ms) = (Timing::lan(), Duration::from_millis);
+        let timing = Timing::lan();
+        let ms = Duration::from_millis;
         let lease = Lease::new(&timing, ms(5000));
-        let (now, later) = (Instant::now(), Instant::now() + timing.lease() * 2);
+        let now = Instant::now();
+        let later = Instant::now() + timing.lease() * 2;
         assert!(!lease.is_valid(now, ms(5000)), "suspensions before the start are unknown");
         assert!(lease.is_valid(later, ms(5000)));
         assert!(lease.is_valid(later, ms(5001)), "the two clocks are read one after the other");

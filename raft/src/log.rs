@@ -55,7 +55,8 @@ impl RaftLogReader<TypeConfig> for Log {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (log, (from, to)) = (self.clone(), bounds(&range));
+        let log = self.clone();
+        let (from, to) = bounds(&range);
         let batches = stream::try_unfold(from, move |from| {
             let log = log.clone();
             async move {

@@ -75,7 +75,9 @@ mod tests {
     #[test]
     fn a_large_state_gets_fewer_snapshots_and_the_log_keeps_32_mib() {
         for (state_mib, due, purged) in [(1, 20, Some(8)), (16, 5, Some(8)), (96, 0, None)] {
-            let (mut snapshots, mut count, mut last) = (Snapshots::default(), 0, None);
+            let mut snapshots = Snapshots::default();
+            let mut count = 0;
+            let mut last = None;
             for mib in (2..=40).step_by(2) {
                 let mark = Mark { index: mib as u64, bytes: mib << 20 };
                 if snapshots.add_if_due(mark, state_mib << 20) {

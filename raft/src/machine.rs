@@ -254,7 +254,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<OpenraftSnapshot, io::Error> {
-        let (state, meta) = (self.state.clone(), self.meta.clone());
+        let state = self.state.clone();
+        let meta = self.meta.clone();
         let build = move |snapshots: &SnapshotStore| {
             let snapshot = snapshot(&meta, state.encode().map_err(io::Error::other)?)?;
             snapshots.save(&snapshot)?;

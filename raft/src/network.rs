@@ -49,7 +49,9 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: u64, _: &EmptyNode) -> Client {
-        let (node, target, peers) = (self.node, NodeId(target), self.peers.clone());
+        let node = self.node;
+        let target = NodeId(target);
+        let peers = self.peers.clone();
         let batching = Batching {
             to: target,
             nearest: self.nearest.clone(),
@@ -158,9 +160,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let first = rpc.prev_log_id.is_none();
         let cut = rpc.entries.len() > self.batch;
         rpc.entries.truncate(self.batch);
-        let (sent, last) = (rpc.entries.len(), rpc.entries.last().map(|entry| entry.log_id));
+        let sent = rpc.entries.len();
+        let last = rpc.entries.last().map(|entry| entry.log_id);
         let patience = append_patience(&self.timing, sent);
-        let (term, stored, commit) = (rpc.vote.leader_id.term, last.or(rpc.prev_log_id), rpc.leader_commit);
+        let term = rpc.vote.leader_id.term;
+        let stored = last.or(rpc.prev_log_id);
+        let commit = rpc.leader_commit;
         let answer = self.ask(RaftRequest::Append(rpc), RPCTypes::AppendEntries, patience).await;
         if let Ok(RaftResponse::Append(AppendEntriesResponse::Success)) = &answer {
             self.evidence.note(self.target, term, stored, commit);

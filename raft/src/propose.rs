@@ -77,7 +77,8 @@ impl Proposal {
     /// to stop.
     pub(crate) fn check_level(&self, state: &ClusterState) -> Result<(), ProposeError> {
         // Before there is a cluster, only its creation is possible, which is in the first level.
-        let (needed, committed) = (self.body.feature_level(), state.feature_level().max(feature::FIRST));
+        let needed = self.body.feature_level();
+        let committed = state.feature_level().max(feature::FIRST);
         if needed <= committed {
             return Ok(());
         }
@@ -315,7 +316,8 @@ mod tests {
 
     #[test]
     fn a_witness_changes_only_its_own_record() {
-        let (witness, data) = (NodeId(1), NodeId(2));
+        let witness = NodeId(1);
+        let data = NodeId(2);
         let mut created = samples::cluster_created("lab.test");
         created.spec.role = NodeRole::Witness;
         let cause = Cause::new(Actor::Node(witness), "test");

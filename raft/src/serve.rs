@@ -78,7 +78,8 @@ impl Inner {
             }
             RaftRequest::Append(ask) => {
                 self.evidence.check_entries(&ask)?;
-                let (term, commit) = (ask.vote.leader_id.term, ask.leader_commit);
+                let term = ask.vote.leader_id.term;
+                let commit = ask.leader_commit;
                 let stored = ask.entries.last().map(|entry| entry.log_id).or(ask.prev_log_id);
                 let answer = raft.append_entries(ask).await.map_err(|error| error.to_string())?;
                 if answer.is_success() {

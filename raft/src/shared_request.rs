@@ -109,7 +109,8 @@ mod tests {
         let shared = SharedRequest::default();
         let started = Arc::new(AtomicU64::new(0));
         let result = || {
-            let (shared, started) = (shared.clone(), started.clone());
+            let shared = shared.clone();
+            let started = started.clone();
             async move {
                 let before = started.load(Ordering::SeqCst);
                 let result = shared

@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn a_node_loses_contact_when_it_stops_hearing_from_the_leader() {
-        let (now, late) = (Some(Duration::ZERO), Some(CONTACT_LOST + Duration::from_millis(1)));
+        let now = Some(Duration::ZERO);
+        let late = Some(CONTACT_LOST + Duration::from_millis(1));
         for (what, raft, contact) in [
             ("no leader is known", raft(None, &[1, 2, 3], now), false),
             ("a follower with messages from the leader", raft(Some(2), &[1, 2, 3], now), true),

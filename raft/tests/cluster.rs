@@ -299,7 +299,8 @@ async fn too_large_and_too_many_changes_are_not_proposed() {
         let cluster = group.node(1).clone();
         tokio::spawn(async move { cluster.propose(with_request_id(create_org(&format!("o{number}")))).await })
     });
-    let (mut committed, mut unknown) = (0, 0);
+    let mut committed = 0;
+    let mut unknown = 0;
     for request in requests.collect::<Vec<_>>() {
         match request.await.expect("no panic") {
             Ok(_) => committed += 1,
@@ -406,7 +407,8 @@ async fn a_program_with_a_lower_feature_level_stops_without_data_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_change_in_parts_leaves_room_for_its_repetition() {
     let group = Group::with_one_node().await;
-    let (node, catalog) = (group.node(1), pangolin_core::model::record::Digest([1; 32]));
+    let node = group.node(1);
+    let catalog = pangolin_core::model::record::Digest([1; 32]);
     let part = |part| Body::CatalogStaged { catalog, part, bytes: vec![7; 128 << 10] };
     // The state has room for 96 MiB, so for only one such change.
     let mut bodies: Vec<Body> = (0..480).map(part).collect();

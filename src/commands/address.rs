@@ -47,7 +47,8 @@ pub(crate) fn set_address(SetAddress { config: file, addresses }: &SetAddress) -
 
 /// Returns a configuration with other public addresses. Keys with an old address and a port get the new one of its family.
 fn with_addresses(text: &str, new: &[IpAddr]) -> Option<String> {
-    let (old, mut text) = (host::public_addresses(text)?, text.to_owned());
+    let old = host::public_addresses(text)?;
+    let mut text = text.to_owned();
     text.replace_range(old.span(), &format!("{:?}", new.iter().map(IpAddr::to_string).collect::<Vec<_>>()));
     let old = old.into_inner();
     for is_ipv4 in [true, false] {
@@ -68,7 +69,8 @@ fn with_addresses(text: &str, new: &[IpAddr]) -> Option<String> {
 /// Replaces a file atomically, with the same owner and permissions.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
-    let (old, new) = (fs::metadata(&path)?, path.with_extension("new"));
+    let old = fs::metadata(&path)?;
+    let new = path.with_extension("new");
     let file = AtomicFile { path: &path, temporary: &new, mode: 0o600, durability: Durability::Either };
     file.write_with(|file| {
         file.set_permissions(old.permissions())?;

@@ -114,7 +114,8 @@ pub(crate) fn init(options: &Init) -> anyhow::Result<()> {
     let (id, recovery) =
         membership::init(&host.config, &wanted).map_err(|error| options.config.advise(error))?;
     file.keep();
-    let (cluster, key) = (&wanted.cluster, recovery.to_text());
+    let cluster = &wanted.cluster;
+    let key = recovery.to_text();
     say(&if host.is_new {
         summary_of_new_host(cluster, &host.config, &key)
     } else {
@@ -126,7 +127,9 @@ pub(crate) fn init(options: &Init) -> anyhow::Result<()> {
     // Nodes with only loopback addresses have no visitors from other places.
     let nearest_node = !host.config.public_addresses.iter().all(IpAddr::is_loopback);
     let settings = FirstSettings { contact, nearest_node };
-    let (zone, config, is_public) = (&wanted.zone, &host.config, settings.contact.is_some());
+    let zone = &wanted.zone;
+    let config = &host.config;
+    let is_public = settings.contact.is_some();
     if !is_started {
         if settings != FirstSettings::default() {
             state_dir.store_first_settings(&settings)?;
@@ -238,7 +241,8 @@ struct Prepared {
 /// Creates join tokens and the link for the first administrator.
 async fn prepare(client: &Client) -> anyhow::Result<Prepared> {
     let wanted = CreateToken { role: None, lifetime_seconds: Some(TOKEN_SECONDS) };
-    let (mut tokens, mut install_commands) = (Vec::new(), Vec::new());
+    let mut tokens = Vec::new();
+    let mut install_commands = Vec::new();
     for _ in 0..MORE_HOSTS {
         let created: CreatedToken =
             client.put("/cluster/token", &wanted).await.context("cannot create a join token")?;

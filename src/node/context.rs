@@ -60,7 +60,8 @@ impl NodeContext {
     /// Returns what this node knows now, for problems and `what-if`.
     #[must_use]
     pub fn situation(&self) -> Situation {
-        let (state, raft) = (self.cluster.state(), self.cluster.status());
+        let state = self.cluster.state();
+        let raft = self.cluster.status();
         Situation {
             clocks: state.nodes().keys().filter_map(|id| Some((*id, self.reports.clock_of(*id)?))).collect(),
             agents: self.agent_reports(&state),

@@ -200,7 +200,8 @@ pub async fn run(config: Config, traffic: Handle) -> anyhow::Result<()> {
     tasks.spawn_traffic("metrics", metrics.run(sources, tasks.shutdown()));
     tasks.spawn_front("local socket", socket.run(api.clone(), tasks.closing()));
 
-    let (cluster, mut left) = (core.ctx.cluster.clone(), core.left.clone());
+    let cluster = core.ctx.cluster.clone();
+    let mut left = core.left.clone();
     let mut control = None;
     let outcome = tokio::select! {
         outcome = async {
@@ -538,13 +539,16 @@ async fn start_layers(
     };
     let direct = DirectDialer { tunnel: tunnel.clone(), local_sites };
     let dialer = NodeDialer { ctx: core.ctx.clone(), direct: direct.clone(), plan: edge_plan.clone() };
-    let (journal, geo) = (core.backend.journal.clone(), dns.clone());
+    let journal = core.backend.journal.clone();
+    let geo = dns.clone();
     let locate = Box::new(move |client, query: PlaceQuery| {
         let (country, asn) = geo.locate(client, (query.country, query.asn));
         ClientPlace { country, asn }
     });
-    let (contact, note) = (core.config.state_dir.join("contact"), move |event| journal.note(event));
-    let (cluster, health) = (core.ctx.cluster.clone(), core.ctx.sign_in_health.clone());
+    let contact = core.config.state_dir.join("contact");
+    let note = move |event| journal.note(event);
+    let cluster = core.ctx.cluster.clone();
+    let health = core.ctx.sign_in_health.clone();
     let gate = Arc::new(NodeGate::new(cluster, keyring.watch(), contact, note, locate, health)?);
     tasks.spawn("gate", gate.clone().run(shutdown.clone()));
     let host = ControlHost::new(
@@ -580,7 +584,8 @@ async fn start_layers(
     let checks = SessionChecks::new(core.ctx.clone(), keyring.clone(), bus.clone());
     tasks.spawn_traffic("sessions", checks.run(core.stopping.clone(), shutdown.clone()));
     tasks.spawn_traffic("bus", core.backend.bus.get_or_init(|| bus).clone().run(shutdown.clone()));
-    let (sources, postgres) = ((edge.requests(), control.clone()), core.backend.connections.postgres());
+    let sources = (edge.requests(), control.clone());
+    let postgres = core.backend.connections.postgres();
     tasks.spawn_traffic("requests", core.backend.traffic.clone().run(sources, postgres, shutdown.clone()));
     let results = CheckResults::default();
     core.backend.targets.serve(edge.clone(), results.clone());
@@ -643,8 +648,8 @@ async fn start_layers(
     }
     tasks.spawn_front("edge", edge_task.run(tasks.closing()));
     tasks.spawn_front("dns", dns_task.run(tasks.closing()));
-    let (file, endpoints) =
-        (EndpointsFile::new(core.config.state_dir.join("vpn-endpoints")), watch::Sender::default());
+    let file = EndpointsFile::new(core.config.state_dir.join("vpn-endpoints"));
+    let endpoints = watch::Sender::default();
     endpoints.send_replace(file.read());
     tasks.spawn_traffic("vpn endpoints", file.keep(endpoints.subscribe(), shutdown.clone()));
     let vpn = VpnTask {

@@ -24,7 +24,8 @@ pub(super) async fn detect_new_lineage(
     peers: Peers,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
-    let (mut old, mut is_logged) = (OldLineage::default(), false);
+    let mut old = OldLineage::default();
+    let mut is_logged = false;
     loop {
         let recovered = peers.superseded();
         let has_majority = cluster.status().has_leader_contact();

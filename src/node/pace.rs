@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn only_many_runs_in_a_row_need_pauses() {
-        let (mut pacer, ms) = (Pacer::default(), Duration::from_millis);
+        let mut pacer = Pacer::default();
+        let ms = Duration::from_millis;
         for (idle, took, rest) in [(0, 5, 0), (0, 5, 0), (0, 5, 35), (35, 5, 95), (95, 99, 250), (999, 99, 0)]
         {
             assert_eq!(pacer.rest_after(ms(idle), ms(took)), ms(rest), "{idle} {took}");

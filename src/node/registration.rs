@@ -67,8 +67,8 @@ pub(super) async fn register_node(
 fn settings_of_new_cluster(state: &ClusterState) -> Option<Body> {
     let current =
         state.cluster_spec().filter(|spec| !spec.watch_targets && state.feature_level() >= feature::FIFTH)?;
-    let (mut batch, wanted) =
-        (Batch::default(), ClusterSpec { watch_targets: true, requests_on_disk: true, ..current.clone() });
+    let mut batch = Batch::default();
+    let wanted = ClusterSpec { watch_targets: true, requests_on_disk: true, ..current.clone() };
     batch.put(state, Key::Cluster, &wanted.into());
     batch.into_bodies().ok()?.pop()
 }

@@ -181,7 +181,8 @@ mod tests {
     async fn front_tasks_end_before_the_others() {
         let mut tasks = Tasks::new(Handle::current());
         let order = Arc::new(Mutex::new(Vec::new()));
-        let (closing, shutdown) = (tasks.closing(), tasks.shutdown());
+        let closing = tasks.closing();
+        let shutdown = tasks.shutdown();
         let log = order.clone();
         tasks.spawn_front("edge", async move {
             closing.cancelled().await;

@@ -60,7 +60,8 @@ impl ControlHost {
     /// Returns the name in a request, if it is an additional name of the control host, and the same page at the control host.
     fn alias_of(&self, request: &Request<RequestBody>) -> Option<(HostName, HeaderValue)> {
         let field = || Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok();
-        let (authority, state) = (request.uri().authority().cloned().or_else(field)?, self.cluster.state());
+        let authority = request.uri().authority().cloned().or_else(field)?;
+        let state = self.cluster.state();
         let host = authority.host().trim_end_matches('.');
         let alias = state.control_aliases().find(|alias| alias.as_str().eq_ignore_ascii_case(host))?;
         let port = authority.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
@@ -128,7 +129,8 @@ fn for_pages(api: Api, accounts: Arc<AccountPages>) -> CallApi {
             Some((user, id)) => Credentials::Session(user, id),
             None => Credentials::Bearer,
         };
-        let (api, caller) = (api.clone(), Caller { credentials, remote: Some(peer) });
+        let api = api.clone();
+        let caller = Caller { credentials, remote: Some(peer) };
         Box::pin(async move {
             let (head, body) = api.call(request.map(Full::new), caller).await.into_parts();
             Response::from_parts(head, body.collect().await.map(|body| body.to_bytes()).unwrap_or_default())

@@ -110,7 +110,8 @@ impl Journal {
         &self,
         records: impl Iterator<Item = (u64, Option<&'a [u8]>)>,
     ) -> Result<(), StorageError> {
-        let (at, mut batch) = (now().to_be_bytes(), sled::Batch::default());
+        let at = now().to_be_bytes();
+        let mut batch = sled::Batch::default();
         for (serial, body) in records {
             match body {
                 Some(body) => batch.insert(&serial.to_be_bytes(), [&at, body].concat()),
@@ -308,7 +309,8 @@ fn open(dir: &Path) -> Result<Open, OpenError> {
             // This thread of sled would also sync an unchanged file.
             .flush_every_ms(None)
             .open()?;
-        let (mut next, mut oldest) = (0, None);
+        let mut next = 0;
+        let mut oldest = None;
         for item in records.iter() {
             let (key, value) = item?;
             let record = parse(&key, &value)?;

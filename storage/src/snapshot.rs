@@ -162,7 +162,8 @@ impl SnapshotStore {
                     .map_err(|error| StorageError::io("write", SIMULATED, &error));
             }
         };
-        let (temporary, path) = (dir.join(TEMPORARY), dir.join(FILE));
+        let temporary = dir.join(TEMPORARY);
+        let path = dir.join(FILE);
         let header = header(snapshot)?;
         let mut checksum = crc32fast::Hasher::new();
         let parts = [header.as_slice(), &snapshot.meta, &snapshot.data];
@@ -232,7 +233,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Snapshot, String> {
     if half(8) != VERSION {
         return Err(format!("unsupported version {} (supported: {VERSION})", half(8)));
     }
-    let (meta, data) = (half(28) as usize, usize::try_from(word(32)).unwrap_or(usize::MAX));
+    let meta = half(28) as usize;
+    let data = usize::try_from(word(32)).unwrap_or(usize::MAX);
     let expected = meta.saturating_add(data).saturating_add(CHECKSUM);
     if rest.len() != expected {
         return Err(format!("it should have {expected} bytes after its header, but has {}", rest.len()));

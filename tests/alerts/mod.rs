@@ -47,8 +47,10 @@ async fn channels_get_starts_and_ends_although_a_receiver_and_the_leader_fail() 
     let other = (leader + 1) % 3;
     let client = cluster.nodes[other].client().with_deadline(TIMEOUT);
     Site::create_org(&cluster).await.expect("an organisation");
-    let (hook, mail) = (Receiver::start("https").await, MailServer::start().await);
-    let (ntfy, slack) = (Receiver::start("http").await, Receiver::start("http").await);
+    let hook = Receiver::start("https").await;
+    let mail = MailServer::start().await;
+    let ntfy = Receiver::start("http").await;
+    let slack = Receiver::start("http").await;
     let pager = Receiver::start("http").await;
     std::fs::write(cluster.dir().join("roots.pem"), &hook.roots).expect("written");
     std::fs::write(cluster.dir().join("token"), format!("{TOKEN}\n")).expect("written");

@@ -46,11 +46,13 @@ impl Receiver {
     pub(crate) async fn start(scheme: &'static str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        let ((acceptor, roots), state) = (self_signed(), Arc::new(Mutex::new((200, Vec::new()))));
+        let (acceptor, roots) = self_signed();
+        let state = Arc::new(Mutex::new((200, Vec::new())));
         let shared = state.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, state) = (acceptor.clone(), shared.clone());
+                let acceptor = acceptor.clone();
+                let state = shared.clone();
                 tokio::spawn(async move {
                     let stream: BoxConnection = match scheme {
                         "https" => Box::new(acceptor.accept(stream).await.ok()?),

@@ -162,7 +162,8 @@ async fn a_required_second_factor_is_set_up_during_sign_in() {
     lab.browser.cookies.clear();
     let page = lab.sign_in("correct-horse").await;
     assert!(page.text.contains("name=\"code\""), "{page:?}");
-    let (hidden, action) = (page.hidden(), format!("{}/sign-in/code", origin(&page.url)));
+    let hidden = page.hidden();
+    let action = format!("{}/sign-in/code", origin(&page.url));
     let again = lab.browser.send("POST", &action, &format!("{hidden}&code={}", code(used))).await;
     assert!(again.text.contains("already used"), "{again:?}");
     let page = lab.browser.send("POST", &action, &format!("{hidden}&code={recovery_code}")).await;

@@ -15,7 +15,8 @@ use crate::hosts::{TIMEOUT, external_services::MailServer, pangolinctl, wait_for
 async fn wrong_secrets_are_limited_and_recorded_with_their_number() {
     let (mut cluster, mut lab, control) = start().await;
     add_pin(&mut lab).await;
-    let (pin, account) = (format!("{}/.pangolin/sign-in", lab.service), format!("{control}/sign-in"));
+    let pin = format!("{}/.pangolin/sign-in", lab.service);
+    let account = format!("{control}/sign-in");
     let mut post = async |url: &str, form: &str| lab.browser.request("POST", url, form).await.0;
     assert_eq!(post(&pin, &format!("pin={PIN}")).await.status, 303);
     for guess in 0..10 {
@@ -83,7 +84,8 @@ async fn requests_in_the_name_of_a_provider_fill_no_log() {
     let back = provider.sign_in(&at_provider, &user);
     assert!(lab.browser.open(&back).await.text.contains("Your applications"));
 
-    let (logout, before) = (format!("{control}/sign-in/logout/example"), log_index(&lab).await);
+    let logout = format!("{control}/sign-in/logout/example");
+    let before = log_index(&lab).await;
     for _ in 0..20 {
         let page = lab.browser.open(&format!("{back}&error={}", "x".repeat(30_000))).await;
         assert!(page.text.contains("did not sign you in"), "{}", page.text);
@@ -102,8 +104,8 @@ async fn requests_in_the_name_of_a_provider_fill_no_log() {
 #[tokio::test]
 async fn a_token_in_place_of_a_user_name_is_not_recorded() {
     let (cluster, lab, _) = start().await;
-    let (host, https) =
-        (lab.resource.full_domain.as_str(), cluster.https_client().await.expect("the authority"));
+    let host = lab.resource.full_domain.as_str();
+    let https = cluster.https_client().await.expect("the authority");
     let basic = json!({ "basic": { "ci": PASSWORD } });
     let path = format!("/resource/{}/access", lab.resource.resource_id);
     let _: serde_json::Value = lab.client.post(&path, &basic).await.expect("a user");

@@ -39,8 +39,10 @@ fn openssl(dir: &Path, line: &str) {
 async fn an_application_admits_known_devices_until_they_are_revoked() {
     let cluster = &shared("devices").await;
     let site = cluster.publish_site("devices", Some(1)).await;
-    let (host, dir) = (site.host.as_str(), tempfile::tempdir().expect("a directory"));
-    let (client, at) = (cluster.nodes[0].client().with_deadline(TIMEOUT), dir.path().display());
+    let host = site.host.as_str();
+    let dir = tempfile::tempdir().expect("a directory");
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let at = dir.path().display();
     let user: Value = client
         .put("/user", &json!({ "email": "dora@devices.example", "name": "Dora" }))
         .await
@@ -97,12 +99,14 @@ async fn an_application_admits_known_devices_until_they_are_revoked() {
 #[tokio::test]
 async fn a_visitor_signs_out_with_a_form_of_the_same_origin() {
     let cluster = &shared("sign-out").await;
-    let (client, host) = (cluster.nodes[0].client().with_deadline(TIMEOUT), "sign-out.sign-out.test");
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let host = "sign-out.sign-out.test";
     let resource: Value =
         client.put("/org/sign-out/resource", &json!({ "fullDomain": host })).await.expect("a resource");
     let access = format!("/resource/{}/access", resource["resourceId"]);
     let _: Value = client.post(&access, &json!({ "pin": "483920" })).await.expect("a PIN");
-    let (https, at) = (cluster.https_client().await.expect("the authority"), cluster.nodes[0].https());
+    let https = cluster.https_client().await.expect("the authority");
+    let at = cluster.nodes[0].https();
     let origin = format!("origin: https://{host}\r\n");
     let entered = ask(&https, at, (host, "POST /.pangolin/sign-in"), &origin, "pin=483920").await;
     assert_eq!(status(&entered), "303", "{entered}");

@@ -121,7 +121,8 @@ async fn updates_through_different_nodes_all_remain() {
             for (path, first, second) in &objects {
                 let [first, second] = [first, second].map(|field| ((*field).to_owned(), value(field, round)));
                 let edit = |node: &Node, (field, value): &(String, Value)| {
-                    let (client, change) = (client_of(node), json!({ field.as_str(): value }));
+                    let client = client_of(node);
+                    let change = json!({ field.as_str(): value });
                     async move { client.post::<_, Value>(path, &change).await.expect("updated") }
                 };
                 match at_once {
@@ -168,7 +169,8 @@ async fn a_rejected_command_changes_nothing_and_an_accepted_one_sets_everything(
     let cluster = &shared("edits-whole").await;
     let client = client_of(&cluster.nodes[0]);
     let (site_id, resource) = create_site_and_resource(cluster, "edits-whole").await;
-    let (site, host) = (site_id.to_string(), resource.full_domain.to_string());
+    let site = site_id.to_string();
+    let host = resource.full_domain.to_string();
     let create = |options: &[&str]| {
         let words =
             ["target", "create", "--resource", &host, "--site", &site, "--ip", "127.0.0.1", "--port", "1"];

@@ -13,10 +13,8 @@ async fn a_change_and_its_request_are_in_one_list() {
         let output = pangolinctl(cluster, 0, &[&["events", "--limit", "1000"], words].concat());
         output.ok("events").expect("a list").stdout
     };
-    let (decided, observed) = (
-        "  org listed: name listed -> Listed (operator: ",
-        "  n2  POST /api/v1/org/listed was answered 200 (",
-    );
+    let decided = "  org listed: name listed -> Listed (operator: ";
+    let observed = "  n2  POST /api/v1/org/listed was answered 200 (";
     for node in ["all", "n2"] {
         // The second node writes its journal after it has responded.
         wait_for("the request follows the change", async || {

@@ -35,7 +35,8 @@ impl Chain {
             params
         };
         let [root_key, middle_key, key] = [(); 3].map(|()| KeyPair::generate().expect("a key"));
-        let (root, middle) = (params("Sample root", true), params("Sample intermediate", true));
+        let root = params("Sample root", true);
+        let middle = params("Sample intermediate", true);
         let by_root = Issuer::from_params(&root, &root_key);
         let by_middle = Issuer::from_params(&middle, &middle_key);
         Self {
@@ -59,7 +60,8 @@ async fn an_imported_certificate_is_verified_by_visitors_however_the_file_was_sa
     let cluster = &shared("files").await;
     let dir = tempfile::tempdir().expect("a directory");
     let import = |chain: &[u8], key: &[u8]| -> Output {
-        let (chain_file, key_file): (PathBuf, PathBuf) = (dir.path().join("chain"), dir.path().join("key"));
+        let chain_file: PathBuf = dir.path().join("chain");
+        let key_file: PathBuf = dir.path().join("key");
         std::fs::write(&chain_file, chain).expect("written");
         std::fs::write(&key_file, key).expect("written");
         let files =
@@ -106,7 +108,8 @@ async fn an_imported_certificate_is_verified_by_visitors_however_the_file_was_sa
 async fn the_file_of_a_newt_can_come_from_windows() {
     let cluster = &shared("windows").await;
     let dir = tempfile::tempdir().expect("a directory");
-    let (file, authority) = (dir.path().join("newt.json"), dir.path().join("ca.pem"));
+    let file = dir.path().join("newt.json");
+    let authority = dir.path().join("ca.pem");
     std::fs::write(&authority, pangolinctl(cluster, 0, &["ca"]).ok("ca").expect("printed").stdout)
         .expect("written");
     let endpoint = cluster.nodes[0].https();

@@ -47,7 +47,8 @@ async fn targets_are_tried_without_visitors_and_the_history_outlasts_a_restart()
     let (mut cluster, _) = start_first_node(1).await;
     Site::create_org(&cluster).await.expect("an organisation");
     let mut lab = Lab::new(&cluster, "photos").await;
-    let ((good, _), (bad, _)) = (start_application(WORKING).await, start_application(BUSY).await);
+    let (good, _) = start_application(WORKING).await;
+    let (bad, _) = start_application(BUSY).await;
     let ignored = publish(&cluster, "ignored", "photos", bad, "");
     let target = publish(&cluster, "quiet", "photos", good, "");
     lab.set_password("correct-horse").await;
@@ -71,10 +72,10 @@ async fn targets_are_tried_without_visitors_and_the_history_outlasts_a_restart()
         assert_eq!(lab.browser.open(&format!("{}{path}", lab.service)).await.status, 200);
     }
     let history = async || {
-        let (requests, visits): (RequestPage, VisitList) =
-            (client.get("/requests").await.ok()?, client.get("/visits?user=PHOTO").await.ok()?);
-        let (minutes, days): (Usage, Usage) =
-            (client.get("/usage").await.ok()?, client.get("/usage?since=2592000").await.ok()?);
+        let requests: RequestPage = client.get("/requests").await.ok()?;
+        let visits: VisitList = client.get("/visits?user=PHOTO").await.ok()?;
+        let minutes: Usage = client.get("/usage").await.ok()?;
+        let days: Usage = client.get("/usage?since=2592000").await.ok()?;
         (requests.requests.first()?.path == "/last").then_some((
             requests.requests,
             visits.visits,
@@ -127,7 +128,8 @@ async fn outages_without_visitors_cause_alerts_and_count_although_the_leader_is_
     foreign.kill_connector();
     let Some(program) = newt::program() else { return };
     let _newt = newt::start_with(&program, &cluster, &foreign, &[]).await;
-    let (hook, url) = (Receiver::start("http").await, cluster.dir().join("url"));
+    let hook = Receiver::start("http").await;
+    let url = cluster.dir().join("url");
     std::fs::write(&url, &hook.url).expect("written");
     ctl(&cluster, 0, &format!("alert add hook --webhook json --url-file {}", url.display()));
     let (address, response) = start_application(WORKING).await;
@@ -136,7 +138,8 @@ async fn outages_without_visitors_cause_alerts_and_count_although_the_leader_is_
         wait_for_state(&client, label, "works").await;
     }
     sleep(Duration::from_secs(3)).await;
-    let (start, set) = (Instant::now(), |text| *response.lock().expect("a text") = text);
+    let start = Instant::now();
+    let set = |text| *response.lock().expect("a text") = text;
     set(BUSY);
     [&mut own, &mut foreign].into_iter().for_each(|site| site.backend().kill());
     for text in ["own.demo.test fails", "newt.demo.test fails"] {

@@ -277,7 +277,8 @@ async fn a_connector_that_did_not_receive_the_answer_gets_it_again() {
     let site_host = SiteHost::new(cluster);
     let folder = site_host.home.path().join(".local/state/pangolin-connector");
     std::fs::create_dir_all(&folder).expect("created");
-    let (pending, secret) = (folder.join("credentials.pending"), "s".repeat(40));
+    let pending = folder.join("credentials.pending");
+    let secret = "s".repeat(40);
     std::fs::write(&pending, &secret).expect("written");
     std::fs::set_permissions(&pending, Permissions::from_mode(0o600)).expect("private");
     assert_eq!(exchange(cluster, &invitation, &secret).await, "HTTP/1.1 201");
@@ -311,7 +312,8 @@ async fn invitations_work_before_and_after_the_control_host_gets_a_public_certif
         let _: wire::CreatedSite =
             client.put(&format!("/org/{ORG}/site"), &json!({ "name": name })).await.expect("a site");
     }
-    let (early, late) = (SiteHost::new(&cluster), SiteHost::new(&cluster));
+    let early = SiteHost::new(&cluster);
+    let late = SiteHost::new(&cluster);
     let mut connector = early.start(&["run", &invite(&cluster, 0, "early")]);
     early.wait_until_connected(&connector).await;
 
@@ -319,7 +321,8 @@ async fn invitations_work_before_and_after_the_control_host_gets_a_public_certif
     let key = rcgen::KeyPair::generate().expect("a key");
     let params = rcgen::CertificateParams::new(vec![host.clone()]).expect("names");
     let public = params.self_signed(&key).expect("signed").pem();
-    let (chain, key_file) = (cluster.dir().join("public.pem"), cluster.dir().join("public.key"));
+    let chain = cluster.dir().join("public.pem");
+    let key_file = cluster.dir().join("public.key");
     std::fs::write(&chain, &public).expect("written");
     std::fs::write(&key_file, key.serialize_pem()).expect("written");
     let [chain, key_file] = [&chain, &key_file].map(|file| file.to_str().expect("text"));

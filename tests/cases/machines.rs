@@ -22,7 +22,8 @@ const DISK_MIB: usize = 160;
 
 /// Restarts the node with its state on its own small disk, and returns the path of that disk for this process.
 async fn move_to_small_disk(cluster: &mut Cluster) -> PathBuf {
-    let (program, disk) = (cluster.programs.pangolind.clone(), cluster.nodes[0].disk());
+    let program = cluster.programs.pangolind.clone();
+    let disk = cluster.nodes[0].disk();
     let node = &mut cluster.nodes[0];
     node.terminate(Duration::from_secs(30)).expect("it ends");
     let script = disk.with_file_name("on-small-disk");

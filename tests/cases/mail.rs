@@ -16,7 +16,8 @@ use crate::hosts::{
 #[tokio::test]
 async fn mail_is_sent_with_access_tokens_and_repeated_after_a_failure() {
     let (cluster, mut lab, control) = start().await;
-    let (server, tokens) = (MailServer::start().await, IdentityProvider::start().await);
+    let server = MailServer::start().await;
+    let tokens = IdentityProvider::start().await;
     let mut settings = json!({
         "host": "localhost", "port": server.port, "encryption": "starttls", "from": "Lab, Inc. <lab@example.com>",
         "user": "lab", "roots": tokens.roots,

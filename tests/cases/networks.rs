@@ -196,7 +196,8 @@ async fn a_new_host_needs_one_command() {
     let [first, second] = [(); 2].map(|()| Network::new().expect("a network"));
     link([(&first, "eth0", "203.0.113.1"), (&second, "eth0", "203.0.113.2")]);
     let folder = tempfile::tempdir().expect("a folder");
-    let (one, two) = (folder.path().join("one"), folder.path().join("two"));
+    let one = folder.path().join("one");
+    let two = folder.path().join("two");
 
     let words = ["init", "--zone", "new.test", "--internal-certificates"];
     let (created, _first) = install(&first, &one, &words).await;

@@ -61,9 +61,12 @@ async fn a_passkey_is_the_second_factor_until_an_administrator_removes_it() {
         assert!(output.success, "{line}: {output:?}");
         output.stdout
     };
-    let (page, passkey) = (lab.set_password("correct-horse").await, Passkey::new());
-    let (control, service) = (origin(&page.url).to_owned(), format!("{}/", lab.service));
-    let (add, sign_in) = (format!("{control}/account/passkey"), format!("{control}/sign-in/passkey"));
+    let page = lab.set_password("correct-horse").await;
+    let passkey = Passkey::new();
+    let control = origin(&page.url).to_owned();
+    let service = format!("{}/", lab.service);
+    let add = format!("{control}/account/passkey");
+    let sign_in = format!("{control}/sign-in/passkey");
     let second = Passkey::new().creation(&page).expect("a form");
     let page = lab.browser.send("POST", &add, &passkey.creation(&page).expect("a form")).await;
     assert!(page.text.contains("The passkey was added"), "{page:?}");

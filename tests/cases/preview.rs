@@ -33,7 +33,8 @@ const PATHS: [&str; 11] = [
 
 /// Sends requests, and returns for each whether it has reached the application.
 async fn admitted(cluster: &Cluster, requests: &[String]) -> Vec<bool> {
-    let (https, mut results) = (cluster.https_client().await.expect("the authority"), Vec::new());
+    let https = cluster.https_client().await.expect("the authority");
+    let mut results = Vec::new();
     for part in requests.chunks(500) {
         let mut stream =
             BufReader::new(https.connect(cluster.nodes[0].https(), HOST).await.expect("a connection"));
@@ -59,15 +60,16 @@ async fn compare(count: usize) {
     let mut lab = Lab::new(&cluster, "preview").await;
     lab.set_password("correct-horse").await;
     assert_eq!(lab.browser.open(&format!("{}/", lab.service)).await.status, 200);
-    let (client, access) = (&lab.client, format!("/resource/{}/access", lab.resource.resource_id));
+    let client = &lab.client;
+    let access = format!("/resource/{}/access", lab.resource.resource_id);
     let token: CreatedAccessKey =
         client.put(&format!("{access}-key"), &json!({ "kind": "token" })).await.expect("a token");
     let first = json!({ "pin": "483920", "rules": { "10": "deny path /old/*", "20": "allow path /open/*" } });
     let _: Value = client.post(&access, &first).await.expect("settings");
     let old = format!("{}/old/x", lab.service);
     lab.browser.expect_at_each_node(&old, |page| page.status == 403).await;
-    let (https, origin) =
-        (cluster.https_client().await.expect("the authority"), format!("origin: https://{HOST}\r\n"));
+    let https = cluster.https_client().await.expect("the authority");
+    let origin = format!("origin: https://{HOST}\r\n");
     let credentials = [
         String::new(),
         cookie(
@@ -80,8 +82,8 @@ async fn compare(count: usize) {
     ];
     // The lengths have no common divisor, so all combinations occur.
     let request = |n: usize| {
-        let (method, origin) =
-            (["GET", "POST", "DELETE"][n % 3], ["", "origin: https://other.test\r\n"][n % 2]);
+        let method = ["GET", "POST", "DELETE"][n % 3];
+        let origin = ["", "origin: https://other.test\r\n"][n % 2];
         let path = PATHS[n % 11].replace('x', &n.to_string());
         format!("{method} {path} HTTP/1.1\r\nhost: {HOST}\r\n{origin}{}\r\n", credentials[n % 5])
     };
@@ -98,7 +100,8 @@ async fn compare(count: usize) {
 
     let before = admitted(&cluster, &requests).await;
     let found = wait_for("all requests are compared", || async {
-        let (start, found) = (Instant::now(), preview(&change).await);
+        let start = Instant::now();
+        let found = preview(&change).await;
         println!("{} requests in {:.2?}", found.requests, start.elapsed());
         (found.requests == earlier.requests + count as u64).then_some(found)
     })

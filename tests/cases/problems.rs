@@ -74,7 +74,8 @@ async fn problems(client: &Client) -> Option<ProblemList> {
 
 /// Waits until these nodes have equal lists, with exactly one problem for each pair of summary and part of the cause.
 async fn expect(cluster: &Cluster, nodes: &[usize], expected: &[(&str, &str)]) -> ProblemList {
-    let (began, last) = (Instant::now(), Mutex::new(String::new()));
+    let began = Instant::now();
+    let last = Mutex::new(String::new());
     let what = format!("{expected:?}");
     let found = wait_for(&what, || async {
         let mut lists = Vec::new();
@@ -119,10 +120,10 @@ async fn everyday_faults_are_shown_on_every_node_until_they_are_repaired() {
     let stopped = TcpSocket::new_v4().expect("a socket");
     stopped.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let stopped_at = stopped.local_addr().expect("an address");
-    let ((good_at, _), (ssh_at, _)) =
-        (start_application(WORKING).await, start_application("SSH-2.0-OpenSSH_9.2\r\n").await);
-    let ((proxy_at, proxy), (checked_at, checked)) =
-        (start_application(BUSY).await, start_application(BROKEN).await);
+    let (good_at, _) = start_application(WORKING).await;
+    let (ssh_at, _) = start_application("SSH-2.0-OpenSSH_9.2\r\n").await;
+    let (proxy_at, proxy) = start_application(BUSY).await;
+    let (checked_at, checked) = start_application(BROKEN).await;
     publish(&cluster, "stopped", "home", stopped_at, "");
     let wrong_port = publish(&cluster, "port", "home", ssh_at, "");
     let wrong_scheme = publish(&cluster, "scheme", "home", good_at, " --method https");
@@ -248,7 +249,8 @@ async fn everyday_faults_are_shown_on_every_node_until_they_are_repaired() {
     })
     .await;
     wait_for("the ends are events", || async {
-        let (events, ended) = (ctl(&cluster, 1, "events --since 0"), ctl(&cluster, 2, "problems --ended"));
+        let events = ctl(&cluster, 1, "events --since 0");
+        let ended = ctl(&cluster, 2, "problems --ended");
         let has_ended = |(summary, _): &(&str, &str)| {
             events.contains(&format!("resolved: {summary}")) && ended.contains(summary)
         };

@@ -44,7 +44,8 @@ async fn sessions_follow_their_provider_across_a_leader_change_and_outlast_its_f
     let cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut lab = Lab::new(&cluster, "wiki").await;
-    let (corp, other) = (add(&lab, "corp").await, add(&lab, "other").await);
+    let corp = add(&lab, "corp").await;
+    let other = add(&lab, "other").await;
     let service = format!("{}/", lab.service);
     let page = lab.browser.open(&service).await;
     let start = |id: &str| format!("{}/sign-in/with/{id}?{}", origin(&page.url), page.hidden());
@@ -75,7 +76,8 @@ async fn sessions_follow_their_provider_across_a_leader_change_and_outlast_its_f
 
     corp.state().users.clear();
     // A request to the application would be cut off when the session ends.
-    let (disabled, account) = (Instant::now(), format!("{}/account", origin(&page.url)));
+    let disabled = Instant::now();
+    let account = format!("{}/account", origin(&page.url));
     while lab.browser.request("GET", &account, "").await.0.status == 200 {
         assert!(disabled.elapsed() < TIMEOUT, "the session continues");
         tokio::time::sleep(std::time::Duration::from_millis(200)).await;
@@ -98,7 +100,8 @@ async fn sessions_follow_their_provider_across_a_leader_change_and_outlast_its_f
 async fn sign_ins_adapt_to_the_provider_and_record_what_is_missing() {
     let (cluster, mut lab, control) = start().await;
     let provider = add(&lab, "corp").await;
-    let (start, account) = (format!("{control}/sign-in/with/corp"), format!("{control}/account"));
+    let start = format!("{control}/sign-in/with/corp");
+    let account = format!("{control}/account");
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
     let set = async |mut change: Value| {
         change["providerId"] = json!("corp");

@@ -161,7 +161,8 @@ async fn invitations_new_passwords_and_codes_are_sent_by_mail() {
     let guests = json!({ "signIn": null, "guests": ["*@guests.example"] });
     let _: ResourceAccess = lab.client.post(&access, &guests).await.expect("access for guests");
     lab.browser.cookies.clear();
-    let (service, action) = (format!("{}/a?b=1", lab.service), format!("{}/.pangolin/sign-in", lab.service));
+    let service = format!("{}/a?b=1", lab.service);
+    let action = format!("{}/.pangolin/sign-in", lab.service);
     lab.browser.expect_at_each_node(&service, |page| page.text.contains("a code by mail")).await;
     let form = lab.browser.open(&service).await.hidden();
     let page = lab.browser.send("POST", &action, &format!("{form}&email=joe@other.example")).await;

@@ -194,8 +194,8 @@ async fn a_move_names_unlikely_records_and_those_that_hide_an_application() {
         "publish wiki.demo.test --site barn --public --to http://{}",
         start_rejecting_application().await
     );
-    let (commands, remove) =
-        ([&*publish, "status", "why wiki.demo.test"], "dns record remove wiki.demo.test CNAME");
+    let commands = [&*publish, "status", "why wiki.demo.test"];
+    let remove = "dns record remove wiki.demo.test CNAME";
     for text in commands.map(run) {
         assert!(
             text.contains(remove)

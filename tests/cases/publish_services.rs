@@ -68,7 +68,8 @@ async fn expect_tcp(cluster: &Cluster, port: u16, name: &str) {
 
 /// Returns the position of the service that answers at a UDP port of a node.
 async fn udp_position(at: SocketAddr) -> Option<u8> {
-    let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").await.ok()?, [0]);
+    let socket = UdpSocket::bind("127.0.0.1:0").await.ok()?;
+    let mut answer = [0];
     socket.send_to(b"?", at).await.ok()?;
     timeout(Duration::from_secs(2), socket.recv_from(&mut answer)).await.ok()?.ok()?;
     Some(answer[0])
@@ -79,8 +80,11 @@ async fn tcp_and_udp_services_are_published_replaced_and_unpublished() {
     let cluster = &shared("pinball").await;
     let _site = cluster.publish_site("pinball", None).await;
     let host = cluster.host("pinball-games");
-    let (port, taken, range) = (free_port(cluster), free_port(cluster), free_ports(cluster, 2));
-    let (first, second) = (start_tcp("first").await, start_tcp("second").await);
+    let port = free_port(cluster);
+    let taken = free_port(cluster);
+    let range = free_ports(cluster, 2);
+    let first = start_tcp("first").await;
+    let second = start_tcp("second").await;
 
     // A port of another program is refused, and nothing stays.
     let program = TcpListener::bind((cluster.nodes[1].address, taken)).await.expect("a port");
@@ -135,7 +139,8 @@ async fn start_https() -> (SocketAddr, String) {
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, "Test authority");
     let authority = rcgen::CertifiedIssuer::self_signed(params, rcgen::KeyPair::generate().expect("a key"));
-    let (authority, key) = (authority.expect("an authority"), rcgen::KeyPair::generate().expect("a key"));
+    let authority = authority.expect("an authority");
+    let key = rcgen::KeyPair::generate().expect("a key");
     let params = rcgen::CertificateParams::new(["app.internal".to_owned()]).expect("a name");
     let certificate = params.signed_by(&key, &authority).expect("a certificate");
     let config =
@@ -166,7 +171,8 @@ async fn start_https() -> (SocketAddr, String) {
 async fn the_certificate_of_a_target_is_verified_for_requests_and_health_checks() {
     let cluster = &shared("safe").await;
     let host = cluster.host("safe-app");
-    let ((at, authority), (_, other)) = (start_https().await, start_https().await);
+    let (at, authority) = start_https().await;
+    let (_, other) = start_https().await;
     let dir = tempfile::tempdir().expect("a directory");
     let [authority, other] = [("ca.pem", authority), ("other.pem", other)].map(|(name, pem)| {
         std::fs::write(dir.path().join(name), pem).expect("written");

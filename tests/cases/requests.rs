@@ -44,7 +44,8 @@ async fn entry(client: &Client, response: &str) -> VisitorRequest {
 async fn requests_at_all_nodes_are_listed_counted_and_followed() {
     let cluster = &shared("counted").await;
     let mut site = cluster.publish_site("counted", Some(1)).await;
-    let (https, host) = (cluster.https_client().await.expect("the authority"), site.host.clone());
+    let https = cluster.https_client().await.expect("the authority");
+    let host = site.host.clone();
     let client = cluster.nodes[2].client().with_deadline(TIMEOUT);
     let resources: ResourceList = client.get("/org/counted/resources?limit=1000").await.expect("resources");
     let is_own = |resource: &&Resource| resource.full_domain.as_str() == host;
@@ -63,7 +64,8 @@ async fn requests_at_all_nodes_are_listed_counted_and_followed() {
     let usage = async |query: &str| -> Usage {
         client.get(&format!("/usage?resourceId={id}&{query}")).await.expect("usage")
     };
-    let (before, start) = (usage("").await.total, list("").await.after);
+    let before = usage("").await.total;
+    let start = list("").await.after;
 
     let first = entry(&client, &send(0, "GET /first?token=swordfish", "").await).await;
     let second = entry(&client, &send(1, "POST /second", "12345").await).await;
@@ -185,7 +187,8 @@ async fn the_log_names_users_and_rules_but_no_keys() {
     let cluster = &shared("logged").await;
     let mut lab = Lab::shared(cluster).await;
     lab.set_password("correct-horse").await;
-    let (id, host) = (lab.resource.resource_id, lab.resource.full_domain.to_string());
+    let id = lab.resource.resource_id;
+    let host = lab.resource.full_domain.to_string();
     assert_eq!(lab.browser.open(&format!("{}/notes", lab.service)).await.status, 200);
     let rules = json!({ "access": { "rules": ["10 deny path /admin/*"] } });
     let _: Value = lab.client.post(&format!("/resource/{id}/settings"), &rules).await.expect("a rule");

@@ -14,7 +14,8 @@ async fn a_restore_keeps_withdrawals_and_an_undo_reverts_one_change() {
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let site = publish_site(&cluster, "wiki").await;
     let https = cluster.https_client().await.expect("the authority");
-    let (client, at) = (cluster.nodes[0].client().with_deadline(TIMEOUT), cluster.nodes[0].https());
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let at = cluster.nodes[0].https();
     let host = site.host.as_str();
     let resources: ResourceList = client.get("/org/demo/resources").await.expect("resources");
     let resource = format!("/resource/{}", resources.resources[0].resource_id);
@@ -58,10 +59,12 @@ async fn a_restore_keeps_withdrawals_and_an_undo_reverts_one_change() {
     ok(&format!(
         "--org demo access set {host} --user ada@example.com --user bob@example.com --user eve@example.com"
     ));
-    let (pin, basic) = (sign_in().await, "authorization: Basic Y2k6Y29ycmVjdCBob3JzZQ==\r\n");
+    let pin = sign_in().await;
+    let basic = "authorization: Basic Y2k6Y29ycmVjdCBob3JzZQ==\r\n";
     expect(&pin, "200").await;
     expect(basic, "200").await;
-    let (Backup { revision: protected, .. }, original) = (back_up(&client).await, name().await);
+    let Backup { revision: protected, .. } = back_up(&client).await;
+    let original = name().await;
 
     ok(&format!("--org demo access set {host} --no-pin --no-basic ci --user ada@example.com"));
     let withdrawal = latest("access.pin").await;
@@ -153,7 +156,8 @@ async fn one_undo_reverts_a_publication() {
         "--site home --to 127.0.0.6:1 --add",
         "--site office --to 127.0.0.7:1 --replace",
     ] {
-        let (before, publish) = (settings(), format!("publish wiki.undo.test --no-wait {options}"));
+        let before = settings();
+        let publish = format!("publish wiki.undo.test --no-wait {options}");
         ok(&publish);
         assert_ne!(settings(), before);
         let page: EventPage = client.get("/events?limit=200").await.expect("events");

@@ -52,7 +52,8 @@ async fn an_administrator_of_an_organisation_calls_the_api_with_the_login_cookie
         client.post(&member, &json!({ "roleIds": [roles.roles[0].role_id] })).await.expect("a member");
     let link: CreatedAccountLink =
         client.put(&format!("/user/{}/link", user.user_id), &json!({})).await.expect("a link");
-    let (control, mut browser) = (origin(&link.url), Browser::new(cluster).await);
+    let control = origin(&link.url);
+    let mut browser = Browser::new(cluster).await;
     browser.expect_at_each_node(&link.url, |page| page.status == 200).await;
     browser.send("POST", &link.url, "password=correct-horse").await;
     let cookies = |browser: &Browser| {
@@ -63,7 +64,8 @@ async fn an_administrator_of_an_organisation_calls_the_api_with_the_login_cookie
             .map(|(name, value)| format!("{name}={value}; "))
             .collect::<String>()
     };
-    let (create, role) = ("PUT /api/v1/org/cookies/role", r#"{"name": "staff"}"#);
+    let create = "PUT /api/v1/org/cookies/role";
+    let role = r#"{"name": "staff"}"#;
     let refused = fetch(cluster, (control, &cookies(&browser)), control, create, role).await;
     assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("needs_second_factor"), "{refused}");
 

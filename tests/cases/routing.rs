@@ -120,7 +120,8 @@ async fn paths_lead_to_their_own_targets() {
     let _site = cluster.publish_site("routing-paths", Some(1)).await;
     let https = cluster.https_client().await.expect("the authority");
     let host = cluster.host("routing-app");
-    let (web, api) = (echo("web").await.port().to_string(), echo("api").await.port().to_string());
+    let web = echo("web").await.port().to_string();
+    let api = echo("api").await.port().to_string();
     ctl_ok(cluster, &["resource", "create", &host]);
     let create = |port: &str, more: &[&str]| {
         let target =
@@ -181,7 +182,8 @@ async fn a_hidden_resource_answers_crawlers_itself() {
     let cluster = &shared("robots").await;
     let _site = cluster.publish_site("routing-robots", Some(1)).await;
     let https = cluster.https_client().await.expect("the authority");
-    let (host, to) = (cluster.host("routing-hidden"), echo("web").await.to_string());
+    let host = cluster.host("routing-hidden");
+    let to = echo("web").await.to_string();
     ctl_ok(cluster, &["publish", &host, "--site", "routing-robots", "--to", &to, "--public", "--no-wait"]);
     expect_page(cluster, &https, &host, "/robots.txt", &["get /robots.txt"]).await;
     let get =

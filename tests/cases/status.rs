@@ -23,7 +23,8 @@ async fn wait_for_remark(cluster: &Cluster, text: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_port_without_a_target_is_reported() {
     let cluster = &shared("portless").await;
-    let (host, port) = (cluster.host("portless"), free_port(cluster));
+    let host = cluster.host("portless");
+    let port = free_port(cluster);
     pangolinctl(cluster, 0, &["--org", "portless", "resource", "create", &host])
         .ok("create")
         .expect("a resource");

@@ -65,7 +65,8 @@ async fn an_organisation_cannot_lock_out_another_one() {
     let cluster = &shared("tenant-a").await;
     let operator = cluster.nodes[0].client();
     create_org(&operator, "tenant-b").await;
-    let (a, b) = (org_client(cluster, "tenant-a").await, org_client(cluster, "tenant-b").await);
+    let a = org_client(cluster, "tenant-a").await;
+    let b = org_client(cluster, "tenant-b").await;
     let limits = json!({ "provisioningKeys": 2 });
     let set: OrgLimits = operator.post("/org/tenant-a/limits", &limits).await.expect("limits");
     assert_eq!((set.provisioning_keys, set.first_port), (2, 1024));

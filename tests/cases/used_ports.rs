@@ -30,18 +30,21 @@ async fn a_port_of_another_program_is_refused_and_never_taken() {
     let status = wait_for_leader(&cluster, 0).await;
     let leader =
         cluster.position(&status, status.leader.as_ref().expect("a leader").node_id).expect("a node");
-    let (host, client) = ((leader + 1) % 3, cluster.nodes[leader].client().with_deadline(TIMEOUT));
-    let (name, port) = (cluster.nodes[host].name.clone(), free_port(&cluster));
+    let host = (leader + 1) % 3;
+    let client = cluster.nodes[leader].client().with_deadline(TIMEOUT);
+    let name = cluster.nodes[host].name.clone();
+    let port = free_port(&cluster);
     let at = SocketAddr::new(cluster.nodes[host].address, port);
-    let (tcp, _udp) = (TcpListener::bind(at).expect("bound"), UdpSocket::bind(at).expect("bound"));
+    let tcp = TcpListener::bind(at).expect("bound");
+    let _udp = UdpSocket::bind(at).expect("bound");
     let request = json!({ "fullDomain": "ssh.demo.test" });
     let resource: Value = client.put(&format!("/org/{ORG}/resource"), &request).await.expect("a resource");
 
     // Each way to open it names the node and the program.
     let [open, close] =
         ["open", "close"].map(|verb| format!("port {verb} {port}/tcp --resource ssh.demo.test"));
-    let (refusal, program) =
-        (format!("is in use on node {name} by "), format!("(process {})", std::process::id()));
+    let refusal = format!("is in use on node {name} by ");
+    let program = format!("(process {})", std::process::id());
     expect(&cluster, leader, 1, &open, &[&refusal, &program, &format!("such as {}/tcp", port + 1)]);
     expect(&cluster, host, 1, &open.replace("/tcp", "/udp"), &[&refusal, &program]);
     let ports = json!({ format!("{port}/tcp"): {} });

@@ -16,7 +16,8 @@ async fn strangers_get_what_the_summary_says() {
     let lab = Lab::new(&cluster, "summary").await;
     let https = cluster.https_client().await.expect("the authority");
     let access = format!("/resource/{}/access", lab.resource.resource_id);
-    let (allow, deny) = ("allow path /api/*", "deny path /api/admin/*");
+    let allow = "allow path /api/*";
+    let deny = "deny path /api/admin/*";
     for (rules, summary, open, is_dead) in [
         (json!({}), "Members", [false, false, false, false], false),
         (

@@ -14,8 +14,10 @@ async fn a_protected_application_stays_closed() {
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let site = publish_site(&cluster, "wiki").await;
     let https = cluster.https_client().await.expect("the authority");
-    let (client, at) = (cluster.nodes[0].client().with_deadline(TIMEOUT), cluster.nodes[0].https());
-    let (host, zone) = (site.host.as_str(), &cluster.options.zone);
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let at = cluster.nodes[0].https();
+    let host = site.host.as_str();
+    let zone = &cluster.options.zone;
     let resources: ResourceList = client.get("/org/demo/resources").await.expect("resources");
     let resource = format!("/resource/{}", resources.resources[0].resource_id);
     let access = format!("{resource}/access");

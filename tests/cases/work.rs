@@ -76,7 +76,8 @@ async fn frequent_operations_need_no_more_work_than_before() {
     let applied = pangolinctl(&cluster, 0, &["apply", "-f", &file.to_string_lossy()]);
     assert!(applied.success, "{applied:?}");
 
-    let (client, resource) = (&lab.client, format!("/resource/{}", lab.resource.resource_id));
+    let client = &lab.client;
+    let resource = format!("/resource/{}", lab.resource.resource_id);
     let edit =
         async |path: &str, body| drop(client.post::<Value, Value>(path, &body).await.expect("changed"));
     let role: Value = client.put("/org/demo/role", &json!({ "name": "staff" })).await.expect("a role");

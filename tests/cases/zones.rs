@@ -22,7 +22,8 @@ fn import(cluster: &SharedCluster, domain: &str, content: &[u8], options: &[&str
 fn expect_records(cluster: &SharedCluster, records: &[&str]) {
     for record in records {
         let mut words = record.split(' ');
-        let (name, kind) = (words.next().expect("a name"), words.nth(2).expect("a type"));
+        let name = words.next().expect("a name");
+        let kind = words.nth(2).expect("a type");
         let reply = ctl(cluster, &["-o", "json", "dns", "query", name, kind]);
         let reply: Value = serde_json::from_str(&reply.stdout).expect("JSON");
         let lines = reply["answer"].as_array().map(Vec::as_slice).unwrap_or_default();

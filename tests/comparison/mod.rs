@@ -42,7 +42,8 @@ fn is_possible(path: &Path, script: &Script) -> bool {
 
 /// Returns what the visitor and the target see on a path, given what they see on a direct connection.
 fn expected(path: &Path, script: &Script, direct: &Record) -> [Seen; 2] {
-    let (mut visitor, mut target) = (direct.visitor, direct.target);
+    let mut visitor = direct.visitor;
+    let mut target = direct.target;
     // Newt closes the other connection in the orderly way if one is reset. Only HTTP shows that a body is incomplete.
     if path.has_newt && !path.protocol().is_http() {
         if script.has_reset_by_target() {

@@ -51,7 +51,8 @@ pub(crate) fn connect(cluster: &Cluster, server: &DnsProcess, options: &str) -> 
 
 /// Waits for a condition, and asserts that it takes at most this time on an idle machine.
 pub(crate) async fn within(seconds: u64, what: &str, condition: impl Fn() -> bool) {
-    let (slowdown, start) = (Slowdown::watch(), Instant::now());
+    let slowdown = Slowdown::watch();
+    let start = Instant::now();
     while !condition() {
         assert!(slowdown.since(start).as_secs() < seconds, "not within {seconds} s: {what}");
         sleep(Duration::from_millis(200)).await;

@@ -66,7 +66,8 @@ impl Lab {
 async fn the_records_follow_the_nodes_from_connect_to_disconnect() {
     let Some(mut lab) = Lab::start(3).await else { return };
     lab.knot.update("add demo 300 A 192.0.2.9\nadd *.demo 300 CNAME cdn.test.");
-    let (before, refused) = (lab.knot.records(""), connect(&lab.cluster, &lab.knot, "--yes"));
+    let before = lab.knot.records("");
+    let refused = connect(&lab.cluster, &lab.knot, "--yes");
     assert!(
         refused.code == Some(1)
             && refused.stderr.contains("A 192.0.2.9")
@@ -109,8 +110,8 @@ async fn a_restored_copy_writes_only_after_resume_and_then_the_original_stops() 
     let Some(mut lab) = Lab::start(1).await else { return };
     lab.connect("", &[0]).await;
     let backup = hosts::back_up(&lab.cluster.nodes[0].client().with_deadline(hosts::TIMEOUT)).await;
-    let (file, before) =
-        (lab.cluster.nodes[0].state_dir().join("backups").join(backup.name), lab.knot.records(""));
+    let file = lab.cluster.nodes[0].state_dir().join("backups").join(backup.name);
+    let before = lab.knot.records("");
     lab.cluster.nodes[0].kill();
     let (is_restored, output) =
         hosts::restore_on_second_host(&mut lab.cluster, &file, &lab.recovery_key).await;
@@ -182,8 +183,10 @@ async fn answers_from_before_a_move_cause_no_problem() {
 async fn outages_new_members_and_changes_of_others_lead_to_the_right_records() {
     let Some(mut lab) = Lab::start(3).await else { return };
     lab.connect("", &[0, 1, 2]).await;
-    let (first, empty_answer) = (leader(&lab.cluster).await, watch_name(lab.knot.address, "wiki.demo.test"));
-    let ([second, third], marker) = ([1, 2].map(|offset| (first + offset) % 3), lab.knot.records(MARKER));
+    let first = leader(&lab.cluster).await;
+    let empty_answer = watch_name(lab.knot.address, "wiki.demo.test");
+    let [second, third] = [1, 2].map(|offset| (first + offset) % 3);
+    let marker = lab.knot.records(MARKER);
     lab.cluster.nodes[third].kill();
     sleep(Duration::from_secs(5)).await;
     lab.cluster.nodes[third].start_ready().await.expect("it runs");
@@ -213,7 +216,8 @@ async fn outages_new_members_and_changes_of_others_lead_to_the_right_records() {
     wait_for_problem(&lab.cluster.nodes[0], "demo.test A 192.0.2.9").await;
     assert_eq!(lab.knot.records("192.0.2.9").len(), 1);
 
-    let (last, before) = (leader(&lab.cluster).await, lab.knot.records(""));
+    let last = leader(&lab.cluster).await;
+    let before = lab.knot.records("");
     [1, 2].into_iter().for_each(|offset| lab.cluster.nodes[(last + offset) % 3].kill());
     sleep(Duration::from_secs(20)).await;
     assert_eq!(lab.knot.records(""), before, "a node without a majority sends no write");

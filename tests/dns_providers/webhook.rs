@@ -142,7 +142,8 @@ async fn no_request_follows_a_disconnect_and_its_undo_until_resume() {
 #[ignore = "waits for minutes"]
 async fn failures_delete_nothing_and_a_late_write_is_repaired() {
     let (mut cluster, provider) = start(3).await;
-    let (lost, before) = (leader(&cluster).await, provider.lock().endpoints.clone());
+    let lost = leader(&cluster).await;
+    let before = provider.lock().endpoints.clone();
     let other = (lost + 1) % 3;
     cluster.nodes[lost].kill();
     within(30, "the removal", || provider.lock().addresses() == 4).await;

@@ -71,7 +71,8 @@ impl Lab {
         let addresses = network.plugs[..SITE].iter().map(|plug| plug.address).collect();
         let ports = Ports { https: 443, http: 80, dns: 53, peers: 7420, tunnel: 51820 };
         let options = Options { addresses, ports, timing: Timing::Lan, ..test_options(3) };
-        let (mut cluster, site_host) = (Cluster::prepare(options).expect("files"), host(SITE));
+        let mut cluster = Cluster::prepare(options).expect("files");
+        let site_host = host(SITE);
         (0..SITE).for_each(|position| cluster.nodes[position].host = host(position));
         use_resolver(&cluster, cluster.nodes[0].dns());
         let mut lab = Self { site: None, cluster, network, recovery_key: String::new() };

@@ -245,8 +245,8 @@ async fn a_restored_cluster_claims_nothing_until_it_is_resumed() {
     let Some(mut lab) = Lab::start(1, |_| {}).await else { return };
     lab.ctl(0, &format!("floating add {V4} --driver link"));
     let backup = back_up(&lab.cluster.nodes[0].client().with_deadline(TIMEOUT)).await;
-    let (file, key) =
-        (lab.cluster.nodes[0].state_dir().join("backups").join(&backup.name), lab.recovery_key.clone());
+    let file = lab.cluster.nodes[0].state_dir().join("backups").join(&backup.name);
+    let key = lab.recovery_key.clone();
     lab.cluster.nodes[0].terminate(TIMEOUT).expect("it ends");
     let (is_restored, output) = restore_on_second_host(&mut lab.cluster, &file, &key).await;
     assert!(is_restored, "{output}");

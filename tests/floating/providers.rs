@@ -84,8 +84,8 @@ impl Hetzner {
 
 /// Serves the API on the loopback interface of each node.
 fn serve_hetzner(lab: &Lab) -> Arc<Mutex<Hetzner>> {
-    let (router, servers) =
-        (lab.host(ROUTER).clone(), lab.cluster.nodes.iter().map(|node| node.address).collect());
+    let router = lab.host(ROUTER).clone();
+    let servers = lab.cluster.nodes.iter().map(|node| node.address).collect();
     let hetzner =
         Hetzner { router, servers, assigned: None, action: None, refusals: Vec::new(), writers: Vec::new() };
     let hetzner = Arc::new(Mutex::new(hetzner));
@@ -119,7 +119,8 @@ fn serve_hetzner(lab: &Lab) -> Arc<Mutex<Hetzner>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_confirmed_holder_assigns_a_floating_ip() {
     let Some(lab) = Lab::start(3, |_| {}).await else { return };
-    let (hetzner, file) = (serve_hetzner(&lab), lab.cluster.dir().join("token"));
+    let hetzner = serve_hetzner(&lab);
+    let file = lab.cluster.dir().join("token");
     let add = |token: &str| {
         std::fs::write(&file, format!("{token}\r\n")).expect("written");
         lab.try_ctl(
@@ -159,7 +160,8 @@ async fn only_the_confirmed_holder_assigns_a_floating_ip() {
 /// Starts nodes with a program that notes its calls in `claim.log`, and fails if the file `claim.NODE` exists.
 async fn start_with_program() -> Option<Lab> {
     let configure = |lab: &Lab| {
-        let (program, router) = (lab.cluster.dir().join("claim"), lab.host(ROUTER).path());
+        let program = lab.cluster.dir().join("claim");
+        let router = lab.host(ROUTER).path();
         let script = format!(
             "#!/bin/sh\nPATH=$PATH:/usr/sbin\necho \"$2 $3\" >> \"$0.log\"\n\
              [ ! -e \"$0.$2\" ] || {{ echo no credentials >&2; exit 1; }}\n\

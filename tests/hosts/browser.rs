@@ -89,7 +89,9 @@ impl Browser {
 
     /// Sends a request, and follows redirects.
     pub(crate) async fn send(&mut self, method: &str, url: &str, form: &str) -> Page {
-        let (mut method, mut url, mut form) = (method, url.to_owned(), form);
+        let mut method = method;
+        let mut url = url.to_owned();
+        let mut form = form;
         for _ in 0..REDIRECTS_MAX {
             let (page, location) = self.request(method, &url, form).await;
             let Some(location) = location else { return page };

@@ -112,8 +112,8 @@ impl Chromium {
 
     /// Waits until a page is loaded in which an expression is true.
     pub(crate) async fn wait_until(&mut self, condition: &str) {
-        let (end, condition) =
-            (Instant::now() + TIMEOUT, format!("document.readyState == 'complete' && !!({condition})"));
+        let end = Instant::now() + TIMEOUT;
+        let condition = format!("document.readyState == 'complete' && !!({condition})");
         while self.evaluate(&condition).await != true {
             if Instant::now() > end {
                 let page = self.evaluate("document.body.innerText + ' at ' + location.href").await;

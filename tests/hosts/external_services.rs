@@ -230,8 +230,8 @@ impl ProviderState {
         };
         let Some(claims) = claims else { return ("400 Bad Request", json!({ "error": "invalid_grant" })) };
         self.issued += 1;
-        let (user, token) =
-            (claims["sub"].as_str().expect("a subject").to_owned(), format!("refresh {}", self.issued));
+        let user = claims["sub"].as_str().expect("a subject").to_owned();
+        let token = format!("refresh {}", self.issued);
         self.refresh_tokens.insert(token.clone(), user.clone());
         let id_token = sign(issuer, &self.key, claims);
         (
@@ -244,7 +244,9 @@ impl ProviderState {
 /// Reads a request: its path, the field `Authorization`, and the body.
 async fn request(stream: &mut (impl AsyncRead + Unpin)) -> Option<(String, String, String)> {
     let mut reader = BufReader::new(stream);
-    let (mut path, mut authorization, mut length) = (String::new(), String::new(), 0);
+    let mut path = String::new();
+    let mut authorization = String::new();
+    let mut length = 0;
     loop {
         let mut line = String::new();
         reader.read_line(&mut line).await.ok()?;
@@ -280,7 +282,8 @@ impl MailServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
         let received = Arc::<Mutex<Vec<String>>>::default();
-        let ((acceptor, roots), is_busy) = (self_signed(), Arc::<AtomicBool>::default());
+        let (acceptor, roots) = self_signed();
+        let is_busy = Arc::<AtomicBool>::default();
         let server = (acceptor, received.clone(), is_busy.clone());
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
@@ -325,7 +328,9 @@ impl MailServer {
 /// Accepts one message (RFC 5321), or the command `STARTTLS`. Returns everything that the client has sent.
 async fn receive(stream: impl AsyncRead + AsyncWrite) -> String {
     let (read, mut write) = tokio::io::split(stream);
-    let (mut lines, mut all, mut in_text) = (BufReader::new(read).lines(), String::new(), false);
+    let mut lines = BufReader::new(read).lines();
+    let mut all = String::new();
+    let mut in_text = false;
     while let Ok(Some(line)) = lines.next_line().await {
         let reply: &[u8] = match line.split(' ').next().unwrap_or_default() {
             "." => b"250 2.0.0 Ok: queued\r\n",

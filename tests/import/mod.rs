@@ -63,7 +63,8 @@ fn convert(cluster: &Cluster, backend_port: u16) -> (String, String) {
     assert!(text.contains("sites: 20, resources: 100, users: 2, certificates: 1"), "{text}");
     assert!(before == fs::read(&database).expect("the database"), "the database was changed");
     let read = |name: &str| fs::read_to_string(format!("{folder}/{name}")).expect("a file");
-    let (report, manifest) = (read("report.txt"), read("old-lab.yaml"));
+    let report = read("report.txt");
+    let manifest = read("old-lab.yaml");
     for part in ["not published (1)", "r81: it requires client certificates", "API keys", "is now old-lab"] {
         assert!(report.contains(part), "{part}: {report}");
     }
@@ -91,7 +92,8 @@ async fn newts_and_users_of_an_imported_installation_keep_their_credentials() {
         text.contains("manifest pangolin applied") && text.contains("new users: 2, new certificates: 1"),
         "{text}"
     );
-    let (client, at) = (cluster.nodes[1].client().with_deadline(TIMEOUT), cluster.nodes[0].https());
+    let client = cluster.nodes[1].client().with_deadline(TIMEOUT);
+    let at = cluster.nodes[0].https();
     let sites: SiteList = client.get("/org/old-lab/sites?limit=1000").await.expect("sites");
     let resources: ResourceList = client.get("/org/old-lab/resources?limit=1000").await.expect("resources");
     let enabled = resources.resources.iter().filter(|resource| resource.enabled).count();

@@ -108,7 +108,8 @@ async fn the_certificate_follows_a_late_delegation_and_problems_name_the_records
     lab.resolver.broken.store(false, Ordering::Relaxed);
     drop(parent);
     let parent = start_parent(port, &lab.cluster.nodes[..1]);
-    let (slowdown, delegated) = (Slowdown::watch(), Instant::now());
+    let slowdown = Slowdown::watch();
+    let delegated = Instant::now();
     lab.wait_for_certificate(1).await;
     println!("the certificate came {:?} after the delegation", delegated.elapsed());
     assert!(slowdown.since(delegated) < Duration::from_secs(30));

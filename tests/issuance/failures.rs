@@ -118,7 +118,8 @@ async fn imported_certificates_are_served_or_rejected_with_the_reason() {
             params.custom_extensions.push(feature);
         }
         let certificate = params.self_signed(&key).expect("signed").pem();
-        let (chain, key_file) = (dir.join("own.pem"), dir.join("own.key"));
+        let chain = dir.join("own.pem");
+        let key_file = dir.join("own.key");
         std::fs::write(&chain, &certificate).expect("written");
         std::fs::write(&key_file, key.serialize_pem()).expect("written");
         let words = ["--chain", chain.to_str().expect("text"), "--key", key_file.to_str().expect("text")];
@@ -132,7 +133,8 @@ async fn imported_certificates_are_served_or_rejected_with_the_reason() {
     assert!(imported.success, "{imported:?}");
     let visitor = pangolin_chaos::https::Https::trusting(&certificate).expect("a client");
     let end = tokio::time::Instant::now() + super::lab::TIMEOUT;
-    let (address, limit) = (lab.cluster.nodes[0].https(), Duration::from_secs(5));
+    let address = lab.cluster.nodes[0].https();
+    let limit = Duration::from_secs(5);
     while let Err(error) = visitor.get(address, "own.demo.test", "/", limit).await {
         assert!(tokio::time::Instant::now() < end, "not served: {error:#}");
         sleep(Duration::from_millis(100)).await;

@@ -130,7 +130,8 @@ async fn whenever_the_leader_dies_the_next_one_finishes_the_order_once() {
 pub(super) async fn kill_in_each_step(lab: &mut Lab) {
     let mut generation =
         lab.zone_certificate().await.and_then(|certificate| certificate.generation).unwrap_or(0);
-    let (mut slowest, mut requests) = (Duration::ZERO, 0);
+    let mut slowest = Duration::ZERO;
+    let mut requests = 0;
     let slowdown = Slowdown::watch();
     for (earlier, point) in KillPoint::all().enumerate() {
         let (leader, frozen) = start_order(lab, point, &mut requests).await;

@@ -93,9 +93,11 @@ impl Lab {
 
     /// Binds the account at Pebble to [`EXTERNAL_ACCOUNT`].
     pub(crate) fn use_external_account(&self) {
-        let (roots, key) = (self.cluster.dir().join("roots.pem"), self.cluster.dir().join("external"));
+        let roots = self.cluster.dir().join("roots.pem");
+        let key = self.cluster.dir().join("external");
         std::fs::write(&key, EXTERNAL_ACCOUNT.1).expect("written");
-        let (roots, key) = (roots.to_str().expect("text"), key.to_str().expect("text"));
+        let roots = roots.to_str().expect("text");
+        let key = key.to_str().expect("text");
         let words =
             ["cert", "issuer", "set", "pebble", "--directory", &self.proxy.directory, "--roots", roots];
         let options = ["--external-account", EXTERNAL_ACCOUNT.0, "--external-key-file", key];

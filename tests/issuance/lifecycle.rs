@@ -91,7 +91,8 @@ async fn a_certificate_is_renewed_as_soon_as_the_authority_suggests_it() {
     lab.proxy.offer_renewal_info();
     lab.use_pebble();
     let first = lab.wait_for("issued", |certificate| certificate.issuer.as_deref() == Some("pebble")).await;
-    let (slowdown, began) = (Slowdown::watch(), std::time::Instant::now());
+    let slowdown = Slowdown::watch();
+    let began = std::time::Instant::now();
     let second = lab.wait_for_certificate(first.generation.expect("one") + 1).await;
     println!("renewed {:?} after it was issued", began.elapsed());
     assert!(slowdown.since(began) < Duration::from_secs(30));

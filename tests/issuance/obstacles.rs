@@ -45,7 +45,8 @@ async fn a_paused_name_delays_no_other_and_moves_to_the_second_issuer() {
         wait_for_own_certificate(&lab, name).await;
         assert_eq!(lab.proxy.requests(AcmeRequest::NewOrder), before + 1, "one order for {name}");
     }
-    let (before, second) = (lab.proxy.requests(AcmeRequest::NewOrder), AcmeProxy::start(&lab.pebble));
+    let before = lab.proxy.requests(AcmeRequest::NewOrder);
+    let second = AcmeProxy::start(&lab.pebble);
     lab.add_issuer("second", &second, &[]);
     lab.wait_until_served("old.deep.demo.test").await;
     assert!(lab.proxy.requests(AcmeRequest::NewOrder) <= before + 1);
@@ -116,7 +117,8 @@ async fn the_resolver_replaces_a_provider_that_the_leader_cannot_query() {
         return;
     }
     // The public address of the provider drops all queries. Only the resolver knows its real port.
-    let (address, port) = (free_address(), free_port());
+    let address = free_address();
+    let port = free_port();
     let Ok(_firewall) = UdpSocket::bind((address, 53)).await else {
         return println!("skipped: can't open port 53");
     };

@@ -84,7 +84,8 @@ impl Pebble {
     pub(crate) fn start(dns: SocketAddr, behaviour: Behaviour) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let identity = Arc::new(Identity::create());
-        let (acme, management) = (free_port(), free_port());
+        let acme = free_port();
+        let management = free_port();
         let mut pebble = Self { identity, acme, management, dns, behaviour, dir, process: None };
         pebble.write_config();
         pebble.run();

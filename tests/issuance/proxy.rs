@@ -149,7 +149,8 @@ impl AcmeProxy {
             .expect("versions")
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let (state, blocked) = (Arc::new(Mutex::new(ProxyState::default())), watch::channel(0).0);
+        let state = Arc::new(Mutex::new(ProxyState::default()));
+        let blocked = watch::channel(0).0;
         let handler = Arc::new(Handler {
             pebble: pebble.acme,
             host: host.clone(),
@@ -169,7 +170,8 @@ impl AcmeProxy {
         let listener = socket.listen(128).expect("it listens");
         tokio::spawn(async move {
             while let Ok((connection, _)) = listener.accept().await {
-                let (acceptor, handler) = (acceptor.clone(), handler.clone());
+                let acceptor = acceptor.clone();
+                let handler = handler.clone();
                 tokio::spawn(async move {
                     let Ok(connection) = acceptor.accept(connection).await else { return };
                     let service = service_fn(move |request| {

@@ -46,8 +46,10 @@ impl Resolver {
         tokio::spawn(async move {
             let mut buffer = [0; 4096];
             while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
-                let (socket, question) = (socket.clone(), buffer[..length].to_vec());
-                let (resolver, servers) = (served.clone(), servers.clone());
+                let socket = socket.clone();
+                let question = buffer[..length].to_vec();
+                let resolver = served.clone();
+                let servers = servers.clone();
                 tokio::spawn(async move {
                     let answer = resolver.answer(&question, &servers).await;
                     let _ = socket.send_to(&answer, client).await;

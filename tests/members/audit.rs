@@ -51,7 +51,8 @@ async fn a_learner_can_be_promoted_and_each_command_is_recorded_once() {
     let learner = id(&cluster, 3).await;
     wait_for_raft_part(&cluster, learner, RaftPart::Learner).await;
     let [second, third] = [id(&cluster, 1).await, id(&cluster, 2).await].map(|NodeId(id)| id);
-    let (first, fourth) = (id(&cluster, 0).await.0, learner.0);
+    let first = id(&cluster, 0).await.0;
+    let fourth = learner.0;
 
     let request = |method: &str, path: &str| format!("{method} /api/v1{path}");
     let promote = request("POST", &format!("/node/{fourth}/promote"));
@@ -67,18 +68,18 @@ async fn a_learner_can_be_promoted_and_each_command_is_recorded_once() {
     wait_for_journal_entries(&cluster, &promote, 2).await;
 
     let node = |id: u64| request("POST", &format!("/node/{id}"));
-    let (drain, transfer, autopilot) =
-        (node(second), request("POST", "/cluster/leader/transfer"), request("POST", "/cluster/autopilot"));
-    let (token, replacement) =
-        (request("PUT", "/cluster/token"), request("PUT", &format!("/node/{third}/replacement")));
-    let (backup, verify, key) = (
-        request("PUT", "/node/backup"),
-        request("POST", "/node/backups/verify"),
-        request("POST", "/cluster/recovery-key"),
-    );
-    let (restore, upgrade) = (request("POST", "/cluster/restore"), request("POST", "/cluster/upgrade"));
-    let (rotate, removal) =
-        (request("POST", "/cluster/keyring/rotate"), request("DELETE", &format!("/node/{fourth}")));
+    let drain = node(second);
+    let transfer = request("POST", "/cluster/leader/transfer");
+    let autopilot = request("POST", "/cluster/autopilot");
+    let token = request("PUT", "/cluster/token");
+    let replacement = request("PUT", &format!("/node/{third}/replacement"));
+    let backup = request("PUT", "/node/backup");
+    let verify = request("POST", "/node/backups/verify");
+    let key = request("POST", "/cluster/recovery-key");
+    let restore = request("POST", "/cluster/restore");
+    let upgrade = request("POST", "/cluster/upgrade");
+    let rotate = request("POST", "/cluster/keyring/rotate");
+    let removal = request("DELETE", &format!("/node/{fourth}"));
     let commands: Vec<OperatorCommand<'_>> = vec![
         (&["node", "drain", "n2"], &drain, true),
         (&["node", "drain", "n2"], &drain, false),

@@ -14,7 +14,8 @@ const SHORTEST_DELAY: &str = "5s";
 #[tokio::test]
 async fn a_learner_replaces_a_voter_that_stays_down() {
     let mut cluster = start_cluster(4, 4).await;
-    let (dead, learner) = (id(&cluster, 2).await, id(&cluster, 3).await);
+    let dead = id(&cluster, 2).await;
+    let learner = id(&cluster, 3).await;
     wait_for_raft_part(&cluster, learner, RaftPart::Learner).await;
     ctl_ok(&cluster, 0, &["autopilot", "set", "--exchange-after", SHORTEST_DELAY]);
     cluster.nodes[2].kill();

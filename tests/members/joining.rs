@@ -187,7 +187,8 @@ async fn join_tries_another_node_before_it_fails() {
     }
     let output = process::run(cluster.nodes[3].command("join"), &token, 3 * TIMEOUT).expect("pangolind join");
     assert_eq!(output.code, Some(1), "{output:?}");
-    let (first, second) = (cluster.nodes[0].address, cluster.nodes[1].address);
+    let first = cluster.nodes[0].address;
+    let second = cluster.nodes[1].address;
     for words in [
         "no node of the cluster has answered".to_owned(),
         format!("{first}:"),

@@ -85,7 +85,8 @@ pub(crate) fn ctl_in_background(
 /// Creates an organisation. Repeats the request while there is no leader.
 pub(crate) async fn create_org(cluster: &Cluster, position: usize, org: &str) {
     let client = cluster.nodes[position].client().with_deadline(TIMEOUT);
-    let (body, request) = (json!({ "orgId": org, "name": org }), Uuid::new_v4());
+    let body = json!({ "orgId": org, "name": org });
+    let request = Uuid::new_v4();
     let end = Instant::now() + TIMEOUT;
     loop {
         match client.send(Method::PUT, "/org", Some(body.clone()), request).await {

@@ -73,7 +73,8 @@ impl<'a> Items<'a> {
             self.add_content(&name, body);
         }
         for (status, response) in entries(&operation["responses"]) {
-            let (name, response) = (self.add(route, &format!(" {status}"), false), self.resolve(response));
+            let name = self.add(route, &format!(" {status}"), false);
+            let response = self.resolve(response);
             self.all.get_mut(&name).expect("added").is_in_response = true;
             for (field, _) in entries(&response["headers"]) {
                 self.add(&name, &format!(" header {field}"), false);
@@ -141,7 +142,8 @@ fn breaking_change(old: &Item, new: &Item) -> Option<&'static str> {
 }
 
 fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
-    let (old, new) = (Items::of(old), Items::of(new));
+    let old = Items::of(old);
+    let new = Items::of(new);
     let changed = old.iter().filter_map(|(name, item)| match new.get(name) {
         Some(current) => Some(format!("{name} {}", breaking_change(item, current)?)),
         None => (item.parent.is_empty() || new.contains_key(&item.parent)).then(|| format!("{name} is gone")),

@@ -54,7 +54,8 @@ fn assert_complete(state: &ClusterState, later: &[u8]) {
     let tags: Vec<u8> = std::iter::from_fn(|| Some(sections.next_section().expect("a section")?.0)).collect();
     let all = (1..=31).chain([33, 34, 36, 41, 42, 43, 50, 51]).chain(60..=64).chain(later.iter().copied());
     assert_eq!(tags, all.filter(|tag| !TEMPORARY.contains(tag)).collect::<Vec<u8>>());
-    let (accounts, identity) = (state.accounts(), state.identity());
+    let accounts = state.accounts();
+    let identity = state.identity();
     for (what, count) in [
         ("access keys", state.accesses().keys.len()),
         ("sessions", accounts.sessions.len()),
@@ -82,7 +83,8 @@ fn assert_has_all_settings(state: &ClusterState, kinds: usize) {
     let released: BTreeSet<Kind> = Kind::ALL.iter().copied().filter(is_released).collect();
     assert_eq!(released.len(), kinds);
     assert_eq!(state.specs().keys().map(|key| key.kind()).collect::<BTreeSet<_>>(), released);
-    let (people, devices) = (state.people(), state.devices());
+    let people = state.people();
+    let devices = state.devices();
     for (what, count) in [
         ("personal tokens", people.tokens.len()),
         ("refresh tokens", people.refresh_tokens.len()),

@@ -64,7 +64,8 @@ fn check_personal_token(node: &Node, token: &str) {
 /// Version 0.3.0 has stored a name with the character U+202E.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn applications_get_a_stored_name_without_direction_characters() {
-    let (release, mut cluster) = (release("0.3.0"), hosts());
+    let release = release("0.3.0");
+    let mut cluster = hosts();
     unpack(&release.join("state.tar.xz"), &cluster.nodes[0].state_dir());
     cluster.nodes[0].start_ready().await.expect("it starts");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -72,7 +73,8 @@ async fn applications_get_a_stored_name_without_direction_characters() {
     // The application responds with the header fields that it has received.
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            let mut stream = BufReader::new(stream);
+            let mut head = String::new();
             while stream.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
             let _ = stream
                 .write_all(format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{head}").as_bytes())

@@ -21,7 +21,8 @@ const NAMES: [(&str, bool, bool); 6] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_site_cannot_open_what_an_operator_has_restricted_in_an_earlier_release() {
-    let (release, mut cluster) = (release("0.4.0"), hosts());
+    let release = release("0.4.0");
+    let mut cluster = hosts();
     unpack(&release.join("state.tar.xz"), &cluster.nodes[0].state_dir());
     cluster.nodes[0].start_ready().await.expect("it starts");
     let plan = pangolinctl(&cluster, 0, &["upgrade", "plan"]).ok("upgrade plan").expect("a plan").stdout;

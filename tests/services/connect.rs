@@ -40,7 +40,8 @@ pub(super) async fn two_nodes() -> Cluster {
 }
 
 fn connect(cluster: &Cluster, postgres: &Postgres, url: &str, more: &[&str]) -> Output {
-    let (password, roots) = (text(postgres.file("password")), text(postgres.file("ca.pem")));
+    let password = text(postgres.file("password"));
+    let roots = text(postgres.file("ca.pem"));
     pangolinctl(
         cluster,
         1,
@@ -54,7 +55,8 @@ async fn a_connection_is_tested_stored_watched_and_removed() {
     let cluster = two_nodes().await;
     let url = postgres.url().replace("pangolin@", "new%22user@").replace("/postgres?", "/fresh?");
 
-    let (wrong, roots) = (text(postgres.file("wrong")), text(valkey.file("ca.pem")));
+    let wrong = text(postgres.file("wrong"));
+    let roots = text(valkey.file("ca.pem"));
     for (arguments, expected) in [
         (&["postgres", "connect", "postgres://p:hunter2@127.0.0.1/p"][..], "remove it from the URL"),
         (&["valkey", "connect", "valkey://:hunter2@127.0.0.1"], "remove it from the URL"),

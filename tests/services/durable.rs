@@ -162,8 +162,8 @@ async fn a_restored_database_is_corrected_and_other_data_is_not_replaced() {
     client.delete("/org/deleted").await.expect("deleted");
     create_org(&client, "later").await;
     let events = "SELECT log_index, summary FROM pangolin.event WHERE NOT automatic ORDER BY 1, number";
-    let (all_events, orgs) =
-        (postgres.query(events), "SELECT id, name FROM pangolin.organization ORDER BY 1");
+    let all_events = postgres.query(events);
+    let orgs = "SELECT id, name FROM pangolin.organization ORDER BY 1";
     let is_correct =
         || postgres.query(orgs) == ["kept|kept", "later|later"] && postgres.query(events) == all_events;
     assert!(is_correct());

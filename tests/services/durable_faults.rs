@@ -49,7 +49,8 @@ struct Operator {
 impl Operator {
     /// Repeats a request on random nodes until one acknowledges it.
     async fn send(&mut self, method: Method, path: String, body: Option<Value>) -> Value {
-        let (id, end) = (Uuid::new_v4(), Instant::now() + TIMEOUT);
+        let id = Uuid::new_v4();
+        let end = Instant::now() + TIMEOUT;
         loop {
             let client = Client::unix(self.rng.choose(&self.sockets).expect("a node")).preferring_latest();
             match client.send(method.clone(), &path, body.clone(), id).await {
@@ -123,7 +124,8 @@ fn exported_lines(export: &Value) -> BTreeSet<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let mut lines = BTreeSet::new();
     for (id, resource) in export["resources"].as_object().expect("resources") {
-        let (name, enabled) = (resource["name"].as_str().unwrap_or(id), resource["enabled"] != false);
+        let name = resource["name"].as_str().unwrap_or(id);
+        let enabled = resource["enabled"] != false;
         lines.insert(format!("{id}|{}|{name}|{enabled}", text(&resource["host"])));
         lines.extend(list(&resource["rules"]).iter().map(|rule| format!("{id}|{}", text(rule))));
         let target = |target: &Value| format!("{id}|{}|{}", text(&target["site"]), text(&target["url"]));
@@ -162,7 +164,8 @@ async fn check(changes: usize, faults: usize) {
         postgres.query(&format!("SELECT id FROM pangolin.{table}"))[0].parse::<Value>().expect("an ID")
     });
     // Clients stay close to the faults, so that each fault hits running changes.
-    let (started, allowed) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let started = Arc::new(AtomicUsize::new(0));
+    let allowed = Arc::new(AtomicUsize::new(0));
     let operate = |number: usize| {
         let mut operator = Operator {
             name: format!("c{number}"),
@@ -174,7 +177,8 @@ async fn check(changes: usize, faults: usize) {
             records: Vec::new(),
             requests: Vec::new(),
         };
-        let (started, allowed) = (started.clone(), allowed.clone());
+        let started = started.clone();
+        let allowed = allowed.clone();
         tokio::spawn(async move {
             for n in 0..changes / CLIENTS {
                 let turn = started.fetch_add(1, Ordering::Relaxed);
@@ -228,7 +232,8 @@ async fn check(changes: usize, faults: usize) {
     let client = cluster.nodes[0].client().with_deadline(TIMEOUT).preferring_latest();
     let export: Value = client.get("/org/acme/export").await.expect("an export");
     wait_for_tables(&client, &postgres).await;
-    let (exported, stored) = (exported_lines(&export), stored_lines(&postgres));
+    let exported = exported_lines(&export);
+    let stored = stored_lines(&postgres);
     assert!(exported.len() > changes / 10, "{exported:?}");
     assert_eq!(exported.symmetric_difference(&stored).collect::<Vec<_>>(), [""; 0]);
     let events = format!(

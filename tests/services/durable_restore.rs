@@ -77,7 +77,8 @@ async fn a_cluster_that_is_destroyed_during_writes_is_rebuilt_through_a_pooler()
 
     let acknowledged = Arc::new(Mutex::new(Vec::new()));
     let write = |node: usize| {
-        let (client, acknowledged) = (cluster.nodes[node].client(), acknowledged.clone());
+        let client = cluster.nodes[node].client();
+        let acknowledged = acknowledged.clone();
         tokio::spawn(async move {
             for id in (0..).map(|n| format!("org-{node}-{n}")) {
                 match client.put::<_, Value>("/org", &json!({ "orgId": id })).await {
@@ -134,7 +135,8 @@ async fn without_the_database_a_change_takes_effect_but_is_not_acknowledged() {
     let client = cluster.nodes[0].client();
     connect(&cluster, &postgres, "--synchronous");
     postgres.kill();
-    let (id, start) = (Uuid::new_v4(), Instant::now());
+    let id = Uuid::new_v4();
+    let start = Instant::now();
     let request = || client.send_within(Method::PUT, "/org", Some(json!({ "orgId": "acme" })), id, TIMEOUT);
     let Err(ClientError::Refused(failure)) = request().await else { panic!("acknowledged") };
     assert_eq!((failure.status, failure.reason.as_deref()), (504, Some("postgres_unconfirmed")));

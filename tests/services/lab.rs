@@ -168,7 +168,8 @@ impl Pooler {
         let mut command = Command::new(program(&["pgbouncer"])?);
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).expect("readable for its user");
-        let (address, users) = (free_port(), dir.path().join("users"));
+        let address = free_port();
+        let users = dir.path().join("users");
         std::fs::write(&users, format!("\"pangolin\" \"{PASSWORD}\"\n")).expect("written");
         let config = format!(
             "[databases]\npostgres = host={} port={}\n[pgbouncer]\nlisten_addr = {}\nlisten_port = {}\n\
@@ -232,7 +233,8 @@ impl Valkey {
     /// Starts or restarts the server, without data.
     pub(crate) fn run(&mut self) {
         let mut command = Command::new(program(&["valkey-server", "redis-server"]).expect("a server"));
-        let (ip, port) = (self.address.ip().to_string(), self.address.port().to_string());
+        let ip = self.address.ip().to_string();
+        let port = self.address.port().to_string();
         command.current_dir(self.dir.path());
         command.args(["--bind", &ip, "--port", "0", "--save", "", "--requirepass", PASSWORD]);
         command.args(["--tls-port", &port, "--tls-auth-clients", "no", "--tls-ca-cert-file", "ca.pem"]);
@@ -270,7 +272,8 @@ impl Valkey {
 
     fn client(&self) -> Command {
         let mut command = Command::new(program(&["valkey-cli", "redis-cli"]).expect("a client"));
-        let (ip, port) = (self.address.ip().to_string(), self.address.port().to_string());
+        let ip = self.address.ip().to_string();
+        let port = self.address.port().to_string();
         command.args(["-h", &ip, "-p", &port, "--no-auth-warning", "-a", PASSWORD, "--tls", "--cacert"]);
         command.arg(self.dir.path().join("ca.pem"));
         command

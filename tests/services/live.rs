@@ -30,7 +30,8 @@ struct Visitor {
 impl Visitor {
     /// Creates a resource, and waits until each node responds with `expected`.
     async fn new(cluster: &Cluster, name: &str, access: Value, expected: u16) -> Self {
-        let (client, host) = (cluster.nodes[0].client().with_deadline(TIMEOUT), format!("{name}.demo.test"));
+        let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+        let host = format!("{name}.demo.test");
         let resource: Value =
             client.put("/org/demo/resource", &json!({ "fullDomain": host })).await.expect("a resource");
         let _: Value = client
@@ -124,8 +125,8 @@ async fn without_valkey_the_nodes_share_limits_and_sessions() {
     lab.set_password("correct-horse").await;
     lab.browser.cookies.clear();
     assert_eq!(lab.sign_in("correct-horse").await.status, 200);
-    let (host, https) =
-        (lab.resource.full_domain.to_string(), cluster.https_client().await.expect("the authority"));
+    let host = lab.resource.full_domain.to_string();
+    let https = cluster.https_client().await.expect("the authority");
     let cookies: Vec<String> =
         lab.browser.cookies[&host].iter().map(|(name, value)| format!("{name}={value}")).collect();
     let mut socket = https.connect(cluster.nodes[2].https(), &host).await.expect("a connection");
@@ -174,8 +175,9 @@ async fn valkey_carries_the_live_state_and_the_nodes_continue_without_it() {
     assert_eq!(valkey.run_client(&create_user).trim(), "OK");
     let mut cluster = two_nodes().await;
     Site::create_org(&cluster).await.expect("an organisation and a domain");
-    let (url, password, roots) =
-        (valkey.url().replace("//", "//nodes@"), text(valkey.file("password")), text(valkey.file("ca.pem")));
+    let url = valkey.url().replace("//", "//nodes@");
+    let password = text(valkey.file("password"));
+    let roots = text(valkey.file("ca.pem"));
     let connected = pangolinctl(
         &cluster,
         0,
@@ -200,8 +202,8 @@ async fn valkey_carries_the_live_state_and_the_nodes_continue_without_it() {
     }
     visitor.wait_until_blocked(&cluster, 1, 0).await;
     wait_for("all kinds of messages are published, and the key has the counters", || async {
-        let (published, keys) =
-            (messages(&subscriber), valkey.run_client(&["KEYS", "pangolin:demo-*:live:1"]));
+        let published = messages(&subscriber);
+        let keys = valkey.run_client(&["KEYS", "pangolin:demo-*:live:1"]);
         let is_published =
             ["\"rates\"", "\"attempts\"", "\"sites\""].iter().all(|kind| published.contains(kind));
         (is_published && valkey.run_client(&["GET", keys.trim()]).contains("\"own\":10")).then_some(())

@@ -99,9 +99,11 @@ struct Prober {
 impl Prober {
     /// Starts to send queries to these nodes.
     fn start(cluster: &Cluster, nodes: &[usize]) -> Self {
-        let (results, stop) = (Arc::new(Mutex::new((0, Vec::new()))), CancellationToken::new());
+        let results = Arc::new(Mutex::new((0, Vec::new())));
+        let stop = CancellationToken::new();
         let ask = |node: &usize| {
-            let (at, results) = (cluster.nodes[*node].dns(), results.clone());
+            let at = cluster.nodes[*node].dns();
+            let results = results.clone();
             let asking = async move {
                 loop {
                     let answer = dns::ask(at, NAME, Kind::A).await;
@@ -233,7 +235,8 @@ async fn a_cluster_is_restored_from_postgres_which_contains_no_readable_key() {
 
     let key = rcgen::KeyPair::generate().expect("a key");
     let params = rcgen::CertificateParams::new(vec!["own.demo.test".to_owned()]).expect("names");
-    let (chain, key_file) = (cluster.dir().join("own.pem"), cluster.dir().join("own.key"));
+    let chain = cluster.dir().join("own.pem");
+    let key_file = cluster.dir().join("own.key");
     std::fs::write(&chain, params.self_signed(&key).expect("signed").pem()).expect("written");
     std::fs::write(&key_file, key.serialize_pem()).expect("written");
     let arguments = ["--chain", chain.to_str().expect("text"), "--key", key_file.to_str().expect("text")];

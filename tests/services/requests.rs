@@ -21,7 +21,8 @@ const MANUAL: &str = include_str!("../../docs/requests.md");
 async fn requests_reach_postgres_once_and_outlast_a_restart() {
     let Some(mut postgres) = start_postgres() else { return };
     let (mut cluster, _) = start_first_node(1).await;
-    let (client, at) = (cluster.nodes[0].client().with_deadline(TIMEOUT), cluster.nodes[0].https());
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let at = cluster.nodes[0].https();
     let resource =
         json!({ "host": HOST, "access": "public", "redirects": [{ "to": "https://example.org/" }] });
     apply(&client, "acme", json!({ "old": resource })).await;

@@ -37,7 +37,8 @@ async fn postgres_is_trusted_only_with_the_certificates_of_the_operator() {
         |common_name, names| parameters(common_name, names, false).signed_by(&key, &issuer).expect("signed");
     // As `openssl req -x509` creates it.
     let self_signed = parameters("db", &[], true).self_signed(&key).expect("signed");
-    let (for_other_name, with_common_name) = (issued("127.0.0.1", &["db.test"]), issued("127.0.0.1", &[]));
+    let for_other_name = issued("127.0.0.1", &["db.test"]);
+    let with_common_name = issued("127.0.0.1", &[]);
     let has_direct_tls = server.query("SELECT current_setting('server_version_num')::int >= 170000") == ["t"];
     let direct = if has_direct_tls { "" } else { "Postgres 17 or later" };
     // The server's certificate, and for each attempt the options, the trusted certificate and the remedy.
@@ -95,7 +96,8 @@ async fn the_usual_mistakes_with_valkey_have_a_remedy() {
         println!("skipped: Valkey is not installed (Debian package redis-server)");
         return;
     };
-    let (address, file) = (free_port(), server.file("sentinel.conf"));
+    let address = free_port();
+    let file = server.file("sentinel.conf");
     std::fs::write(&file, format!("bind {}\nport {}\n", address.ip(), address.port())).expect("written");
     let mut command = Command::new(find_program(&["valkey-server", "redis-server"]).expect("a server"));
     command.arg(file).arg("--sentinel");

@@ -37,10 +37,8 @@ async fn ssh_and_psql_work_and_continue_at_another_address() {
     for connector in [Connector::Pangolin(None), Connector::newt_or_plain().expect("a connector")] {
         let Some(lab) = Lab::start(&connector, true).await else { return };
         let site = lab.network.plugs[SITE].network.clone();
-        let (server, key) = (
-            VpnDevice::new(site.clone()).expect("a host"),
-            lab.cluster.dir().join("key").display().to_string(),
-        );
+        let server = VpnDevice::new(site.clone()).expect("a host");
+        let key = lab.cluster.dir().join("key").display().to_string();
         let options = format!("-f /dev/null -h {key} -o AuthorizedKeysFile={key}.pub -o StrictModes=no");
         let started = server.run(&format!(
             "mkdir /run/sshd && ssh-keygen -q -N '' -t ed25519 -f {key} && {} {options}",
@@ -91,7 +89,8 @@ async fn devices_use_another_gateway() {
     // Each of three profiles prefers another gateway.
     for round in 0..3 {
         let (_, profile) = lab.add_profile(&format!("device{round}"));
-        let (flows, lost) = (lab.flows(), gateway_of(lab.resolve("nas").expect("an address")));
+        let flows = lab.flows();
+        let lost = gateway_of(lab.resolve("nas").expect("an address"));
         // In the last round, only one node remains, so there is no leader.
         let cut = &[lost, (lost + 2) % 3][..1 + round / 2];
         cut.iter().for_each(|node| nft(host(*node), CUT_OFF));
@@ -105,7 +104,8 @@ async fn devices_use_another_gateway() {
     }
 
     let first = lab.resolve("nas").expect("an address");
-    let (node, name) = (gateway_of(first), format!("n{}", gateway_of(first) + 1));
+    let node = gateway_of(first);
+    let name = format!("n{}", gateway_of(first) + 1);
     for is_killed in [false, true] {
         drop(lab.flows());
         std::thread::sleep(3 * SECOND);
@@ -132,7 +132,8 @@ async fn devices_use_another_gateway() {
 #[ignore = "takes minutes"]
 async fn profiles_work_after_a_key_rotation_and_the_loss_of_all_nodes() {
     let Some(mut lab) = Lab::start(&Connector::Pangolin(None), true).await else { return };
-    let ((removed, _), (_, profile)) = (lab.add_profile("lost"), lab.add_profile("laptop"));
+    let (removed, _) = lab.add_profile("lost");
+    let (_, profile) = lab.add_profile("laptop");
     lab.ctl(&format!("vpn remove {removed} --yes"));
     nft(
         &lab.network.plugs[2].network,

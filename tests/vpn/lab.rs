@@ -60,8 +60,8 @@ pub(crate) fn serve_echo(site: &Network) {
             }
         });
     }
-    let (socket, mut buffer) =
-        (site.within(|| Ok(UdpSocket::bind("127.0.0.1:7")?)).expect("bound"), vec![0; 9000]);
+    let socket = site.within(|| Ok(UdpSocket::bind("127.0.0.1:7")?)).expect("bound");
+    let mut buffer = vec![0; 9000];
     std::thread::spawn(move || {
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
             let _ = socket.send_to(&buffer[..length], from);
@@ -85,7 +85,8 @@ pub(crate) fn is_reset(mut stream: &TcpStream) -> bool {
 }
 
 pub(crate) fn echoes_datagram(socket: &UdpSocket) -> bool {
-    let (sent, mut received) = (Vec::from_iter((0..4000).map(|at| at as u8)), [0; 5000]);
+    let sent = Vec::from_iter((0..4000).map(|at| at as u8));
+    let mut received = [0; 5000];
     socket.send(&sent).and_then(|_| socket.recv(&mut received)).is_ok_and(|length| received[..length] == sent)
 }
 
@@ -146,7 +147,8 @@ impl Lab {
         site.wait_for_tunnels(&cluster, TIMEOUT).await.expect("tunnels");
         serve_echo(&network.plugs[SITE].network);
 
-        let (router, home) = (&network.plugs[ROUTER].network, Network::new().expect("a network"));
+        let router = &network.plugs[ROUTER].network;
+        let home = Network::new().expect("a network");
         link([(router, "lan", "192.168.1.1"), (&home, "eth0", "192.168.1.2")]);
         ip(&home, "route add default via 192.168.1.1\n");
         router.within(|| Ok(std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?)).expect("forwarding");
@@ -289,7 +291,8 @@ impl Lab {
     /// Runs a step, and checks its promised time.
     #[track_caller]
     pub(crate) fn within<T>(&self, seconds: u32, what: &str, step: impl FnOnce() -> T) -> T {
-        let (start, result) = (Instant::now(), step());
+        let start = Instant::now();
+        let result = step();
         println!("{what}: {:.2?}", start.elapsed());
         assert!(!self.is_timed || start.elapsed() <= seconds * SECOND, "{what} took more than {seconds} s");
         result

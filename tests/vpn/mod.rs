@@ -210,7 +210,8 @@ fn networks_are_admitted(lab: &Lab) {
     lab.ctl("access set web.demo.test --admit 12h");
     lab.ctl("target create --resource web.demo.test --site home --ip 127.0.0.1 --port 8 --method tcp");
     lab.ctl("port open 9000/tcp --resource web.demo.test --admit 1h");
-    let (node, neighbour) = (lab.cluster.nodes[2].address, &lab.network.plugs[SITE].network);
+    let node = lab.cluster.nodes[2].address;
+    let neighbour = &lab.network.plugs[SITE].network;
     let has_access = |from| echoes(&until("the port", || connect(from, (node, 9000)).ok()));
     assert!(!has_access(&lab.device.network));
     assert!(lab.outside(&format!("-b cookies {DEVICES}")).contains("Everyone on this network"));

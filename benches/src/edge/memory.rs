@@ -36,7 +36,9 @@ pub(super) async fn check(cluster: &mut Cluster, client: &Client) -> Result<Vec<
     postgres.kill();
     let mut growth = [0.0; 2];
     for (phase, grown) in ["filling", "full"].into_iter().zip(&mut growth) {
-        let (before, mut requests, mut seconds) = (resident_mb(pid)?, 0, 0);
+        let before = resident_mb(pid)?;
+        let mut requests = 0;
+        let mut seconds = 0;
         while requests < REQUESTS {
             requests += client.send(HTTP1, RUN_SECONDS)?.requests;
             seconds += u64::from(RUN_SECONDS);

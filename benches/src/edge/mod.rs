@@ -130,7 +130,8 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
             client.cookie.clone_from(&cookie);
         }
     }
-    let (mut costs, mut rates) = (Samples::new(), Samples::new());
+    let mut costs = Samples::new();
+    let mut rates = Samples::new();
     for number in 0..options.rounds {
         for (position, load) in LOADS.into_iter().enumerate() {
             for (system, proxy, client) in &mut running {
@@ -193,7 +194,8 @@ async fn start_node(
     processors: &[usize],
 ) -> Result<(Cluster, Client)> {
     let cluster = pangolin::prepare(pangolin::options(1)?)?;
-    let (config, metrics) = (cluster.nodes[0].config(), free_address(cluster.nodes[0].address)?);
+    let config = cluster.nodes[0].config();
+    let metrics = free_address(cluster.nodes[0].address)?;
     fs::write(&config, format!("{}\n[metrics]\nlisten = [\"{metrics}\"]\n", fs::read_to_string(&config)?))?;
     cluster.nodes[0].enable_http3()?;
     use_processors(processors)?;

@@ -64,7 +64,8 @@ pub(crate) async fn publish(cluster: &Cluster, host: Host, settings: Settings) -
     cluster.authority().await?;
     let browser = Browser { cluster, host, jar: tempfile::NamedTempFile::new()? };
     let service = format!("https://{HOST}:{}", node.https().port());
-    let (page, access) = (format!("{service}/small"), format!("/resource/{id}/access"));
+    let page = format!("{service}/small");
+    let access = format!("/resource/{id}/access");
     browser.wait_for(&page, |status| status == "200").await?;
     let is_refused = |status: &str| status == "401" || status.starts_with('3');
     match settings.access {

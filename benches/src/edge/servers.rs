@@ -85,7 +85,9 @@ pub(super) fn start_haproxy(address: SocketAddr, service: SocketAddr) -> Result<
 /// Starts Caddy in front of the service.
 pub(super) fn start_caddy(address: SocketAddr, service: SocketAddr) -> Result<Server> {
     let dir = create_certificate()?;
-    let (path, ip, port) = (dir.path().display(), address.ip(), address.port());
+    let path = dir.path().display();
+    let ip = address.ip();
+    let port = address.port();
     let config = format!(
         "{{\n admin off\n auto_https disable_redirects\n}}\nhttps://{HOST}:{port} {{\n bind {ip}\n \
          tls {path}/cert.pem {path}/key.pem\n log {{\n output file {path}/access.log\n }}\n \
@@ -121,7 +123,8 @@ fn run_nginx(host: &Host, address: SocketAddr, dir: TempDir, http: &str) -> Resu
 
 /// Starts a program with the path of its configuration as the last argument, and waits until it accepts connections.
 fn start(host: &Host, address: SocketAddr, dir: TempDir, words: &[&str], config: &str) -> Result<Server> {
-    let (name, file) = (words[0], dir.path().join("config"));
+    let name = words[0];
+    let file = dir.path().join("config");
     fs::write(&file, config)?;
     let mut command = Command::new("prlimit");
     command.arg(format!("--nofile={CONNECTIONS_MAX}:")).args(words).arg(file);

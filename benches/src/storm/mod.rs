@@ -138,7 +138,8 @@ impl Storm {
     }
 
     async fn create_sites(&self) -> Result<Vec<Credentials>> {
-        let (mut requests, mut sites) = (JoinSet::new(), Vec::new());
+        let mut requests = JoinSet::new();
+        let mut sites = Vec::new();
         for number in 0..self.sites {
             if requests.len() >= PARALLEL_CREATIONS {
                 sites.extend(requests.join_next().await.transpose()?.transpose()?);
@@ -188,7 +189,8 @@ impl Storm {
         sleep(IDLE_TIME).await;
         results.push(self.finish_event("idle", before)?);
         let victim = self.victim().await?;
-        let (id, began) = (self.node_id(victim).await?, Instant::now());
+        let id = self.node_id(victim).await?;
+        let began = Instant::now();
         self.lab.cluster.nodes[victim].kill();
         let others: BTreeSet<NodeId> = all.iter().copied().filter(|node| *node != id).collect();
         results

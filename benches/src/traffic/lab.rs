@@ -367,7 +367,8 @@ impl Lab {
     /// `ip` fails.
     pub(crate) fn change_site_address(&mut self) -> Result<()> {
         let plug = self.virtual_network.plug(SITE_HOST)?;
-        let (first, second) = (plug.address.to_string(), SECOND_ADDRESS.to_string());
+        let first = plug.address.to_string();
+        let second = SECOND_ADDRESS.to_string();
         let (old, new) = if self.has_second_address { (second, first) } else { (first, second) };
         let mut command = tool("ip");
         command.args(["-batch", "-"]);

@@ -163,7 +163,8 @@ async fn start_visitor(lab: &Lab, shape: Shape) -> Result<(Setup, Option<Resolve
 }
 
 async fn round(lab: &mut Lab, series: &mut Series) -> Result<()> {
-    let (shape, fault) = (series.shape, series.fault);
+    let shape = series.shape;
+    let fault = series.fault;
     // The resolver runs until the end of the round.
     let (setup, _resolver, visitor) = start_visitor(lab, shape).await?;
     let began = Instant::now();

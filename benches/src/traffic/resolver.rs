@@ -80,7 +80,8 @@ async fn wait_for_addresses(
 ) -> Result<Vec<SocketAddr>> {
     let until = Instant::now() + limit;
     loop {
-        let (network, host) = (lab.visitor_network()?, lab.host().to_owned());
+        let network = lab.visitor_network()?;
+        let host = lab.host().to_owned();
         let answer = network.within(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(resolve(server, &host))

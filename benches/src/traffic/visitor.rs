@@ -65,14 +65,16 @@ impl Visitor {
         host: &str,
     ) -> Result<Self> {
         let probes = Arc::<Mutex<Vec<Probe>>>::default();
-        let (finished, host) = (Arc::clone(&probes), host.to_owned());
+        let finished = Arc::clone(&probes);
+        let host = host.to_owned();
         let worker = Worker::start("visitor", Some(network), move |stop| async move {
             let requester = Rc::new(Requester { https, address_choice, host, current: AtomicUsize::new(0) });
             let mut ticks = interval(INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             let mut outstanding = JoinSet::new();
             while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-                let (requester, finished) = (Rc::clone(&requester), Arc::clone(&finished));
+                let requester = Rc::clone(&requester);
+                let finished = Arc::clone(&finished);
                 outstanding.spawn_local(async move {
                     let probe = requester.probe().await;
                     finished.lock().unwrap_or_else(PoisonError::into_inner).push(probe);

@@ -86,7 +86,8 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
         });
     }
 
-    let (mut results, mut checks) = (BTreeMap::new(), Vec::new());
+    let mut results = BTreeMap::new();
+    let mut checks = Vec::new();
     let mut measure = |name: &str, figure: &dyn Fn(&Path) -> Result<f64>| {
         let of = |path: &Path| {
             Ok((path.system, round(figure(path).with_context(|| format!("{name}, {:?}", path.system))?)))
@@ -153,7 +154,8 @@ impl Path {
     /// Returns the rate of the running transfers in Mbit/s.
     fn rate(&self, conditions: Conditions) -> f64 {
         sleep(warm_up(conditions));
-        let (start, before) = (Instant::now(), self.received.load(Relaxed));
+        let start = Instant::now();
+        let before = self.received.load(Relaxed);
         sleep(Duration::from_secs(self.seconds.into()));
         (self.received.load(Relaxed) - before) as f64 * 8e-6 / start.elapsed().as_secs_f64()
     }
@@ -199,7 +201,9 @@ impl Path {
         let download = self.download()?;
         let http2 = self.rate(USUAL);
         self.stop(vec![download])?;
-        let (client, received, seconds) = (&self.setup.client, &self.received, self.seconds + 1);
+        let client = &self.setup.client;
+        let received = &self.received;
+        let seconds = self.seconds + 1;
         let http3 = thread::scope(|scope| {
             let download = scope.spawn(|| http3::request(client, http3::ENDLESS, seconds, received));
             let rate = self.rate(USUAL);

@@ -243,7 +243,8 @@ fn check_limits(results: &[CaseResult]) -> Vec<Check> {
             minimum,
         ));
         if clean {
-            let (cpu, maximum) = (ours.cpu_seconds_per_gb, wireguard_go.cpu_seconds_per_gb);
+            let cpu = ours.cpu_seconds_per_gb;
+            let maximum = wireguard_go.cpu_seconds_per_gb;
             checks.push(Check::at_most(format!("{what}: CPU s/GB"), cpu, maximum));
         }
     }
@@ -253,7 +254,8 @@ fn check_limits(results: &[CaseResult]) -> Vec<Check> {
 /// Measures the rate of new connections through each system.
 fn measure_connections(hosts: &Hosts, systems: &[System], options: &Options) -> Result<(Value, Vec<Check>)> {
     let span = Duration::from_secs_f64(if options.quick { 1.0 } else { options.seconds });
-    let (mut rates, mut checks) = (serde_json::Map::new(), Vec::new());
+    let mut rates = serde_json::Map::new();
+    let mut checks = Vec::new();
     for system in systems {
         let running = RunningSystem::start(*system, hosts, options.mtu)?;
         let sample =

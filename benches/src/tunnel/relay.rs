@@ -71,7 +71,8 @@ pub(super) fn measure(requests: usize, large: usize) -> Result<Value> {
         let with_tunnel = lab.cluster.position(&status, node)?;
         let without_tunnel = (with_tunnel + 1) % lab.cluster.nodes.len();
         let entries = [with_tunnel, without_tunnel].map(|position| lab.cluster.nodes[position].https());
-        let (https, host) = (lab.https.clone(), lab.host().to_owned());
+        let https = lab.https.clone();
+        let host = lab.host().to_owned();
         let thread = lab
             .visitor_network()?
             .spawn("visitor", move || send_requests(&https, entries, &host, requests, large))?;

@@ -67,7 +67,8 @@ pub(super) struct Transfer(Child);
 impl Transfer {
     pub(super) fn download(client: &Client, counter: &Counter) -> Result<Self> {
         let mut child = curl(client).arg("--http2").stdout(Stdio::piped()).spawn()?;
-        let (output, counter) = (child.stdout.take(), counter.clone());
+        let output = child.stdout.take();
+        let counter = counter.clone();
         thread::spawn(move || output.map(|output| count(output, &counter)));
         Ok(Self(child))
     }

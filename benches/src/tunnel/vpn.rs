@@ -38,8 +38,8 @@ const SPAN: Duration = Duration::from_secs(5);
 /// # Errors
 /// This host lacks a requirement, or a transfer fails.
 pub(crate) async fn run() -> Result<bool> {
-    let (hosts, mut lab) =
-        (Hosts::new()?, Box::pin(Lab::start_with(1, &Connector::Pangolin(None), Backend::Auto)).await?);
+    let hosts = Hosts::new()?;
+    let mut lab = Box::pin(Lab::start_with(1, &Connector::Pangolin(None), Backend::Auto)).await?;
     load::serve(&hosts.site().network)?;
     load::serve(&lab.site_network()?)?;
     let peer = RunningSystem::start(System::WireguardGo, &hosts, VPN_MTU)?;
@@ -48,8 +48,8 @@ pub(crate) async fn run() -> Result<bool> {
         command.args(line.split(' '));
         process::run(command, "", COMMAND_TIMEOUT)?.ok(line)
     };
-    let (device, name) =
-        (VpnDevice::new(lab.visitor_network()?)?, format!("nas.{}", lab.cluster.options.zone));
+    let device = VpnDevice::new(lab.visitor_network()?)?;
+    let name = format!("nas.{}", lab.cluster.options.zone);
     ctl("vpn enable")?;
     ctl(&format!("publish {name} --to tcp://127.0.0.1:{} --private", load::PORT))?;
     ctl("user invite ada@example.com")?;
@@ -61,7 +61,8 @@ pub(crate) async fn run() -> Result<bool> {
     );
 
     let _lines = (lossy_line(&lab.virtual_network, VISITOR)?, lossy_line(&hosts.virtual_network, SITE)?);
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
     for _ in 0..ROUNDS {
         ours.push(download(&device.network, service)?);
         theirs.push(download(&hosts.node().network, peer.far_end)?);
@@ -93,7 +94,8 @@ fn download(client: &Network, server: SocketAddr) -> Result<f64> {
 /// Returns the growth of the whole node, including its log and history.
 async fn memory_per_profile(lab: &mut Lab) -> Result<f64> {
     let node = &mut lab.cluster.nodes[0];
-    let (client, pid) = (node.client(), node.process().context("the node has ended")?.pid());
+    let client = node.client();
+    let pid = node.process().context("the node has ended")?.pid();
     let before = resident_mb(pid)?;
     for number in 0..PROFILES / USER_PROFILES_MAX {
         let user: Value =

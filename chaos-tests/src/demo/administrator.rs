@@ -37,7 +37,8 @@ impl Administrator {
         rand::fill(&mut secret).ok().context("can't generate a secret")?;
         let mut account = Self { upstream, password: random_secret(), secret, step: 0 };
         let (cookie, _) = account.post(link.path(), "", &[("password", &account.password)]).await?;
-        let (secret, code) = (base32(&secret), account.next_code().await);
+        let secret = base32(&secret);
+        let code = account.next_code().await;
         let fields = [("secret", secret.as_str()), ("code", &code)];
         let (cookie, _) = account.post("/account/second-factor", &cookie, &fields).await?;
         Ok((account, cookie))
@@ -71,7 +72,8 @@ impl Administrator {
         let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let request = self.request(cookie).method("POST").uri(path);
         let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let (request, start) = (request.body(Full::from(body))?, Instant::now());
+        let request = request.body(Full::from(body))?;
+        let start = Instant::now();
         let mut response = self.upstream.fetch(request.clone()).await?;
         // On a busy host, the leader can change.
         while response.status == StatusCode::SERVICE_UNAVAILABLE && start.elapsed().as_secs() < STEP_SECONDS {

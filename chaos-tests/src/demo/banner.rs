@@ -28,7 +28,8 @@ impl Banner {
     pub(super) fn update(&self, cluster: &Cluster) {
         let mut buttons = String::new();
         for node in &cluster.nodes {
-            let (verb, name) = (if node.runs() { "Kill" } else { "Start" }, &node.name);
+            let verb = if node.runs() { "Kill" } else { "Start" };
+            let name = &node.name;
             let _ = write!(
                 buttons,
                 " <button formaction=\"{PATH}{}/{name}\">{verb} {name}</button>",

@@ -223,7 +223,8 @@ impl Forwarder {
             return Ok(Response::from_parts(head, body.boxed_unsync()));
         }
         head.headers.remove(header::CONTENT_LENGTH);
-        let (forwarder, mut pending) = (self.clone(), Vec::new());
+        let forwarder = self.clone();
+        let mut pending = Vec::new();
         // A chunk can end within a link, so only complete lines are converted. The added line feed completes the last one.
         let chunks = body.into_data_stream().chain(stream::iter([Ok(Bytes::from_static(b"\n"))]));
         let frames = chunks.map_ok(move |chunk| {

@@ -31,7 +31,8 @@ pub(super) fn print(demo: &DemoCluster) -> Result<()> {
     say("");
     say("Request the page from each node:");
     for node in &cluster.nodes {
-        let (ip, port) = (node.address, node.ports.https);
+        let ip = node.address;
+        let port = node.ports.https;
         say(&format!("  curl --cacert {} --resolve {host}:{port}:{ip} https://{host}:{port}/", ca.display()));
     }
     say("Query the DNS of each node:");

@@ -57,7 +57,8 @@ fn write_periods(periods: &Periods, ids: &[ResourceId], now: Timestamp) -> Resul
         })
     };
     for hour in (0..30 * 24).map(|hours| first + hours * HOUR) {
-        let (mut recorder, mut recording) = (Recorder::default(), None);
+        let mut recorder = Recorder::default();
+        let mut recording = None;
         for at in (0..180).map(|step| hour + step * MINUTE / 3) {
             let condition = |position| {
                 if is_down(position, at) { Condition::Down(ProblemKind::Site) } else { Condition::Up }
@@ -91,8 +92,10 @@ fn write_periods(periods: &Periods, ids: &[ResourceId], now: Timestamp) -> Resul
 fn write_visits(dir: &Path, ids: &[ResourceId], email: &str, person: usize, now: Timestamp) -> Result<()> {
     let files = HourFiles::open(dir.join("visits"));
     for (step, id) in (1..80u32).rev().step_by(person + 2).zip(ids[1..].iter().cycle().skip(person)) {
-        let (until, minutes) = (now - step * 113 * MINUTE, 3 + step * 7 % 40);
-        let (visitor, client) = (Visitor::User(email.into()), [192, 0, 2, 10].into());
+        let until = now - step * 113 * MINUTE;
+        let minutes = 3 + step * 7 % 40;
+        let visitor = Visitor::User(email.into());
+        let client = [192, 0, 2, 10].into();
         let visit = Visit {
             resource: *id,
             visitor,

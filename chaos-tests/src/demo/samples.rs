@@ -69,8 +69,8 @@ pub(super) async fn create(cluster: &Cluster, client: &Client, tasks: &mut JoinS
 fn manifest(zone: &str, url: &str) -> Value {
     let resource = |name: &str, access: Value, at: &[usize]| {
         let target = |site: &usize| json!({ "site": SITES[*site].0.to_lowercase(), "url": url, "health_check": "/health" });
-        let (host, targets) =
-            (format!("{}.{zone}", name.to_lowercase()), Vec::from_iter(at.iter().map(target)));
+        let host = format!("{}.{zone}", name.to_lowercase());
+        let targets = Vec::from_iter(at.iter().map(target));
         json!({ "name": name, "host": host, "access": access, "status_page": true, "targets": targets })
     };
     let resources = json!({

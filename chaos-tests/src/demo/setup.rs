@@ -50,7 +50,8 @@ pub(super) struct DemoDashboard {
 impl DemoDashboard {
     async fn start(cluster: &mut Cluster, https: &Https, banner: Arc<Banner>) -> Result<Self> {
         let client = cluster.any_node()?.client().with_deadline(START_TIMEOUT);
-        let (upstream, mut tasks) = (Upstream::new(cluster, https), JoinSet::new());
+        let upstream = Upstream::new(cluster, https);
+        let mut tasks = JoinSet::new();
         let mut sites = samples::create(cluster, &client, &mut tasks).await?;
         history::add(cluster, &client).await?;
         for site in &mut sites {

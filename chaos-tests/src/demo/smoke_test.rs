@@ -13,7 +13,8 @@ use crate::{
 
 /// Requests the page and its address from every node.
 pub(super) async fn check_nodes(demo: &DemoCluster) -> Result<()> {
-    let (with_curl, with_dig) = (exists("curl"), exists("dig"));
+    let with_curl = exists("curl");
+    let with_dig = exists("dig");
     for (program, there) in [("curl", with_curl), ("dig", with_dig)] {
         if !there {
             say(&format!("note: {program} is not installed; using a built-in client instead"));

@@ -29,12 +29,15 @@ struct Cloned {
 
 impl Cloned {
     async fn start(&mut self, bed: &mut TestBed) -> Result<Option<StartedFault>> {
-        let (members, mut rng) = (bed.members(), SeededRng::new(self.seed));
+        let members = bed.members();
+        let mut rng = SeededRng::new(self.seed);
         let spare = (0..bed.cluster.nodes.len()).find(|position| !members.contains(position));
         let (Some(spare), Some(original)) = (spare, rng.choose(&members).copied()) else { return Ok(None) };
         bed.wait_until_healthy(STEP_TIMEOUT).await?;
-        let (node, address) = (bed.id(original)?, bed.cluster.nodes[original].peers());
-        let (from, to) = (bed.cluster.nodes[original].state_dir(), bed.cluster.nodes[spare].state_dir());
+        let node = bed.id(original)?;
+        let address = bed.cluster.nodes[original].peers();
+        let from = bed.cluster.nodes[original].state_dir();
+        let to = bed.cluster.nodes[spare].state_dir();
 
         let process = bed.cluster.nodes[original].process().context("the node does not run")?;
         process.signal(Signal::SIGSTOP);
@@ -51,8 +54,8 @@ impl Cloned {
             std::fs::write(host.config(), config.replace("[peer]\n", &advertised))?;
         }
         host.start()?;
-        let (process, until) =
-            (host.process().context("the copy does not run")?, Instant::now() + STEP_TIMEOUT);
+        let process = host.process().context("the copy does not run")?;
+        let until = Instant::now() + STEP_TIMEOUT;
         while process.exit_status().is_none() && Instant::now() < until {
             sleep(POLL_INTERVAL).await;
         }

@@ -57,7 +57,8 @@ impl DateAhead {
         }
         if self.on_all {
             wait_for_time_problem(bed, true).await?;
-            let (client, until) = (bed.cluster.any_node()?.client(), Instant::now() + STEP_TIMEOUT);
+            let client = bed.cluster.any_node()?.client();
+            let until = Instant::now() + STEP_TIMEOUT;
             // The nodes need some reports until they know that all clocks are right.
             while let Err(error) = client.post::<_, Value>("/cluster/time/reset", &json!({})).await {
                 ensure!(Instant::now() < until, "can't reset the time: {error}");
@@ -71,7 +72,8 @@ impl DateAhead {
 
 /// Waits until the problem of the cluster's time exists, or does not exist.
 async fn wait_for_time_problem(bed: &TestBed, exists: bool) -> Result<()> {
-    let (client, until) = (bed.cluster.any_node()?.client(), Instant::now() + STEP_TIMEOUT);
+    let client = bed.cluster.any_node()?.client();
+    let until = Instant::now() + STEP_TIMEOUT;
     loop {
         let list = client.get::<ProblemList>("/problems").await;
         let is_listed = |list: &ProblemList| list.problems.iter().any(|it| it.remedy.contains("time reset"));

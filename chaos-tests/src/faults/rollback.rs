@@ -42,7 +42,8 @@ impl Rollback {
         }
         victims.retain(|position| (*position == leader) == self.is_leader);
         let Some(victim) = SeededRng::new(self.seed).choose(&victims).copied() else { return Ok(None) };
-        let (state_dir, snapshot) = (bed.cluster.nodes[victim].state_dir(), tempfile::tempdir()?);
+        let state_dir = bed.cluster.nodes[victim].state_dir();
+        let snapshot = tempfile::tempdir()?;
 
         let process = bed.cluster.nodes[victim].process().context("the node does not run")?;
         process.signal(Signal::SIGSTOP);

@@ -39,7 +39,8 @@ pub fn check(history: &History) -> Finding {
         let most = first.iter().copied().max().unwrap_or_default();
         let least = second.iter().copied().min().unwrap_or_default();
         if least > most + GROWTH_MAX {
-            let (least, most) = (least >> 20, most >> 20);
+            let least = least >> 20;
+            let most = most >> 20;
             return Finding::broken(
                 checked,
                 format!(

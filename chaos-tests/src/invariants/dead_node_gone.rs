@@ -92,7 +92,8 @@ mod tests {
         let start = |at, node| (at, EventKind::Started { node: NodeId(node) });
         let removed = |at, node| (at, EventKind::Removed { node: NodeId(node) });
         let begun = |at, kind: &str, node| {
-            let (kind, detail) = (kind.to_owned(), String::new());
+            let kind = kind.to_owned();
+            let detail = String::new();
             (at, EventKind::FaultStarted(Fault { fault: 1, kind, nodes: [NodeId(node)].into(), detail }))
         };
         let fault = |at, node| begun(at, "partition", node);

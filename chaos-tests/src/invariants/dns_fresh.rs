@@ -31,7 +31,9 @@ pub fn check(history: &History) -> Finding {
                 let lag = LAG
                     + EXTRA_TIME_FACTOR * history.cpu_wait_between(event.at.saturating_sub(LAG), event.at);
                 let wanted = seen.applied_at(event.at.saturating_sub(lag)).map_or(0, serial);
-                let (node, served, question) = (answer.node, answer.serial, &answer.question);
+                let node = answer.node;
+                let served = answer.serial;
+                let question = &answer.question;
                 if is_before(served, wanted) {
                     return Finding::broken(
                         checked,
@@ -110,7 +112,8 @@ mod tests {
         let seen = |at, index| (at, observed(1, Other, 1, index, ""));
         let answer = |at, serial, applied| {
             let question = "k TXT".into();
-            let (node, applied) = (NodeId(1), rev(applied));
+            let node = NodeId(1);
+            let applied = rev(applied);
             let names = [].into();
             (
                 at,

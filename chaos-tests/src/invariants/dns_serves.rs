@@ -14,7 +14,9 @@ pub fn check(history: &History) -> Finding {
         let EventKind::DnsAnswer(answer) = &event.what else { continue };
         checked += 1;
         if answer.code != 0 {
-            let (node, question, code) = (answer.node, &answer.question, answer.code);
+            let node = answer.node;
+            let question = &answer.question;
+            let code = answer.code;
             let name = match code {
                 2 => " (SERVFAIL)",
                 3 => " (NXDOMAIN)",

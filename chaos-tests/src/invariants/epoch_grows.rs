@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn valid_and_invalid_histories_are_distinguished() {
         let placed = |node, index, epoch| {
-            let (node, home) = (NodeId(node), NodeId(1));
+            let node = NodeId(node);
+            let home = NodeId(1);
             (0, EventKind::Placement { node, revision: rev(index), site: SiteId(7), epoch, home })
         };
         let cases = [

@@ -13,7 +13,8 @@ const END_MARGIN: u64 = 500_000;
 /// Checks every request that was sent during such a fault. These faults never overlap with others.
 #[must_use]
 pub fn check(history: &History) -> Finding {
-    let (mut outage, mut checked) = (None, 0);
+    let mut outage = None;
+    let mut checked = 0;
     for event in &history.events {
         match &event.what {
             EventKind::FaultStarted(fault) => {
@@ -32,7 +33,8 @@ pub fn check(history: &History) -> Finding {
                 if let Some(problem) =
                     probe.problem.as_ref().filter(|_| u128::from(extra_time) < prober::TIMEOUT.as_micros())
                 {
-                    let (node, ms) = (probe.node, probe.sent / 1000);
+                    let node = probe.node;
+                    let ms = probe.sent / 1000;
                     return Finding::broken(
                         checked,
                         format!("without {service}, node {node} failed a request at {ms} ms: {problem}"),

@@ -38,7 +38,8 @@ mod tests {
     #[test]
     fn two_homes_need_two_epochs() {
         let placed = |epoch, home| {
-            let (node, home) = (NodeId(1), NodeId(home));
+            let node = NodeId(1);
+            let home = NodeId(home);
             (0, EventKind::Placement { node, revision: rev(1), site: SiteId(7), epoch, home })
         };
         let cases = [

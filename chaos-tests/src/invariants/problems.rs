@@ -76,10 +76,12 @@ fn is_right(fault: &Fault, kind: ProblemKind, listing: &Listing) -> bool {
 #[must_use]
 pub fn check_shown(history: &History) -> Finding {
     let is_complete = history.header.expects.contains("problem-gone");
-    let (mut open, mut alone) = (BTreeSet::new(), None::<(&Fault, u64)>);
+    let mut open = BTreeSet::new();
+    let mut alone = None::<(&Fault, u64)>;
     // During a harmless fault: since when each node has listed each kind of problem without a break.
     let mut lasting: BTreeMap<(NodeId, &str, Option<NodeId>), u64> = BTreeMap::new();
-    let (mut checked, mut confirmed) = (0, BTreeSet::new());
+    let mut checked = 0;
+    let mut confirmed = BTreeSet::new();
     for event in &history.events {
         match &event.what {
             EventKind::FaultStep { fault, step } => {
@@ -163,7 +165,9 @@ pub fn check_gone(history: &History) -> Finding {
     if !history.header.expects.contains("problem-gone") {
         return Finding::holds(0);
     }
-    let (mut open, mut repaired, mut checked) = (BTreeSet::new(), None, 0);
+    let mut open = BTreeSet::new();
+    let mut repaired = None;
+    let mut checked = 0;
     for event in &history.events {
         match &event.what {
             EventKind::FaultStep { fault, step: FaultStep::Breaking } => drop(open.insert(*fault)),

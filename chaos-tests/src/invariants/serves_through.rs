@@ -131,7 +131,8 @@ mod tests {
         let none =
             |at| (at, EventKind::Probe(Probe { node: NodeId(1), sent: at, problem: Some("refused".into()) }));
         let fault = |at, node| {
-            let (kind, detail) = ("partition".to_owned(), String::new());
+            let kind = "partition".to_owned();
+            let detail = String::new();
             (at, EventKind::FaultStarted(Fault { fault: 1, kind, nodes: [NodeId(node)].into(), detail }))
         };
         let ended = |at| (at, EventKind::FaultEnded { fault: 1 });

@@ -27,7 +27,8 @@ pub fn check(history: &History) -> Finding {
         effects.sort_by_key(|(revision, _, _)| *revision);
         checked += effects.len() - 1;
         for pair in effects.windows(2) {
-            let ((_, last, by), (at, fence, node)) = (pair[0], pair[1]);
+            let (_, last, by) = pair[0];
+            let (at, fence, node) = pair[1];
             if fence < last {
                 let place = at.map(|at| format!(" at revision {at}")).unwrap_or_default();
                 return Finding::broken(
@@ -53,7 +54,8 @@ mod tests {
             (0, EventKind::Effect { node: NodeId(node), target: target.into(), fence, revision: None })
         };
         let logged = |index, fence| {
-            let (node, target) = (NodeId(1), "site 1".into());
+            let node = NodeId(1);
+            let target = "site 1".into();
             (0, EventKind::Effect { node, target, fence, revision: Some(rev(index)) })
         };
         let cases = [

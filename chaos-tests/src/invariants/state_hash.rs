@@ -23,7 +23,8 @@ pub fn check(history: &History) -> Finding {
         }
         compared += 1;
         if first != state {
-            let (at, other) = (seen.applied, seen.node);
+            let at = seen.applied;
+            let other = seen.node;
             return Finding::broken(
                 compared,
                 format!("at revision {at} node {node} has state {first}, node {other} has {state}"),

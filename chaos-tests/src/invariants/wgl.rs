@@ -62,7 +62,8 @@ impl EventList {
     }
 
     fn unlink(&mut self, entry: usize) {
-        let (previous, next) = (self.previous[entry], self.next[entry]);
+        let previous = self.previous[entry];
+        let next = self.next[entry];
         self.next[previous] = next;
         if next != END {
             self.previous[next] = previous;
@@ -70,7 +71,8 @@ impl EventList {
     }
 
     fn link(&mut self, entry: usize) {
-        let (previous, next) = (self.previous[entry], self.next[entry]);
+        let previous = self.previous[entry];
+        let next = self.next[entry];
         self.next[previous] = entry;
         if next != END {
             self.previous[next] = entry;

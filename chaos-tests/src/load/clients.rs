@@ -54,7 +54,9 @@ pub struct Load {
 /// # Errors
 /// The thread can't be started.
 pub fn start(bed: &TestBed, load: &Load) -> anyhow::Result<Worker> {
-    let (recorder, registry, load) = (bed.recorder.clone(), bed.registry.clone(), load.clone());
+    let recorder = bed.recorder.clone();
+    let registry = bed.registry.clone();
+    let load = load.clone();
     let endpoint = endpoint(bed);
     Worker::start("clients", Some(&bed.network(CLIENTS_HOST)?), move |stop| async move {
         let mut all = JoinSet::new();
@@ -158,7 +160,8 @@ impl Client {
     /// Writes a value. After an unknown outcome, repeats the request with the same id at the next node, so that it is
     /// executed only once.
     async fn try_write(&mut self, at: SocketAddr, key: &str, value: &str) -> Outcome {
-        let (request, body) = (Uuid::new_v4(), json!({ "name": value }));
+        let request = Uuid::new_v4();
+        let body = json!({ "name": value });
         let path = format!("/org/{key}");
         let mut at = at;
         let mut unknown: Option<String> = None;

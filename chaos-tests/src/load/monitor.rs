@@ -44,7 +44,9 @@ const CPU_WAIT_DIVISOR: u32 = 40;
 /// # Errors
 /// The thread can't be started.
 pub fn start(bed: &TestBed) -> Result<Worker> {
-    let (recorder, registry, site) = (bed.recorder.clone(), bed.registry.clone(), bed.site.id);
+    let recorder = bed.recorder.clone();
+    let registry = bed.registry.clone();
+    let site = bed.site.id;
     Worker::start("monitor", None, move |stop| async move {
         let mut polls = interval(POLL_INTERVAL);
         let mut usages = interval(USAGE_INTERVAL);
@@ -77,7 +79,8 @@ pub fn start(bed: &TestBed) -> Result<Worker> {
                     if entry.pid.is_none() {
                         continue;
                     }
-                    let (recorder, registry) = (recorder.clone(), registry.clone());
+                    let recorder = recorder.clone();
+                    let registry = registry.clone();
                     requests.spawn_local(async move {
                         let client = Client::unix(&entry.socket);
                         let Ok(Ok(health)) = timeout(HEALTH_TIMEOUT, client.get::<Health>("/health")).await
@@ -109,7 +112,8 @@ pub fn start(bed: &TestBed) -> Result<Worker> {
 /// Records the role and the revision of a node, and the digest of its latest checkpoint.
 fn record_health(recorder: &Recorder, node: NodeId, health: Health) {
     let role = if health.leads { Role::Leader } else { Role::Other };
-    let (term, applied) = (health.term, health.revision);
+    let term = health.term;
+    let applied = health.revision;
     recorder.push(EventKind::Observed(Observed { node, role, term, applied, state: None }));
     if let Some(Checkpoint { revision: applied, digest }) = health.checkpoint {
         recorder.push(EventKind::Observed(Observed { node, role, term, applied, state: Some(digest) }));

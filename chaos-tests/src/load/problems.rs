@@ -26,9 +26,11 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// # Errors
 /// The thread can't be started.
 pub fn start(bed: &TestBed) -> Result<Worker> {
-    let (recorder, registry) = (bed.recorder.clone(), bed.registry.clone());
+    let recorder = bed.recorder.clone();
+    let registry = bed.registry.clone();
     Worker::start("problems", None, move |stop| async move {
-        let (mut ticks, mut requests) = (interval(INTERVAL), JoinSet::new());
+        let mut ticks = interval(INTERVAL);
+        let mut requests = JoinSet::new();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             for (_, node, entry) in registry.members() {

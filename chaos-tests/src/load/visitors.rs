@@ -44,8 +44,11 @@ const JOIN_INTERVAL: Duration = Duration::from_millis(50);
 /// # Errors
 /// The thread can't be started.
 pub fn start(bed: &TestBed) -> Result<Worker> {
-    let (recorder, registry) = (bed.recorder.clone(), bed.registry.clone());
-    let (https, host, zone) = (bed.https.clone(), bed.site.host.clone(), bed.cluster.options.zone.clone());
+    let recorder = bed.recorder.clone();
+    let registry = bed.registry.clone();
+    let https = bed.https.clone();
+    let host = bed.site.host.clone();
+    let zone = bed.cluster.options.zone.clone();
     Worker::start("visitors", Some(&bed.network(VISITORS_HOST)?), move |stop| async move {
         let mut probes = interval(PROBE_INTERVAL);
         let mut questions = interval(DNS_INTERVAL);
@@ -56,7 +59,9 @@ pub fn start(bed: &TestBed) -> Result<Worker> {
             tokio::select! {
                 () = stop.cancelled() => break,
                 _ = probes.tick() => for (_, node, entry) in registry.members() {
-                    let (https, host, recorder) = (https.clone(), host.clone(), recorder.clone());
+                    let https = https.clone();
+                    let host = host.clone();
+                    let recorder = recorder.clone();
                     requests.spawn_local(async move {
                         let sent = recorder.began().elapsed();
                         let probe = prober::probe(&https, entry.https, &host).await;
@@ -66,7 +71,8 @@ pub fn start(bed: &TestBed) -> Result<Worker> {
                 },
                 _ = questions.tick() => for (_, node, entry) in registry.members() {
                     let probe = DnsProbe { host: host.clone(), zone: zone.clone(), registry: registry.clone() };
-                    let (recorder, stop) = (recorder.clone(), stop.clone());
+                    let recorder = recorder.clone();
+                    let stop = stop.clone();
                     requests.spawn_local(async move { probe.ask(node, &entry, &recorder, &stop).await });
                 },
             }
@@ -110,8 +116,11 @@ impl DnsProbe {
         let is_current = || !stop.is_cancelled() && self.registry.entries().iter().any(is_same_process);
         let record_error = |question: &str, code: u8| {
             if code != 0 && is_current() {
-                let (question, answers, names) = (question.to_owned(), Vec::new(), BTreeSet::new());
-                let (serial, applied) = (0, Revision::default());
+                let question = question.to_owned();
+                let answers = Vec::new();
+                let names = BTreeSet::new();
+                let serial = 0;
+                let applied = Revision::default();
                 recorder.push(EventKind::DnsAnswer(DnsAnswer {
                     node,
                     question,

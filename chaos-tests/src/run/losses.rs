@@ -50,7 +50,8 @@ struct Names {
 impl Names {
     /// Publishes a name on each node alone, one on two nodes, one with a fixed address, and one that leads only to its home.
     async fn create(bed: &TestBed) -> Result<Self> {
-        let (client, mut names) = (client(bed)?, Self::default());
+        let client = client(bed)?;
+        let mut names = Self::default();
         let mut local = Vec::new();
         for position in bed.members() {
             let node = &bed.cluster.nodes[position];
@@ -85,7 +86,8 @@ impl Names {
         label: &str,
         targets: &[(SiteId, SocketAddr)],
     ) -> Result<ResourceId> {
-        let (client, host) = (client(bed)?, format!("{label}.{}", bed.cluster.options.zone));
+        let client = client(bed)?;
+        let host = format!("{label}.{}", bed.cluster.options.zone);
         let Resource { resource_id, .. } =
             client.put(&format!("/org/{ORG}/resource"), &json!({ "fullDomain": host })).await?;
         for (site, at) in targets {
@@ -115,10 +117,12 @@ fn client(bed: &TestBed) -> Result<Client> {
 pub(super) async fn lose_each_node(bed: &mut TestBed) -> Result<()> {
     let fault = bed.recorder.next_id();
     bed.recorder.push(EventKind::FaultStep { fault, step: FaultStep::Breaking });
-    let (names, members) = (Names::create(bed).await?, bed.members());
+    let names = Names::create(bed).await?;
+    let members = bed.members();
     for (first, second) in members.iter().zip(members.iter().cycle().skip(1)) {
         wait_until_all_work(bed, &names).await?;
-        let (pair, id) = ([*first, *second], bed.recorder.next_id());
+        let pair = [*first, *second];
+        let id = bed.recorder.next_id();
         let detail = format!("kills {}, one after the other", bed.names(&pair));
         say(&format!("what-if: {detail}"));
         bed.recorder.push(EventKind::FaultStarted(Fault {
@@ -187,8 +191,11 @@ async fn lose(bed: &mut TestBed, position: usize, names: &Names) -> Result<()> {
 
 /// Returns the names for which a visitor gets no page from any address in the DNS answer of a running node.
 async fn failing_names(bed: &TestBed, names: &Names) -> Result<BTreeSet<String>> {
-    let (https, hosts, node) = (bed.https.clone(), names.hosts.clone(), bed.cluster.any_node()?);
-    let (server, port) = (node.dns(), node.ports.https);
+    let https = bed.https.clone();
+    let hosts = names.hosts.clone();
+    let node = bed.cluster.any_node()?;
+    let server = node.dns();
+    let port = node.ports.https;
     let visits = async move {
         let results =
             futures_util::future::join_all(hosts.iter().map(|host| works(&https, server, host, port))).await;

@@ -247,7 +247,9 @@ async fn run_steps(
 /// Writes and reads every key once, through different nodes. Repeats each request until it succeeds.
 async fn final_requests(bed: &TestBed, load: &load::clients::Load) -> Result<()> {
     let endpoint = load::clients::endpoint(bed);
-    let (recorder, registry, load) = (bed.recorder.clone(), bed.registry.clone(), load.clone());
+    let recorder = bed.recorder.clone();
+    let registry = bed.registry.clone();
+    let load = load.clone();
     let network = bed.network(crate::testbed::bed::CLIENTS_HOST)?;
     let work = load::Worker::start("final requests", Some(&network), move |_| async move {
         let until = Instant::now() + FINAL_REQUESTS_TIMEOUT;

@@ -79,7 +79,8 @@ impl Profile {
             least: Duration::ZERO,
         };
         // Initial problems must not be attributed to a fault.
-        let (quiet, checks_problems) = (seconds(2), false);
+        let quiet = seconds(2);
+        let checks_problems = false;
         match self {
             // The run ends when every fault has happened: after two minutes, or later on a busy machine.
             // The profiles for databases have their own faults and load.

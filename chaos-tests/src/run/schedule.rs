@@ -105,7 +105,8 @@ pub(super) async fn run_faults(
 
 /// Waits until no node has listed a problem for a moment, or until the time for this has passed.
 pub(super) async fn wait_for_no_problems(bed: &TestBed) {
-    let (began, mut clear_since) = (Instant::now(), Instant::now());
+    let began = Instant::now();
+    let mut clear_since = Instant::now();
     while clear_since.elapsed() < CLEAR {
         for position in bed.members() {
             if load::problems::list(&bed.cluster.nodes[position].client())
@@ -221,7 +222,8 @@ impl Active {
             self.effective_since = Some(Instant::now());
             let detail = format!("{}: {evidence}", self.started.detail);
             say(&format!("    {detail}"));
-            let (kind, nodes) = (self.kind.name.to_owned(), bed.ids(&self.started.affected));
+            let kind = self.kind.name.to_owned();
+            let nodes = bed.ids(&self.started.affected);
             bed.recorder.push(EventKind::FaultStarted(FaultRecord { fault: self.id, kind, nodes, detail }));
         }
         Ok(())

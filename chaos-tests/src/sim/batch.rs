@@ -298,7 +298,8 @@ fn total(
     };
     let unrepeatable: Vec<u64> =
         done.iter().filter(|one| !one.repeatable).map(|one| one.summary.seed).collect();
-    let (broken, unknown) = (of(CheckResult::False), of(CheckResult::Unknown));
+    let broken = of(CheckResult::False);
+    let unknown = of(CheckResult::Unknown);
     let checked = sums(done.iter().map(|one| &one.summary.checked));
     let untested = untested(&checked);
     let verdict =

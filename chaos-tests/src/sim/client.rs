@@ -273,7 +273,8 @@ pub(crate) async fn ask_dns(
             continue;
         }
         let status = alive.cluster.status();
-        let (applied, plan) = (alive.cluster.state().revision(), alive.dns.lock().clone());
+        let applied = alive.cluster.state().revision();
+        let plan = alive.dns.lock().clone();
         let (name, kind) = match rng.percent(50) {
             true => (control.clone(), RecordKind::A),
             false => {

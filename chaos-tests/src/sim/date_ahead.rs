@@ -52,7 +52,8 @@ impl FaultInjector {
     /// Records a violation if the leader's state is ahead of the true time.
     fn check_time(&self, violation: &str) {
         let Some(cluster) = self.leading_cluster() else { return };
-        let (now, time) = (Timestamp(0) + runtime::wall_clock().unwrap_or_default(), cluster.state().time());
+        let now = Timestamp(0) + runtime::wall_clock().unwrap_or_default();
+        let time = cluster.state().time();
         if time.since(now) > TIME_AHEAD_MAX {
             let text = format!("{violation}: {time} instead of {now}");
             self.recorder.note(EventKind::Wrong { node: cluster.status().node, text });

@@ -162,7 +162,8 @@ pub(crate) fn choose_plan(rng: &mut SimRng) -> Vec<PlannedFault> {
         .collect();
     if rng.percent(25) {
         // This fault runs alone, after the others have ended.
-        let (after, duration) = (Duration::from_secs(6), Duration::from_millis(NODE_GONE_MS));
+        let after = Duration::from_secs(6);
+        let duration = Duration::from_millis(NODE_GONE_MS);
         plan.push(PlannedFault { kind: Kind::NodeGone, after, duration });
     } else if rng.percent(50) {
         // The other nodes must run, because only they know what the node has acknowledged.

@@ -157,7 +157,8 @@ impl World {
 
     /// Commits verdicts, and the decisions of the leader. Some of these arrive late, and more than once.
     fn lead(&mut self) {
-        let (mut seen, mut verdicts) = (Observations::default(), Vec::new());
+        let mut seen = Observations::default();
+        let mut verdicts = Vec::new();
         let known = self.state.floating_address(ADDRESS);
         let reached = known.filter(|known| known.holder == self.route).map(|known| known.epoch);
         for host in &self.hosts {
@@ -206,7 +207,8 @@ impl World {
     }
 
     fn step(&mut self, position: usize) -> Result<()> {
-        let (now, id) = (self.now, self.hosts[position].id);
+        let now = self.now;
+        let id = self.hosts[position].id;
         let is_elsewhere = self.hosts.iter().any(|other| other.id != id && other.expires > now);
         let host = &mut self.hosts[position];
         if !host.has_process() {
@@ -281,7 +283,8 @@ fn a_removed_address_works_until_resolvers_have_forgotten_it() {
 
 #[test]
 fn a_private_address_is_not_published_beside_public_ones() {
-    let (mut world, address) = (World::new(SimRng::new(1)), [192, 168, 7, 100].into());
+    let mut world = World::new(SimRng::new(1));
+    let address = [192, 168, 7, 100].into();
     for step in [FloatingStep::Added(FloatingDriver::Link), FloatingStep::Published] {
         world.commit_body(Body::Floating(Box::new(FloatingChange { address, step })));
     }

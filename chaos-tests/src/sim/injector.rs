@@ -192,7 +192,8 @@ impl FaultInjector {
             return Undo::Nothing;
         };
         let Some(copy) = self.hosts.get(&victim).map(|host| host.disk.copy()) else { return Undo::Nothing };
-        let (behind, both) = (BTreeSet::from([behind]), BTreeSet::from([behind, victim]));
+        let both = BTreeSet::from([behind, victim]);
+        let behind = BTreeSet::from([behind]);
         let isolation = self.between(&behind, &self.others(&behind));
         self.net.block(isolation.iter().copied());
         self.wait(after).await;
@@ -404,7 +405,8 @@ impl FaultInjector {
     /// the last can't reach each other.
     fn ring(&self) -> Links {
         let nodes: Vec<NodeId> = self.hosts.keys().copied().collect();
-        let (count, closed) = (nodes.len(), nodes.len() > 3);
+        let count = nodes.len();
+        let closed = nodes.len() > 3;
         let mut links = Links::new();
         for (a, from) in nodes.iter().enumerate() {
             for (b, to) in nodes.iter().enumerate() {

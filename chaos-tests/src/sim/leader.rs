@@ -81,7 +81,8 @@ impl NodeTasks {
                 // The host can stop a leader between a decision and its proposal. Later, the leader continues with the old
                 // decision, and only the fence shows that it is outdated.
                 if self.rng.lock().percent(DELAYED_PERCENT) {
-                    let (tasks, pause) = (self.clone(), self.rng.lock().time(200, 4000));
+                    let tasks = self.clone();
+                    let pause = self.rng.lock().time(200, 4000);
                     tokio::spawn(async move {
                         sleep(pause).await;
                         tasks.propose_late(decision).await;
@@ -118,7 +119,8 @@ impl NodeTasks {
             return;
         }
         let effect = |target: String, fence| {
-            let (node, revision) = (self.me(), Some(committed.revision));
+            let node = self.me();
+            let revision = Some(committed.revision);
             self.environment.recorder.note(EventKind::Effect { node, target, fence, revision });
         };
         if let Body::LeaderStarted { term, .. } = decision.body {
@@ -140,7 +142,8 @@ impl NodeTasks {
         loop {
             sleep(MEMBERSHIP_INTERVAL).await;
             let Some(leader) = self.cluster.lead() else { continue };
-            let (state, voting) = (self.cluster.state(), self.voting(&mut caught_up_since));
+            let state = self.cluster.state();
+            let voting = self.voting(&mut caught_up_since);
             if let Some(to) = better_leader(&state, &voting, self.me()) {
                 let transferred = self.cluster.transfer_leadership(Some(to)).await;
                 tracing::debug!(?transferred, "transferred the leadership");
@@ -169,7 +172,9 @@ impl NodeTasks {
 
     /// Returns the membership as this node observes it, and for how long each member has been up to date.
     fn voting(&self, caught_up_since: &mut BTreeMap<NodeId, Duration>) -> Voting {
-        let (status, now, me) = (self.cluster.status(), runtime::elapsed(), self.me());
+        let status = self.cluster.status();
+        let now = runtime::elapsed();
+        let me = self.me();
         let seen = self.seen.lock();
         let own = seen.fresh(monotonic_now()).find(|(node, _)| *node == me);
         let peers = own.iter().flat_map(|(_, report)| &report.peers);

@@ -236,7 +236,8 @@ impl NodeTasks {
         loop {
             let nodes: Vec<NodeId> = self.cluster.state().nodes().keys().copied().collect();
             let others = nodes.into_iter().filter(|node| *node != self.me());
-            let (net, incarnation) = (&self.environment.net, self.incarnation);
+            let net = &self.environment.net;
+            let incarnation = self.incarnation;
             let probes = others.map(|node| async move { (node, net.probe(incarnation, node).await) });
             for (node, answered) in futures_util::future::join_all(probes).await {
                 let (last, seen) = peers.entry(node).or_insert_with(|| {
@@ -262,8 +263,9 @@ impl NodeTasks {
             };
             self.seen.lock().insert(self.me(), monotonic_now(), report.clone());
             for node in peers.keys().copied() {
-                let (net, incarnation, report) =
-                    (self.environment.net.clone(), self.incarnation, report.clone());
+                let net = self.environment.net.clone();
+                let incarnation = self.incarnation;
+                let report = report.clone();
                 tokio::spawn(async move { net.report(incarnation, node, report).await });
             }
             sleep(PROBE_INTERVAL).await;
@@ -280,7 +282,8 @@ impl NodeTasks {
     async fn keep_loss(self, stored: Arc<Mutex<Option<Loss>>>, was_rolled_back: bool) {
         let mut rollbacks = self.cluster.rollback();
         loop {
-            let (rollback, forked) = (*rollbacks.borrow_and_update(), self.cluster.forked_nodes());
+            let rollback = *rollbacks.borrow_and_update();
+            let forked = self.cluster.forked_nodes();
             *stored.lock() = rollback.loss;
             if (rollback.loss.is_some() && !was_rolled_back) || !forked.is_empty() {
                 let text =
@@ -307,9 +310,11 @@ impl NodeTasks {
 
     /// Records the state of the node.
     async fn record_state(self) {
-        let (mut last, mut digested) = (None, None);
+        let mut last = None;
+        let mut digested = None;
         loop {
-            let (status, state) = (self.cluster.status(), self.cluster.state());
+            let status = self.cluster.status();
+            let state = self.cluster.state();
             let role = if status.state == ServerState::Leader { Role::Leader } else { Role::Other };
             let now = Some((role, status.term, state.revision()));
             // Nodes are compared at certain revisions and when the log does not grow, because then several are at the

@@ -49,9 +49,12 @@ impl VoteTrap {
         let state = Arc::<Mutex<ElectionState>>::default();
         let mut watching = JoinSet::new();
         for host in hosts {
-            let (me, mut votes) = (host.node, host.disk.votes());
+            let me = host.node;
+            let mut votes = host.disk.votes();
             votes.borrow_and_update();
-            let (state, net, all) = (state.clone(), net.clone(), all.clone());
+            let state = state.clone();
+            let net = net.clone();
+            let all = all.clone();
             watching.spawn(async move {
                 while votes.changed().await.is_ok() {
                     let Some(vote) = *votes.borrow_and_update() else { continue };

@@ -129,7 +129,8 @@ impl TestBed {
         names.extend([SITE_HOST, CLIENTS_HOST, VISITORS_HOST, SERVICES_HOST].map(str::to_owned));
         let virtual_network = VirtualNetwork::new(&names)?;
         let mut cluster = prepare(options, &virtual_network.plugs[..hosts])?;
-        let (mut mounts, mut controls) = (Vec::new(), Vec::new());
+        let mut mounts = Vec::new();
+        let mut controls = Vec::new();
         if options.small_disks {
             kernel::create_mount_namespace().context("creating a mount namespace")?;
         }
@@ -149,7 +150,8 @@ impl TestBed {
         for position in 1..options.nodes {
             cluster.join(position).await?;
         }
-        let (plug, mut servers) = (virtual_network.plug(SERVICES_HOST)?, BTreeMap::new());
+        let plug = virtual_network.plug(SERVICES_HOST)?;
+        let mut servers = BTreeMap::new();
         for (kind, port) in options.services.iter().copied().zip(5432..) {
             let host = Host { network: Some(plug.network.clone()), ..Host::default() };
             let server = Server::create(kind, (plug.address, port).into(), host).await?;

@@ -120,7 +120,8 @@ impl VirtualNetwork {
     /// # Errors
     /// Errors of the kernel.
     pub fn wire(&self, plug: usize) -> Result<Wire> {
-        let (cable, end) = (format!("p{plug}"), format!("w{plug}"));
+        let cable = format!("p{plug}");
+        let end = format!("w{plug}");
         ip(&self.bridge, &format!("link set {cable} nomaster\n"))?;
         let wire = Wire::connect(&self.bridge, &cable, &end);
         let wire = wire.and_then(|wire| {

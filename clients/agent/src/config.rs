@@ -99,7 +99,8 @@ pub(crate) fn default_path(kind: Kind) -> PathBuf {
 
 impl Config {
     pub(crate) fn read(kind: Kind, path: &Path) -> anyhow::Result<Self> {
-        let (shown, command) = (path.display(), kind.command());
+        let shown = path.display();
+        let command = kind.command();
         let bytes = std::fs::read(path).map_err(|error| {
             anyhow!("cannot read {shown}: {error}; as root, run pangolin-agent enable {command}")
         })?;

@@ -67,13 +67,15 @@ pub(crate) async fn run(host: Arc<Host>) {
 
 async fn ask(host: &Host) -> anyhow::Result<Reply> {
     let (report, others) = host.read(|state| {
-        let (agent, server) = (&state.agent, host.config.server.as_ref().map(|_| state.agent.server));
+        let agent = &state.agent;
+        let server = host.config.server.as_ref().map(|_| state.agent.server);
         let members = agent.record.iter().flat_map(|record| &record.members);
         let others: Vec<Contact> =
             members.filter(|(node, _)| **node != agent.node).map(|(_, it)| it.contact.clone()).collect();
         (Report { claims: agent.claims(files::now()), server, ..state.report.clone() }, others)
     });
-    let (kind, port) = (host.config.kind, host.config.peer_listen.port());
+    let kind = host.config.kind;
+    let port = host.config.peer_listen.port();
     let request = Request { kind, key: host.key, port, is_forwarded: false, report };
     let mut own = ask_node(host, &request).boxed();
     let (mut attempts, own_error) = match timeout(FORWARD_AFTER, &mut own).await {
@@ -117,7 +119,8 @@ async fn ask_agent(host: &Host, other: &Contact, request: &Request) -> anyhow::R
 
 /// Reports whether the guard runs, and which agents this one reaches.
 pub(crate) async fn check_surroundings(host: Arc<Host>) {
-    let (mut probed, mut next_probe) = (BTreeMap::new(), Instant::now());
+    let mut probed = BTreeMap::new();
+    let mut next_probe = Instant::now();
     loop {
         let is_missing = host.config.server.is_some() && !guard::is_running(&host.config);
         let finding = is_missing.then(|| Finding {

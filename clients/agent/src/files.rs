@@ -50,7 +50,8 @@ pub(crate) fn read_lease(config: &Config) -> anyhow::Result<Option<LeaseFile>> {
 
 /// Replaces or removes the lease. It does not have to survive a restart of the host.
 pub(crate) fn write_lease(config: &Config, lease: Option<LeaseFile>) -> anyhow::Result<()> {
-    let (path, new) = (lease_path(config), config.runtime_dir.join("lease.new"));
+    let path = lease_path(config);
+    let new = config.runtime_dir.join("lease.new");
     let Some(lease) = lease else { return remove(&path) };
     let file = AtomicFile { path: &path, temporary: &new, mode: 0o666, durability: Durability::None };
     let written = file.write(&serde_json::to_vec(&lease)?);
@@ -63,7 +64,8 @@ pub(crate) fn read_saved(config: &Config) -> anyhow::Result<Saved> {
 
 /// A failover needs the record on the disk, also if that is full. So a file keeps some space free.
 pub(crate) fn write_saved(config: &Config, saved: &Saved) -> anyhow::Result<()> {
-    let (path, reserve) = (config.state_dir.join("record.json"), config.state_dir.join("reserve"));
+    let path = config.state_dir.join("record.json");
+    let reserve = config.state_dir.join("reserve");
     let text = serde_json::to_string(saved)?;
     replace(&path, &text).or_else(|_| remove(&reserve).and_then(|()| replace(&path, &text)))?;
     if !fs::metadata(&reserve).is_ok_and(|found| found.len() == MESSAGE_MAX as u64) {

@@ -101,7 +101,9 @@ impl State {
 
 impl Host {
     pub(crate) fn open(config: Config) -> anyhow::Result<Self> {
-        let (key, lease, now) = (files::key(&config)?, files::read_lease(&config)?, files::now());
+        let key = files::key(&config)?;
+        let lease = files::read_lease(&config)?;
+        let now = files::now();
         let state = State {
             agent: Agent::new(files::read_saved(&config)?, lease.map(|file| file.lease), now),
             report: Report { client_ports: (config.primary_port, config.standby_port), ..Report::default() },
@@ -136,13 +138,15 @@ impl Host {
 
     /// Changes the state, and wakes the tasks that this affects.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let (mut state, now) = (self.lock(), files::now());
+        let mut state = self.lock();
+        let now = files::now();
         let news = |state: &State| {
             (state.agent.claims(now), state.report.replication.as_ref().map(|it| it.confirmed))
         };
         let work =
             |state: &State| (state.agent.record.as_ref().map(|it| it.version), state.agent.lease.is_some());
-        let (old_news, old_work) = (news(&state), work(&state));
+        let old_news = news(&state);
+        let old_work = work(&state);
         let result = change(&mut state);
         if news(&state) != old_news {
             self.has_news.notify_one();

@@ -124,7 +124,8 @@ fn act(action: Action) -> anyhow::Result<()> {
 
 /// Runs until a signal. The server keeps its lease, so that a restart of the agent causes no failover.
 async fn run(config: Config) -> anyhow::Result<()> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let host = Arc::new(Host::open(config)?);
     let mut tasks = tokio::task::JoinSet::new();
     connections::listen(&host, &mut tasks).await?;

@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn only_processes_of_postgres_in_the_directory_are_killed() {
-        let (data, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let data = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let program = other.path().join("postgres");
         std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
         let start = |program: &Path, directory: &Path| {

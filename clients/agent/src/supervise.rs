@@ -60,7 +60,9 @@ struct Retry {
 }
 
 pub(crate) async fn run(host: Arc<Host>, mut driver: impl Driver) {
-    let (mut retry, mut last_fault, mut last_step) = (Retry::default(), None, Step::Wait);
+    let mut retry = Retry::default();
+    let mut last_fault = None;
+    let mut last_step = Step::Wait;
     loop {
         let stored = host.read(|state| state.agent.saved.supervised().cloned());
         let mut fault = None;
@@ -212,7 +214,8 @@ async fn transfer(
             primary.is_some_and(|it| it.slots.is_empty() || it.slots.contains_key(&state.agent.node));
         (state.agent.node, state.agent.saved.data, is_ready)
     });
-    let (epoch, copies) = (record.epoch, record.members.get(&node).map_or(0, |member| member.copies));
+    let epoch = record.epoch;
+    let copies = record.members.get(&node).map_or(0, |member| member.copies);
     if retry.of != (epoch, copies) {
         *retry = Retry { of: (epoch, copies), ..Retry::default() };
     }

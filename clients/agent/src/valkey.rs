@@ -106,7 +106,8 @@ impl Valkey {
     async fn read_state(&mut self, is_supervised: bool) -> anyhow::Result<(Server, Option<String>)> {
         if is_supervised {
             // A restarted primary can be empty, and its replicas would delete their data.
-            let (port, node) = (self.config.replication_port(), self.host.read(|state| state.agent.node));
+            let port = self.config.replication_port();
+            let node = self.host.read(|state| state.agent.node);
             let upstream = format!("replicaof 127.0.0.1 {port}\nreplica-announce-ip pangolin-{node}");
             let text = format!("# Written by pangolin-agent, which replaces all changes.\n{upstream}\n");
             block_in_place(|| files::replace(&self.config.include_file, &text))?;
@@ -126,7 +127,8 @@ impl Valkey {
         let has_failed = self.info.get("aof_last_write_status") == "err"
             || (self.info.get("rdb_last_bgsave_status") == "err"
                 && self.setting("stop-writes-on-bgsave-error").await? == "yes");
-        let (facts, info) = (self.facts(has_failed, process.is_some()), &self.info);
+        let facts = self.facts(has_failed, process.is_some());
+        let info = &self.info;
         let is_linked = info.get("master_link_status") == "up";
         self.host.update(|state| {
             (state.report.facts, state.is_current, state.needs_password) =
@@ -141,7 +143,8 @@ impl Valkey {
     }
 
     fn facts(&self, has_failed: bool, is_visible: bool) -> Facts {
-        let (info, keys) = (&self.info, self.info.keys());
+        let info = &self.info;
+        let keys = self.info.keys();
         let findings = [
             (has_failed, "Valkey can't write to its disk", "Read its log, and free some space."),
             (
@@ -275,7 +278,8 @@ impl Driver for Valkey {
 
     async fn serve(&mut self, record: &Database) -> anyhow::Result<()> {
         self.configure(!record.synchronous.is_empty()).await?;
-        let (position, streams) = (self.info.number("master_repl_offset"), self.info.streams());
+        let position = self.info.number("master_repl_offset");
+        let streams = self.info.streams();
         let replication = Replication {
             epoch: record.epoch,
             position,
@@ -343,8 +347,8 @@ impl Driver for Valkey {
                 bail!("the primary is changing");
             }
             self.check_link()?;
-            let (done, total) =
-                (self.info.number("master_sync_read_bytes"), self.info.number("master_sync_total_bytes"));
+            let done = self.info.number("master_sync_read_bytes");
+            let total = self.info.number("master_sync_total_bytes");
             self.host.update(|state| state.report.activity = Some(Activity::Copying { done, total }));
             sleep(POLL * 5).await;
         }

@@ -243,7 +243,8 @@ pub(crate) mod tests {
 
     #[test]
     fn learned_addresses_replace_those_of_the_invitation_but_not_configured_ones() {
-        let (folder, mut options) = (tempfile::tempdir().unwrap(), options("192.0.2.1,old.example"));
+        let folder = tempfile::tempdir().unwrap();
+        let mut options = options("192.0.2.1,old.example");
         options.network.learned_file = Some(folder.path().join("cluster"));
         let after_restart = |options: &Options| {
             let servers = Access::new(options).servers(&[], false);

@@ -98,7 +98,8 @@ impl Source<'_> {
     /// Returns whether the reading has succeeded. The reason of a failure stays on this host, because it can quote a secret.
     async fn read(&mut self, reading: impl Future<Output = Result<FromConnector, String>>) -> bool {
         let result = timeout(READ_TIMEOUT, reading).await.unwrap_or_else(|_| Err("no response".to_owned()));
-        let (source, error) = (&self.name.name, result.as_ref().err().cloned());
+        let source = &self.name.name;
+        let error = result.as_ref().err().cloned();
         self.failures = if error.is_some() { self.failures.saturating_add(1) } else { 0 };
         let is_new = self.status.send_if_modified(|status| {
             status.sources.insert(source.clone(), error.clone()).as_ref() != Some(&error)
@@ -159,8 +160,8 @@ mod tests {
 
     #[test]
     fn files_are_read_as_editors_save_them() {
-        let (text, json) =
-            ("\u{feff}---\r\na:\r\n  pincode: 012345 # Büro\r\n", r#"{"a":{"pincode":"012345"}}"#);
+        let text = "\u{feff}---\r\na:\r\n  pincode: 012345 # Büro\r\n";
+        let json = r#"{"a":{"pincode":"012345"}}"#;
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [text.as_bytes(), &utf16[..], json.as_bytes()] {
             assert_eq!(parse_file(bytes).as_deref(), Ok(json));

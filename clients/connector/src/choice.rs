@@ -31,7 +31,8 @@ pub fn choose(
     now: Timestamp,
 ) -> Vec<NodeId> {
     let mut chosen = Vec::new();
-    let (mut count, mut stable) = (0, true);
+    let mut count = 0;
+    let mut stable = true;
     for node in offered {
         let seen = paths.get(node);
         let is_older = |limit| seen.is_some_and(|seen| now.since(seen.since) > limit + delay);

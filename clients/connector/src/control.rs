@@ -123,7 +123,9 @@ enum End {
 impl Control {
     /// Runs until shutdown, and then reports the shutdown to the cluster.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) {
-        let (access, mut lost, mut failed) = (Arc::clone(&self.access), None, 0);
+        let access = Arc::clone(&self.access);
+        let mut lost = None;
+        let mut failed = 0;
         let mut servers = Vec::new().into_iter();
         let timing = if self.plain { &NEWT_TIMING } else { &TIMING };
         loop {
@@ -199,7 +201,8 @@ impl Control {
     /// Updates the status of the control socket.
     fn set_status(&self, server: Option<&ControlServer>, problem: Option<String>) {
         self.status.send_modify(|status| {
-            let (before, server) = (&status.control, server.map(ToString::to_string));
+            let before = &status.control;
+            let server = server.map(ToString::to_string);
             let same = before.server == server && before.since != Timestamp(0);
             let since = if same { before.since } else { now() };
             status.control = ControlStatus { server, since, problem };
@@ -294,8 +297,9 @@ impl<'a> ControlSession<'a> {
             return reason;
         }
         loop {
-            let (connected, deadline, distances_check) =
-                (self.connected, self.deadline(), self.distances_check);
+            let connected = self.connected;
+            let deadline = self.deadline();
+            let distances_check = self.distances_check;
             let tunnel_lost = Arc::clone(&self.control.tunnel_lost);
             let result = tokio::select! {
                 frame = self.socket.next() => self.receive(frame).await,
@@ -419,8 +423,8 @@ impl<'a> ControlSession<'a> {
                 tracing::warn!(reason = result.message, "the cluster did not apply the whole blueprint");
             }
             FromNode::Inquiry(number, inquiry) if self.inquiries.len() < inquiries::OPEN_MAX => {
-                let (number, running) =
-                    (*number, inquiries::run(inquiry.clone(), self.control.list_containers.clone()));
+                let number = *number;
+                let running = inquiries::run(inquiry.clone(), self.control.list_containers.clone());
                 self.inquiries.spawn(async move { FromConnector::InquiryResult(number, running.await) });
             }
             FromNode::Confirm(_) => {

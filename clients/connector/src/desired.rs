@@ -167,7 +167,8 @@ fn parse_target(text: &str) -> Option<(u16, Target)> {
     let (listen, rest) = text.split_once(':')?;
     let (host, port) = rest.rsplit_once(':')?;
     let bare = host.strip_prefix('[').map_or(Some(host), |host| host.strip_suffix(']'))?;
-    let (listen, port) = (listen.parse().ok()?, port.parse().ok()?);
+    let listen = listen.parse().ok()?;
+    let port = port.parse().ok()?;
     let ambiguous = bare.len() == host.len() && host.contains(':');
     if bare.is_empty() || ambiguous || listen == 0 || port == 0 {
         return None;
@@ -308,7 +309,8 @@ mod tests {
             },
         ];
         for case in cases {
-            let (mut desired, mut expected) = (connected(), connected());
+            let mut desired = connected();
+            let mut expected = connected();
             assert!(desired.apply(case.message).is_empty(), "{}", case.what);
             (case.expected)(&mut expected);
             assert_eq!(desired, expected, "{}", case.what);

@@ -36,8 +36,8 @@ impl<'a> Docker<'a> {
         let subscribing = async {
             let filter = serde_json::json!({ "type": ["container"], "event": EVENTS }).to_string();
             let filter: String = filter.bytes().map(|byte| format!("%{byte:02X}")).collect();
-            let (mut events, mut status) =
-                (get(socket, &format!("{version}/events?filters={filter}")).await.ok()?, *b"HTTP/1.0 000");
+            let mut events = get(socket, &format!("{version}/events?filters={filter}")).await.ok()?;
+            let mut status = *b"HTTP/1.0 000";
             events.read_exact(&mut status).await.ok()?;
             status.ends_with(b" 200").then_some(events)
         };
@@ -52,7 +52,8 @@ impl<'a> Docker<'a> {
     }
 
     pub(crate) fn containers(&self) -> impl Future<Output = Result<FromConnector, String>> + use<'a> {
-        let (socket, version) = (self.socket, self.version.clone());
+        let socket = self.socket;
+        let version = self.version.clone();
         async move {
             let containers = Some(parse_containers(&list(socket, &version).await?)?);
             Ok(FromConnector::Containers(ContainerList { containers }))

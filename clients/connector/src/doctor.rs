@@ -109,7 +109,9 @@ async fn check_servers(access: &Access) -> Vec<Finding> {
     if access.configured().is_empty() {
         servers.sort_by_key(|server| (server.addresses.is_empty(), server.addresses.clone()));
     }
-    let (servers, mut findings, mut clock) = (access.choose_route(servers).await, Vec::new(), None);
+    let servers = access.choose_route(servers).await;
+    let mut findings = Vec::new();
+    let mut clock = None;
     let has_addresses = servers.iter().any(|server| !server.addresses.is_empty());
     for server in &servers {
         let (host, port) = server.host_port();

@@ -79,13 +79,15 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
     let (key, keys) = watch::channel(options.key);
     // Stays locked until the connector stops.
     let key_file = options.key_file;
-    let (started, tunnel_lost) = (now(), Arc::new(Notify::new()));
+    let started = now();
+    let tunnel_lost = Arc::new(Notify::new());
     let status = watch::Sender::new(Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started,
         ..Status::default()
     });
-    let (blueprint, containers) = (watch::Sender::new(None), watch::Sender::new(None));
+    let blueprint = watch::Sender::new(None);
+    let containers = watch::Sender::new(None);
     let requests = watch::Sender::new(0);
     let applied = watch::Sender::new(0);
     let control = Control {
@@ -136,14 +138,15 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         stop.run_until_cancelled(checks::run(desired_receiver, healths, options.tls)).await;
         ("checks", Ok(()))
     });
-    let (stop, reading) =
-        (all.clone(), Box::pin(blueprints::run(options.blueprints, blueprint, containers, status.clone())));
+    let stop = all.clone();
+    let reading = Box::pin(blueprints::run(options.blueprints, blueprint, containers, status.clone()));
     parts.spawn(async move {
         stop.run_until_cancelled(reading).await;
         ("blueprints", Ok(()))
     });
     if let Some(path) = options.status_file {
-        let (stop, status) = (all.clone(), status.subscribe());
+        let stop = all.clone();
+        let status = status.subscribe();
         parts.spawn(async move {
             stop.run_until_cancelled(status::keep(path, status)).await;
             ("status", Ok(()))

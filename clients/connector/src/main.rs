@@ -93,7 +93,8 @@ fn without_empty_variable(option: Arg) -> Arg {
 
 async fn run(arguments: Arguments) -> anyhow::Result<()> {
     let is_doctor = arguments.action == Some(Action::Doctor);
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     if arguments.action.is_none()
         && let Some(provisioning) = arguments.provisioning()?
     {

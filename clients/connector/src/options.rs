@@ -322,7 +322,8 @@ impl Arguments {
     /// Whether neither arguments nor environment variables identify a connector.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        let (site, tunnels) = (&self.site, &self.tunnels);
+        let site = &self.site;
+        let tunnels = &self.tunnels;
         self.config_file.is_none()
             && site.id.is_none()
             && site.endpoint.is_empty()
@@ -374,7 +375,8 @@ impl Arguments {
         let given = if site.endpoint.is_empty() { file.endpoint.all() } else { site.endpoint.clone() };
         let servers = servers(&given, site.server_name.as_ref().or(file.server_name.as_ref()))?;
         let name = site.site_name.clone().or(file.site_name);
-        let (key_file, invitation) = (None, None);
+        let key_file = None;
+        let invitation = None;
         Ok(Some(Provisioning {
             key,
             name,
@@ -396,7 +398,8 @@ impl Arguments {
     pub fn resolve(self) -> Result<Options, OptionsError> {
         let file = self.file()?;
         let proxies = self.proxies()?;
-        let (site, tunnels) = (self.site, self.tunnels);
+        let site = self.site;
+        let tunnels = self.tunnels;
         let ca_files = site.ca_files(&file)?;
         let id = site.id.or(file.id);
         let credentials_file = site.credentials_file.or(file.credentials_file);
@@ -476,7 +479,8 @@ impl Arguments {
     /// # Errors
     /// The file can't be read.
     pub fn proxies(&self) -> Result<Proxies, OptionsError> {
-        let (ProxySettings { url, exceptions }, file) = (self.proxy.clone(), self.file()?);
+        let ProxySettings { url, exceptions } = self.proxy.clone();
+        let file = self.file()?;
         Ok(Proxies::new(&ProxySettings {
             url: url.or(file.https_proxy),
             exceptions: exceptions.or(file.no_proxy),

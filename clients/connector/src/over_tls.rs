@@ -109,7 +109,8 @@ fn udp_silent_since(dead: Timestamp, last_reply: Option<Timestamp>) -> Timestamp
 /// the tunnel is dead. So it never waits for one transport while the other one might work. Pure.
 #[must_use]
 pub fn next_transport(state: &TransportState, now: Timestamp) -> Transport {
-    let (udp_first, tls_timeout) = (state.with_backoff(UDP_PRIORITY_TIME), state.with_backoff(TLS_TIMEOUT));
+    let udp_first = state.with_backoff(UDP_PRIORITY_TIME);
+    let tls_timeout = state.with_backoff(TLS_TIMEOUT);
     let link_is_ready = state.open_since.is_some_and(|open_since| now.since(open_since) > udp_first);
     match state.transport {
         Transport::Udp if !state.alive() && link_is_ready && state.unchanged_for(now) > udp_first => {
@@ -177,7 +178,8 @@ impl UdpAvailability {
         timeout: Duration,
         now: Timestamp,
     ) {
-        let (mut any, mut udp) = (false, false);
+        let mut any = false;
+        let mut udp = false;
         for transport in alive {
             any = true;
             udp |= transport == Transport::Udp;
@@ -452,8 +454,8 @@ mod tests {
     #[test]
     fn timeouts_grow_while_no_transport_works() {
         // The link is always open.
-        let (mut state, mut changes) =
-            (TransportState { open_since: Some(Timestamp(0)), ..new_node() }, Vec::new());
+        let mut state = TransportState { open_since: Some(Timestamp(0)), ..new_node() };
+        let mut changes = Vec::new();
         for now in (0..60_000).step_by(100).map(Timestamp) {
             let next = next_transport(&state, now);
             state.failures = state.failures_after(next);
@@ -526,7 +528,8 @@ mod tests {
             ("replies, but no tunnel for longer", Some(66_001), 66_001, Start),
         ];
         for (what, last_reply, now, expected) in cases {
-            let (last_reply, now) = (last_reply.map(Timestamp), Timestamp(now));
+            let last_reply = last_reply.map(Timestamp);
+            let now = Timestamp(now);
             let state = TransportState { path: dead(1000), last_reply, ..new_node() };
             assert_eq!(link_change(&state, Transport::Udp, false, now), expected, "{what}");
             let mut udp = UdpAvailability::default();

@@ -155,8 +155,8 @@ impl Provisioning {
     pub async fn run(&self) -> Result<(), ProvisionError> {
         // Store the secret first. If the response is lost, this connector can repeat the request and gets the same
         // response. Other connectors can't.
-        let (pending, learned) =
-            (with_suffix(&self.file, "pending"), with_suffix(&self.file, learned::SUFFIX));
+        let pending = with_suffix(&self.file, "pending");
+        let learned = with_suffix(&self.file, learned::SUFFIX);
         if let Some(directory) = self.file.parent() {
             let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
             created.map_err(|source| SecretFileError::Io { path: directory.to_owned(), source })?;

@@ -95,7 +95,8 @@ impl LinkTask {
     async fn bind() -> io::Result<(Self, SocketAddr)> {
         let local = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let any: [SocketAddr; 2] = [(Ipv6Addr::UNSPECIFIED, 0).into(), (Ipv4Addr::UNSPECIFIED, 0).into()];
-        let (direct, address) = (UdpSocket::bind(&any[..]).await?, local.local_addr()?);
+        let direct = UdpSocket::bind(&any[..]).await?;
+        let address = local.local_addr()?;
         Ok((Self { local, direct, state: watch::Sender::default() }, address))
     }
 
@@ -139,8 +140,12 @@ impl LinkTask {
 
     /// Delivers the datagrams of the node, and queues those of WireGuard. Returns why that has ended.
     async fn exchange(&self, mut incoming: SplitStream<Socket>, queue: &SendQueue) -> String {
-        let (mut buffer, mut response) = ([0; DATAGRAM_MAX], [0; DATAGRAM_MAX]);
-        let (mut wireguard, mut delayed, mut tested_at, mut tests) = (None, None, Instant::now(), 0);
+        let mut buffer = [0; DATAGRAM_MAX];
+        let mut response = [0; DATAGRAM_MAX];
+        let mut wireguard = None;
+        let mut delayed = None;
+        let mut tested_at = Instant::now();
+        let mut tests = 0;
         loop {
             let outgoing = tokio::select! {
                 received = self.local.recv_from(&mut buffer) => {

@@ -122,9 +122,12 @@ impl Tunnels {
         flows: &Flows,
         (address, connects): (Ipv4Addr, u64),
     ) {
-        let (mut paths, mut alive, mut paths_changed) = (tunnels.paths(), BTreeMap::new(), false);
+        let mut paths = tunnels.paths();
+        let mut alive = BTreeMap::new();
+        let mut paths_changed = false;
         let mut full_size_lost = tunnels.full_size_lost();
-        let (public_key, opened) = (self.key.borrow().public(), Instant::now());
+        let public_key = self.key.borrow().public();
+        let opened = Instant::now();
         let mut endpoints = Endpoints {
             replacement_delay: connector_delay(public_key, "stand-in", REPLACEMENT_DELAY_MAX),
             ..Endpoints::default()

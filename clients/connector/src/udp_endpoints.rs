@@ -59,7 +59,8 @@ impl EndpointNames {
         if let Ok(address) = endpoint.parse() {
             return vec![address];
         }
-        let (known, last) = (self.known.get(endpoint).cloned(), self.last_lookups.get(endpoint));
+        let known = self.known.get(endpoint).cloned();
+        let last = self.last_lookups.get(endpoint);
         if last.is_none_or(|last| last.elapsed() >= if known.is_some() { lifetime } else { RESOLVE_RETRY }) {
             self.last_lookups.insert(endpoint.to_owned(), Instant::now());
             // The other endpoints are only a reserve, and the control host might not be in DNS.

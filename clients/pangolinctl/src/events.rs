@@ -70,7 +70,9 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
         Some(node) => (Some(names::node(session, node).await?.to_string()), NODE_WAIT),
     };
     let Events { kind, object, author, from, until, .. } = args;
-    let (kind, object, author) = (kind.clone(), object.clone(), author.clone());
+    let kind = kind.clone();
+    let object = object.clone();
+    let author = author.clone();
     let filter = EventsQuery { kind, object, author, from: *from, until: *until, ..EventsQuery::default() };
     let limit = if from.is_some() { PAGE_MAX as u64 } else { args.limit.into() };
     let first = match &args.since {
@@ -90,7 +92,8 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
              email address, or ORG/SITE."
         ));
     }
-    let (mut is_reported, mut unavailable) = (false, BTreeMap::new());
+    let mut is_reported = false;
+    let mut unavailable = BTreeMap::new();
     loop {
         show(&page, &unavailable, json)?;
         unavailable.clone_from(&page.unavailable);
@@ -98,7 +101,8 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
             return Ok(());
         }
         let wait = if page.more { 0 } else { wait_max };
-        let (node, after) = (node.clone().filter(|_| page.after.is_some()), page.after.clone());
+        let node = node.clone().filter(|_| page.after.is_some());
+        let after = page.after.clone();
         let query = EventsQuery { node, after, ..events_after(&page.next.to_string(), wait, &filter)? };
         match fetch(session, &query, json).await {
             Ok(next) => (page, is_reported) = (next, false),
@@ -131,7 +135,8 @@ fn events_after(since: &str, wait: u64, filter: &EventsQuery) -> Result<EventsQu
             "invalid log position {since:?}: use INDEX or LINEAGE.INDEX, such as 912 or 1.912"
         )));
     }
-    let (since, limit) = (Some(since.to_owned()), Some(PAGE_MAX as u64));
+    let since = Some(since.to_owned());
+    let limit = Some(PAGE_MAX as u64);
     Ok(EventsQuery { since, limit, wait: Some(wait), ..filter.clone() })
 }
 

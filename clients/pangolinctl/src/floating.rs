@@ -151,7 +151,8 @@ async fn add(session: &Session, Add { address, driver, token_file, url }: Add) -
 
 /// Waits until an address leads to its holder, and has passed its test.
 async fn until_active(session: &Session, address: IpAddr) -> Result<FloatingAddress, Failure> {
-    let (began, mut failing_since) = (Instant::now(), None);
+    let began = Instant::now();
+    let mut failing_since = None;
     loop {
         let found = find(session, address).await?;
         let known = found

@@ -38,7 +38,8 @@ pub(crate) async fn run(session: &Session, args: &Journal) -> Result<(), Failure
         });
     }
     let mut page: JournalPage = session.parse(&answer)?;
-    let (mut last, mut is_reported) = (None, false);
+    let mut last = None;
+    let mut is_reported = false;
     loop {
         for entry in &page.entries {
             print::line(&if session.is_json() { compact(entry)? } else { human(entry) })?;

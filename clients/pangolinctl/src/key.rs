@@ -65,7 +65,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 None => None,
             };
             // The credentials are created here, so that they are not lost if the response is lost.
-            let (api_key_id, secret) = (Some(random_id()), Some(random_secret()));
+            let api_key_id = Some(random_id());
+            let secret = Some(random_secret());
             let request = CreateApiKey { name, scope, read_only, user_id, api_key_id, secret };
             let answer = session.send(PutApiKey, &request).await?;
             if session.is_json() {

@@ -80,7 +80,8 @@ async fn leave_last(
     status: &ClusterStatus,
     confirmation: &Confirmation,
 ) -> Result<(), Failure> {
-    let (cluster, node) = (&status.name, &status.nodes[0].name);
+    let cluster = &status.name;
+    let node = &status.nodes[0].name;
     if !confirmation.is_possible() {
         let message =
             format!("{node} is the only node of the cluster {cluster}: if it leaves, the cluster ends");

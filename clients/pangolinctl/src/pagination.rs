@@ -38,7 +38,8 @@ fn rest(list: &Value, by_cursor: bool) -> Option<String> {
         return Some(format!("cursor={next}"));
     }
     // Short lists, and nodes of version 0.1, have no cursor.
-    let (total, limit) = (pagination["total"].as_u64()?, pagination["limit"].as_u64()?);
+    let total = pagination["total"].as_u64()?;
+    let limit = pagination["limit"].as_u64()?;
     (!by_cursor && limit < total).then(|| format!("offset={limit}"))
 }
 

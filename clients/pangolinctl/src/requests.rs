@@ -278,7 +278,9 @@ fn remarks(page: &RequestPage) -> BTreeSet<String> {
         missed => Some(format!("Up to {missed} requests were skipped: they arrive too fast.")),
     });
     for log in &page.nodes {
-        let (node, dropped, lost) = (&log.node, log.dropped, log.not_stored);
+        let node = &log.node;
+        let dropped = log.dropped;
+        let lost = log.not_stored;
         remarks.extend(log.disk_error.iter().map(|error| format!("{node} can't store its history: {error}")));
         remarks.extend(
             (dropped > 0).then(|| format!("{node} was overloaded, and has dropped {dropped} entries.")),

@@ -137,7 +137,9 @@ impl Session {
         body: &E::Body,
         timeout: Option<Duration>,
     ) -> Result<ClientResponse, Failure> {
-        let (method, path, id) = (E::DECLARATION.method, endpoint.uri(query), Uuid::new_v4());
+        let method = E::DECLARATION.method;
+        let path = endpoint.uri(query);
+        let id = Uuid::new_v4();
         let is_read = method == Method::GET;
         let body = E::DECLARATION.has_body.then(|| json(body)).transpose()?;
         // Earlier versions expect an object in each PUT and POST.
@@ -189,7 +191,9 @@ impl Session {
         if self.is_json() {
             return self.parse_exact(answer);
         }
-        let (message, warnings, data) = (String::new(), Vec::new(), escape::texts(&answer.data));
+        let message = String::new();
+        let warnings = Vec::new();
+        let data = escape::texts(&answer.data);
         self.parse_exact(&ClientResponse { message, warnings, data, ..*answer })
     }
 

@@ -144,7 +144,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { name, nice_id, enabled } => {
             // The credentials are created here, so that they are not lost if the response is lost.
-            let (newt_id, secret) = (Some(random_id()), Some(random_secret()));
+            let newt_id = Some(random_id());
+            let secret = Some(random_secret());
             let request = CreateSite { name, kind: None, nice_id, newt_id, secret, enabled };
             let org = names::the_org(session).await?;
             let mut answer = session.send(PutSite(org), &request).await?;
@@ -158,7 +159,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::List => {
             let org = names::the_org(session).await?;
-            let (sites, node_name) = (session.call(GetSites(org)).await?, names::of_nodes(session).await);
+            let sites = session.call(GetSites(org)).await?;
+            let node_name = names::of_nodes(session).await;
             session.show(&sites, |sites: SiteList| {
                 let rows = sites.sites.iter().map(|site| {
                     [
@@ -176,7 +178,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Show { site } => {
             let id = names::site(session, &site).await?;
-            let (site, node_name) = (session.call(GetSite(id)).await?, names::of_nodes(session).await);
+            let site = session.call(GetSite(id)).await?;
+            let node_name = names::of_nodes(session).await;
             let live = LiveFacts {
                 hosts: site_connectors::hosts_line(session, &session.parse(&site)?).await,
                 paths: usage::paths_line(session, id).await,
@@ -367,7 +370,8 @@ fn credentials(
 ) -> Result<(), Failure> {
     session.show(answer, |created: CreatedSite| {
         let CreatedSite { site, secret, endpoint, internal_certificate } = created;
-        let (id, secret) = (&site.newt_id, secret.unwrap_or_else(|| "SECRET".to_owned()));
+        let id = &site.newt_id;
+        let secret = secret.unwrap_or_else(|| "SECRET".to_owned());
         let [newt_ca, ca, remark] = match internal_certificate {
             true => ["SSL_CERT_FILE=ca.pem ", " --ca-file ca.pem", CA_FILE],
             false => [""; 3],

@@ -147,8 +147,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Show { id } => {
             names::target(session, id).await?;
-            let (shown, all) =
-                (session.call(GetTarget(id)).await?, session.call(GetTargetSettings(id)).await);
+            let shown = session.call(GetTarget(id)).await?;
+            let all = session.call(GetTargetSettings(id)).await;
             // Nodes of version 0.2 don't have the second route.
             let all = all.map_or_else(|_| shown.data.clone(), |response| response.data);
             let site = session.parse::<Target>(&shown).map(|target| target.site_id);
@@ -219,7 +219,8 @@ fn path(target: &Target) -> String {
 /// Describes the check of a target.
 fn describe_check(target: &Target) -> String {
     let (Some(check), own) = (&target.health_check, &target.health_request) else { return "-".to_owned() };
-    let (host, port) = (url_host(own.host.as_ref().unwrap_or(&target.ip)), own.port.unwrap_or(target.port));
+    let host = url_host(own.host.as_ref().unwrap_or(&target.ip));
+    let port = own.port.unwrap_or(target.port);
     let parts = [
         own.method.clone(),
         Some(check.path.as_deref().unwrap_or("tcp").to_owned()),

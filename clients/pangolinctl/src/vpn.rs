@@ -156,7 +156,8 @@ fn profiles(VpnProfileList { mut profiles, .. }: VpnProfileList) -> String {
             .last_used
             .iter()
             .map(|used| format!("{} at {} from {}", print::moment(used.at), used.node, used.from));
-        let (expires, uses) = (print::moment(profile.expires_at), print::list(&Vec::from_iter(uses)));
+        let expires = print::moment(profile.expires_at);
+        let uses = print::list(&Vec::from_iter(uses));
         [&profile.profile_id, &profile.email, &profile.name, &profile.state, &expires, &uses].map(cell)
     };
     print::table(["PROFILE", "USER", "NAME", "STATE", "EXPIRES", "LAST USE"], profiles.iter().map(row))

@@ -44,7 +44,8 @@ pub(crate) async fn run(session: &Session, args: &Arguments) -> Result<(), Failu
     };
     let is_overview = name.is_none();
     session.show(&session.query(GetWhatIf, &WhatIfQuery { name, kind }).await?, |found: WhatIf| {
-        let (tolerance, limit) = (found.failure_tolerance, &found.limit);
+        let tolerance = found.failure_tolerance;
+        let limit = &found.limit;
         let remedy = if tolerance == 0 { limit.remedy.as_str() } else { "" };
         let first = format!("The failure tolerance is {tolerance}: {}. {remedy}", limit.reason);
         if is_overview { format!("{}\n\n{}", first.trim_end(), text(&found)) } else { text(&found) }

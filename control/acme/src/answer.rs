@@ -206,7 +206,8 @@ pub(crate) fn parse_order(
         OrderStatus::Valid { certificate } => OrderState::Valid { certificate },
         OrderStatus::Invalid => OrderState::Invalid(error),
     };
-    let (authorizations, finalize) = (order.authorizations, order.finalize);
+    let authorizations = order.authorizations;
+    let finalize = order.finalize;
     Ok(Submitted { url: url.to_owned(), state, authorizations, finalize, expires, retry_after })
 }
 
@@ -251,7 +252,8 @@ pub(crate) fn parse_renewal_info(
         let text = value.get("suggestedWindow").and_then(|window| window.get(name)).and_then(Value::as_str);
         text.and_then(parse_time).ok_or_else(|| format!("the {name} of the renewal window is not a time"))
     };
-    let (start, end) = (at("start")?, at("end")?);
+    let start = at("start")?;
+    let end = at("end")?;
     if end < start {
         return Err("the renewal window ends before it starts".to_owned());
     }

@@ -92,7 +92,8 @@ fn conflicts(direct: &Value, settings: &Value) -> Vec<String> {
 }
 
 fn invalid_json(error: serde_path_to_error::Error<serde_json::Error>) -> ApiFailure {
-    let (path, error) = (error.path().to_string(), error.into_inner());
+    let path = error.path().to_string();
+    let error = error.into_inner();
     if error.classify() != Category::Data {
         return ApiFailure::invalid(format!("the request body is not valid JSON: {error}"));
     }

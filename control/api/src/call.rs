@@ -109,7 +109,8 @@ impl Call {
         path: &'static str,
         parameters: Vec<(&'static str, String)>,
     ) -> Result<Self, ApiFailure> {
-        let (credentials, authorization) = (&request.caller.credentials, request.authorization.as_ref());
+        let credentials = &request.caller.credentials;
+        let authorization = request.authorization.as_ref();
         match credentials {
             // Requests without a key must not wait.
             Credentials::Bearer => drop(caller::bearer_token(authorization)?),

@@ -22,7 +22,8 @@ pub(crate) async fn dispatch(table: &RouteTable, matched: &Matched, request: Api
         Handler::Public(handler) => return handler(table, matched).await,
         Handler::Authenticated(handler) => handler,
     };
-    let (app, request) = (&table.app, Arc::new(request));
+    let app = &table.app;
+    let request = Arc::new(request);
     let mut audit = None;
     let seen = app.cluster.state().revision();
     let mut result = call_handler(app, handler, matched, &request, &mut audit).await;

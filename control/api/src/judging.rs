@@ -88,7 +88,9 @@ impl Call {
         state: Arc<ClusterState>,
         mut batch: Batch,
     ) -> Result<(Batch, Findings), ApiFailure> {
-        let (before, actor, is_long) = (state.clone(), self.actor(), batch.operations.len() > INLINE_MAX);
+        let before = state.clone();
+        let actor = self.actor();
+        let is_long = batch.operations.len() > INLINE_MAX;
         let preview = move || {
             let mut notes = record_changes(&before, &mut batch)?;
             check_sizes(&before, &Body::Batch(Box::new(batch.clone())), &actor)?;

@@ -87,7 +87,9 @@ fn paginate<S, K: Ord + Serialize, T>(
     render: impl Fn(S) -> T,
 ) -> (Vec<T>, Pagination) {
     let Window { limit, mut offset, after } = query;
-    let (mut total, mut page, mut last) = (0, Vec::new(), None);
+    let mut total = 0;
+    let mut page = Vec::new();
+    let mut last = None;
     for entry in entries {
         let known = after.as_ref().zip(key).is_some_and(|(after, key)| key(&entry) <= *after);
         if known {
@@ -121,7 +123,8 @@ mod tests {
     use super::*;
 
     fn pages(mut entries: Vec<u32>, limit: usize, deleted: &[u32]) -> Vec<Vec<u32>> {
-        let (mut pages, mut after) = (Vec::new(), None);
+        let mut pages = Vec::new();
+        let mut after = None;
         loop {
             let query = Window { limit, offset: 0, after: after.take() };
             let (page, shown) =

@@ -20,7 +20,8 @@ use crate::{Credentials, call::Call, failure::ApiFailure, routes::now, settings:
 /// reduced in steps, so that an error names what is missing.
 pub(crate) fn check(call: &mut Call, declaration: &Declaration) -> Result<(), ApiFailure> {
     check_rights(call, declaration)?;
-    let (state, is_change) = (call.state.clone(), !declaration.method.is_safe());
+    let state = call.state.clone();
+    let is_change = !declaration.method.is_safe();
     let has_session = call.request.caller.credentials.session_key().is_some();
     let session = call.request.caller.credentials.session(&state);
     if has_session {

@@ -161,7 +161,8 @@ pub(crate) fn respond(result: Result<EncodedResponse, ApiFailure>, request: Uuid
 fn error_response(failure: ApiFailure, request_id: Uuid) -> Response {
     let ApiFailure { code, reason, field, message, hint, warnings } = failure;
     let status = code.status();
-    let (reason, request_id) = (reason.map(str::to_owned), Some(request_id));
+    let reason = reason.map(str::to_owned);
+    let request_id = Some(request_id);
     let failure = Failure { status, code, reason, field, message, hint, request_id };
     // Numbers and strings can always be encoded as JSON.
     let body =

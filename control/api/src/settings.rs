@@ -60,7 +60,8 @@ impl Call {
         if self.app.cluster.state().outcome_of(request).is_some() {
             return self.propose_judged(request, Body::Batch(Box::default())).await;
         }
-        let (needed, committed) = (batch.feature_level(), state.feature_level());
+        let needed = batch.feature_level();
+        let committed = state.feature_level();
         if needed > committed && needed > self.latest().await.feature_level() {
             return Err(ProposeError::Level { what: "this change", needed, committed }.into());
         }
@@ -192,7 +193,8 @@ impl Call {
         edit: &(dyn Fn(&ClusterState) -> Result<Batch, ApiFailure> + Sync),
     ) -> Result<AppliedChange, ApiFailure> {
         self.condition()?;
-        let (mut request, mut state) = (self.request_id(), self.state.clone());
+        let mut request = self.request_id();
+        let mut state = self.state.clone();
         let mut turn = None;
         loop {
             let changed = match state.outcome_of(request) {

@@ -80,7 +80,8 @@ impl ApiReply {
 
 /// Returns an error in the form of the API's errors.
 pub(super) fn failure(code: Code, message: impl Into<String>) -> Failure {
-    let (status, message) = (code.status(), message.into());
+    let status = code.status();
+    let message = message.into();
     Failure { status, code, reason: None, field: None, message, hint: None, request_id: None }
 }
 

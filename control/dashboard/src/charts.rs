@@ -9,7 +9,8 @@ const METER_WARNING: u64 = 90;
 
 /// A line through values, the oldest first. Its scale starts at zero.
 pub(super) fn spark(values: &[u64], label: &str) -> Markup {
-    let (line, width) = (line(values), values.len().saturating_sub(1).max(1));
+    let line = line(values);
+    let width = values.len().saturating_sub(1).max(1);
     html! {
         svg.spark viewBox={ "0 0 " (width) " 40" } preserveAspectRatio="none" role="img" aria-label=(label) {
             path.area d={ (line) "V40H0z" } {}

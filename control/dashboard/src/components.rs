@@ -168,7 +168,8 @@ pub(super) fn offset(ctx: &PageContext) -> u64 {
 
 /// Links to the previous and the next page of a list with `total` rows.
 pub(super) fn pager(ctx: &PageContext, total: usize) -> Markup {
-    let (offset, total) = (offset(ctx), total as u64);
+    let offset = offset(ctx);
+    let total = total as u64;
     let end = offset.saturating_add(PAGE_SIZE).min(total);
     let link = |offset: u64| ctx.address_with(&[("offset", &offset.to_string())]);
     html! {
@@ -193,7 +194,8 @@ pub(super) fn search_in<T>(
 ) -> (Vec<T>, usize) {
     let wanted = ctx.filter("q").unwrap_or_default().to_lowercase();
     let found: Vec<T> = rows.into_iter().filter(|row| text(row).to_lowercase().contains(&wanted)).collect();
-    let (total, skipped) = (found.len(), usize::try_from(offset(ctx)).unwrap_or(usize::MAX));
+    let total = found.len();
+    let skipped = usize::try_from(offset(ctx)).unwrap_or(usize::MAX);
     (found.into_iter().skip(skipped).take(PAGE_SIZE as usize).collect(), total)
 }
 

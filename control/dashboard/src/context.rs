@@ -126,7 +126,8 @@ impl PageContext {
 
     /// Returns all organisations that the user can read.
     pub(super) async fn orgs(&self) -> Result<Vec<Org>, Failure> {
-        let (mut orgs, mut cursor) = (Vec::new(), None);
+        let mut orgs = Vec::new();
+        let mut cursor = None;
         loop {
             let page = self.get_with(GetOrgs, PageQuery { cursor, ..PageQuery::default() }).await?;
             orgs.extend(page.orgs);

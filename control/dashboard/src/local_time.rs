@@ -52,7 +52,8 @@ pub(super) fn format(at: Timestamp, pattern: &str) -> String {
 
 /// Returns "14:03" for today, "21 November" for this year, and the whole date otherwise.
 pub(super) fn short(at: Timestamp, now: Timestamp) -> String {
-    let (day, today) = (local(at).date(), local(now).date());
+    let day = local(at).date();
+    let today = local(now).date();
     format(
         at,
         if day == today {

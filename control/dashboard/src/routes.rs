@@ -51,7 +51,8 @@ impl Routes {
 
 /// Returns the parameters if a path matches a pattern.
 fn parameters(pattern: &'static str, path: &str) -> Option<Parameters> {
-    let (mut segments, mut found) = (path.split('/'), Vec::new());
+    let mut segments = path.split('/');
+    let mut found = Vec::new();
     for expected in pattern.split('/') {
         let segment = segments.next()?;
         match expected.strip_prefix('{').and_then(|name| name.strip_suffix('}')) {

@@ -60,7 +60,8 @@ fn render(StatusPage { name, note, applications }: &StatusPage) -> String {
             span.num.soft { (uptime::share(Some(&one.total))) }
         }
     } } };
-    let (title, headline) = (format!("{name} status"), facts.next().unwrap_or_default());
+    let title = format!("{name} status");
+    let headline = facts.next().unwrap_or_default();
     let body = html! { body { main.gate.wide {
         span.mark { span { (title) } }
         h1 { (headline) }

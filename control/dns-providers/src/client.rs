@@ -94,7 +94,8 @@ impl Client {
     }
 
     async fn find_and_read(&mut self, names: &BTreeSet<HostName>) -> Result<ProviderRecords> {
-        let (http, zone) = (&mut self.transport, &self.zone);
+        let http = &mut self.transport;
+        let zone = &self.zone;
         let provider = match self.provider.take() {
             Some(provider) => provider,
             None => match self.api {

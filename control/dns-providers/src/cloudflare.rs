@@ -96,7 +96,8 @@ impl Cloudflare {
         names: &BTreeSet<HostName>,
     ) -> Result<ProviderRecords> {
         self.listing = Listing::new(names, Escapes::Decimal);
-        let (mut ids, mut first_total) = (BTreeSet::new(), None);
+        let mut ids = BTreeSet::new();
+        let mut first_total = None;
         for page in 1..=PAGES_MAX {
             let path = format!("{}?name.endswith={zone}&per_page={PAGE_SIZE}&page={page}", self.records_path);
             let total = self.add_page(&http.get(&path).await?, &mut ids)?;
@@ -172,8 +173,9 @@ impl Cloudflare {
         let is_text = change.kind == RecordKind::Txt;
         // Foreign texts keep their TTL when a proof is added or removed.
         let sets_ttl = !is_text || change.before.values == change.after.values;
-        let (mut missing, mut obsolete, mut operations) =
-            (self.listing.wanted(change), Vec::new(), Vec::new());
+        let mut missing = self.listing.wanted(change);
+        let mut obsolete = Vec::new();
+        let mut operations = Vec::new();
         for entry in self.listing.entries(change) {
             if !entry.spellings.iter().any(|content| missing.remove(content)) {
                 obsolete.push(&entry.details);

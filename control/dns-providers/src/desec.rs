@@ -104,7 +104,8 @@ impl Desec {
 
     pub(crate) async fn write(&self, http: &mut Transport, update: &RecordUpdate) -> Result<()> {
         let queries = self.dyndns_queries(update);
-        let (mut first, mut last) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut last = Vec::new();
         for (phase, change) in in_phases(update) {
             // Like a proof, the first marker can hide a wildcard above it.
             let is_first_marker = phase == Phase::Marker && change.before.values.is_empty();

@@ -150,8 +150,8 @@ impl FloatingIpClient {
     /// # Errors
     /// The address is locked by another action, or a request has failed. The assignment might still take effect.
     pub async fn assign(&mut self) -> Result<()> {
-        let (http, path) =
-            (&mut self.transport, format!("/floating_ips/{}/actions/assign", self.floating_ip));
+        let http = &mut self.transport;
+        let path = format!("/floating_ips/{}/actions/assign", self.floating_ip);
         let assigning = async {
             let response =
                 http.send(Method::POST, &path, json!({ "server": self.server }).to_string()).await?;

@@ -174,8 +174,10 @@ impl Hetzner {
 
     /// Returns the method, the path below the sets, and the body of each request for a change.
     fn requests(&self, change: &SetChange) -> Vec<(Method, String, String)> {
-        let (name, kind) = (relative(&change.name, &self.zone).unwrap_or("@"), change.kind.to_string());
-        let (old, ttl) = (self.listing.entries(change).first(), change.after.ttl.max(TTL_MIN));
+        let name = relative(&change.name, &self.zone).unwrap_or("@");
+        let kind = change.kind.to_string();
+        let old = self.listing.entries(change).first();
+        let ttl = change.after.ttl.max(TTL_MIN);
         let comment = |value: &str| old?.details.iter().find(|record| record.value == value)?.comment.clone();
         let values = self.listing.wanted(change).into_iter();
         let records: Vec<_> = values.map(|value| Record { comment: comment(&value), value }).collect();
@@ -201,7 +203,8 @@ impl Hetzner {
 
 /// Waits until the action in a response has ended. `kind` is the list that has its object.
 pub(crate) async fn wait_for_action(http: &mut Transport, mut response: Response, kind: &str) -> Result<()> {
-    let (start, mut pause) = (Instant::now(), POLL_MIN);
+    let start = Instant::now();
+    let mut pause = POLL_MIN;
     while let Some(id) = running_action(&response)? {
         if start.elapsed() > ACTION_TIMEOUT {
             return Err(failed(format!(

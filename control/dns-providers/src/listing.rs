@@ -67,7 +67,8 @@ impl<T> Listing<T> {
 
     /// Returns the values after a change. Those that stay keep their spelling, so foreign records remain identical.
     pub(crate) fn wanted(&self, change: &SetChange) -> BTreeSet<String> {
-        let (mut wanted, mut missing) = (BTreeSet::new(), change.after.values.clone());
+        let mut wanted = BTreeSet::new();
+        let mut missing = change.after.values.clone();
         for text in self.entries(change).iter().flat_map(|entry| &entry.spellings) {
             let value = parse_value(change.kind, text, self.escapes);
             if change.after.values.contains(&value) {

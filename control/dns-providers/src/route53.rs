@@ -119,7 +119,8 @@ impl Route53 {
     pub(crate) async fn write(&self, http: &mut Transport, update: &RecordUpdate) -> Result<()> {
         let action =
             |action, set: &str| tag("Change", &(tag("Action", action) + &tag("ResourceRecordSet", set)));
-        let (mut deletions, mut creations) = (String::new(), String::new());
+        let mut deletions = String::new();
+        let mut creations = String::new();
         for change in update.changes.iter().chain([&update.marker]) {
             deletions.extend(self.listing.entries(change).iter().map(|old| action("DELETE", &old.details)));
             if !change.after.values.is_empty() {
@@ -140,7 +141,9 @@ impl Route53 {
         let values = self.listing.wanted(change).into_iter();
         let records: String =
             values.map(|value| tag("ResourceRecord", &tag("Value", &escape(value)))).collect();
-        let (name, kind, ttl) = (&change.name, change.kind, change.after.ttl);
+        let name = &change.name;
+        let kind = change.kind;
+        let ttl = change.after.ttl;
         format!("<Name>{name}.</Name><Type>{kind}</Type><TTL>{ttl}</TTL>{}", tag("ResourceRecords", &records))
     }
 }
@@ -171,7 +174,8 @@ fn tag(name: &str, content: &str) -> String {
 fn elements<'a>(xml: &'a str, name: &str) -> Result<Vec<&'a str>> {
     // The positions of the reader do not count a byte order mark.
     let xml = xml.trim_start_matches('\u{feff}');
-    let (mut reader, mut found) = (Reader::from_str(xml), Vec::new());
+    let mut reader = Reader::from_str(xml);
+    let mut found = Vec::new();
     loop {
         match reader.read_event().map_err(invalid_response)? {
             Event::Start(start) if start.name().as_ref() == name.as_bytes() => {

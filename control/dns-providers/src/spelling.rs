@@ -70,7 +70,9 @@ pub(crate) fn format_value(kind: RecordKind, value: &str, escapes: Escapes) -> S
 
 /// Joins quoted strings. Returns `None` if the text has another form.
 fn unquote(text: &str, escapes: Escapes) -> Option<String> {
-    let (mut bytes, mut value, mut is_quoted) = (text.strip_prefix('"')?.bytes(), Vec::new(), true);
+    let mut bytes = text.strip_prefix('"')?.bytes();
+    let mut value = Vec::new();
+    let mut is_quoted = true;
     while let Some(byte) = bytes.next() {
         match (byte, is_quoted) {
             (b'"', _) => is_quoted = !is_quoted,

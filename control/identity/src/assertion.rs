@@ -78,7 +78,9 @@ mod tests {
 
     #[test]
     fn a_service_verifies_assertions_with_the_published_keys() {
-        let (key, same, other) = ([7; 32], [7; 32], [8; 32]);
+        let key = [7; 32];
+        let same = [7; 32];
+        let other = [8; 32];
         let [key, same, other] = [key, same, other].map(|secret| AssertionKey::new(&secret).expect("a key"));
         let now = get_current_timestamp();
         let assertion = Assertion {

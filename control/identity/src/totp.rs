@@ -37,7 +37,8 @@ pub fn address(secret: &[u8], issuer: &str, account: &str) -> String {
     // A space is `%20` here, while forms use `+`.
     let encode =
         |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20");
-    let (issuer, account) = (encode(issuer), encode(account));
+    let issuer = encode(issuer);
+    let account = encode(account);
     format!("otpauth://totp/{issuer}:{account}?secret={}&issuer={issuer}", write_secret(secret))
 }
 

@@ -32,7 +32,8 @@ pub async fn send(
     mail: &Mail<'_>,
 ) -> Result<(), String> {
     let _permit = PENDING.try_acquire().map_err(|_| format!("{PENDING_MAX} messages are already waiting"))?;
-    let (outgoing, mut pauses) = (prepare(state, keyring, mail)?, PAUSES.into_iter());
+    let outgoing = prepare(state, keyring, mail)?;
+    let mut pauses = PAUSES.into_iter();
     loop {
         let sent = outgoing.send(ATTEMPT_TIMEOUT).await;
         health.record(SignInService::Mail, &sent);

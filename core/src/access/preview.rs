@@ -233,10 +233,8 @@ impl<'a> Replay<'a> {
             let user = &user.filter(|_| factors > 0)?.email;
             Some(Session::Open { user, roles: &roles, factors, until: FOREVER, idle: Duration::ZERO })
         };
-        let (pass, device) = (
-            Pass::Known { until: None, has_uses: true },
-            ClientDevice::Known { person: None, until: FOREVER },
-        );
+        let pass = Pass::Known { until: None, has_uses: true };
+        let device = ClientDevice::Known { person: None, until: FOREVER };
         let facts = RequestFacts {
             now: request.start(),
             host: &self.resource.host,

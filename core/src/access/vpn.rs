@@ -214,7 +214,8 @@ impl ClusterState {
     ) -> Option<Timestamp> {
         let seconds =
             port.map_or(self.access_of(id).admit_seconds, |port| self.port_spec(id, port)?.admit_seconds)?;
-        let (resource, network) = (self.resources().get(&id)?, admitted_network(untranslated(client)));
+        let resource = self.resources().get(&id)?;
+        let network = admitted_network(untranslated(client));
         let all = self.vpn().admissions.range((id, network, UserId(0))..=(id, network, UserId(u64::MAX)));
         let all = all.filter(|_| !is_translator(network));
         all.filter_map(|((.., user), admission)| self.admission_end(resource, *user, admission, seconds))

@@ -63,7 +63,9 @@ mod tests {
 
     #[test]
     fn the_cause_of_a_new_leader_explains_why_the_previous_one_stopped() {
-        let (one, two, now) = (NodeId(1), NodeId(2), Timestamp(10_000));
+        let one = NodeId(1);
+        let two = NodeId(2);
+        let now = Timestamp(10_000);
         let mut state = ClusterState::default();
         let reason = |state: &ClusterState, seen: &Observations| elected(state, seen, one, now).reason;
         assert_eq!(reason(&state, &Observations::default()), "elected: first leader of this cluster");

@@ -227,7 +227,8 @@ fn better_home(view: &View<'_>, site: &Site, current: &Placement, ranking: &Rank
 fn is_settled(view: &View<'_>, site: &Site, current: &Placement) -> bool {
     let View { state, now, .. } = *view;
     let placed = now.since(current.since);
-    let (single, tunnel) = (is_single_homed(state, site.id), tunnel_age(view, site, current.home));
+    let single = is_single_homed(state, site.id);
+    let tunnel = tunnel_age(view, site, current.home);
     let registered = state.connectors().get(&site.id).map(|connector| now.since(connector.since));
     if single && registered.is_some_and(|registered| registered > BUSY_AFTER) {
         return false;
@@ -269,7 +270,8 @@ fn home_with_tunnel(view: &View<'_>, site: &Site, current: &Placement) -> Option
         candidates.iter().copied().filter(|id| *id != current.home && alive(*id, FOLLOW_AFTER)).collect();
     others.sort_by_key(|id| (rank(id), *id));
     let to = *others.first()?;
-    let (from, to_name) = (state.node_name(current.home), state.node_name(to));
+    let from = state.node_name(current.home);
+    let to_name = state.node_name(to);
     Some((to, format!("its tunnel has moved to {to_name}; there is no live tunnel to {from}")))
 }
 
@@ -301,7 +303,8 @@ fn home_without_socket(
         (ranking.is_full(*id), ranking.suitability(*id), standby(id), ranking.position(*id))
     });
     let to = *others.first()?;
-    let (from, to_name) = (state.node_name(current.home), state.node_name(to));
+    let from = state.node_name(current.home);
+    let to_name = state.node_name(to);
     Some((
         to,
         format!(
@@ -346,7 +349,8 @@ fn next_cause(
     let gone = before().filter(|id| *id != home && !standbys.contains(id));
     let new =
         std::iter::once(home).chain(standbys.iter().copied()).filter(|id| before().all(|old| old != *id));
-    let (gone, new): (Vec<NodeId>, Vec<NodeId>) = (gone.collect(), new.collect());
+    let gone: Vec<NodeId> = gone.collect();
+    let new: Vec<NodeId> = new.collect();
     let mut reasons = Vec::new();
     for id in &gone {
         let what = if *id == current.home { "its home" } else { "its standby" };

@@ -159,7 +159,8 @@ impl<'a> Ranking<'a> {
         if self.is_full(from) {
             return Some(Gain::Room);
         }
-        let (here, there) = (self.suitability(from), self.suitability(to));
+        let here = self.suitability(from);
+        let there = self.suitability(to);
         if here.elsewhere != there.elsewhere {
             return here.elsewhere.then_some(Gain::Region);
         }
@@ -195,7 +196,8 @@ impl<'a> Ranking<'a> {
     pub(super) fn reason(&self, gain: Gain, from: NodeId, to: NodeId) -> String {
         let name = |id| self.state.node_name(id);
         let distance = |id| self.distances.get(&id).copied().unwrap_or_default();
-        let (here, there) = (name(from), name(to));
+        let here = name(from);
+        let there = name(to);
         match gain {
             Gain::Room => {
                 let most = self.load.capacity(from).sites.unwrap_or_default();

@@ -57,7 +57,8 @@ pub fn tied_to_name(
     port: &str,
 ) -> Vec<String> {
     let Some(settings) = state.settings() else { return Vec::new() };
-    let (old, old_zone) = (&settings.control_host, &settings.zone);
+    let old = &settings.control_host;
+    let old_zone = &settings.zone;
     let providers = state.identity().providers.keys().map(|id| {
         format!(
             "Identity provider {id}: first add the redirect address https://{host}{port}/sign-in/from/{id} there, or its users \

@@ -288,7 +288,9 @@ pub fn describe(kind: Kind, before: Option<&Database>, after: Option<&Database>)
         (Some(_), None) => return vec![format!("{kind} is released")],
         (None, None) => return Vec::new(),
     };
-    let (primary, epoch, mut texts) = (after.name(after.primary), after.epoch, Vec::new());
+    let primary = after.name(after.primary);
+    let epoch = after.epoch;
+    let mut texts = Vec::new();
     if (before.epoch, before.phase) != (epoch, after.phase) {
         texts.push(match after.phase {
             Phase::Promoting => format!("{primary} is chosen as the primary (epoch {epoch})"),

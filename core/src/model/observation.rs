@@ -586,7 +586,8 @@ mod tests {
             let mut seen = Observations::default();
             for node in 1..=3 {
                 let of = |nodes: &[u64]| nodes.contains(&node).then_some(SITE).into_iter().collect();
-                let (stopped_connectors, sockets) = (of(stopped_connectors), of(sockets));
+                let stopped_connectors = of(stopped_connectors);
+                let sockets = of(sockets);
                 seen.insert(NodeId(node), NOW, Report { stopped_connectors, sockets, ..Report::default() });
             }
             assert_eq!(seen.has_left(SITE, NodeId(1), |_| false, NOW), left, "{what}");

@@ -76,7 +76,8 @@ impl Recorder {
             *self = Self::default();
             self.recording.start = now;
         }
-        let (recording, mut follows) = (&mut self.recording, false);
+        let recording = &mut self.recording;
+        let mut follows = false;
         for &(id, condition, since) in all {
             let has_changed = self.conditions.insert(id, condition) != Some(condition);
             let at = since.clamp(recording.start, now);
@@ -161,7 +162,8 @@ mod tests {
     /// Each letter is an observation, 10 seconds after the previous one. During a dot, there is no leader.
     #[test]
     fn only_observed_time_counts() {
-        let (hours, late) = ("u".repeat(800), "d".repeat(400) + "uu");
+        let hours = "u".repeat(800);
+        let late = "d".repeat(400) + "uu";
         for (letters, up, down, outages) in [
             ("uuuu", 30, 0, 0),
             ("uudduudu", 40, 30, 2),
@@ -173,7 +175,8 @@ mod tests {
             (&late, 10, 4000, 1),
             (&hours, 7990, 0, 0),
         ] {
-            let (mut recorder, mut recordings) = (Recorder::default(), BTreeMap::new());
+            let mut recorder = Recorder::default();
+            let mut recordings = BTreeMap::new();
             for (letter, step) in letters.chars().zip(1000..) {
                 let condition = match letter {
                     'u' => Condition::Up,

@@ -281,7 +281,8 @@ pub(super) fn service_binding(nodes: &[&Node], addresses: &[IpAddr]) -> Option<R
     if nodes.iter().any(|node| node.spec.https_port != port) {
         return None;
     }
-    let (mut v4, mut v6) = (Vec::new(), Vec::new());
+    let mut v4 = Vec::new();
+    let mut v6 = Vec::new();
     for address in addresses {
         match address {
             IpAddr::V4(address) => v4.extend(address.octets()),
@@ -324,7 +325,8 @@ fn move_hints_last(binding: &mut [u8], own: &[IpAddr]) {
     at += 1;
     while let Some([k, key, l, length]) = binding.get(at..).and_then(|rest| rest.first_chunk::<4>()).copied()
     {
-        let (key, length) = (u16::from_be_bytes([k, key]), usize::from(u16::from_be_bytes([l, length])));
+        let key = u16::from_be_bytes([k, key]);
+        let length = usize::from(u16::from_be_bytes([l, length]));
         let Some(value) = binding.get_mut(at + 4..at + 4 + length) else { return };
         let size = match key {
             4 => V4,
@@ -361,8 +363,8 @@ impl DnsPlan {
             }
         };
         let mut plan = self.clone();
-        let (mut general, mut regional) =
-            (Interner::<NameSets>::default(), Interner::<BTreeMap<Slug, NameSets>>::default());
+        let mut general = Interner::<NameSets>::default();
+        let mut regional = Interner::<BTreeMap<Slug, NameSets>>::default();
         for name in without_tunnel {
             for zone in plan.zones.iter_mut().filter(|zone| name.is_within(&zone.apex)) {
                 if let Some(mut sets) = zone.sets.get(name).cloned() {

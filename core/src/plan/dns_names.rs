@@ -159,7 +159,8 @@ impl<'a> NamePlanner<'a> {
     /// Returns the addresses and the HTTPS record of a name that the edges of these nodes serve.
     fn service_sets(&mut self, ttl: u32, nodes: &[&Node]) -> Arc<NameSets> {
         let key = (ttl, nodes.iter().map(|node| node.id).collect());
-        let (shared, floating) = (&mut self.shared.general, &self.floating);
+        let shared = &mut self.shared.general;
+        let floating = &self.floating;
         Arc::clone(self.services.entry(key).or_insert_with(|| {
             let addresses = visitor_addresses(floating, addresses_of(nodes));
             let mut sets = address_sets(ttl, &addresses);

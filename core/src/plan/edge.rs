@@ -293,7 +293,8 @@ fn update_resources(plan: &mut EdgePlan, state: &ClusterState, resources: &BTree
 /// Returns whether a resource refuses some of the clients that connect to its name.
 #[must_use]
 pub fn refuses_some(state: &ClusterState, resource: ResourceId) -> bool {
-    let (access, tls) = (state.access_of(resource), state.port_spec(resource, PortKind::Tls));
+    let access = state.access_of(resource);
+    let tls = state.port_spec(resource, PortKind::Tls);
     !access.public
         || access.device
         || access.has_rules()

@@ -41,7 +41,8 @@ mod tests {
     #[test]
     fn frequent_values_stay_shared_among_many_others() {
         let mut interner = Interner::<usize>::default();
-        let (frequent, rare) = (interner.intern(0_usize), interner.intern(1_usize));
+        let frequent = interner.intern(0_usize);
+        let rare = interner.intern(1_usize);
         for other in 2..2 * RECENT_MAX {
             assert_eq!(*interner.intern(other), other);
             assert!(Arc::ptr_eq(&frequent, &interner.intern(0_usize)));

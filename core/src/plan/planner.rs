@@ -51,7 +51,8 @@ impl Planner {
     }
 
     fn derive(&mut self, outdated: Outdated) {
-        let (state, former) = (&self.state, std::mem::take(&mut self.plan));
+        let state = &self.state;
+        let former = std::mem::take(&mut self.plan);
         let keys = outdated.list(state, &former);
         self.plan = Plan {
             revision: state.revision(),

@@ -154,7 +154,8 @@ mod tests {
             edits in vec((0..800u16, 1..40u16, option::of(0..3u8)), 0..6),
         ) {
             let before: SharedMap<u16, u8> = (0..length).map(|key| (key, 0)).collect();
-            let (mut after, mut model) = (before.clone(), BTreeMap::new());
+            let mut after = before.clone();
+            let mut model = BTreeMap::new();
             for (first, count, value) in edits {
                 for key in first..first + count {
                     after.set(&key, value);

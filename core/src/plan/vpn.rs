@@ -18,7 +18,8 @@ pub fn gateway_answer(
     profile: &VpnProfile,
     name: &HostName,
 ) -> Option<Ipv4Addr> {
-    let (setup, resource) = (state.enabled_vpn()?, serving_resource(state, name)?);
+    let setup = state.enabled_vpn()?;
+    let resource = serving_resource(state, name)?;
     let offset = *state.vpn().offsets.get(&resource.id)?;
     // A wildcard never serves the control host, where people unlock their profiles.
     let is_control_host =
@@ -36,7 +37,8 @@ pub fn gateway_answer(
 
 /// Returns the public DNS answer for a resource that serves nothing outside the VPN. Devices with other DNS servers need it.
 pub(crate) fn public_answer(state: &ClusterState, resource: ResourceId) -> Option<Vec<Ipv4Addr>> {
-    let (setup, offset) = (state.enabled_vpn()?, *state.vpn().offsets.get(&resource)?);
+    let setup = state.enabled_vpn()?;
+    let offset = *state.vpn().offsets.get(&resource)?;
     let has_working = state.gateways().any(|(_, node)| node.in_service());
     let gateways = state.gateways().filter(|(_, node)| node.in_service() || !has_working);
     let addresses: Vec<_> = gateways.map(|(index, _)| setup.address(index, offset)).collect();

@@ -195,7 +195,8 @@ impl ClusterState {
 
     /// Removes the record sets of deleted domains that no zone contains now. Otherwise the next owner would serve them.
     pub(super) fn remove_unserved_records(&mut self, before: &Self) {
-        let (old, new) = (zone_names(before), zone_names(self));
+        let old = zone_names(before);
+        let new = zone_names(self);
         let is_in = |zones: &BTreeSet<&str>, name: &str| with_parents(name).any(|zone| zones.contains(zone));
         let mut records = self.record_sets.clone();
         retain(&mut records, |(name, _), _| is_in(&new, name.as_str()) || !is_in(&old, name.as_str()));

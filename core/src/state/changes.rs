@@ -243,7 +243,8 @@ impl Changes<'_> {
     }
 
     pub(crate) fn records<K: Ord, V: Record>(&mut self, of: impl Fn(&ClusterState) -> &OrdMap<K, V>) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         for item in of(before).diff(of(after)) {
             match item {
                 DiffItem::Add(_, record) => {
@@ -274,7 +275,8 @@ impl Changes<'_> {
     }
 
     fn cluster(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         if before.cluster.is_none() && after.cluster.is_some() {
             self.push(Subject::cluster(), ChangeKind::Made);
         }
@@ -294,7 +296,8 @@ impl Changes<'_> {
             Some(Upgrade { rollback: false, .. }) => "under way",
             Some(Upgrade { rollback: true, .. }) => "being rolled back",
         };
-        let (old, new) = (stage(&before.upgrade), stage(&after.upgrade));
+        let old = stage(&before.upgrade);
+        let new = stage(&after.upgrade);
         self.edited(Subject::cluster(), Edits::default().text("upgrade", &old, &new));
         if self.has_labels() {
             self.edited(Subject::cluster(), autopilot_edits(&before.autopilot, &after.autopilot));
@@ -315,7 +318,8 @@ impl Changes<'_> {
         let named = |key: &Option<RecoveryPublic>| {
             key.iter().flat_map(|key| &key.0[..4]).map(|byte| format!("{byte:02x}")).collect()
         };
-        let (old, new) = (before.recovery_key(), after.recovery_key());
+        let old = before.recovery_key();
+        let new = after.recovery_key();
         self.edited(Subject::cluster(), Edits::default().value("recovery key", &old, &new, named));
         if let Some(leads) = after.leadership
             && before.leadership.is_none_or(|known| (known.term, known.node) != (leads.term, leads.node))
@@ -328,7 +332,8 @@ impl Changes<'_> {
 
     fn nodes(&mut self) {
         self.records(|state| &state.nodes);
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         if let (Some(old), Some(new)) = (&before.upgrade, &after.upgrade) {
             let step = |node: &UpgradeNode| match node.step {
                 UpgradeStep::Waiting => "waiting",
@@ -345,7 +350,8 @@ impl Changes<'_> {
     }
 
     fn sites(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         if self.has_labels() {
             self.records(|state| &state.sites);
         }
@@ -364,7 +370,8 @@ impl Changes<'_> {
     }
 
     fn certificates(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         for Difference { key, old, new } in differences(&before.certificates, &after.certificates) {
             let what = match new {
                 // Only the encryption of the private key has changed.
@@ -425,7 +432,8 @@ impl Record for Node {
     }
 
     fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
-        let (old, new) = (&self.spec, &after.spec);
+        let old = &self.spec;
+        let new = &after.spec;
         let addresses = |addresses: &Vec<std::net::IpAddr>| {
             addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
         };
@@ -487,7 +495,8 @@ impl Record for User {
             });
             memberships.collect::<Vec<_>>().join(", ")
         };
-        let (old, new) = (memberships(self, before_state), memberships(after, after_state));
+        let old = memberships(self, before_state);
+        let new = memberships(after, after_state);
         Edits::default()
             .text("name", &self.name, &after.name)
             .flag("administrator", self.administrator, after.administrator)

@@ -46,7 +46,8 @@ impl ClusterState {
     }
 
     pub(super) fn change_control_host(&mut self, change: &ControlHostChange) -> Applied {
-        let (before, settings) = (self.clone(), self.settings.clone().ok_or(Refusal::NoCluster)?);
+        let before = self.clone();
+        let settings = self.settings.clone().ok_or(Refusal::NoCluster)?;
         match change {
             ControlHostChange::Prepared(name) | ControlHostChange::Set(name)
                 if name.host == settings.control_host => {}

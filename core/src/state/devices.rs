@@ -46,7 +46,8 @@ impl ClusterState {
         self.need_active_user(device.user)?;
         check_title("name", &device.name, self.feature_level)
             .map_err(|error| Refusal::Invalid(error.to_string()))?;
-        let (now, name) = (self.time, device.name.trim().to_owned());
+        let now = self.time;
+        let name = device.name.trim().to_owned();
         retain(&mut self.devices.issued, |_, known| known.user != device.user || known.until > now);
         if self.device_with_id(&device_id(&key)).is_some() {
             return Err(Refusal::Invalid(format!("the id {} is already in use", device_id(&key))));
@@ -72,7 +73,8 @@ impl ClusterState {
         if !self.orgs.contains_key(org) {
             return Err(Refusal::NotFound(Object::Org(org.clone())));
         }
-        let (now, revoked) = (self.time, &mut self.devices.revoked);
+        let now = self.time;
+        let revoked = &mut self.devices.revoked;
         let own = (org.clone(), Digest([0; 32]))..=(org.clone(), Digest([u8::MAX; 32]));
         // A renewed certificate can have the same key, so expired entries stay while there is room.
         if revoked.range(own.clone()).count() >= REVOKED_MAX {

@@ -122,7 +122,8 @@ impl ClusterState {
     /// Records the session at the provider for the session that is opened next.
     pub(super) fn begin_provider_session(&mut self, user: UserId, confirmation: &Confirmation) {
         // Sessions that were ended otherwise, and sign-ins that were not finished.
-        let (now, open) = (self.time, &self.accounts.sessions);
+        let now = self.time;
+        let open = &self.accounts.sessions;
         let own = self.identity.sessions.range(sessions_of(user));
         let gone = own.filter(|(key, known)| !open.contains_key(*key) && known.since + SIGN_IN_TIME <= now);
         let gone: Vec<_> = gone.map(|(key, _)| *key).collect();
@@ -192,7 +193,8 @@ impl ClusterState {
         after: &BTreeSet<RoleId>,
     ) -> BTreeSet<RoleId> {
         let (roles, Some(record)) = (&self.roles, self.users.get(&user)) else { return BTreeSet::new() };
-        let (mut memberships, mut assigned) = (record.memberships.clone(), BTreeSet::new());
+        let mut memberships = record.memberships.clone();
+        let mut assigned = BTreeSet::new();
         for id in before.difference(after) {
             if let Some(own) = roles.get(id).and_then(|role| memberships.get_mut(&role.org)) {
                 own.remove(id);

@@ -150,7 +150,8 @@ impl ClusterState {
         let issuer = self.issuance.issuer(directory).cloned();
         let issuer =
             issuer.ok_or_else(|| invalid(format!("{directory} is not the directory of an issuer")))?;
-        let (attempt, since) = (self.revision, self.time);
+        let attempt = self.revision;
+        let since = self.time;
         let in_force = self.certificates.values().find(|certificate| certificate.names == names);
         let next = in_force.map_or(1, |certificate| certificate.generation + 1);
         let renewal = self.renewal_for(&names)?;
@@ -246,7 +247,8 @@ impl ClusterState {
                 return self.complete_order(id, chain, *not_before, *not_after);
             }
             OrderStep::Failed { problem, again_at, hold_until, give_up, park } => {
-                let (again_at, hold) = (*again_at, *hold_until);
+                let again_at = *again_at;
+                let hold = *hold_until;
                 return self.fail_order(id, problem, again_at, hold, *give_up || *park, *park);
             }
         }
@@ -263,7 +265,8 @@ impl ClusterState {
         check_chain(chain)?;
         let renewal =
             self.issuance.renewals.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))?;
-        let (names, generation) = (renewal.names.clone(), renewal.generation);
+        let names = renewal.names.clone();
+        let generation = renewal.generation;
         let Some(Order { key: Some(key), directory, .. }) = renewal.order.take() else {
             return Err(invalid("the order has no key"));
         };

@@ -227,7 +227,8 @@ impl ClusterState {
 
     /// Refuses versions that do not support the cluster's feature level, because they could not read the log.
     fn check_level(&self, spec: &NodeSpec) -> Result<(), Refusal> {
-        let (needed, has) = (self.feature_level, spec.feature_level);
+        let needed = self.feature_level;
+        let has = spec.feature_level;
         if has >= needed {
             return Ok(());
         }
@@ -270,7 +271,8 @@ impl ClusterState {
     pub(crate) fn set_node_admin(&mut self, id: NodeId, admin: AdminState, cause: &Cause) -> Applied {
         let now = self.time;
         let node = self.node_mut(id)?;
-        let (address, replaced_by) = (node.spec.peer_address, node.replaced_by);
+        let address = node.spec.peer_address;
+        let replaced_by = node.replaced_by;
         if admin == AdminState::Leaving {
             self.check_other_data_node(id)?;
         } else if let Some(by) = replaced_by {

@@ -80,8 +80,10 @@ impl ClusterState {
             Body::Batch(batch) => batch.changes().map(|operation| &operation.key).collect(),
             _ => BTreeSet::new(),
         };
-        let (mut gone, mut demoted) = (BTreeSet::new(), BTreeSet::new());
-        let (mut deletes_key, mut deletes_resource) = (false, false);
+        let mut gone = BTreeSet::new();
+        let mut demoted = BTreeSet::new();
+        let mut deletes_key = false;
+        let mut deletes_resource = false;
         for change in before.spec_changes(applied) {
             match (change.key, change.before, change.after) {
                 (Key::User(id), _, None) => drop(gone.insert(*id)),
@@ -164,7 +166,8 @@ impl ClusterState {
 
     /// Ends the personal tokens that a user has created for others, unless this user is still an administrator.
     fn end_tokens_of_former_administrators(&mut self) {
-        let (origins, users) = (&self.people.origins, &self.users);
+        let origins = &self.people.origins;
+        let users = &self.users;
         retain(&mut self.people.tokens, |id, _| {
             let creator = origins.get(&Grant::PersonalToken(id.clone())).and_then(|origin| origin.user);
             creator.is_none_or(|creator| users.get(&creator).is_some_and(|user| user.administrator))
@@ -173,7 +176,8 @@ impl ClusterState {
 
     /// Updates the links of users after a change of the accounts at providers. Returns these users.
     fn record_links(&mut self, before: &OrdMap<(Slug, String), Subject>) -> BTreeSet<UserId> {
-        let (after, mut users) = (self.identity.subjects.clone(), BTreeSet::new());
+        let after = self.identity.subjects.clone();
+        let mut users = BTreeSet::new();
         for (key, subject, is_added) in added_or_removed(before, &after) {
             let record = self.account_record(subject.user);
             record.has_had_link = true;
@@ -207,7 +211,8 @@ impl ClusterState {
             retain(&mut self.accounts.links, |_, link| link.user.is_none_or(|user| !changed.contains(&user)));
             self.end_local_credentials(&changed);
         }
-        let (sessions, at_providers) = (self.accounts.sessions.clone(), self.identity.sessions.clone());
+        let sessions = self.accounts.sessions.clone();
+        let at_providers = self.identity.sessions.clone();
         for (key, session, _) in added_or_removed(&before.accounts.sessions, &sessions).filter(|one| !one.2) {
             changed.extend(Some(key.0).filter(|_| session.until > self.time));
             self.identity.sessions.remove(key);

@@ -66,7 +66,8 @@ impl ClusterState {
         credential_id(id)?;
         check_title("name", &token.name, self.feature_level)
             .map_err(|error| Refusal::Invalid(error.to_string()))?;
-        let (now, tokens) = (self.time, &mut self.people.tokens);
+        let now = self.time;
+        let tokens = &mut self.people.tokens;
         retain(tokens, |_, known| known.until.is_none_or(|until| until > now));
         if tokens.contains_key(id) {
             return Err(Refusal::Invalid(format!("the id {id} is already in use")));

@@ -83,7 +83,8 @@ impl ClusterState {
         confirmation: &Confirmation,
         link_to: Option<UserId>,
     ) -> Result<UserId, Refusal> {
-        let (email, name) = (folded(confirmation.email.as_ref()), storable(&confirmation.name));
+        let email = folded(confirmation.email.as_ref());
+        let name = storable(&confirmation.name);
         let (user, org) = match link_to {
             Some(user) => (user, None),
             None => {
@@ -283,7 +284,8 @@ impl ClusterState {
         for SessionCheck { session, previous, answer } in checks {
             let known = self.people.refresh_tokens.get(session).filter(|known| known.checked == *previous);
             let Some((known, at)) = known.zip(self.identity.sessions.get(session)) else { continue };
-            let (stored, key) = (known.token.clone(), (at.provider.clone(), at.subject.clone()));
+            let stored = known.token.clone();
+            let key = (at.provider.clone(), at.subject.clone());
             match answer {
                 ProviderAnswer::Confirmed { token, profile }
                     if token.as_ref().is_none_or(|token| token.content.len() <= REFRESH_TOKEN_MAX) =>

@@ -108,7 +108,9 @@ impl ClusterState {
             }
             return Ok(());
         }
-        let (mut keys, mut orgs, mut reads_all) = (BTreeSet::new(), BTreeSet::new(), false);
+        let mut keys = BTreeSet::new();
+        let mut orgs = BTreeSet::new();
+        let mut reads_all = false;
         for SpecChange { key, before: old, after: new } in before.changes_among(self, changed) {
             match (key, old) {
                 (_, Some(Spec::Resource(old))) if old.origin.is_some() => {

@@ -104,12 +104,14 @@ impl ClusterState {
         let mut earlier = before.clone();
         earlier.set_aside(&self.catalog());
         add_new(&mut self.api_keys, &before.api_keys, earlier.api_keys);
-        let (keys, known) = (&mut self.tunnels.provisioning_keys, &before.tunnels.provisioning_keys);
+        let keys = &mut self.tunnels.provisioning_keys;
+        let known = &before.tunnels.provisioning_keys;
         add_new(keys, known, earlier.tunnels.provisioning_keys);
         add_new(&mut self.accesses.keys, &before.accesses.keys, earlier.accesses.keys);
         self.set_aside = earlier.set_aside;
         // These would return without their owner or their restrictions.
-        let (aside, origins) = (&mut self.set_aside, &before.people.origins);
+        let aside = &mut self.set_aside;
+        let origins = &before.people.origins;
         retain(&mut aside.api_keys, |id, _| !before.named_fields.contains_key(&Key::ApiKey(id.clone())));
         retain(&mut aside.access_keys, |id, _| {
             origins.get(&Grant::AccessKey(id.clone())).is_none_or(|origin| origin.user.is_none())

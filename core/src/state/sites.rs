@@ -33,7 +33,8 @@ impl ClusterState {
             return Err(Refusal::Invalid(format!("a home and up to {STANDBYS_MAX} other nodes as standbys")));
         }
         let epoch = self.placements.get(&site).map_or(self.epoch_floor, |p| p.epoch).next();
-        let (standbys, since) = (standbys.to_vec(), self.time);
+        let standbys = standbys.to_vec();
+        let since = self.time;
         self.placements.insert(site, Placement { home, standbys, epoch, since, cause: cause.clone() });
         Ok(None)
     }

@@ -106,7 +106,8 @@ fn check_counting(
         let sizes = if with_sizes { sizes::of_org(state, &org) } else { 0 };
         (Usage { objects: counted.objects + sizes, ..counted }, counted.objects)
     };
-    let (limits, (now, parts)) = (before.limits_of(&org), count(after));
+    let limits = before.limits_of(&org);
+    let (now, parts) = count(after);
     let exceeded = |now: u64, limit: u32| now > u64::from(limit);
     if !exceeded(now.objects, limits.objects)
         && !exceeded(now.ports, limits.ports)
@@ -352,7 +353,8 @@ pub(crate) fn needed_since(
     now: &ClusterState,
     then: &ClusterState,
 ) -> impl Fn(&HostName, Option<RecordKind>) -> bool + use<> {
-    let (now, then) = (OwnNames::of(now), OwnNames::of(then));
+    let now = OwnNames::of(now);
+    let then = OwnNames::of(then);
     move |name, kind| now.claimed_by(name, kind).is_some() && then.claimed_by(name, kind).is_none()
 }
 

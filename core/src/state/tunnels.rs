@@ -238,7 +238,9 @@ impl ClusterState {
 
     /// Removes the settings of nodes, sites and organisations that no longer exist.
     pub(crate) fn tidy_tunnels(&mut self) {
-        let (nodes, sites, orgs) = (&self.nodes, &self.sites, &self.orgs);
+        let nodes = &self.nodes;
+        let sites = &self.sites;
+        let orgs = &self.orgs;
         retain(&mut self.tunnels.capacities, |node, _| nodes.contains_key(node));
         retain(&mut self.tunnels.regions, |site, _| sites.contains_key(site));
         retain(&mut self.tenancy, |org, _| orgs.contains_key(org));

@@ -77,7 +77,8 @@ impl ClusterState {
     }
 
     fn start_rollback(&mut self, cause: &Cause) -> Result<(), Refusal> {
-        let (now, level) = (self.time, self.feature_level);
+        let now = self.time;
+        let level = self.feature_level;
         let upgrade = self.open_upgrade()?;
         if upgrade.rollback {
             return Err(Refusal::Invalid("a rollback is under way already".into()));

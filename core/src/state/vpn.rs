@@ -113,7 +113,8 @@ impl ClusterState {
     }
 
     fn add_profile(&mut self, new: &NewProfile, actor: &Actor) -> Result<(), Refusal> {
-        let (&NewProfile { user, public_key, until, session, .. }, name) = (new, new.name.trim().to_owned());
+        let &NewProfile { user, public_key, until, session, .. } = new;
+        let name = new.name.trim().to_owned();
         self.need_active_user(user)?;
         check_title("name", &name, self.feature_level)
             .map_err(|error| Refusal::Invalid(error.to_string()))?;
@@ -162,7 +163,8 @@ impl ClusterState {
         self.factors_of(user, session)?;
         let seconds = self.resource_spec(resource).and_then(ResourceSpec::admit_seconds);
         let seconds = seconds.ok_or(Refusal::NotFound(Object::Resource(resource)))?;
-        let (created, all) = (self.time, &mut self.vpn.admissions);
+        let created = self.time;
+        let all = &mut self.vpn.admissions;
         retain(all, |_, known| known.until > created);
         let until = created + Duration::from_secs(seconds.into());
         all.insert((resource, admitted_network(client), user), Admission { session, created, until });
@@ -224,7 +226,8 @@ impl ClusterState {
     }
 
     fn follow_offset(&mut self, id: ResourceId) -> Result<(), Refusal> {
-        let (uses_vpn, vpn) = (self.resource_spec(id).is_some_and(ResourceSpec::uses_vpn), &mut self.vpn);
+        let uses_vpn = self.resource_spec(id).is_some_and(ResourceSpec::uses_vpn);
+        let vpn = &mut self.vpn;
         if uses_vpn && !vpn.offsets.contains_key(&id) {
             let offset = next_offset(&mut vpn.last_offset, "resources in the VPN", |offset| {
                 vpn.resources.contains_key(&offset)

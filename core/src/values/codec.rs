@@ -231,7 +231,8 @@ mod tests {
 
     #[test]
     fn both_versions_decode_a_message_with_additional_fields() {
-        let (older, newer) = ((7u8, "x".to_owned()), (7u8, "x".to_owned(), vec![1u8], Some(2u64)));
+        let older = (7u8, "x".to_owned());
+        let newer = (7u8, "x".to_owned(), vec![1u8], Some(2u64));
         let from_newer = encode(&newer).expect("encoded");
         assert_eq!(decode_grown::<(u8, String)>(&from_newer, 100).expect("decoded"), older);
         let from_older = encode(&older).expect("encoded");

@@ -296,7 +296,8 @@ impl HostName {
     /// Returns whether this name is `zone` or below it.
     #[must_use]
     pub fn is_within(&self, zone: &Self) -> bool {
-        let (name, zone) = (self.as_str(), zone.as_str());
+        let name = self.as_str();
+        let zone = zone.as_str();
         name == zone || name.strip_suffix(zone).is_some_and(|rest| rest.ends_with('.'))
     }
 

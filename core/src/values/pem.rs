@@ -82,7 +82,8 @@ pub fn sections(text: &str) -> Result<Vec<Section>, PemError> {
     // Environment variables and JSON contain line breaks in this form. Base64 has no backslash.
     let text = text.replace("\\r", "").replace("\\n", "\n");
     let line_at = |at: usize| 1 + text[..at].matches('\n').count();
-    let (mut found, mut at) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut at = 0;
     loop {
         let begin = text[at..].find(BEGIN).map(|begin| at + begin);
         if let Some(end) = text[at..begin.unwrap_or(text.len())].find(END) {

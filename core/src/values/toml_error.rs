@@ -25,7 +25,8 @@ fn advice(line: &str, message: &str) -> Option<String> {
         return Some("remove this line, which does not belong to the configuration".to_owned());
     }
     let (key, value) = line.split_once('=').or_else(|| line.split_once(':'))?;
-    let (key, value) = (key.trim(), value.trim());
+    let key = key.trim();
+    let value = value.trim();
     let write = |value: &str| {
         // The message might be logged, so it must not contain secrets.
         let is_secret = ["secret", "password", "provisioning"].iter().any(|word| key.contains(word));

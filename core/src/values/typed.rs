@@ -67,7 +67,8 @@ pub(crate) fn host_advice(text: &str) -> Option<String> {
     if parts.host == text && text.is_ascii() {
         return None;
     }
-    let (name, excess) = (to_ascii(parts.host).ok()?, parts.excess());
+    let name = to_ascii(parts.host).ok()?;
+    let excess = parts.excess();
     Some(if excess.is_empty() { format!("write {name}") } else { format!("write {name}, without {excess}") })
 }
 

@@ -64,14 +64,16 @@ pub(super) fn lift(state: &mut ClusterState, name: &str) {
 /// Applies a manifest with these resources.
 pub(super) fn add_resources(state: &mut ClusterState, name: &str, resources: &Value) {
     let document = json!({ "version": 1, "manifest": name, "org": "acme", "resources": resources });
-    let (manifest, root) = (Manifest::read(&document).expect("valid"), Principal::operator("root"));
+    let manifest = Manifest::read(&document).expect("valid");
+    let root = Principal::operator("root");
     let plan = manifest::plan(state, &manifest, &root, PlanOptions::default(), &PlainHashes).expect("a plan");
     commit(state, plan.batch).expect("accepted");
 }
 
 #[test]
 fn during_an_upgrade_restrictions_act_as_in_the_last_release() {
-    let (users, own_pin) = (json!({ "public": false, "signIn": { "members": true } }), "$argon2id$1$999999");
+    let users = json!({ "public": false, "signIn": { "members": true } });
+    let own_pin = "$argon2id$1$999999";
     let deny = |numbered: &[&str]| json!({ "rules": numbered });
     // What the site declares first, the operator's change, what it declares then, and what is served.
     for (first, access, then, expected) in [
@@ -117,7 +119,8 @@ fn during_an_upgrade_restrictions_act_as_in_the_last_release() {
         let mut state = permissive(cluster_at(feature::FOURTH));
         labels(&mut state, "a", &[("wiki", &first)], &[]);
         // The API hashes PINs, so this can't use `edit`.
-        let (key, mut batch) = (find(&state, Kind::Resource, "wiki"), Batch::default());
+        let key = find(&state, Kind::Resource, "wiki");
+        let mut batch = Batch::default();
         let mut json = state.spec(&key).expect("there").to_json();
         access
             .as_object()
@@ -186,7 +189,8 @@ pub(super) fn restore_to(state: &mut ClusterState, backup: &ClusterState) {
 fn a_restore_neither_avoids_nor_invents_restrictions() {
     let mut state = permissive(cluster());
     labels(&mut state, "a", &[("wiki", "")], &[]);
-    let (public, mut stopped) = (state.clone(), state.clone());
+    let public = state.clone();
+    let mut stopped = state.clone();
     labels(&mut stopped, "a", &[], &["wiki"]);
     edit(&mut state, Kind::Resource, "wiki", &json!({ "access": { "public": false, "signIn": {} } }));
 
@@ -219,7 +223,8 @@ fn a_deny_rule_that_a_restore_brings_back_stays() {
 fn a_name_returns_to_its_site_with_the_latest_protection() {
     let mut state = permissive(cluster());
     let change = |state: &mut ClusterState, fields: Value| {
-        let (key, mut batch) = (find(state, Kind::Resource, "wiki"), Batch::default());
+        let key = find(state, Kind::Resource, "wiki");
+        let mut batch = Batch::default();
         let mut json = state.spec(&key).expect("there").to_json();
         fields.as_object().expect("fields").iter().for_each(|(name, value)| json[name] = value.clone());
         put(&mut batch, state, &key, &json);
@@ -241,7 +246,8 @@ fn a_name_returns_to_its_site_with_the_latest_protection() {
 
 #[test]
 fn a_site_can_change_its_wildcard_that_already_serves_a_disabled_name() {
-    let (mut state, all) = (permissive(cluster()), "full-domain=*.apps.acme.example");
+    let mut state = permissive(cluster());
+    let all = "full-domain=*.apps.acme.example";
     add_resources(
         &mut state,
         "old",
@@ -305,7 +311,8 @@ fn a_disabled_name_stays_closed() {
 
 #[test]
 fn the_networks_of_a_port_stay_also_under_another_name() {
-    let (mut state, git) = (permissive(cluster()), "mode=tcp proxy-port=2222");
+    let mut state = permissive(cluster());
+    let git = "mode=tcp proxy-port=2222";
     labels(&mut state, "a", &[("git", git)], &[]);
     edit(
         &mut state,
@@ -533,7 +540,8 @@ fn imported_resources_are_handed_to_their_site_without_opening_them() {
     }
     let ids = |state: &ClusterState, names: [&str; 3]| names.map(|name| find(state, Kind::Resource, name));
     let site = |name: &str| SiteId(find(&state, Kind::Site, name).id().expect("an ID"));
-    let (keys, mut batch) = (ids(&state, ["wiki", "shop", "git"]), Batch::default());
+    let keys = ids(&state, ["wiki", "shop", "git"]);
+    let mut batch = Batch::default();
     for id in keys.iter().filter_map(Key::id).map(ResourceId) {
         blueprint::hand_over(&state, site("a"), id, &mut batch).expect("possible");
         let has_target = state.targets_of(id).next().is_some();
@@ -549,8 +557,8 @@ fn imported_resources_are_handed_to_their_site_without_opening_them() {
     withdraw(&mut waiting, WEEK);
     assert_eq!([served(&waiting, "wiki"), served(&waiting, "shop")], ["public", "999999"]);
 
-    let (mut by_file, entry) =
-        (state.clone(), |name: &str| json!({ "full-domain": format!("{name}.apps.acme.example") }));
+    let mut by_file = state.clone();
+    let entry = |name: &str| json!({ "full-domain": format!("{name}.apps.acme.example") });
     let file = json!({ "public-resources": { "wiki": entry("wiki"), "new": entry("new") } });
     assert_eq!(send(&mut by_file, "a", Input::Text(&file.to_string()), &[]).errors, [""; 0]);
     assert_eq!(served(&by_file, "new"), "public");
@@ -568,7 +576,8 @@ fn imported_resources_are_handed_to_their_site_without_opening_them() {
 
 #[test]
 fn a_target_can_name_its_site_as_pangolin_did() {
-    let (mut state, old) = (cluster(), "a-very-long-name-that-pangolin-has-chosen");
+    let mut state = cluster();
+    let old = "a-very-long-name-that-pangolin-has-chosen";
     let name = blueprint::imported_name("site", old);
     edit(&mut state, Kind::Site, "a", &json!({ "niceId": name }));
     let errors = labels(&mut state, &name, &[("wiki", &format!("{PIN} targets[0].site={old}"))], &[]).errors;

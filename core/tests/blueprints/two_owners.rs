@@ -18,7 +18,8 @@ const WIKI: &str = "wiki.apps.acme.example";
 const PEOPLE: [&str; 3] = ["ann", "bob", "cy"];
 
 fn with_people(level: FeatureLevel) -> ClusterState {
-    let (mut state, mut batch) = (permissive(cluster_at(level)), Batch::default());
+    let mut state = permissive(cluster_at(level));
+    let mut batch = Batch::default();
     for name in PEOPLE {
         let user =
             json!({ "email": format!("{name}@example.com"), "name": name, "memberships": { "acme": [] } });
@@ -48,8 +49,11 @@ fn declaration(words: &str) -> String {
 
 /// Replaces the access of `wiki` with that of the same words.
 fn set_access(state: &mut ClusterState, words: &str) -> String {
-    let (key, mut batch) = (find(state, Kind::Resource, "wiki"), Batch::default());
-    let (mut access, mut listed, mut users) = (json!({}), Vec::new(), Vec::new());
+    let key = find(state, Kind::Resource, "wiki");
+    let mut batch = Batch::default();
+    let mut access = json!({});
+    let mut listed = Vec::new();
+    let mut users = Vec::new();
     for word in words.split_whitespace() {
         match word {
             "public" | "device" => access[word] = true.into(),
@@ -74,7 +78,8 @@ fn set_access(state: &mut ClusterState, words: &str) -> String {
 
 /// Returns what the edge does with a visitor without credentials.
 fn visit(state: &ClusterState, path: &str) -> Access {
-    let (plan, host) = (pangolin_core::plan(state, NodeId(1)).edge, host(WIKI));
+    let plan = pangolin_core::plan(state, NodeId(1)).edge;
+    let host = host(WIKI);
     let Some(access) = &plan.routes[&host].access else { return Access::Allow(None) };
     let request = RequestFacts {
         now: NOW,
@@ -144,10 +149,12 @@ fn hand_over(state: &mut ClusterState, words: &str) {
 /// `set` that `undo` skips.
 fn run(level: FeatureLevel, story: &str) {
     let mut state = with_people(level);
-    let (mut backup, mut change, mut warnings) =
-        (state.clone(), [state.clone(), state.clone()], String::new());
+    let mut backup = state.clone();
+    let mut change = [state.clone(), state.clone()];
+    let mut warnings = String::new();
     for (at, step) in story.split(';').map(str::trim).enumerate() {
-        let ((verb, words), before) = (step.split_once(' ').unwrap_or((step, "")), state.clone());
+        let (verb, words) = step.split_once(' ').unwrap_or((step, ""));
+        let before = state.clone();
         match verb {
             "site" => {
                 labels(&mut state, "a", &[("wiki", &declaration(words))], &[]);
@@ -415,7 +422,8 @@ fn a_conflict_keeps_the_old_name_and_delays_nothing_else() {
     lift(&mut state, "wiki");
     assert_eq!(served(&state, "wiki"), "nothing");
 
-    let (key, mut batch) = (find(&base, Kind::Resource, "wiki"), Batch::default());
+    let key = find(&base, Kind::Resource, "wiki");
+    let mut batch = Batch::default();
     let renamed = base.spec(&key).expect("there").merged(&json!({ "fullDomain": "new.apps.acme.example" }));
     batch.put(&base, key, &renamed.expect("valid"));
     assert_eq!(restriction::record_changes(&base, &mut batch).expect_err("refused").field, "fullDomain");
@@ -425,7 +433,8 @@ fn a_conflict_keeps_the_old_name_and_delays_nothing_else() {
 fn a_change_stays_or_its_answer_says_that_the_site_reverts_it() {
     let mut base = cluster();
     labels(&mut base, "a", &[("wiki", PIN)], &[]);
-    let (wiki, target) = ((Kind::Resource, "wiki"), (Kind::Target, "http://wiki:80"));
+    let wiki = (Kind::Resource, "wiki");
+    let target = (Kind::Target, "http://wiki:80");
     for ((kind, name), change, stays) in [
         (
             wiki,
@@ -458,7 +467,8 @@ fn a_change_stays_or_its_answer_says_that_the_site_reverts_it() {
 
 #[test]
 fn the_port_of_a_disabled_name_opens_under_no_other_key() {
-    let (mut state, port) = (cluster(), "mode=tcp proxy-port=2222");
+    let mut state = cluster();
+    let port = "mode=tcp proxy-port=2222";
     edit(&mut state, Kind::Site, "a", &json!({ "blueprints": { "ports": ["2222/tcp", "2223/tcp"] } }));
     labels(&mut state, "a", &[("git", port)], &[]);
     edit(&mut state, Kind::Resource, "git", &json!({ "enabled": false }));
@@ -470,7 +480,8 @@ fn the_port_of_a_disabled_name_opens_under_no_other_key() {
 
 #[test]
 fn a_person_whom_one_side_names_gets_in_while_the_other_admits_their_role() {
-    let (mut state, mut batch) = (with_people(feature::NEWEST), Batch::default());
+    let mut state = with_people(feature::NEWEST);
+    let mut batch = Batch::default();
     let key = Kind::Role.key(batch.new_id()).expect("a key");
     put(&mut batch, &state, &key, &json!({ "orgId": "acme", "name": "hr" }));
     request(&mut state, batch);
@@ -492,7 +503,9 @@ fn a_person_whom_one_side_names_gets_in_while_the_other_admits_their_role() {
 fn the_notes_of_an_upgrade_name_lost_protection_and_exceeded_limits() {
     let mut state = with_people(feature::THIRD);
     labels(&mut state, "a", &[("wiki", "")], &[]);
-    let (declared, key, mut batch) = (state.clone(), find(&state, Kind::Resource, "wiki"), Batch::default());
+    let declared = state.clone();
+    let key = find(&state, Kind::Resource, "wiki");
+    let mut batch = Batch::default();
     set_access(&mut state, "members");
     // A node of version 0.3 writes the declaration as it is.
     batch.put(&state, key.clone(), declared.spec(&key).expect("there"));

@@ -149,9 +149,10 @@ fn check_names_what_prevents_adoption() {
 fn operations_change_the_record_or_say_why_not() {
     let switchover = |to, epoch| Operation::Switchover { to, epoch };
     let failover = |accept_data_loss| Operation::Failover { to: N2, accept_data_loss };
-    let (serving, paused) = (Some(record()), Some(changed(|it| it.pause = Pause::Yes)));
-    let (alone, detaching) =
-        (Some(changed(|it| it.candidates.clear())), Some(changed(|it| it.phase = DETACHING)));
+    let serving = Some(record());
+    let paused = Some(changed(|it| it.pause = Pause::Yes));
+    let alone = Some(changed(|it| it.candidates.clear()));
+    let detaching = Some(changed(|it| it.phase = DETACHING));
     let cases: [(&Option<Database>, Operation, Result<&str, &str>); 20] = [
         (&None, adopt(None), Ok("Postgres is adopted, with the primary n1")),
         (&None, Operation::Pause, Err("the cluster does not supervise Postgres")),
@@ -195,11 +196,12 @@ fn operations_change_the_record_or_say_why_not() {
 #[test]
 fn only_nodes_with_the_newest_data_are_eligible() {
     use Kind::{Postgres, Valkey};
-    let (two, none) = (record(), changed(|it| it.candidates.clear()));
+    let two = record();
+    let none = changed(|it| it.candidates.clear());
     let one = changed(|it| it.candidates = [N2].into());
     let released = changed(|it| it.members.retain(|node, _| *node == N1));
-    let (promoting, served) =
-        (changed(|it| add_epoch(it, 1, 500, false)), changed(|it| add_epoch(it, 1, 500, true)));
+    let promoting = changed(|it| add_epoch(it, 1, 500, false));
+    let served = changed(|it| add_epoch(it, 1, 500, true));
     let cases: [(Kind, &Database, Answers, &[u64]); 20] = [
         (Postgres, &two, &[(2, 1, 500), (3, 1, 600)], &[3]),
         (Postgres, &two, &[(3, 1, 600)], &[]),
@@ -265,7 +267,8 @@ fn the_choice_the_status_and_the_forecast_agree_about_an_unfit_standby() {
         (|it| report(it, N2).replayed = Some(0), "it still has to replay 1.0 GB"),
     ];
     for (change, expected) in cases {
-        let (mut reports, position) = (following(), 1_000_000_000);
+        let mut reports = following();
+        let position = 1_000_000_000;
         let primary = report(&mut reports, N1).replication.as_mut().expect("a primary");
         (primary.epoch, primary.timeline) = (1, Some(2));
         for node in [N2, N3] {
@@ -274,7 +277,8 @@ fn the_choice_the_status_and_the_forecast_agree_about_an_unfit_standby() {
             report.claims.detached = Some((1, position));
         }
         change(&mut reports);
-        let (serving, is_fit) = (record(), expected.is_empty());
+        let serving = record();
+        let is_fit = expected.is_empty();
         assert_eq!(unfit(&serving, &reports, N2).map(|it| it.to_string()).unwrap_or_default(), expected);
         let status = DatabaseStatus::new(Kind::Postgres, &serving, &hosts(3), Ok(&reports));
         assert_eq!(status.members[1].can_be_promoted, is_fit, "{expected}");
@@ -301,7 +305,9 @@ fn the_choice_the_status_and_the_forecast_agree_about_an_unfit_standby() {
 #[test]
 fn after_a_recovery_an_agent_keeps_its_server_with_a_new_node() {
     for former in [N1, N3] {
-        let (new, key, now) = (NodeId(1_000_000), Digest([9; 32]), Timestamp(1));
+        let new = NodeId(1_000_000);
+        let key = Digest([9; 32]);
+        let now = Timestamp(1);
         let hosts = [(new, hosts(1)[&N1].clone())].into();
         let mut record = record().after_recovery();
         record.members.get_mut(&former).expect("a member").contact.key = key;

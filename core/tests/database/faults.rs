@@ -71,7 +71,8 @@ impl World {
         faults.retain(|_| self.random.chance(share));
         faults.push(self.random.pick(&[Fault::HostPauses, Fault::AgentCrashes, Fault::PowerFails]));
         let (longest, rate) = self.random.pick(&[(1000, 40), (5000, 20), (15_000, 10), (30_000, 5)]);
-        let (end, operators) = (self.time + FAULTY, self.random.pick(&[0, 25, 60]));
+        let end = self.time + FAULTY;
+        let operators = self.random.pick(&[0, 25, 60]);
         let mut changed = (self.record().version, self.time);
         while self.time < end {
             self.tick()?;
@@ -85,7 +86,8 @@ impl World {
                 if self.random.chance(operators) {
                     self.operate_randomly(any);
                 } else {
-                    let (host, fault) = (self.random.pick(&[any, self.primary()]), self.random.pick(&faults));
+                    let host = self.random.pick(&[any, self.primary()]);
+                    let fault = self.random.pick(&faults);
                     let longest = self.random.pick(&[longest, longest, 20_000]);
                     let duration = self.random.between(0, longest);
                     self.inject(fault, host, duration);
@@ -109,7 +111,9 @@ impl World {
         use Fault::*;
         self.settle(HEALING_MAX)?;
         let faults = [ServerCrashes, ServerHangs, AgentCrashes, PowerFails, HostPauses, HostIsIsolated];
-        let (fault, epoch, end) = (self.random.pick(&faults), self.record().epoch, self.time + FAILOVER_MAX);
+        let fault = self.random.pick(&faults);
+        let epoch = self.record().epoch;
+        let end = self.time + FAILOVER_MAX;
         self.inject(fault, self.primary(), FAILOVER_MAX);
         while self.time < end {
             self.tick()?;
@@ -148,7 +152,8 @@ impl World {
     /// Tests the second barrier, which random faults rarely need: a standby forgets that it has detached, and the paused
     /// primary continues with the rest of its lease.
     fn tempt_detached_standby(&mut self) {
-        let (time, primary) = (self.time, self.primary());
+        let time = self.time;
+        let primary = self.primary();
         if !matches!(self.record().phase, Phase::Detaching { .. })
             || time >= self.hosts[primary].outages.paused
         {
@@ -171,7 +176,8 @@ impl World {
     fn inject(&mut self, fault: Fault, index: usize, duration: u64) {
         self.note(&format!("{fault:?} on n{} for {duration} ms", index + 1));
         let is_standby = self.record().is_serving() && index != self.primary();
-        let (until, host) = (self.time + duration, &mut self.hosts[index]);
+        let until = self.time + duration;
+        let host = &mut self.hosts[index];
         match fault {
             Fault::ServerCrashes => host.server.kill(host.clock + duration.min(5000)),
             Fault::ServerHangs => host.server.stuck_until = host.clock + duration,

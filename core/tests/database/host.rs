@@ -173,7 +173,8 @@ impl Host {
         (can_save, source): (bool, Option<&[Entry]>),
         random: &mut Random,
     ) {
-        let (now, step) = (self.clock, agent.step(Timestamp(self.clock)));
+        let now = self.clock;
+        let step = agent.step(Timestamp(self.clock));
         let epoch = agent.record.as_ref().map_or(0, |record| record.epoch);
         match step {
             Step::Fence { reason, must_stop } => {

@@ -128,8 +128,11 @@ impl Leader {
 
     /// Proposes the result of an operation, unless it is refused.
     pub(crate) fn operate(&mut self, operation: &Operation, time: u64, random: &mut Random) {
-        let (reports, contacts) = (&self.tracker.reports(self.clock), &self.tracker.contacts(self.clock));
-        let (kind, hosts, clock) = (self.kind, &self.hosts, Timestamp(time));
+        let reports = &self.tracker.reports(self.clock);
+        let contacts = &self.tracker.contacts(self.clock);
+        let kind = self.kind;
+        let hosts = &self.hosts;
+        let clock = Timestamp(time);
         let context = Context { kind, hosts, reports, contacts, lease_s: 10, clock };
         match operate(self.record.as_ref(), operation, &context) {
             Ok(after) if after != self.record && self.answers(time) => {

@@ -78,7 +78,8 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(kind: Kind, seed: u64, bug: Bug) -> Self {
-        let (mut random, count) = (Random(seed), if seed.is_multiple_of(3) { 2 } else { 3 });
+        let mut random = Random(seed);
+        let count = if seed.is_multiple_of(3) { 2 } else { 3 };
         let leader = Leader::new(kind, count, bug);
         Self {
             kind,
@@ -116,7 +117,8 @@ impl World {
     /// Runs until the database is adopted, all standbys are candidates, and commits are acknowledged. An operator undoes
     /// pauses and releases.
     pub(crate) fn settle(&mut self, within: u64) -> Result<(), Violation> {
-        let (start, nodes) = (self.time, self.leader.hosts.keys().copied().collect::<BTreeSet<NodeId>>());
+        let start = self.time;
+        let nodes = self.leader.hosts.keys().copied().collect::<BTreeSet<NodeId>>();
         while self.time < start + within {
             self.tick()?;
             let operation = match &self.leader.record {
@@ -208,7 +210,8 @@ impl World {
         if let Some(agent) =
             host.agent.as_ref().filter(|_| host.awaited.is_none() && host.clock >= host.next_request)
         {
-            let (sent, payload) = (host.clock, Payload::Request(Box::new(host.report(agent))));
+            let sent = host.clock;
+            let payload = Payload::Request(Box::new(host.report(agent)));
             (host.awaited, host.next_request) = (Some(sent), sent + REPORT_INTERVAL);
             self.send(index, sent, payload);
         }
@@ -249,7 +252,8 @@ impl World {
         let can_receive =
             matches!(host.server.process, Process::Standby { replayed_at } if host.clock >= replayed_at);
         let attached = host.agent.as_ref().and_then(|agent| agent.attached).filter(|_| can_receive);
-        let (node, source) = (host.node, attached.and_then(|epoch| self.source(index, epoch)));
+        let node = host.node;
+        let source = attached.and_then(|epoch| self.source(index, epoch));
         let source = source.filter(|source| {
             let primary = &self.hosts[*source].server;
             primary.oldest <= host.server.log.len()
@@ -261,7 +265,8 @@ impl World {
         }
         let Some(source) = source else { return Ok(()) };
         let [standby, primary] = self.hosts.get_disjoint_mut([index, source]).expect("two hosts");
-        let (standby, primary) = (&mut standby.server, &mut primary.server);
+        let standby = &mut standby.server;
+        let primary = &mut primary.server;
         if !standby.is_prefix_of(primary) {
             match self.kind {
                 Kind::Postgres => return Err(Violation::DivergedStandby),
@@ -315,7 +320,9 @@ impl World {
     pub(crate) fn describe(&self) -> String {
         let mut lines = self.trace.clone();
         for host in &self.hosts {
-            let (node, process, length) = (host.node, host.server.process, host.server.log.len());
+            let node = host.node;
+            let process = host.server.process;
+            let length = host.server.log.len();
             let now = Timestamp(host.clock);
             let agent = host.agent.as_ref().map(|agent| (agent.lease, agent.claims(now), agent.step(now)));
             lines.push(format!(

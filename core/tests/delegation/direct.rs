@@ -295,7 +295,8 @@ fn the_long_message_of_a_limit_is_kept_only_from_level_5_on() {
 #[test]
 fn single_certificates_replace_an_imported_wildcard_before_it_expires() {
     for names in [names(), vec![host("*.demo.test")]] {
-        let (mut lab, end) = (Lab::with_wildcard(), START + HOUR * 24 * 20);
+        let mut lab = Lab::with_wildcard();
+        let end = START + HOUR * 24 * 20;
         let mut own = certificate(names);
         (own.not_before, own.not_after) = (end - HOUR * 24 * 90, end);
         lab.change(C::Imported(own));

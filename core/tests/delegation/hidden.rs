@@ -8,7 +8,8 @@ use super::*;
 fn only_records_that_lead_away_from_the_nodes_hide_a_name() {
     use RecordData::{A, Aaaa, Cname, Ns, Txt};
     const NAME: &str = "app.eu.demo.test";
-    let (node, other) = (A([192, 0, 2, 1].into()), A([192, 0, 2, 9].into()));
+    let node = A([192, 0, 2, 1].into());
+    let other = A([192, 0, 2, 9].into());
     let alias = |target| (NAME, Cname(host(target)));
     // The records; whether the first one hides the name.
     let cases = [

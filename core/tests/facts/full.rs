@@ -13,7 +13,8 @@ use super::{applied, beginning, command, host, sealed, slug, upgrade};
 pub(crate) fn commit(state: &mut ClusterState, batch: Batch) -> Result<Option<Object>, Refusal> {
     let bodies = batch.into_bodies().expect("a batch of limited length");
     let mut outcomes = bodies.into_iter().map(|body| {
-        let (index, at) = (state.revision().index + 1, state.time().0 + 1);
+        let index = state.revision().index + 1;
+        let at = state.time().0 + 1;
         state.apply(index, &command(at, body)).into_result()
     });
     outcomes.try_fold(None, |_, outcome| outcome)
@@ -40,7 +41,9 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
     let [role, user, site, domain, resource, open, target, leaver, port_target] =
         [(); 9].map(|()| batch.new_id());
     let key = |kind: Kind, id| kind.key(id).expect("a kind with IDs");
-    let (hash, digest, rate) = ("$argon2id$hash", [7; 32], json!({ "burst": 1, "every_ms": 2 }));
+    let hash = "$argon2id$hash";
+    let digest = [7; 32];
+    let rate = json!({ "burst": 1, "every_ms": 2 });
     let fields = json!([{ "name": "x-one", "value": "confidential" }]);
     let zone_key = json!({ "public": vec![1; 64], "private": sealed(), "made_at": 5 });
     vec![
@@ -242,7 +245,8 @@ fn set_named_options(shape: &Shape, value: &mut Value) {
 
 /// Returns [`small_cluster`] with all [`objects`].
 pub(crate) fn full_cluster() -> ClusterState {
-    let (mut state, mut batch) = (small_cluster(), Batch::default());
+    let mut state = small_cluster();
+    let mut batch = Batch::default();
     let mut all = objects(&mut batch);
     let private = private_resource(&mut batch, &all);
     all.push(private);
@@ -262,7 +266,8 @@ pub(crate) fn find(state: &ClusterState, kind: Kind, name: &str) -> Key {
 
 /// Creates an API key with these settings.
 pub(crate) fn add_key(state: &mut ClusterState, id: &str, settings: &Value) -> Actor {
-    let (mut batch, mut json) = (Batch::default(), settings.clone());
+    let mut batch = Batch::default();
+    let mut json = settings.clone();
     (json["name"], json["secret"]) = (id.into(), vec![1; 32].into());
     put(&mut batch, state, &Key::ApiKey(id.to_owned()), &json);
     commit(state, batch).expect("a key");

@@ -123,7 +123,8 @@ pub(crate) fn certificate(names: Vec<HostName>) -> Body {
 pub(crate) fn upgrade(state: &mut ClusterState, level: FeatureLevel) {
     let nodes = state.nodes().clone();
     let mut apply = |body| {
-        let (index, at) = (state.revision().index + 1, state.time().0);
+        let index = state.revision().index + 1;
+        let at = state.time().0;
         let outcome = state.apply(index, &command(at, body));
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
     };
@@ -661,7 +662,8 @@ pub(crate) mod any {
 
     /// Boxed, because the strategy is too large for the stack of a test.
     fn object() -> BoxedStrategy<ObjectChange> {
-        let (publishing_change, patch) = (publishing_change().boxed(), patch().boxed());
+        let publishing_change = publishing_change().boxed();
+        let patch = patch().boxed();
         let object = || {
             number().prop_flat_map(|n| {
                 select(vec![

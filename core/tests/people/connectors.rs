@@ -18,7 +18,8 @@ fn tunnels(change: TunnelsChange) -> Body {
 }
 
 fn set_secret(lab: &mut Lab, field: &str, secret: Value) -> Result<(), Refusal> {
-    let (key, mut batch) = (Key::Site(SITE), Batch::default());
+    let key = Key::Site(SITE);
+    let mut batch = Batch::default();
     let mut spec = lab.state.spec(&key).expect("a site").to_json();
     spec[field] = secret;
     put(&mut batch, &lab.state, &key, &spec);

@@ -47,8 +47,9 @@ impl Lab {
 
     /// Without a session, an administrator adds it.
     pub(super) fn profile(&self, user: UserId, key: u8) -> Body {
-        let (name, public_key, until) =
-            (format!("device {key}"), TunnelKey([key; 32]), Timestamp(NOW + 90 * DAY));
+        let name = format!("device {key}");
+        let public_key = TunnelKey([key; 32]);
+        let until = Timestamp(NOW + 90 * DAY);
         Body::Vpn(
             VpnChange::ProfileAdded(NewProfile {
                 user,
@@ -99,7 +100,8 @@ fn the_session_limit_of_one_organisation_locks_a_profile_only_there() {
 
 #[test]
 fn a_profile_ends_with_its_person_or_creator_and_never_returns() {
-    let (mut then, boss) = (Lab::with_vpn(), UserId(400));
+    let mut then = Lab::with_vpn();
+    let boss = UserId(400);
     then.set(&Key::User(boss), json!({ "email": "boss@corp.test", "name": "Boss", "administrator": true }));
     assert!(then.state.after(then.profile(ADA, 1), Actor::User(ADA)).is_err());
     then.apply_as(Actor::User(boss), then.profile(ADA, 1));

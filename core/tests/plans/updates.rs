@@ -23,7 +23,8 @@ type Edit = (Key, Option<Value>);
 
 /// Returns the state after an edit, or `None` if the edit is refused.
 fn edited(state: &ClusterState, (key, json): &Edit) -> Option<ClusterState> {
-    let (mut state, mut batch) = (state.clone(), Batch::default());
+    let mut state = state.clone();
+    let mut batch = Batch::default();
     let before = state.spec(key)?;
     match json {
         Some(json) => {
@@ -106,7 +107,8 @@ fn check_update(planner: &mut Planner, state: &ClusterState) {
 #[test]
 fn a_change_of_any_setting_reaches_the_plan() {
     for state in &*STATES {
-        let (mut planner, mut effective) = (Planner::new(state, NODE), 0);
+        let mut planner = Planner::new(state, NODE);
+        let mut effective = 0;
         let first = planner.plan().clone();
         assert_eq!(first.dns, dns_of(state));
         for after in edits(state).iter().filter_map(|edit| edited(state, edit)) {
@@ -162,7 +164,8 @@ proptest! {
     #[test]
     fn an_updated_plan_equals_a_new_one_for_any_log(log in generated::log(), skip in 2..12u64) {
         let mut state = ClusterState::default();
-        let (mut each, mut skipping) = (Planner::new(&state, NODE), Planner::new(&state, NODE));
+        let mut each = Planner::new(&state, NODE);
+        let mut skipping = Planner::new(&state, NODE);
         for (command, index) in log.iter().flatten().zip(1u64..) {
             state.apply(index, command);
             check_update(&mut each, &state);

@@ -21,8 +21,8 @@ fn single_node(host: &str, in_dns: &str, reached_at: &[&str]) -> Lab {
         lab.apply(Body::NodeRemoved(node));
         lab.reports.remove(&node);
     }
-    let (report, answer) =
-        (lab.report(1), DelegationSeen::new(NOW, ParentAnswer::Addresses([ip(in_dns)].into())));
+    let report = lab.report(1);
+    let answer = DelegationSeen::new(NOW, ParentAnswer::Addresses([ip(in_dns)].into()));
     report.delegations = ["demo.test", "*.demo.test"].map(|name| (facts::host(name), answer.clone())).into();
     report.forwarded_addresses =
         [(ip("192.0.2.1"), HostAddress { address: ip(host), is_private: host.starts_with("10.") })].into();
@@ -33,7 +33,9 @@ fn single_node(host: &str, in_dns: &str, reached_at: &[&str]) -> Lab {
 
 #[test]
 fn the_advice_names_the_new_address_and_not_the_lost_one() {
-    let (old, new, private) = ("192.0.2.1", "192.0.2.45", "10.0.0.2");
+    let old = "192.0.2.1";
+    let new = "192.0.2.45";
+    let private = "10.0.0.2";
     for (host, in_dns, reached_at, count) in
         [(new, new, &[][..], 1), (new, old, &[], 2), (private, new, &[new], 1)]
     {

@@ -19,7 +19,8 @@ use super::{Body, Lab, NOW, NodeId, Situation, Timestamp, facts, feature, proble
 
 /// Returns a record with the first node as the primary, and the reports of working agents.
 fn healthy(lab: &Lab) -> (Database, Reports) {
-    let (primary, standbys) = (lab.nodes[0], || lab.nodes[1..].iter().copied());
+    let primary = lab.nodes[0];
+    let standbys = || lab.nodes[1..].iter().copied();
     let member = |(node, host): (NodeId, pangolin_core::decide::database::Host)| {
         let contact = Contact { name: host.name, address: (host.address, 7421).into(), key: Digest([7; 32]) };
         (node, Member { contact, has_server: true, copies: 0 })
@@ -74,7 +75,8 @@ fn healthy(lab: &Lab) -> (Database, Reports) {
 #[test]
 fn the_status_shows_each_member_also_without_reports() {
     let lab = Lab::new();
-    let ((record, reports), hosts) = (healthy(&lab), hosts(&lab.state));
+    let (record, reports) = healthy(&lab);
+    let hosts = hosts(&lab.state);
     let status = DatabaseStatus::new(Kind::Postgres, &record, &hosts, Ok(&reports));
     assert_eq!(status.summary, "The primary of Postgres is n1 (epoch 1). Commits wait for n2 or n3.");
     let standby = &status.members[1];

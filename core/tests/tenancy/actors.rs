@@ -169,7 +169,8 @@ fn users_change_only_their_own_account() {
     let (mut state, ada) = cluster();
     let bob = add_user(&mut state, "babbage@example.com", &json!({ "acme": [] }));
     let account = |change| Body::Account(Box::new(change));
-    let (id, password) = ("LINKOFBOBABCDEF".to_owned(), "$argon2id$hash".to_owned());
+    let id = "LINKOFBOBABCDEF".to_owned();
+    let password = "$argon2id$hash".to_owned();
     let link = AccountLink { user: Some(bob), secret: Digest([1; 32]), until: Timestamp(u64::MAX / 2) };
     let invitation = account(AccountChange::LinkCreated { id: id.clone(), link });
     state = state.after(invitation.clone(), Actor::Operator("root".to_owned())).expect("a link");

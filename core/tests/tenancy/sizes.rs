@@ -99,9 +99,10 @@ fn sizes_are_refused_before_the_proposal_until_apply_counts_them() {
 #[test]
 fn an_organisation_at_its_limit_has_a_limited_reserve_for_small_additions() {
     let (mut state, key) = cluster(feature::FOURTH, 0);
-    let (limit, hash) = (objects(&state), format!("$argon2id${}", "h".repeat(240)));
-    let (mut resource, mut protected) =
-        (state.resource_spec(ResourceId(4)).expect("a resource").clone(), Batch::default());
+    let limit = objects(&state);
+    let hash = format!("$argon2id${}", "h".repeat(240));
+    let mut resource = state.resource_spec(ResourceId(4)).expect("a resource").clone();
+    let mut protected = Batch::default();
     (resource.access.pin, resource.access.password) = (Some(Secret(hash.clone())), Some(Secret(hash)));
     protected.put(&state, RESOURCE, &resource.into());
     let protected = Body::Batch(Box::new(protected));

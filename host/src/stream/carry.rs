@@ -147,7 +147,8 @@ impl<'a> Side<'a> {
 
     /// Passes on as much as possible. Returns whether anything has changed.
     fn forward(&mut self, cx: &mut Context<'_>, to: &mut Side<'_>) -> bool {
-        let (before, mut has_written) = (self.input, false);
+        let before = self.input;
+        let mut has_written = false;
         let polled = self.poll_forward(cx, to, &mut has_written);
         self.blocked_since = polled
             .is_pending()

@@ -134,7 +134,8 @@ pub(crate) async fn server_addresses(
     zones: &[ZonePlan],
     required: &Delegation,
 ) -> (BTreeSet<(HostName, IpAddr)>, Vec<String>) {
-    let (mut found, mut bad) = (BTreeSet::new(), Vec::new());
+    let mut found = BTreeSet::new();
+    let mut bad = Vec::new();
     for server in &required.servers {
         let ours = zones.iter().any(|zone| server.is_within(&zone.apex));
         let addresses = match ours {
@@ -230,7 +231,8 @@ pub async fn check_zone(
         checked.enter.extend(alias.lines(&zone.apex));
     }
     let nodes = addresses::Nodes::of(zone, zones, &required, (resting, floating));
-    let (mut is_alias, mut is_delegated) = (false, false);
+    let mut is_alias = false;
+    let mut is_delegated = false;
     let mut wrong_addresses = Vec::new();
     match parents {
         Ok(parents) => {

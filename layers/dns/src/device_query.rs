@@ -36,8 +36,10 @@ impl<'a> DeviceQuery<'a> {
     #[must_use]
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let message = Message::from_octets(bytes).ok().filter(|_| bytes.len() <= Self::LENGTH_MAX)?;
-        let (header, question) = (message.header(), message.sole_question().ok()?);
-        let (kind, is_query) = (question.qtype(), !header.qr() && header.opcode() == Opcode::QUERY);
+        let header = message.header();
+        let question = message.sole_question().ok()?;
+        let kind = question.qtype();
+        let is_query = !header.qr() && header.opcode() == Opcode::QUERY;
         (is_query && question.qclass() == Class::IN && ![Rtype::AXFR, Rtype::IXFR].contains(&kind))
             .then_some(Self { message, kind })
     }

@@ -84,7 +84,9 @@ impl GeoDatabase {
     /// Checks the search tree, and finds out what the records contain. The type name of a database is not reliable.
     fn examine(reader: Reader<Vec<u8>>) -> Result<Self, GeoError> {
         let damaged = |error: maxminddb::MaxMindDbError| GeoError::Damaged(error.to_string());
-        let (mut has_countries, mut has_asns, mut has_regions) = (false, false, false);
+        let mut has_countries = false;
+        let mut has_asns = false;
+        let mut has_regions = false;
         let networks = reader.networks(WithinOptions::default().include_networks_without_data());
         let mut records = 0;
         // Each node has two branches. Without this limit, a damaged tree could lead to 2^128 networks.

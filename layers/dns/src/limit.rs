@@ -108,7 +108,8 @@ mod tests {
     #[test]
     fn networks_get_burst_then_rate_and_half_of_the_rest_is_truncated() {
         let limiter = Limiter::new(RateLimit { per_second: 10, burst: 4 });
-        let (one, two) = ("192.0.2.1".parse().expect("ip"), "192.0.2.77".parse().expect("ip"));
+        let one = "192.0.2.1".parse().expect("ip");
+        let two = "192.0.2.77".parse().expect("ip");
         let t = Instant::now();
         let actions: Vec<RateLimitAction> = (0..9).map(|_| limiter.check(one, t)).collect();
         assert_eq!(actions[..5], [RateLimitAction::Send; 5]);

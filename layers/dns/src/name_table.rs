@@ -64,7 +64,8 @@ impl NameTable {
 
     /// Adds, replaces or removes the entry of an owner name. The apex must be the first name of its zone.
     fn set_name(&mut self, index: usize, zone: &ZonePlan, owner: &HostName, signers: &Signers) {
-        let (at_apex, none) = (*owner == zone.apex, NameSets::new());
+        let at_apex = *owner == zone.apex;
+        let none = NameSets::new();
         let planned = zone.sets.get(owner).or(at_apex.then_some(&none));
         let wire = match wire_name(owner) {
             Ok(wire) if owner.is_within(&zone.apex) => wire,
@@ -137,7 +138,9 @@ impl NameTable {
     fn encode_sets(&mut self, owner: &HostName, name: &[u8], at_apex: bool, sets: &NameSets) -> Vec<WireSet> {
         let alias = sets.contains_key(&RecordKind::Cname) && !at_apex;
         let delegated = sets.contains_key(&RecordKind::Ns) && !at_apex && !owner.is_wildcard();
-        let (mut encoded, mut name_servers, mut ds) = (Vec::new(), None, None);
+        let mut encoded = Vec::new();
+        let mut name_servers = None;
+        let mut ds = None;
         for (kind, planned) in sets {
             let kind = *kind;
             let delegation = kind == RecordKind::Ns && !at_apex;
@@ -255,7 +258,8 @@ mod tests {
 
     /// Returns a signed zone with this number of names.
     fn zone(names: usize) -> (ZonePlan, Signers) {
-        let (apex, (private, public)) = (host("z.test"), new_zone_key().expect("a key"));
+        let apex = host("z.test");
+        let (private, public) = new_zone_key().expect("a key");
         let signer = ZoneSigner::new(&apex, &private, &public).expect("a signer");
         let private = Sealed { kek: 0, wrapped_key: Vec::new(), content: private };
         let zone = ZonePlan {
@@ -310,7 +314,8 @@ mod tests {
     fn names_share_equal_record_sets_also_after_an_update() {
         let (first, signers) = zone(2000);
         let former = [first];
-        let (table, mut zones) = (NameTable::build(&former, &signers), former.clone());
+        let table = NameTable::build(&former, &signers);
+        let mut zones = former.clone();
         edit(&mut zones[0], host("new.z.test"), 1);
         (1..2000).for_each(|n| drop(zones[0].sets.remove(&host(&format!("r{n}.z.test")))));
         let updated = table.updated(&former, &zones, &signers);

@@ -138,7 +138,8 @@ impl Query<'_> {
 
     /// Returns the answer of the servers of one zone, or their referral to another one.
     async fn ask_all(&self, servers: &[SocketAddr]) -> Result<Result<ParentAnswer, Servers>, String> {
-        let (mut first, mut error) = (None, String::new());
+        let mut first = None;
+        let mut error = String::new();
         for server in servers {
             match self.ask(*server).await {
                 Ok(Ok(answer)) if self.known.is_some_and(|known| *known != answer) => {

@@ -29,7 +29,8 @@ impl ClientSubnet {
     pub(crate) fn read(data: &[u8]) -> Option<Self> {
         let (head, bytes) = data.split_at_checked(4)?;
         let family = u16::from_be_bytes([head[0], head[1]]);
-        let (source, scope) = (head[2], head[3]);
+        let source = head[2];
+        let scope = head[3];
         let bits = if family == IPV4 { 32 } else { 128 };
         if scope != 0 || source > bits || bytes.len() != usize::from(source.div_ceil(8)) {
             return None;

@@ -149,7 +149,8 @@ impl<'a> Resolution<'a, '_, '_> {
         if entry.regional.is_empty() {
             return &entry.sets;
         }
-        let (store, client) = (self.store, self.client);
+        let store = self.store;
+        let client = self.client;
         let location =
             self.location.get_or_insert_with(|| locate(&store.rules, client.regions, client.address));
         self.reply.set_scope(location.scope);
@@ -273,7 +274,8 @@ impl<'a> Resolution<'a, '_, '_> {
                 }
             }
         }
-        let (mut required_fit, mut all_fit) = (true, true);
+        let mut required_fit = true;
+        let mut all_fit = true;
         for target in &cut.name_servers.targets {
             let needed = is_within(&target.name, &cut.owner);
             let fitted = self.add_addresses(at, target);

@@ -196,7 +196,8 @@ impl ZoneSigner {
             });
         }
         let dnskey = dnskey(public);
-        let (tag, random) = (key_tag(&dnskey), SystemRandom::new());
+        let tag = key_tag(&dnskey);
+        let random = SystemRandom::new();
         self.keys.push(SigningKey { key, random, dnskey, tag, cache: Default::default() });
         Ok(self)
     }

@@ -317,7 +317,8 @@ mod tests {
 
     #[tokio::test]
     async fn long_transfers_to_slow_clients_complete_while_they_read() {
-        let (rest, time_limit) = (Duration::from_millis(300), Duration::from_secs(1));
+        let rest = Duration::from_millis(300);
+        let time_limit = Duration::from_secs(1);
         assert!(write_slowly(rest, time_limit).await, "1.5 s in all");
         assert!(
             !write_slowly(Duration::from_secs(60), time_limit / 10).await,

@@ -218,7 +218,8 @@ impl UpdateClient {
     /// The server does not answer, or refuses the key.
     pub async fn read(&mut self, names: &BTreeSet<HostName>) -> Result<ProviderRecords> {
         let primary = self.find_primary().await?;
-        let (server, mut found) = (self.primary.insert(primary).0, ProviderRecords::new());
+        let server = self.primary.insert(primary).0;
+        let mut found = ProviderRecords::new();
         for name in names {
             // A query can't tell a record from a wildcard above it, but a prerequisite can (RFC 2136 §1.1.3).
             if !self.send(vec![entry(name, Class::ANY, 0, Rtype::ANY, None)?], Vec::new()).await? {

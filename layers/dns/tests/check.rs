@@ -114,7 +114,8 @@ fn aliases_at_the_parent_are_checked() {
 fn address_records_replace_a_delegation() {
     let records = ["shop.test. 300 IN A 127.0.0.1", "*.shop.test. 300 IN A 127.0.0.1"];
     let set = |name, addresses: &[&str]| (name, 60, addresses.iter().copied().map(a).collect::<Vec<_>>());
-    let (apex, wildcard) = (set("shop.test", &["127.0.0.1"]), set("*.shop.test", &["127.0.0.1"]));
+    let apex = set("shop.test", &["127.0.0.1"]);
+    let wildcard = set("*.shop.test", &["127.0.0.1"]);
     // Records of the parent, and the expected problems.
     let cases = [
         (vec![apex.clone(), wildcard.clone()], vec![]),
@@ -169,7 +170,8 @@ fn each_kind_of_answer_of_a_parent_is_recognised() {
         ("empty.test", ParentAnswer::Missing),
         ("deep.nothing.test", ParentAnswer::Missing),
     ];
-    let (runtime, resolvers) = (Runtime::new().expect("a runtime"), Resolvers::new(vec![parent.address()]));
+    let runtime = Runtime::new().expect("a runtime");
+    let resolvers = Resolvers::new(vec![parent.address()]);
     let own = |name: &HostName| {
         name.is_within(&host("demo.test")).then(|| BTreeSet::from([IpAddr::from([192, 0, 2, 1])]))
     };

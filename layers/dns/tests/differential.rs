@@ -184,7 +184,8 @@ fn answers_equal_those_of_nsd_except_for_known_differences() {
     let mut seen = BTreeMap::<Option<Difference>, usize>::new();
     let mut wrong = BTreeMap::<Rtype, String>::new();
     for number in 0..QUESTIONS {
-        let (name, kind) = (questions.name(), questions.kind());
+        let name = questions.name();
+        let kind = questions.kind();
         if name.parse::<domain::base::Name<Vec<u8>>>().is_err() {
             continue;
         }
@@ -194,7 +195,8 @@ fn answers_equal_those_of_nsd_except_for_known_differences() {
             true => by_tcp(server, &query).expect("a reply"),
             false => ask(server, &query),
         });
-        let (one, other) = (decode(&one), decode(&other));
+        let one = decode(&one);
+        let other = decode(&other);
         match accept(kind, &one, &other) {
             Ok(difference) => *seen.entry(difference).or_default() += 1,
             Err(()) => {

@@ -207,7 +207,8 @@ fn replies_to_invalid_signatures_are_not_longer_than_the_query() {
     let label = |length: u8| [&[length][..], &vec![b'x'; usize::from(length)]].concat();
     let longest = [label(63), label(63), label(63), label(61), vec![0]].concat();
     let question = [&longest[..], &[0, 1, 0, 1]].concat();
-    let (to_question, short) = (&[0xc0, 12][..], &b"\x01k\0"[..]);
+    let to_question = &[0xc0, 12][..];
+    let short = &b"\x01k\0"[..];
     let again = [to_question, &[0, 1, 0, 1]].concat();
     for (what, questions, more, signature, rcode) in [
         ("a long question many times", 251, again.repeat(250), signature(short, short), Rcode::FORMERR),

@@ -118,7 +118,8 @@ fn a_validating_resolver_rejects_answers_signed_with_another_key() {
 
 /// Creates the signed parent zone with DS records for these keys of `z.test`.
 fn parent_zone(serial: u32, own: &ZoneKey, of_child: &[&ZoneKey]) -> DnsPlan {
-    let (test, child) = (zone::host("test"), zone::host("z.test"));
+    let test = zone::host("test");
+    let child = zone::host("z.test");
     let signer = |key: &&ZoneKey| -> RecordData {
         let line = delegation_signer(&child, &key.public);
         let value = line.split_once(" DS ").expect("a DS record").1;
@@ -143,7 +144,9 @@ fn answers_stay_valid_during_a_key_rollover() {
     if !is_installed("unbound") {
         return;
     }
-    let (own, first, next) = (new_key(), new_key(), new_key());
+    let own = new_key();
+    let first = new_key();
+    let next = new_key();
     let child = |serial, keys: &[&ZoneKey]| {
         let mut plan = zone::plan(serial);
         plan.zones[0].key = keys.first().map(|key| (*key).clone());
@@ -194,7 +197,9 @@ fn answers_stay_valid_during_a_key_rollover() {
 
 #[test]
 fn ask_parent_reports_known_keys_and_rejects_other_servers() {
-    let (own, first, next) = (new_key(), new_key(), new_key());
+    let own = new_key();
+    let first = new_key();
+    let next = new_key();
     let mut plan = zone::plan(7);
     (plan.zones[0].key, plan.zones[0].next_key) = (Some(first.clone()), Some(next.clone()));
     let child = plan.zones[0].clone();

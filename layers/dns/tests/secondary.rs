@@ -182,7 +182,8 @@ fn signed_replies_have_the_same_records_and_respect_the_size_limit() {
             let bytes = reply.as_slice().len();
             let signed = transaction.expect("room").answer(&mut reply, Time48::now());
             assert!(signed.is_ok(), "{name} by {transport}: {signed:?}");
-            let (header, records) = (reply.header(), reply.header_counts().ancount());
+            let header = reply.header();
+            let records = reply.header_counts().ancount();
             assert_eq!(header.rcode(), Rcode::NOERROR, "{name} by {transport}");
             let expected = if transport == "UDP" { by_udp } else { Some(whole.header_counts().ancount()) };
             assert_eq!(
@@ -213,7 +214,8 @@ fn record_sets_of_any_size_are_transferred() {
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let length = u16::try_from(asked.len()).expect("short").to_be_bytes();
     stream.write_all(&[&length[..], &asked].concat()).expect("sent");
-    let (mut ends, mut texts) = (0, 0);
+    let mut ends = 0;
+    let mut texts = 0;
     while ends < 2 {
         let mut length = [0; 2];
         stream.read_exact(&mut length).expect("a length");

@@ -144,7 +144,8 @@ fn every_address_answers_over_udp_and_tcp() {
     // Answers are counted after sending, so the client can be faster.
     eventually("every answer is counted", || {
         let counters = running.server.counters();
-        let (udp, tcp) = (counters.udp_queries, counters.tcp_queries);
+        let udp = counters.udp_queries;
+        let tcp = counters.tcp_queries;
         udp >= 2 && udp == tcp && counters.noerror == udp + tcp
     });
     running.stop().expect("a clean end");
@@ -163,7 +164,8 @@ fn truncated_answers_are_complete_over_tcp() {
 #[test]
 fn servfail_before_the_first_plan_and_older_plans_are_ignored() {
     let running = start(config(&["127.0.0.1"]));
-    let (server, address) = (running.server.clone(), running.address());
+    let server = running.server.clone();
+    let address = running.address();
     let soa = query("z.test.", Rtype::SOA, None);
     let serial = || by_udp(address, &soa).split(' ').rev().nth(4).expect("a serial").to_owned();
     assert_eq!(by_udp(address, &soa), "SERVFAIL");
@@ -180,8 +182,8 @@ fn servfail_before_the_first_plan_and_older_plans_are_ignored() {
     assert_eq!(by_udp(address, &query("app.z.test.", Rtype::A, None)), APP);
 
     let mut moved = plan(9);
-    let (app, other) =
-        (zone::host("app.z.test"), zone("z.test", 0, &[("app.z.test", 15, vec![a("192.0.2.1")])]));
+    let app = zone::host("app.z.test");
+    let other = zone("z.test", 0, &[("app.z.test", 15, vec![a("192.0.2.1")])]);
     moved.zones[0].sets.insert(app.clone(), other.sets[&app].clone());
     server.apply(at(9), &moved, &no_keys).expect("a plan with other sets");
     let app = || by_udp(address, &query("app.z.test.", Rtype::A, None));
@@ -277,7 +279,8 @@ fn tcp_connections_above_the_limits_are_refused() {
         let answered = stream.write_all(&query).is_ok() && read_frame(&mut stream).is_ok();
         answered.then_some(stream)
     };
-    let (first, second) = (open(), open());
+    let first = open();
+    let second = open();
     assert!(first.is_some() && second.is_some());
     assert!(open().is_none());
     assert_eq!(running.server.counters().tcp_refused, 1);

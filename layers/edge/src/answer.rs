@@ -134,7 +134,8 @@ impl ClientConnection {
     /// Returns the response to a request. If it has the extension `Http1Required`, the caller must reset the stream instead.
     pub(crate) async fn answer(&self, request: Request<RequestBody>) -> Response<EdgeBody> {
         let running = RunningRequest::begin(&self.activity);
-        let ((number, id), method) = (request_id(), request.method().clone());
+        let (number, id) = request_id();
+        let method = request.method().clone();
         let finish = |response| {
             self.context.finish_response(response, &method, &id).map(|body| body.while_running(running))
         };
@@ -161,11 +162,13 @@ impl ClientConnection {
         if let Some(response) = proof.or_else(|| logo::respond(&self.context, &request)) {
             return finish(response);
         }
-        let (mut trace, mut is_hidden) = (None, false);
+        let mut trace = None;
+        let mut is_hidden = false;
         let mut response = match self.respond(request, &host, number, &id, &mut trace, &mut is_hidden).await {
             Ok(response) => response,
             Err(FailedRequest { page, reason }) => {
-                let (request, status) = (id.to_str().unwrap_or_default(), page.status.as_u16());
+                let request = id.to_str().unwrap_or_default();
+                let status = page.status.as_u16();
                 if page.status.is_server_error() {
                     tracing::warn!(request, host = host.name, status, reason, "request failed");
                     trace.iter().for_each(|trace| trace.failed(&reason));
@@ -240,8 +243,8 @@ impl ClientConnection {
         let source = forwarded
             .or(self.profile.as_ref().map(|_| self.peer.ip()))
             .map_or_else(|| self.permit.source(), client_network);
-        let (routed, version) =
-            (Routed { route: &route, host, id, trace, forwarded, source }, request.version());
+        let routed = Routed { route: &route, host, id, trace, forwarded, source };
+        let version = request.version();
         let mut response = match self.admit(&routed, request).await? {
             AccessOutcome::Forward(request, claims, user) => {
                 return self.forward(&routed, request, claims, user).await;

@@ -73,7 +73,8 @@ impl EdgeBody {
     }
 
     pub(crate) fn proxied(lease: Lease, progress: Arc<Progress>) -> Self {
-        let (lease, timer) = (Some(lease), SilenceTimer::default());
+        let lease = Some(lease);
+        let timer = SilenceTimer::default();
         let proxied = ProxiedBody { lease, error: None, ended: false, has_trailers: false, progress, timer };
         Self { kind: Kind::Proxied(Box::new(proxied)), running: None, open: None, trace: None, frames: 0 }
     }

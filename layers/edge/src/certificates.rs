@@ -170,7 +170,8 @@ mod tests {
 
     #[test]
     fn exact_and_trusted_certificates_are_preferred() {
-        let (wild, own) = (make_certificate("*.a.example"), make_certificate("x.a.example"));
+        let wild = make_certificate("*.a.example");
+        let own = make_certificate("x.a.example");
         let mut loaded = LoadedCertificates::default();
         let internal = PlannedCertificate { is_internal: true, ..planned(3, 1, "x.a.example", &wild) };
         let plan = [planned(1, 1, "*.a.example", &wild), planned(2, 1, "x.a.example", &own), internal];
@@ -186,7 +187,8 @@ mod tests {
 
     #[test]
     fn invalid_certificates_are_reported_and_the_previous_generation_is_kept() {
-        let (first, other) = (make_certificate("a.example"), make_certificate("a.example"));
+        let first = make_certificate("a.example");
+        let other = make_certificate("a.example");
         let mut loaded = LoadedCertificates::default();
         assert_eq!(loaded.update(&[planned(1, 1, "a.example", &first)], &open), []);
 

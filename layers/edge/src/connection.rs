@@ -314,7 +314,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for ClientStream<T> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, before) = (&mut *self, buf.filled().len());
+        let this = &mut *self;
+        let before = buf.filled().len();
         if this.escaped.is_empty() {
             ready!(Pin::new(&mut this.io).poll_read(cx, buf))?;
             if buf.filled().len() > before {

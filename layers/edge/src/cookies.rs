@@ -7,7 +7,8 @@ use http::{HeaderMap, HeaderValue, header};
 
 /// Returns the cookies of one `Cookie` field, each as `NAME=VALUE`.
 pub(crate) fn pairs(field: &HeaderValue) -> impl Iterator<Item = &[u8]> {
-    let (field, mut start) = (field.as_bytes(), 0);
+    let field = field.as_bytes();
+    let mut start = 0;
     let ends = memchr::memchr_iter(b';', field).chain([field.len()]);
     ends.map(move |end| field[std::mem::replace(&mut start, end + 1)..end].trim_ascii())
         .filter(|pair| !pair.is_empty())

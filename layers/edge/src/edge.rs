@@ -175,7 +175,8 @@ impl BoundEdge {
         local: Arc<dyn LocalService>,
         gate: Arc<dyn Gate>,
     ) -> (Edge, EdgeTask) {
-        let (floating, limits) = (FloatingListeners::new(self.local_addrs()), self.config.limits);
+        let floating = FloatingListeners::new(self.local_addrs());
+        let limits = self.config.limits;
         let (traefik, for_traefik) = self.traefik.unzip();
         let context = Arc::new(EdgeContext {
             snapshot: self.snapshot,

@@ -108,7 +108,8 @@ impl SignedInUser {
     /// Returns a guest, who has no account.
     #[must_use]
     pub fn guest(email: String) -> Self {
-        let (roles, role_names) = (Vec::new(), Vec::new());
+        let roles = Vec::new();
+        let role_names = Vec::new();
         Self {
             id: None,
             name: email.clone(),

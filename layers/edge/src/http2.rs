@@ -64,7 +64,8 @@ impl Connection {
         });
         if timeout(SETTINGS_WAIT, has_ended).await != Ok(true) {
             tasks.spawn(async move {
-                let (_open, mut missed) = (upstream, 0);
+                let _open = upstream;
+                let mut missed = 0;
                 while missed < CHECKS_MISSED_MAX && timeout(CHECK_INTERVAL, &mut connection).await.is_err() {
                     // This changes nothing, and fails while the previous settings are not acknowledged.
                     missed = connection.set_initial_window_size(STREAM_WINDOW).map_or(missed + 1, |()| 0);

@@ -17,8 +17,8 @@ pub fn logo_path(logo: &Logo) -> String {
 /// Returns the logo if the request is for it.
 pub(crate) fn respond<B>(context: &EdgeContext, request: &Request<B>) -> Option<Response<EdgeBody>> {
     let version = request.uri().path().strip_prefix(PREFIX)?;
-    let (snapshot, is_read) =
-        (context.snapshot.load(), matches!(*request.method(), Method::GET | Method::HEAD));
+    let snapshot = context.snapshot.load();
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     let logo = snapshot.operator.logo.as_ref().filter(|logo| is_read && logo.version == version)?;
     let mut response = Response::new(EdgeBody::full(logo.bytes.clone()));
     for (name, value) in [

@@ -28,7 +28,8 @@ impl QueryEscaper {
         if matches!(*self, Self::Body(length) if ends_after(length)) {
             *self = Self::Start;
         }
-        let (mut at, mut query) = (0, 0..0);
+        let mut at = 0;
+        let mut query = 0..0;
         while let Some(byte) = input.get(at) {
             let rest = &input[at..];
             let (used, next) = match (*self, byte) {
@@ -77,7 +78,8 @@ mod tests {
         #[test]
         fn only_queries_change(query in "[a\"<?]{0,6}", body in "(GET /\\?\" |\r\n|\"){0,8}", piece in 1..80_usize, has_length: bool) {
             let request = |query: &str| format!("\r\nPUT /\"?{query} HTTP/1.1\r\nA: ?\"\n\r\n{body}");
-            let (sent, escaped) = (request(&query), request(&query.replace('"', "%22").replace('<', "%3C")));
+            let sent = request(&query);
+            let escaped = request(&query.replace('"', "%22").replace('<', "%3C"));
             let mut escaper = QueryEscaper::default();
             for expected in [&escaped, if has_length { &escaped } else { &sent }] {
                 let pieces = sent.as_bytes().chunks(piece).flat_map(|input| {

@@ -101,7 +101,9 @@ impl<'a> OutgoingRequest<'a> {
             add_user_fields(&mut fields, user, assertion.as_ref());
         }
         let grpc = headers::is_grpc(&fields);
-        let (method, host, empty) = (head.method, &client.host.value, OutgoingBody::Empty);
+        let method = head.method;
+        let host = &client.host.value;
+        let empty = OutgoingBody::Empty;
         (Self { method, path, host, fields, body: empty, was_sent: false, progress, grpc, cookie }, body)
     }
 

@@ -191,7 +191,8 @@ pub(crate) fn no_tls(reason: &str) -> Page {
 
 /// Returns the maintenance page. `end` is none for automatic maintenance.
 pub(crate) fn maintenance(spec: &MaintenanceSpec, end: Option<Timestamp>) -> Page {
-    let (text, kind) = (spec.text.clone().into(), PageKind::Maintenance(end));
+    let text = spec.text.clone().into();
+    let kind = PageKind::Maintenance(end);
     Page { status: StatusCode::SERVICE_UNAVAILABLE, title: "Down for maintenance", text, command: None, kind }
 }
 

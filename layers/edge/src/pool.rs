@@ -211,7 +211,8 @@ impl TargetPool {
 
     /// Returns the current state of the target.
     pub(crate) fn condition(&self) -> TargetCondition {
-        let (record, now) = (self.record.lock(), Instant::now());
+        let record = self.record.lock();
+        let now = Instant::now();
         TargetCondition::of(self.reachable.load(Relaxed), record.health(now), record.is_ejected(now))
     }
 
@@ -388,7 +389,9 @@ impl TargetPool {
         if self.open.load(Relaxed) >= OPEN_MAX {
             return Err(AcquireError::Busy);
         }
-        let (mut lost, own, mut exclude) = (self.lost(), connector.own_node(), exclude.to_vec());
+        let mut lost = self.lost();
+        let own = connector.own_node();
+        let mut exclude = exclude.to_vec();
         // If a path is lost now, the dialer might be using it. Dialing again immediately does not count as a retry,
         // because several nodes and tunnels can fail at the same time.
         let dialed = loop {

@@ -169,8 +169,8 @@ async fn probe(
     target: &RouteTarget,
     request: (&str, &str),
 ) -> Result<Greeting, Failure> {
-    let (usual, greet) =
-        (Greeting::of(target.method), |greeting| greet(connector, target, greeting, request));
+    let usual = Greeting::of(target.method);
+    let greet = |greeting| greet(connector, target, greeting, request);
     let others: &[Greeting] = match target.method {
         Method::Udp => return Err(Failure::Offline),
         Method::Http => &[Greeting::WebSocket],
@@ -240,7 +240,8 @@ async fn greet(
             });
         }
     };
-    let (is_tcp, mut start) = (greeting == Greeting::Nothing, Vec::with_capacity(READ_MAX));
+    let is_tcp = greeting == Greeting::Nothing;
+    let mut start = Vec::with_capacity(READ_MAX);
     let exchange = async {
         io.write_all(&greeting.bytes(request)).await?;
         io.flush().await?;

@@ -185,7 +185,8 @@ pub(crate) async fn forward(
                         )
                     }
                     Exchange::Broken(reason) => {
-                        let (via, reused) = (lease.upstream.via, lease.reused);
+                        let via = lease.upstream.via;
+                        let reused = lease.reused;
                         lease.mark_broken();
                         let failure = PathFailure { target: index, via, reused };
                         let next = retries.path_failed(Instant::now(), failure, context.connector.own_node());
@@ -285,7 +286,8 @@ async fn explain_broken(
     next: RetryAction,
 ) -> FailedRequest {
     if next != RetryAction::GiveUp {
-        let (context, pool) = (Arc::clone(context), Arc::clone(pool));
+        let context = Arc::clone(context);
+        let pool = Arc::clone(pool);
         context.background.clone().spawn(async move {
             if let Some(reason) = context.connector.reason(&pool.target, via).await {
                 pool.explain_problem(&reason);
@@ -326,10 +328,12 @@ async fn exchange(
     if protocol == Protocol::Http2 {
         outgoing.keep_body();
     }
-    let (is_repeatable, progress) = (outgoing.watch_repeatable(), Arc::clone(&outgoing.progress));
+    let is_repeatable = outgoing.watch_repeatable();
+    let progress = Arc::clone(&outgoing.progress);
     let Some((head, body)) = outgoing.attempt(changes) else { return Exchange::NoBody };
     progress.sent();
-    let (upstream, waiting) = (Arc::clone(&lease.upstream), Waiting::for_target(&lease.pool));
+    let upstream = Arc::clone(&lease.upstream);
+    let waiting = Waiting::for_target(&lease.pool);
     let sent = tokio::select! {
         biased;
         sent = lease.send(head, body) => Some(sent),
@@ -338,7 +342,8 @@ async fn exchange(
         () = progress.unanswered(context.limits.response_timeout) => return Exchange::TimedOut,
     };
     waiting.end();
-    let (via, reused) = (lease.upstream.via, lease.reused);
+    let via = lease.upstream.via;
+    let reused = lease.reused;
     let reason = match sent {
         Some(Ok(response)) => {
             // A proxy in front of the target responds like this if its backend is unavailable (RFC 9110 §15.6.3 to

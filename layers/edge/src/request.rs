@@ -165,7 +165,8 @@ mod tests {
 
     #[test]
     fn requests_need_exactly_one_valid_host() {
-        let (h1, h2) = (Version::HTTP_11, Version::HTTP_2);
+        let h1 = Version::HTTP_11;
+        let h2 = Version::HTTP_2;
         let ok = |name: &str| Ok(name.to_owned());
         for (version, uri, hosts, expected) in [
             (h1, "/", &["a.example"][..], ok("a.example")),

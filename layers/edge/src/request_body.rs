@@ -109,7 +109,8 @@ impl ClientBody {
         if self.size_hint().exact().is_none_or(|length| length > REPLAY_MAX as u64) {
             return Ok(());
         }
-        let (mut rest, mut trailers) = (Vec::<u8>::new(), None);
+        let mut rest = Vec::<u8>::new();
+        let mut trailers = None;
         while let Some(frame) = std::future::poll_fn(|cx| self.poll_client(cx)).await {
             match frame?.into_data() {
                 Ok(data) if self.buffered.len() < UNCOPIED_MAX => self.buffered.push_back(Frame::data(data)),

@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn redirects_and_cookies_get_the_prefix_back() {
-        let (location, cookie) = (header::LOCATION, header::SET_COOKIE);
+        let location = header::LOCATION;
+        let cookie = header::SET_COOKIE;
         for ((path, with), name, sent, expected) in [
             (("/app", "/"), &location, "/docs/?a=/b#c", "/app/docs/?a=/b#c"),
             (("/app", "/"), &location, "/", "/app/"),

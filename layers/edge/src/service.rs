@@ -308,7 +308,8 @@ async fn handshake(
     }
     let (known, asking) = match start.client_hello().server_name() {
         Some(name) => {
-            let (snapshot, name) = (context.snapshot.load(), name.to_ascii_lowercase());
+            let snapshot = context.snapshot.load();
+            let name = name.to_ascii_lowercase();
             // A wildcard never serves the control host.
             let route = snapshot.route(&name).filter(|_| !snapshot.is_control_host(&name));
             (
@@ -344,7 +345,8 @@ async fn run<C: Future<Output = hyper::Result<()>>>(
 ) {
     let mut connection = pin!(connection);
     let head = http2.is_none().then_some(context.limits.header_timeout);
-    let (mut stopping, mut has_yielded) = (false, false);
+    let mut stopping = false;
+    let mut has_yielded = false;
     loop {
         if http2.as_ref().is_some_and(|batch| batch.inspect(ClientStream::is_unresponsive)) {
             return;

@@ -311,7 +311,8 @@ impl Snapshot {
                 .get(&(planned.kind, route.resource, is_private))
                 .cloned()
                 .unwrap_or_else(PortState::new);
-            let (host, kind) = (planned.host.clone(), planned.kind);
+            let host = planned.host.clone();
+            let kind = planned.kind;
             let port = Arc::new(Port {
                 host,
                 kind,

@@ -132,7 +132,8 @@ mod tests {
 
     #[test]
     fn nodes_with_shared_keys_accept_each_others_tickets() {
-        let (a, b) = (Tickets::new().expect("random bytes"), Tickets::new().expect("random bytes"));
+        let a = Tickets::new().expect("random bytes");
+        let b = Tickets::new().expect("random bytes");
         let ticket = a.encrypt(b"session").expect("a ticket");
         assert_eq!(a.decrypt(&ticket).as_deref(), Some(&b"session"[..]));
         assert_eq!(b.decrypt(&ticket), None);

@@ -21,7 +21,8 @@ pub(crate) fn join(
     open: Arc<OpenRequest>,
     permit: Arc<Permit>,
 ) {
-    let (close, stalls) = (context.close.clone(), Arc::clone(&context.stalls));
+    let close = context.close.clone();
+    let stalls = Arc::clone(&context.stalls);
     // A silent WebSocket needs almost no memory, and can stay.
     let blocked = Some(context.limits.stream_timeout);
     let held = (permit, Arc::clone(&lease.upstream), lease.pool.begin());

@@ -22,7 +22,8 @@ impl UpstreamTls {
     /// public authority. The tunnel already authenticates the site. Signatures prove nothing if any key is accepted.
     pub(crate) fn new() -> Result<Self, rustls::Error> {
         let unchecked = |protocol| config(Verifier::unchecked(), protocol).map(Arc::new);
-        let (http1, http2) = (unchecked(Protocol::Http1)?, unchecked(Protocol::Http2)?);
+        let http1 = unchecked(Protocol::Http1)?;
+        let http2 = unchecked(Protocol::Http2)?;
         Ok(Self { http1, http2, system_roots: OnceLock::new() })
     }
 

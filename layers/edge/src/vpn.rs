@@ -71,10 +71,8 @@ impl Edge {
     ) -> Option<VpnFlow> {
         let context = Arc::clone(self.context());
         let port = context.snapshot.load().port_of(resource.id, kind).cloned();
-        let (is_https, permit) = (
-            |number| [443, https_port].contains(&number),
-            || context.limiter.admit((*client.address.ip()).into()),
-        );
+        let is_https = |number| [443, https_port].contains(&number);
+        let permit = || context.limiter.admit((*client.address.ip()).into());
         let destination = match (port, kind) {
             _ if context.stop.is_cancelled() => None,
             (Some(port), _) => {
@@ -107,7 +105,8 @@ impl VpnFlow {
     /// Starts a task for a TCP connection. `permit` counts it for the limits of the gateway.
     pub fn serve_connection(self, io: Box<dyn ByteStream + Sync>, permit: Permit) {
         let Self { context, client, destination } = self;
-        let (peer, connections) = (client.peer, context.connections.clone());
+        let peer = client.peer;
+        let connections = context.connections.clone();
         let stream = Transport::Vpn(Box::new(VpnStream { client, io, _permit: permit }));
         match destination {
             Destination::Port(client) => {

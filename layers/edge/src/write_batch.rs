@@ -131,8 +131,8 @@ mod tests {
         poll_fn(|cx| batch.poll_send(cx)).await.expect("sent");
         assert_eq!(far.read(&mut start).await.expect("read"), 4);
 
-        let (long, mut received) =
-            ((0..BATCH_MAX * 3).map(|at| (at % 251) as u8).collect::<Vec<_>>(), Vec::new());
+        let long = (0..BATCH_MAX * 3).map(|at| (at % 251) as u8).collect::<Vec<_>>();
+        let mut received = Vec::new();
         let writing = async {
             stream.write_all(&long).await?;
             stream.shutdown().await

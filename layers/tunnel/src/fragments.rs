@@ -97,7 +97,8 @@ struct Incomplete {
 impl Incomplete {
     /// Stores a fragment. Returns false if it is invalid, overlaps another one, or contradicts the length.
     fn insert(&mut self, fragment: &Fragment<'_>) -> bool {
-        let (start, end) = (fragment.offset, fragment.offset + fragment.payload.len());
+        let start = fragment.offset;
+        let end = fragment.offset + fragment.payload.len();
         let position = self.pieces.partition_point(|(offset, _)| *offset < start);
         let (before, after) = self.pieces.split_at(position);
         let overlaps = before.last().is_some_and(|(offset, piece)| offset + piece.len() > start)
@@ -105,7 +106,7 @@ impl Incomplete {
         let fits = if fragment.is_last {
             self.length.is_none() && after.is_empty() && end <= PAYLOAD_MAX
         } else {
-            end % UNIT == 0 && end < self.length.unwrap_or(PAYLOAD_MAX)
+            end.is_multiple_of(UNIT) && end < self.length.unwrap_or(PAYLOAD_MAX)
         };
         if overlaps || !fits || start == end || self.pieces.len() == FRAGMENTS_MAX {
             return false;

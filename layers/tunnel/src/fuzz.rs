@@ -62,7 +62,8 @@ pub fn packets(bytes: &[u8]) {
 
 /// Packets from a device, whose flows are accepted or refused. Responses go only to this device.
 pub fn device_packets(bytes: &[u8]) {
-    let (own, service) = (Ipv4Addr::new(100, 88, 192, 2), Ipv4Addr::new(100, 88, 0, 2));
+    let own = Ipv4Addr::new(100, 88, 192, 2);
+    let service = Ipv4Addr::new(100, 88, 0, 2);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(async {
         let (devices, mut responses, mut flows) =

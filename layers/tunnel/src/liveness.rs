@@ -529,7 +529,8 @@ mod tests {
     #[test]
     fn the_next_expiry_is_that_of_the_oldest_probe() {
         let start = Instant::now();
-        let (lifetime, wall) = (PROBE_LIFETIME + Duration::from_millis(1), Timestamp(0));
+        let lifetime = PROBE_LIFETIME + Duration::from_millis(1);
+        let wall = Timestamp(0);
         let mut liveness = Liveness::new();
         assert_eq!(liveness.next_expiry(start), start + lifetime, "a tunnel that becomes alive now");
         for (id, ms) in [(1, 100), (2, 200)] {

@@ -204,7 +204,8 @@ pub(crate) fn tcp_header(key: FlowKey, control: TcpControl, seq_number: TcpSeqNu
 
 /// Builds a TCP packet.
 pub(crate) fn tcp(key: FlowKey, segment: &TcpRepr<'_>) -> BytesMut {
-    let (from, to) = (*key.local.ip(), *key.remote.ip());
+    let from = *key.local.ip();
+    let to = *key.remote.ip();
     let mut bytes = with_ip_header(from, to, IpProtocol::Tcp, segment.buffer_len());
     let mut packet = TcpPacket::new_unchecked(&mut bytes[IP_HEADER..]);
     segment.emit(&mut packet, &from.into(), &to.into(), &ChecksumCapabilities::default());

@@ -53,7 +53,8 @@ impl ConnectionLimit {
             end.cancel();
         }
         open.serial += 1;
-        let (serial, end) = (open.serial, CancellationToken::new());
+        let serial = open.serial;
+        let end = CancellationToken::new();
         open.connections.insert(serial, (network, end.clone()));
         Permit { limit: self, serial, end }
     }

@@ -24,7 +24,8 @@ pub(crate) async fn check(
     spki: &Digest,
     remote: SocketAddr,
 ) -> Result<(), String> {
-    let (node, instance) = (hello.from.node, hello.program.instance);
+    let node = hello.from.node;
+    let instance = hello.program.instance;
     // Other lineages and keys are refused with their own reasons.
     if shared.me().is_none_or(|me| me.lineage != hello.from.lineage) {
         return Ok(());
@@ -52,7 +53,8 @@ pub(crate) async fn original_responds(shared: &Shared) -> bool {
 
 /// Waits until another node has accepted this one, or each has been tried. Never returns in a copy.
 pub(crate) async fn wait_for_acceptance(shared: &Shared) {
-    let (mut seen, others) = (shared.seen.subscribe(), shared.links().len());
+    let mut seen = shared.seen.subscribe();
+    let others = shared.links().len();
     let tried = seen.wait_for(|seen| seen.len() >= others || seen.values().any(|node| node.alive));
     // A node that is cut off starts, too.
     let _ = timeout(RESPONSE_TIMEOUT, tried).await;

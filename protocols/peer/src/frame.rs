@@ -83,8 +83,12 @@ impl Frame {
     pub(crate) fn decode(buffer: &mut BytesMut) -> Result<Option<Self>, FrameError> {
         let Some(header) = buffer.first_chunk::<HEADER>() else { return Ok(None) };
         let mut fields = &header[..];
-        let (kind, flags, tag, zero) = (fields.get_u8(), fields.get_u8(), fields.get_u8(), fields.get_u8());
-        let (length, id) = (fields.get_u32(), fields.get_u32());
+        let kind = fields.get_u8();
+        let flags = fields.get_u8();
+        let tag = fields.get_u8();
+        let zero = fields.get_u8();
+        let length = fields.get_u32();
+        let id = fields.get_u32();
         let kind = match kind {
             1 => Kind::Request,
             2 => Kind::Response,
@@ -222,7 +226,8 @@ mod tests {
 
     #[test]
     fn a_small_message_overtakes_a_large_one() {
-        let (mut outbox, mut bytes) = (Outbox::default(), BytesMut::new());
+        let mut outbox = Outbox::default();
+        let mut bytes = BytesMut::new();
         outbox.push(request(1, 3 * FRAGMENT_MAX));
         outbox.push(request(2, 10));
         outbox.fill(&mut bytes);
@@ -232,7 +237,8 @@ mod tests {
 
     #[test]
     fn batches_are_limited() {
-        let (mut outbox, mut bytes) = (Outbox::default(), BytesMut::new());
+        let mut outbox = Outbox::default();
+        let mut bytes = BytesMut::new();
         outbox.push(request(1, MESSAGE_MAX));
         outbox.fill(&mut bytes);
         assert!(bytes.len() < BATCH + FRAGMENT_MAX + HEADER, "{}", bytes.len());
@@ -290,9 +296,12 @@ mod tests {
             cut in 1usize..5000,
         ) {
             let sent: Vec<Message> = (0u32..).zip(&sizes).map(|(id, size)| request(id, *size)).collect();
-            let (mut outbox, mut bytes) = (Outbox::default(), BytesMut::new());
+            let mut outbox = Outbox::default();
+            let mut bytes = BytesMut::new();
             sent.iter().cloned().for_each(|message| outbox.push(message));
-            let (mut assembler, mut received, mut buffer) = (Assembler::default(), Vec::new(), BytesMut::new());
+            let mut assembler = Assembler::default();
+            let mut received = Vec::new();
+            let mut buffer = BytesMut::new();
             loop {
                 outbox.fill(&mut bytes);
                 if bytes.is_empty() {

@@ -26,7 +26,8 @@ static RECOVERY: LazyLock<RecoveryKey> = LazyLock::new(|| RecoveryKey::generate(
 
 /// Frames and messages of the control lane.
 pub fn frames(bytes: &[u8]) {
-    let (mut buffer, mut assembler) = (BytesMut::from(bytes), Assembler::default());
+    let mut buffer = BytesMut::from(bytes);
+    let mut assembler = Assembler::default();
     while let Ok(Some(frame)) = Frame::decode(&mut buffer) {
         match assembler.push(frame) {
             Ok(Some(message)) => assert!(message.body.len() <= MESSAGE_MAX),
@@ -78,7 +79,8 @@ pub fn keyring(bytes: &[u8]) {
 /// # Errors
 /// The files can't be written.
 pub fn keyring_files(bytes: &[u8], dir: &Path) -> std::io::Result<()> {
-    let (file, credential) = (dir.join("keyring"), dir.join("cluster-kek"));
+    let file = dir.join("keyring");
+    let credential = dir.join("cluster-kek");
     if !credential.exists() {
         std::fs::write(&credential, Keyring::create().map_err(std::io::Error::other)?.to_bytes())?;
     }

@@ -118,7 +118,8 @@ impl Hello {
     }
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let (newest, oldest) = (bytes.try_get_u16().ok()?, bytes.try_get_u16().ok()?);
+        let newest = bytes.try_get_u16().ok()?;
+        let oldest = bytes.try_get_u16().ok()?;
         let from = party(&mut bytes)?;
         let to = NodeId(bytes.try_get_u64().ok()?);
         let lane = match bytes.try_get_u8().ok()? {
@@ -134,7 +135,8 @@ impl Hello {
 fn party(bytes: &mut &[u8]) -> Option<Party> {
     let mut cluster = [0; 16];
     bytes.try_copy_to_slice(&mut cluster).ok()?;
-    let (lineage, node) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
+    let lineage = bytes.try_get_u64().ok()?;
+    let node = bytes.try_get_u64().ok()?;
     Some(Party { cluster: ClusterId(cluster), lineage, node: NodeId(node) })
 }
 
@@ -295,7 +297,8 @@ mod tests {
             spki: SPKI,
         };
         let nodes = [(NodeId(1), peer(1)), (NodeId(5), peer(5))].into();
-        let (cluster, feature_level) = (Some(me().cluster), FeatureLevel(1));
+        let cluster = Some(me().cluster);
+        let feature_level = FeatureLevel(1);
         PeerPlan { cluster, lineage: 2, feature_level, known_until: 7, nodes, ..PeerPlan::default() }
     }
 

@@ -69,7 +69,8 @@ pub(crate) async fn accept(listener: TcpListener, shared: Arc<Shared>) {
                 continue;
             }
         };
-        let (worker, limits) = (shared.clone(), limits.clone());
+        let worker = shared.clone();
+        let limits = limits.clone();
         shared.spawn(Box::pin(async move {
             if let Err(reason) = serve(&worker, stream, remote, &limits).await {
                 tracing::debug!(%remote, %reason, "connection to the peer port closed");

@@ -152,7 +152,8 @@ mod tests {
     async fn each_side_is_identified_by_its_key() {
         let [server, client] = [(); 2].map(|()| NodeKey::generate().unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (accepting, connecting) = (PinnedTls::new(&server).unwrap(), PinnedTls::new(&client).unwrap());
+        let accepting = PinnedTls::new(&server).unwrap();
+        let connecting = PinnedTls::new(&client).unwrap();
         for (expected, is_right) in [(server.spki_digest(), true), (client.spki_digest(), false)] {
             let accept = async { accepting.accept(listener.accept().await.unwrap().0).await };
             let (accepted, connected) =

@@ -287,7 +287,8 @@ impl Shared {
         let only_compares = membership.unconfirmed.contains(&hello.from.node);
         let version = check_hello(&me, &membership.plan, hello, spki, only_compares)?;
         membership.serial += 1;
-        let (serial, cut) = (membership.serial, self.stop.child_token());
+        let serial = membership.serial;
+        let cut = self.stop.child_token();
         let key = (hello.from.node, hello.lane);
         let inbound = Inbound { serial, spki: *spki, instance: hello.program.instance, cut: cut.clone() };
         if let Some(older) = membership.inbound.insert(key, inbound) {

@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn credentials_are_random_and_have_the_expected_form() {
-        let (id, secret) = (random_id(), random_secret());
+        let id = random_id();
+        let secret = random_secret();
         assert_eq!((id.len(), secret.len()), (CREDENTIAL_ID_LEN, SECRET_LEN));
         assert!(id.bytes().chain(secret.bytes()).all(|b| CHARACTERS.contains(&b)));
         assert_ne!(random_secret(), secret);

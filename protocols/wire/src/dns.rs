@@ -265,7 +265,9 @@ impl Zone {
         node: &Slug,
         addresses: &[std::net::IpAddr],
     ) -> Option<String> {
-        let (mut delegated, mut direct, mut undecided) = (Vec::new(), Vec::new(), Vec::new());
+        let mut delegated = Vec::new();
+        let mut direct = Vec::new();
+        let mut undecided = Vec::new();
         for zone in
             zones.iter().filter(|zone| !zone.delegation.as_ref().is_some_and(ZoneDelegation::follows_nodes))
         {

@@ -142,7 +142,8 @@ impl<T> Envelope<T> {
     #[must_use]
     pub fn failure(failure: Failure) -> Self {
         let Failure { status, code, reason, field, message, hint, request_id } = failure;
-        let (code, warnings) = (Some(code), Vec::new());
+        let code = Some(code);
+        let warnings = Vec::new();
         Self {
             data: None,
             success: false,

@@ -73,7 +73,9 @@ pub async fn receive<B: http_body::Body>(
     slots: &Slots,
 ) -> Result<Bytes, BodyError<B::Error>> {
     let mut body = pin!(body);
-    let (mut kept, mut length, mut busy) = (BodyWithSlot { bytes: Vec::new(), slot: None }, 0, None);
+    let mut kept = BodyWithSlot { bytes: Vec::new(), slot: None };
+    let mut length = 0;
+    let mut busy = None;
     while length <= limit.max(DISCARDED_MAX) {
         let Some(frame) = body.frame().await.transpose().map_err(BodyError::Broken)? else { break };
         let Ok(data) = frame.into_data() else { continue };
@@ -105,7 +107,8 @@ const BYTES_PER_OBJECT: usize = 40;
 /// # Errors
 /// There are too many. Other mistakes are left to the parser.
 pub fn check_values(json: &[u8], body_max: usize) -> Result<(), String> {
-    let (values, objects) = (body_max / BYTES_PER_VALUE, body_max / BYTES_PER_OBJECT);
+    let values = body_max / BYTES_PER_VALUE;
+    let objects = body_max / BYTES_PER_OBJECT;
     if json.len() <= objects {
         return Ok(());
     }

@@ -89,7 +89,8 @@ impl Problem {
             let visible: Vec<_> = resources.filter(|resource| is_visible(&resource.org)).collect();
             (visible.iter().take(NAMES_MAX).map(|resource| resource.host.clone()).collect(), visible.len())
         };
-        let ((fails, fail_count), (degrades, _)) = (hosts(&problem.fails), hosts(&problem.degrades));
+        let (fails, fail_count) = hosts(&problem.fails);
+        let (degrades, _) = hosts(&problem.degrades);
         Self {
             id: problem.id.clone(),
             kind: problem.kind.as_str().to_owned(),

@@ -257,8 +257,8 @@ impl UpdatePort {
     /// Returns the rules of a port of this kind after the changes.
     #[must_use]
     pub fn over(&self, kind: PortKind, before: &PortSpec) -> PortSpec {
-        let (admit_seconds, before) =
-            (self.admit_seconds.unwrap_or(before.admit_seconds), before.rules(kind));
+        let admit_seconds = self.admit_seconds.unwrap_or(before.admit_seconds);
+        let before = before.rules(kind);
         let protocol = self.proxy_protocol.map(|given| given.map(|version| version_for(kind, version)));
         let rules = PortRules {
             proxy_protocol: protocol.unwrap_or(before.proxy_protocol),

@@ -133,7 +133,8 @@ response! {
 impl From<&Counts> for UsageCounts {
     fn from(counts: &Counts) -> Self {
         let Counts { requests, errors, refused, bytes_in, bytes_out, .. } = *counts;
-        let (median_us, p95_us) = (counts.latency_us(50), counts.latency_us(95));
+        let median_us = counts.latency_us(50);
+        let p95_us = counts.latency_us(95);
         Self { requests, errors, refused, bytes_in, bytes_out, median_us, p95_us }
     }
 }

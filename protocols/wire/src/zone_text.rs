@@ -21,7 +21,9 @@ pub fn decode(bytes: &[u8]) -> Result<ZoneText, TextError> {
         return Ok(ZoneText { text: decode_text(bytes)?, has_raw_bytes: false });
     }
     let mut utf8 = Vec::with_capacity(bytes.len());
-    let (mut place, mut is_escaped, mut has_raw_bytes) = (Position::Plain, false, false);
+    let mut place = Position::Plain;
+    let mut is_escaped = false;
+    let mut has_raw_bytes = false;
     for chunk in bytes.utf8_chunks() {
         for byte in chunk.valid().bytes() {
             place = match (place, byte) {

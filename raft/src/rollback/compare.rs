@@ -73,7 +73,9 @@ pub(crate) async fn compare_logs(inner: Weak<Inner>) {
         return;
     };
     let mut caught_up_at = evidence.caught_up_at.subscribe();
-    let (mut running, mut busy, mut asked) = (FuturesUnordered::new(), BTreeSet::new(), BTreeSet::new());
+    let mut running = FuturesUnordered::new();
+    let mut busy = BTreeSet::new();
+    let mut asked = BTreeSet::new();
     loop {
         {
             let Some(inner) = inner.upgrade() else { return };
@@ -263,7 +265,9 @@ impl Inner {
 
     /// Notes what another node with the same history has, and this one lacks.
     fn note_missing(self: &Arc<Self>, node: NodeId, statement: &Statement) {
-        let (own, other, evidence) = (self.position(), &statement.position, &self.evidence);
+        let own = self.position();
+        let other = &statement.position;
+        let evidence = &self.evidence;
         // The only voter can't catch up with another node.
         if own.is_only_voter {
             return;

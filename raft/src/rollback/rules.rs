@@ -124,7 +124,8 @@ mod tests {
         ] {
             assert_eq!(contradict(sample(2, 1), other, are_committed), expected, "{what}");
         }
-        let (holder, short) = (at(2, id(2, 50)), at(2, id(2, 10)));
+        let holder = at(2, id(2, 50));
+        let short = at(2, id(2, 10));
         let uncommitted = Position { committed: Some(id(2, 10)), ..holder.clone() };
         let alone = Position { is_only_voter: true, leads: true, term: 9, ..short.clone() };
         for (what, holder, author, expected) in [
@@ -152,7 +153,8 @@ mod tests {
             ..Position::default()
         };
         let alone = |since| Position { is_only_voter: true, ..with(&[1], since) };
-        let (three, five) = (with(&[1, 2, 3], 30), with(&[1, 2, 3, 4, 5], 60));
+        let three = with(&[1, 2, 3], 30);
+        let five = with(&[1, 2, 3, 4, 5], 60);
         let leaderless = Position { has_leader: false, ..five.clone() };
         for (what, own, other, opponents, stops) in [
             ("the first node, from before the joins", alone(0), three.clone(), &[2][..], true),

@@ -140,7 +140,8 @@ pub struct ApiBackend {
 impl ApiBackend {
     /// The status of the cluster from the state and the reports on this node.
     pub(super) fn own_status(&self) -> Option<ClusterStatus> {
-        let (state, raft) = (self.ctx.cluster.state(), self.ctx.cluster.status());
+        let state = self.ctx.cluster.state();
+        let raft = self.ctx.cluster.status();
         let mut notes = if raft.leader == Some(self.ctx.node) {
             let voting = self.leader_tasks.voting();
             let mut remarks = remarks(&state, &voting);
@@ -150,7 +151,8 @@ impl ApiBackend {
             Vec::new()
         };
         let situation = self.ctx.situation();
-        let (seen, now) = (&situation.seen, situation.now);
+        let seen = &situation.seen;
+        let now = situation.now;
         notes.extend(rules_to_review(&state));
         notes.extend(blocked_methods(&state));
         notes.extend(state.recovery_key_note());
@@ -456,7 +458,8 @@ impl NodePort for ApiBackend {
         address: SocketAddr,
     ) -> BoxFuture<'_, Result<NodeId, ApiFailure>> {
         Box::pin(async move {
-            let (services, state) = (self.services.clone(), self.ctx.cluster.state());
+            let services = self.services.clone();
+            let state = self.ctx.cluster.state();
             let allowed = tokio::task::spawn_blocking(move || services.allow(&state, site, address)).await;
             allowed.map_err(|error| ApiFailure::internal(error.to_string()))??;
             Ok(self.ctx.node)

@@ -47,7 +47,8 @@ impl CertificatePort for ApiBackend {
             .hint("Request a certificate without the TLS feature extension."));
         }
         let key = self.seal_key(&key, &seal::certificate(&read.names))?;
-        let (not_before, not_after) = (read.not_before, read.not_after);
+        let not_before = read.not_before;
+        let not_after = read.not_after;
         let has_traefik = self.ctx.situation().reports().any(|(_, report)| report.traefik.is_some());
         warnings.extend(
             withheld_because(&chain)

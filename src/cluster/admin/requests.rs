@@ -154,7 +154,8 @@ impl ApiBackend {
 
     /// Handles a request as the leader.
     async fn handle_as_leader(&self, request: &AdminRequest) -> AdminResponse {
-        let (state, voting) = (self.ctx.cluster.state(), self.leader_tasks.voting());
+        let state = self.ctx.cluster.state();
+        let voting = self.leader_tasks.voting();
         let checked = |checked: Result<(), String>| {
             checked.map_or_else(AdminResponse::Refused, |()| AdminResponse::Fine)
         };
@@ -223,8 +224,10 @@ impl ApiBackend {
         let mut requests = JoinSet::new();
         let other = |node: &&Node| node.id != self.ctx.node && !left_out(node);
         for node in state.nodes().values().filter(other) {
-            let (peers, request, id, name) =
-                (self.ctx.peers.clone(), request.clone(), node.id, node.spec.name.clone());
+            let peers = self.ctx.peers.clone();
+            let request = request.clone();
+            let id = node.id;
+            let name = node.spec.name.clone();
             requests.spawn(async move {
                 let view = async {
                     let body = peers.request(id, Service::Admin, request?, RESPONSE_TIMEOUT).await;
@@ -240,7 +243,8 @@ impl ApiBackend {
                 view.await.map_err(|reason| (name, reason))
             });
         }
-        let (mut views, mut unreached) = (Vec::new(), Vec::new());
+        let mut views = Vec::new();
+        let mut unreached = Vec::new();
         for result in requests.join_all().await {
             match result {
                 Ok(view) => views.push(view),

@@ -53,7 +53,8 @@ impl ApiBackend {
         let nodes: Vec<&Node> = data_nodes(&state).collect();
         let tests: Vec<_> =
             nodes.iter().map(|node| self.test_at(node.id, config.clone(), body.clone())).collect();
-        let (mut warnings, mut failures) = (Vec::new(), Vec::<(TestFailure, Vec<&str>)>::new());
+        let mut warnings = Vec::new();
+        let mut failures = Vec::<(TestFailure, Vec<&str>)>::new();
         for (node, result) in nodes.iter().zip(join_all(tests).await) {
             let name = node.spec.name.as_str();
             match result {
@@ -149,7 +150,8 @@ impl ApiBackend {
 
 fn at_node(node: &Node, seen: Option<ServiceSeen>) -> ServiceAtNode {
     let (up, error, direct) = seen.map(|seen| (seen.up, seen.last_error, seen.direct)).unwrap_or_default();
-    let ((up, since), (last_error, last_error_at)) = (up.unzip(), error.unzip());
+    let (up, since) = up.unzip();
+    let (last_error, last_error_at) = error.unzip();
     ServiceAtNode {
         node_id: node.id,
         name: node.spec.name.clone(),

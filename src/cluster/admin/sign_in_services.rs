@@ -50,7 +50,8 @@ impl IdentityPort for ApiBackend {
         provider: &'a ProviderSpec,
     ) -> BoxFuture<'a, Result<ProviderTest, ApiFailure>> {
         Box::pin(async move {
-            let (keyring, state) = (require_keys(self.keyring.as_ref())?.now(), self.ctx.cluster.state());
+            let keyring = require_keys(self.keyring.as_ref())?.now();
+            let state = self.ctx.cluster.state();
             let client = Providers::default().client(&state, &keyring, (id, provider));
             let client = client.map_err(|reason| unusable(id, &reason))?;
             let tests = async { Ok::<_, OidcError>((client.check().await?, client.check_secret().await)) };

@@ -108,7 +108,9 @@ impl LocalSocket {
                 continue;
             }
             let Ok(place) = places.clone().try_acquire_owned() else { continue };
-            let (api, shutdown, operator) = (api.clone(), shutdown.clone(), self.operator(&stream));
+            let api = api.clone();
+            let shutdown = shutdown.clone();
+            let operator = self.operator(&stream);
             connections.spawn(async move {
                 serve(stream, api, operator, shutdown).await;
                 drop(place);
@@ -124,7 +126,8 @@ impl LocalSocket {
 
 async fn serve(stream: UnixStream, api: Api, operator: String, shutdown: CancellationToken) {
     let service = service_fn(move |request| {
-        let (api, operator) = (api.clone(), operator.clone());
+        let api = api.clone();
+        let operator = operator.clone();
         async move {
             Ok::<_, std::convert::Infallible>(
                 api.call(request, Caller { credentials: Credentials::LocalOperator(operator), remote: None })

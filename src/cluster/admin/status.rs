@@ -35,8 +35,10 @@ pub(super) fn cluster_status(
     situation: &Situation,
     notes: Vec<String>,
 ) -> Option<ClusterStatus> {
-    let (seen, now) = (&situation.seen, situation.now);
-    let (cluster, settings) = (state.cluster()?, state.settings()?);
+    let seen = &situation.seen;
+    let now = situation.now;
+    let cluster = state.cluster()?;
+    let settings = state.settings()?;
     let nodes: Vec<NodeStatus> = state
         .nodes()
         .values()

@@ -236,7 +236,8 @@ impl DnsPort for Zones {
             let Checked { good, mut bad, enter, uses_addresses, address_records } = checked;
             for moved in new_addresses(&state, &self.reports.snapshot(), clock::steady()) {
                 if moved.evidence == Evidence::OnlyDns && !bad.is_empty() {
-                    let (old, new) = (moved.old, moved.new);
+                    let old = moved.old;
+                    let new = moved.new;
                     bad.push(format!("the router might now have {new}: enter records with {old} only if it does not; see `pangolinctl status`"));
                 }
             }

@@ -28,7 +28,8 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 impl Bus {
     /// Sends changes to the nodes that don't get them through Valkey, at most one message at a time to each.
     pub(super) async fn send_directly(self: &Arc<Self>) {
-        let (mut tasks, mut latest) = (JoinSet::new(), BTreeMap::<NodeId, AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut latest = BTreeMap::<NodeId, AbortHandle>::new();
         loop {
             self.ctx.peers.beat(INTERVAL).await;
             while tasks.try_join_next().is_some() {}
@@ -45,7 +46,8 @@ impl Bus {
             self.status.set_direct(
                 nodes.iter().copied().filter(|node| !self.is_on_valkey(*node)).collect::<BTreeSet<_>>(),
             );
-            let (now, changed) = (self.now(), self.changed());
+            let now = self.now();
+            let changed = self.changed();
             for node in nodes {
                 let since = self.progress.lock().direct_since(node, now, changed);
                 if let Some(since) = since.filter(|_| !latest.contains_key(&node)) {

@@ -110,7 +110,8 @@ pub(crate) fn fuzz(bytes: &[u8]) {
             super::progress::Transport::Direct,
             1,
         );
-        let (rates, now) = (pangolin_edge::ClusterRates::default(), std::time::Instant::now());
+        let rates = pangolin_edge::ClusterRates::default();
+        let now = std::time::Instant::now();
         rates.merge(now, message.header.node_id, &message.rates, std::time::Duration::ZERO);
     }
 }
@@ -121,7 +122,8 @@ mod tests {
 
     #[test]
     fn only_unchanged_messages_with_a_key_of_the_cluster_are_read() {
-        let (mut keyring, other) = (Keyring::create().expect("keys"), Keyring::create().expect("keys"));
+        let mut keyring = Keyring::create().expect("keys");
+        let other = Keyring::create().expect("keys");
         let message: Message = serde_json::from_str(
             r#"{"header": {"nodeId": 1, "run": 2, "since": 3, "until": 4, "received": {"5": {"run": 6, "until": 7}}},
                 "at": 8, "later": true}"#,

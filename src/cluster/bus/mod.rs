@@ -91,7 +91,8 @@ impl Bus {
     /// Returns the last use of a session at any node.
     #[must_use]
     pub fn session_use(&self, user: UserId, session: SessionId) -> Option<SessionUse> {
-        let ((last, open), state) = (self.gate.activity().get((user, session))?, self.ctx.cluster.state());
+        let (last, open) = self.gate.activity().get((user, session))?;
+        let state = self.ctx.cluster.state();
         let is_running = |node: NodeId| {
             node == self.ctx.node
                 || self.ctx.reports.look_at(node, |_| ()).is_some()
@@ -171,7 +172,8 @@ impl Bus {
     /// Uses a message of another node.
     fn receive(&self, message: Message, transport: Transport) {
         let Message { header, attempts, rates, sessions, sites, .. } = message;
-        let (node, is_complete) = (header.node_id, header.since == 0);
+        let node = header.node_id;
+        let is_complete = header.since == 0;
         if !self.progress.lock().receive(&header, transport, self.now()) {
             return;
         }

@@ -159,10 +159,8 @@ mod tests {
             self.direct_messages = 0;
             let delays = (0..ticks).map(|_| {
                 self.now += TICK;
-                let (now, delay) = (
-                    self.now,
-                    self.now - self.nodes[1].peers.get(&NodeId(0)).map_or(0, |peer| peer.received),
-                );
+                let now = self.now;
+                let delay = self.now - self.nodes[1].peers.get(&NodeId(0)).map_or(0, |peer| peer.received);
                 for (from, to, changed) in [(0, 1, now - 1), (1, 0, 0)] {
                     let since = self.nodes[from].direct_since(NodeId(to as u64), now, changed);
                     if published[from] {

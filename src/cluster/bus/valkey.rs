@@ -35,7 +35,8 @@ impl Bus {
         let state = self.ctx.cluster.state();
         let label = state.cluster().map(|cluster| label(&cluster.name, cluster.id)).unwrap_or_default();
         drop(state);
-        let (channel, mut has_read_keys) = (format!("pangolin:{label}:live"), false);
+        let channel = format!("pangolin:{label}:live");
+        let mut has_read_keys = false;
         loop {
             let connected = async {
                 let mut valkey = Valkey::new(config.clone());
@@ -74,8 +75,10 @@ impl Bus {
 
     /// Publishes a message in each interval, also without changes, because it confirms those of the other nodes.
     async fn publish(&self, mut valkey: Valkey, channel: &str) -> Result<Infallible, String> {
-        let (mut since, mut reports) = (self.now(), self.ctx.reports.changes());
-        let (mut written, mut sites) = (None::<Instant>, None);
+        let mut since = self.now();
+        let mut reports = self.ctx.reports.changes();
+        let mut written = None::<Instant>;
+        let mut sites = None;
         loop {
             self.ctx.peers.beat(INTERVAL).await;
             let mut message = self.message(since);

@@ -139,7 +139,8 @@ impl Watched {
             return;
         }
         let delegations = Delegations::new(state, &self.answers);
-        let (challenges, servers) = (delegations.watched_names(), delegations.name_servers().clone());
+        let challenges = delegations.watched_names();
+        let servers = delegations.name_servers().clone();
         let names: BTreeSet<&HostName> = challenges.keys().chain(challenges.values().flatten()).collect();
         if self.answers.keys().any(|name| !names.contains(name)) {
             Arc::make_mut(&mut self.answers).retain(|name, _| names.contains(name));
@@ -169,7 +170,8 @@ impl Watched {
             let has_expired = now.duration_since(schedule.answered) >= ANSWER_LIFETIME;
             for (name, seen) in found {
                 let seen = &self.current_answer(state, zone, name, seen, now);
-                let (known, answer) = (self.answers.get(name), &seen.found);
+                let known = self.answers.get(name);
+                let answer = &seen.found;
                 let remains = |known: &DelegationSeen| {
                     (known.found == *answer && known.resolved == seen.resolved && known.token == seen.token)
                         // CDNs change their addresses often. Each new answer would end the delay of a failed order.
@@ -293,9 +295,11 @@ impl LeaderTasks {
         let tokens = TokenChecks::default();
         let inherited = self.ctx.reports.snapshot().delegations(clock::steady());
         let mut watched = Watched { answers: Arc::new(inherited), ..Watched::default() };
-        let (mut running, mut results) = (FuturesUnordered::new(), Vec::new());
+        let mut running = FuturesUnordered::new();
+        let mut results = Vec::new();
         loop {
-            let (state, now) = (self.ctx.cluster.state(), Instant::now());
+            let state = self.ctx.cluster.state();
+            let now = Instant::now();
             watched.update(&state, now);
             if !results.is_empty() {
                 watched.store(&state, &std::mem::take(&mut results), now, self.ctx.cluster.time_of_most());

@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn only_voters_that_stay_far_away_are_reported() {
-        let (mut distance, start) = (Distance::default(), Instant::now());
+        let mut distance = Distance::default();
+        let start = Instant::now();
         let mut at = |second: u64, round_trips: &[(u64, u64)]| {
             let measured = round_trips.iter().map(|(id, ms)| (NodeId(*id), Duration::from_millis(*ms)));
             let far = distance.update(Timing::lan(), measured, start + Duration::from_secs(second));

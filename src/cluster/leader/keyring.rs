@@ -87,7 +87,8 @@ fn rewrap(
 ) -> Result<Vec<Rewrapped>, String> {
     let mut sealed: Vec<(SealedPlace, &Sealed)> = state.sealed();
     sealed.retain(|(place, _)| places.contains(place));
-    let (mut rewrapped, mut problem) = (Vec::new(), None);
+    let mut rewrapped = Vec::new();
+    let mut problem = None;
     for (place, sealed) in sealed {
         let Some(aad) = seal::place(state, &place) else { continue };
         match keyring.rewrap(sealed, &aad) {

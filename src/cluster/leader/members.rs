@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn the_time_of_a_member_starts_again_when_it_falls_behind_or_does_not_respond() {
-        let (mut members, start) = (Members::default(), Instant::now());
+        let mut members = Members::default();
+        let start = Instant::now();
         let all: BTreeSet<NodeId> = [1, 2, 3].map(NodeId).into();
         let mut at = |second: u64, learner_has, alive: &[u64]| {
             let alive = alive.iter().copied().map(NodeId).collect();

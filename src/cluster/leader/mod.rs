@@ -222,7 +222,8 @@ impl LeaderTasks {
     async fn members_loop(&self) {
         let mut is_logged = false;
         loop {
-            let (state, voting) = (self.ctx.cluster.state(), self.voting());
+            let state = self.ctx.cluster.state();
+            let voting = self.voting();
             let advice = self.timing_advice(&state, &voting);
             if is_logged != advice.is_some() {
                 if let Some(advice) = &advice {

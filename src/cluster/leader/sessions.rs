@@ -126,8 +126,10 @@ impl SessionChecks {
         stopping: CancellationToken,
         shutdown: CancellationToken,
     ) -> Result<(), Infallible> {
-        let (mut running, mut schedule) = (FuturesUnordered::new(), Schedule::default());
-        let (leadership, mut term) = (self.ctx.cluster.leadership(), (0, Instant::now()));
+        let mut running = FuturesUnordered::new();
+        let mut schedule = Schedule::default();
+        let leadership = self.ctx.cluster.leadership();
+        let mut term = (0, Instant::now());
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
@@ -151,7 +153,8 @@ impl SessionChecks {
 
     /// Returns the work for each provider that is not busy.
     fn next_groups(&self, state: &ClusterState, schedule: &mut Schedule) -> BTreeMap<Slug, Group> {
-        let (now, began) = (self.ctx.cluster.time_of_most(), Instant::now());
+        let now = self.ctx.cluster.time_of_most();
+        let began = Instant::now();
         let interval = |provider: &ProviderSpec| Duration::from_secs(provider.check_seconds.into());
         schedule.paused.retain(|_, until| *until > began);
         schedule.probed.retain(|id, _| state.identity().providers.contains_key(id));
@@ -225,7 +228,8 @@ impl SessionChecks {
         if due.step == Step::Delete {
             return Ok(ProviderAnswer::Refused);
         }
-        let (keyring, purpose) = (self.keys.now(), seal::refresh_token(due.session.1));
+        let keyring = self.keys.now();
+        let purpose = seal::refresh_token(due.session.1);
         let client = self.providers.client(&self.ctx.cluster.state(), &keyring, (id, provider))?;
         let used = seal::open_text(&keyring, &due.token.token, &purpose)?;
         let answer = match client.refresh(&used, &due.subject).await {

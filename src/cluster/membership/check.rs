@@ -214,7 +214,8 @@ impl Responders {
     }
 
     async fn tcp(&mut self, bind: SocketAddr, nonce: &str) -> std::io::Result<()> {
-        let (listener, nonce) = (TcpListener::bind(bind).await?, nonce.to_owned());
+        let listener = TcpListener::bind(bind).await?;
+        let nonce = nonce.to_owned();
         self.tasks.spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 // An early disconnect is not an error of this host.
@@ -225,7 +226,8 @@ impl Responders {
     }
 
     async fn udp(&mut self, bind: SocketAddr, nonce: &str) -> std::io::Result<()> {
-        let (socket, nonce) = (UdpSocket::bind(bind).await?, nonce.to_owned());
+        let socket = UdpSocket::bind(bind).await?;
+        let nonce = nonce.to_owned();
         self.tasks.spawn(async move {
             let mut buffer = [0; NONCE_MAX];
             // The response is never longer than the request, to avoid amplification attacks.
@@ -379,7 +381,9 @@ mod tests {
 
     #[test]
     fn details_of_a_failed_probe_are_only_for_the_own_address() {
-        let (own, other, six) = (at("192.0.2.1:0").ip(), at("192.0.2.9:0").ip(), at("[2001:db8::1]:0").ip());
+        let own = at("192.0.2.1:0").ip();
+        let other = at("192.0.2.9:0").ip();
+        let six = at("[2001:db8::1]:0").ip();
         let refused = || Failure::Because("connection refused".into());
         for (failure, address, expected) in [
             (refused(), own, "connection refused"),

@@ -69,7 +69,8 @@ impl FromStr for Invitation {
     fn from_str(text: &str) -> Result<Self, MembershipError> {
         let text = text.find(BEGIN).map_or(text, |at| &text[at..]);
         let mut joined = Zeroizing::new(String::new());
-        let (mut found, mut problem) = (None, None);
+        let mut found = None;
+        let mut problem = None;
         for part in text.split_whitespace().take(PARTS_MAX) {
             joined.push_str(part.trim_matches(['"', '\'', '`']));
             match Self::exact(&joined) {

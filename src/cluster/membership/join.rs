@@ -114,7 +114,8 @@ pub struct Newcomer {
 /// No node responds, or the token is invalid.
 pub async fn newcomer(invitation: &Invitation) -> Result<Newcomer, MembershipError> {
     let name = "new".parse().map_err(|error| MembershipError::InvalidResponse(format!("{error}")))?;
-    let (nonce, peer_address) = ("-".to_owned(), SocketAddr::from(([0, 0, 0, 0], 0)));
+    let nonce = "-".to_owned();
+    let peer_address = SocketAddr::from(([0, 0, 0, 0], 0));
     let ask = JoinRequest::Check { probes: Vec::new(), nonce, name, peer_address, key: None };
     let JoinResponse::Checked { seen, peers, role, .. } = request(invitation, &ask).await? else {
         return Err(MembershipError::InvalidResponse("expected the results of the checks".into()));

@@ -29,7 +29,8 @@ impl JoinChecks {
 pub(super) fn checked_ports(probes: &[Probe], views: &[View], is_witness: bool) -> Vec<CheckedPort> {
     let needed = probes.iter().enumerate().filter(|(_, probe)| !is_witness || probe.is_peers());
     let checked = needed.map(|(position, probe)| {
-        let (mut reached_by, mut failures) = (Vec::new(), BTreeMap::new());
+        let mut reached_by = Vec::new();
+        let mut failures = BTreeMap::new();
         for view in views {
             match view.results.get(position).cloned().map(outcome) {
                 Some((None, None)) => reached_by.push(view.node.to_string()),

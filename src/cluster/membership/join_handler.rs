@@ -125,7 +125,8 @@ impl JoinHandler {
         );
         let state = self.backend.ctx.cluster.state();
         if let Some(node) = state.nodes().get(&self.backend.ctx.node) {
-            let (name, open) = (node.spec.name.clone(), self.backend.open.to_vec());
+            let name = node.spec.name.clone();
+            let open = self.backend.open.to_vec();
             views.insert(0, check::View { node: name, ahead_ms: 0, results: own, open });
         }
         let others =

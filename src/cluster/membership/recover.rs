@@ -171,7 +171,8 @@ pub(crate) fn finish(state_dir: &StateDir) -> Result<Option<PathBuf>, Membership
         Err(error) if error.is_not_found() => return Ok(None),
         Err(error) => return Err(StateDirError::from(error).into()),
     };
-    let (new, aside) = (dir.join(NEW), dir.join(&mark.aside));
+    let new = dir.join(NEW);
+    let aside = dir.join(&mark.aside);
     // The new store is moved last. While it is in its own directory, the old store might still be in place.
     if new.join("raft").exists() {
         state_dir.put_aside(&aside)?;

@@ -194,7 +194,9 @@ mod tests {
     fn a_certificate_is_renewed_when_a_third_of_its_lifetime_is_left() {
         let keyring = Keyring::create().expect("a keyring");
         let authority = AuthorityKey::create("nodes").expect("an authority");
-        let (key, cluster, node) = (NodeKey::generate().expect("a key"), ClusterId([1; 16]), NodeId(1));
+        let key = NodeKey::generate().expect("a key");
+        let cluster = ClusterId([1; 16]);
+        let node = NodeId(1);
         let now = SystemTime::now();
         let certificate =
             authority.sign_node(&key.csr_der().expect("a request"), cluster, node, now).expect("signed");

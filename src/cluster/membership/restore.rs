@@ -93,7 +93,8 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     };
     let keyring = past.keyring.ok_or_else(|| refused("the backup holds no keyring"))?;
     let mut state = past.state;
-    let (from, time) = (state.revision(), state.time());
+    let from = state.revision();
+    let time = state.time();
     let is_synchronous = matches!(options.from, RestoreSource::Postgres(_))
         && from == newest
         && state.get::<PostgresSpec>(&model::Key::Postgres).is_some_and(|postgres| postgres.synchronous);
@@ -120,7 +121,8 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
         certificate,
         key,
     };
-    let (peers, resources) = (peers_of(&state), state.resources().len());
+    let peers = peers_of(&state);
+    let resources = state.resources().len();
     if state.recovery_key().is_none() {
         // The state of this backup does not contain the recovery key yet, so this node records it, as after `init`.
         state_dir.store_recovery(&options.key)?;

@@ -46,7 +46,8 @@ fn a_public_address_is_preferred_to_a_private_one() {
 #[test]
 fn a_new_configuration_contains_the_options() {
     let path = Path::new("pangolin.toml");
-    let (one, two) = (ip("203.0.113.7"), ip("2001:db8::7"));
+    let one = ip("203.0.113.7");
+    let two = ip("2001:db8::7");
     let text = file(&slug("n1"), &[one], None, Some(two));
     assert!(text.contains("[\"203.0.113.7\", \"2001:db8::7\"]"), "{text}");
     let config = Config::parse(&text, path).expect("valid");
@@ -102,7 +103,8 @@ fn a_node_behind_a_web_server_has_only_local_http_ports() {
 #[test]
 fn new_nodes_use_http3_unless_they_are_behind_a_web_server() {
     for behind_web_server in [false, true] {
-        let (name, addresses) = (Some(slug("n1")), vec![ip("127.0.0.1")]);
+        let name = Some(slug("n1"));
+        let addresses = vec![ip("127.0.0.1")];
         let args = HostArgs { name, addresses, behind_web_server, ..HostArgs::default() };
         let host = Host::new(Path::new("pangolin.toml"), &args, None, &[]).expect("a configuration");
         assert_eq!(host.config.http3, !behind_web_server);

@@ -60,12 +60,14 @@ impl Backups {
     pub(super) async fn resume(&self, archive: &mut Archive) -> Result<(), BackupError> {
         let inner = self.inner.clone();
         let state = self.inner.cluster.state();
-        let (cluster, lineage) = (state.cluster().map(|cluster| cluster.id), state.revision().lineage);
+        let cluster = state.cluster().map(|cluster| cluster.id);
+        let lineage = state.revision().lineage;
         let files = blocking(move || files_in(&inner.place, cluster)).await?;
         let (names, headers): (Vec<String>, Vec<Header>) =
             files.into_iter().filter(|(_, header)| header.revision.lineage == lineage).unzip();
         if let Ok(found) = chain(&headers, Point::Latest) {
-            let (inner, name) = (self.inner.clone(), names[found.base].clone());
+            let inner = self.inner.clone();
+            let name = names[found.base].clone();
             let key =
                 blocking(move || Ok(inner.place.read(&name).map(|bytes| backup::peek_recovery_key(&bytes))));
             archive.base_key = key.await?.ok().and_then(Result::ok);
@@ -110,7 +112,8 @@ impl Backups {
         if archive.base_key != Some(state.recovery_key()) {
             archive.begin_segment();
         }
-        let (mut time, mut grown) = (Timestamp::default(), false);
+        let mut time = Timestamp::default();
+        let mut grown = false;
         while reached.index < goal.index {
             let Some(entries) = self.inner.cluster.applied_entries(reached.index + 1, READ_BYTES).await?
             else {
@@ -152,8 +155,10 @@ impl Backups {
         revision: Revision,
         time: Timestamp,
     ) -> Result<(), BackupError> {
-        let (inner, state) = (self.inner.clone(), self.inner.cluster.state());
-        let (segment, first) = (std::mem::take(&mut archive.segment), archive.first);
+        let inner = self.inner.clone();
+        let state = self.inner.cluster.state();
+        let segment = std::mem::take(&mut archive.segment);
+        let first = archive.first;
         let (written, segment) = blocking(move || {
             let write = || -> Result<(), BackupError> {
                 let header = Header { revision, time, ..header_of(&state, Kind::Log { first }, inner.node)? };

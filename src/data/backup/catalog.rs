@@ -164,7 +164,8 @@ impl Inner {
     }
 
     fn state_at(&self, point: Point) -> Result<ClusterState, BackupError> {
-        let (files, keyring) = (self.files()?, self.keyring()?);
+        let files = self.files()?;
+        let keyring = self.keyring()?;
         let Point::Revision(revision) = point else {
             return Ok(state_at(&self.place, &files, Key::Keyring(&keyring), point)?.state);
         };
@@ -174,7 +175,8 @@ impl Inner {
 
     /// Returns the states before and after a revision. They share their unchanged parts.
     fn states_around(&self, revision: Revision) -> Result<(ClusterState, ClusterState), BackupError> {
-        let (files, keyring) = (self.files()?, self.keyring()?);
+        let files = self.files()?;
+        let keyring = self.keyring()?;
         // The error must name the revision that the user has chosen.
         chain_to(&files, Point::Revision(revision))?;
         let previous = Revision { index: revision.index.saturating_sub(1), ..revision };
@@ -194,7 +196,8 @@ impl Inner {
 
     /// Also returns the earlier state.
     fn prepare_restore(&self, point: Point) -> Result<(PreparedReversal, ClusterState), BackupError> {
-        let (then, keyring) = (self.state_at(point)?, self.keyring()?);
+        let then = self.state_at(point)?;
+        let keyring = self.keyring()?;
         let now = self.cluster.state();
         let undone = self.undone_by(&now, &then);
         let reversal = revert::restore(&now, &then, undone.as_ref(), &|old| reseal(&keyring, &then, old));
@@ -203,7 +206,8 @@ impl Inner {
     }
 
     fn prepare_undo(&self, revision: Revision) -> Result<PreparedReversal, BackupError> {
-        let ((before, after), keyring) = (self.states_around(revision)?, self.keyring()?);
+        let (before, after) = self.states_around(revision)?;
+        let keyring = self.keyring()?;
         let now = self.cluster.state();
         let reversal = revert::undo(&now, &before, &after, &|old| reseal(&keyring, &before, old));
         let reversal = reversal.map_err(|error| BackupError::NotUndone(revision, error))?;

@@ -35,7 +35,8 @@ impl Checkpoints {
 
 #[test]
 fn the_newest_state_up_to_a_revision_is_found_until_it_is_too_old() {
-    let (mut checkpoints, mut state) = (Checkpoints::default(), ClusterState::default());
+    let mut checkpoints = Checkpoints::default();
+    let mut state = ClusterState::default();
     // (index and seconds of a new state; the state that is found for index 25)
     for (index, seconds, expected) in
         [(10, 0, Some(10)), (20, 0, Some(20)), (25, 1, Some(25)), (30, 2, Some(25)), (2026, 3, None)]

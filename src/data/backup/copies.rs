@@ -87,7 +87,8 @@ impl Backups {
     }
 
     async fn copy_due(&self) -> Result<(), BackupError> {
-        let (inner, due) = (self.inner.clone(), std::mem::take(&mut *self.inner.copier.due.lock()));
+        let inner = self.inner.clone();
+        let due = std::mem::take(&mut *self.inner.copier.due.lock());
         let copied = blocking(move || inner.copy(&due)).await;
         if copied.is_err() {
             // The next run finds the missing files.

@@ -31,7 +31,8 @@ pub fn fetch(postgres: &Postgres, into: &Path) -> Result<Vec<Fetched>, BackupErr
     for part in PostgresCopies::parts(postgres)? {
         let place = BackupFolder::new(into.join(relative(&part)?));
         let copies = PostgresCopies::new(postgres.clone(), part);
-        let (mut files, mut newest) = (0, None);
+        let mut files = 0;
+        let mut newest = None;
         for file in copies.list(&[])? {
             place.write(relative(&file.name)?, &copies.read(&file.name)?)?;
             files += 1;

@@ -148,7 +148,8 @@ pub(super) fn state_from(
     key: Key<'_>,
     revision: Revision,
 ) -> Result<ClusterState, BackupError> {
-    let (point, chain) = (Point::Revision(revision), chain_to(files, Point::Revision(revision))?);
+    let point = Point::Revision(revision);
+    let chain = chain_to(files, Point::Revision(revision))?;
     let usable = files[chain.base].1.revision..=revision;
     let Some(mut state) = known.filter(|known| usable.contains(&known.revision())) else {
         return Ok(state_at(place, files, key, point)?.state);

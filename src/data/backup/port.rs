@@ -62,7 +62,8 @@ impl Backups {
     async fn list_all(&self) -> Result<BackupList, ApiFailure> {
         let inner = self.inner.clone();
         let files = blocking(move || Ok(inner.place.list()?)).await?;
-        let (mut backups, mut problems) = (Vec::new(), Vec::new());
+        let mut backups = Vec::new();
+        let mut problems = Vec::new();
         for file in files {
             match file.header {
                 Ok(header) => backups.push(render(file.name, file.size, &header)),

@@ -37,7 +37,8 @@ async fn host() -> Host {
     let (dir, config) = a_host();
     let state_dir = StateDir::new(&config.state_dir);
     let member = state_dir.load().expect("a member");
-    let (node, created) = (member.identity.node, member.bootstrap.expect("the first node"));
+    let node = member.identity.node;
+    let created = member.bootstrap.expect("the first node");
     let keys = Keys::new(member.keyring.expect("a keyring"), state_dir.keyring_file());
     let bound = BoundPeers::bind(([127, 0, 0, 1], 0).into()).await.expect("a port");
     let (peers, _task) = bound.start(member.identity, &Handle::current());
@@ -153,7 +154,8 @@ async fn a_recovery_key_that_was_not_delivered_is_not_used() {
 
 #[tokio::test]
 async fn a_recovery_key_of_another_cluster_is_not_activated() {
-    let (own, other) = (host().await, host().await);
+    let own = host().await;
+    let other = host().await;
     let key =
         other.backups.inactive_recovery_key(cause()).await.expect("a key").public_key.expect("inactive");
     own.backups.activate_recovery_key(key.clone(), cause(), request(1)).await.expect_err("refused");

@@ -49,7 +49,8 @@ async fn wait_for_journal(
     journal: &Journal,
     shutdown: &CancellationToken,
 ) -> Option<(String, watch::Receiver<bool>)> {
-    let (mut states, mut changes) = (cluster.watch(), journal.changes());
+    let mut states = cluster.watch();
+    let mut changes = journal.changes();
     let ready = async {
         let state = states.wait_for(|state| state.cluster().is_some()).await.ok()?.clone();
         changes.wait_for(|open| *open).await.ok()?;
@@ -209,13 +210,15 @@ impl Connections {
     /// # Errors
     /// None. Failures are tried again.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let (this, shutdown) = (&self, &shutdown);
+        let this = &self;
+        let shutdown = &shutdown;
         let check = |slot: &Slot<Postgres>| {
             let status = slot.status.of(Part::Connection);
             let check = move |client| check_postgres(client, status.clone());
             shutdown.run_until_cancelled(with_current(slot.client.subscribe(), shutdown, check))
         };
-        let (postgres, valkey) = (self.file_postgres.or(&self.postgres), self.file_valkey.or(&self.valkey));
+        let postgres = self.file_postgres.or(&self.postgres);
+        let valkey = self.file_valkey.or(&self.valkey);
         tokio::join!(
             shutdown.run_until_cancelled(self.follow_settings()),
             check(&self.postgres),
@@ -232,7 +235,8 @@ impl Connections {
 
     async fn follow_settings(&self) {
         let Some(keys) = &self.keys else { return };
-        let (mut states, mut keyrings) = (self.cluster.watch(), keys.watch());
+        let mut states = self.cluster.watch();
+        let mut keyrings = keys.watch();
         let mut applied = [None, None];
         loop {
             let state = states.borrow_and_update().clone();

@@ -31,7 +31,8 @@ impl ServiceConfig {
     /// # Errors
     /// The URL can't be used. The message does not repeat it, because it might contain a password.
     pub fn new(kind: ServiceKind, url: &str, password: Option<&str>, roots: &[Der]) -> Result<Self, String> {
-        let (url, roots) = (url.to_owned(), roots.to_vec());
+        let url = url.to_owned();
+        let roots = roots.to_vec();
         let config = match kind {
             _ if url.contains(char::is_control) => Err("it contains a control character".to_owned()),
             ServiceKind::Postgres => {

@@ -88,7 +88,8 @@ impl ServiceStatus {
 
     /// Notes the result of a request. The beginning and the end of an outage are logged, and are events in the journal.
     pub fn note(&self, outcome: Result<(), String>) {
-        let (mut state, now) = (self.state.lock(), clock::now());
+        let mut state = self.state.lock();
+        let now = clock::now();
         let Some(url) = state.url.clone() else { return };
         match outcome {
             Ok(()) => drop(state.failing.remove(&self.part)),
@@ -99,7 +100,8 @@ impl ServiceStatus {
                 }
             }
         }
-        let (error, before) = (state.failing.values().next().cloned(), state.up.map(|(up, _)| up));
+        let error = state.failing.values().next().cloned();
+        let before = state.up.map(|(up, _)| up);
         if before == Some(error.is_none()) {
             return;
         }

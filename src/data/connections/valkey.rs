@@ -49,10 +49,8 @@ impl ValkeyExport {
         else {
             return;
         };
-        let (channel, key) = (
-            format!("pangolin:{label}:journal:{}", self.node),
-            format!("pangolin:{label}:node:{}", self.node),
-        );
+        let channel = format!("pangolin:{label}:journal:{}", self.node);
+        let key = format!("pangolin:{label}:node:{}", self.node);
         let publish = async {
             loop {
                 let Err(error) = self.follow(&channel, &key, &mut changes).await;

@@ -20,7 +20,8 @@ pub(super) fn rows(
     before: Option<(&ClusterState, &[Entry])>,
     after: &ClusterState,
 ) -> Result<Vec<String>, RaftError> {
-    let (decisions, mut rows) = (after.decisions().since(since), Vec::new());
+    let decisions = after.decisions().since(since);
+    let mut rows = Vec::new();
     if decisions.is_empty() {
         return Ok(rows);
     }
@@ -58,8 +59,8 @@ pub(super) fn rows(
 fn add_rows(decision: &Decision, changes: &[Change], more: u32, author: &str, rows: &mut Vec<String>) {
     for (number, change) in changes.iter().enumerate() {
         let (kind, id) = EventSubject::kind_and_id(&change.subject.object);
-        let (object, unlisted) =
-            ((kind, id.as_deref().unwrap_or(kind)), if number + 1 == changes.len() { more } else { 0 });
+        let object = (kind, id.as_deref().unwrap_or(kind));
+        let unlisted = if number + 1 == changes.len() { more } else { 0 };
         rows.push(EventRow::Change { decision, number, change, object, author, unlisted }.encode());
     }
 }

@@ -80,7 +80,8 @@ impl DurableData {
 
     /// Waits until this node is the leader, and its state contains all entries of earlier terms.
     async fn wait_until_leading(&self) {
-        let (mut terms, mut states) = (self.cluster.leadership(), self.cluster.watch());
+        let mut terms = self.cluster.leadership();
+        let mut states = self.cluster.watch();
         loop {
             let term = *terms.borrow_and_update();
             let has_begun = |state: &Arc<ClusterState>| {

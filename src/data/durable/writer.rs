@@ -93,7 +93,8 @@ impl<'a> Writer<'a> {
     async fn follow(&mut self) -> anyhow::Result<()> {
         self.data.wait_until_leading().await;
         self.resume().await?;
-        let (mut states, mut resumed) = (self.data.cluster.watch(), Instant::now());
+        let mut states = self.data.cluster.watch();
+        let mut resumed = Instant::now();
         loop {
             self.data.wait_until_leading().await;
             if resumed.elapsed() > MIGRATE_EVERY {
@@ -149,7 +150,8 @@ impl<'a> Writer<'a> {
             self.foreign = Some(head.clone());
         }
         if self.foreign.as_ref() == Some(head) {
-            let (revision, remedy) = (head.revision, Head::rollback_remedy());
+            let revision = head.revision;
+            let remedy = Head::rollback_remedy();
             bail!(
                 "can't write to the database: it contains other changes up to revision {revision}, because {remedy}"
             );
@@ -173,7 +175,9 @@ impl<'a> Writer<'a> {
 
     /// Returns the log entries between two revisions. None if the log no longer contains them, or they are too many.
     async fn read_log(&self, after: Revision, up_to: Revision) -> anyhow::Result<Option<Vec<Entry>>> {
-        let (mut entries, mut next, mut bytes) = (Vec::new(), after.index + 1, 0);
+        let mut entries = Vec::new();
+        let mut next = after.index + 1;
+        let mut bytes = 0;
         while next <= up_to.index {
             let read = self.data.cluster.applied_entries(next, READ_BYTES).await?;
             let Some(read) = read.filter(|_| after.lineage == up_to.lineage && bytes <= LOG_BYTES_MAX) else {
@@ -210,7 +214,9 @@ impl<'a> Writer<'a> {
                 }
             }
         }
-        let (stored, keyring, node) = (self.stored.clone(), self.keys.now(), self.data.cluster.status().node);
+        let stored = self.stored.clone();
+        let keyring = self.keys.now();
+        let node = self.data.cluster.status().node;
         let (update, stored) = spawn_blocking(move || stored.update_to(state, log, keyring, node)).await??;
         let is_written = self.postgres.update(&update).await?;
         match is_written {
@@ -257,7 +263,8 @@ impl Stored {
             }
             None => {
                 let (header, bytes) = archive::seal_state(&state, &keyring, node)?;
-                let (at, name) = (Instant::now(), header.file_name());
+                let at = Instant::now();
+                let name = header.file_name();
                 files.push((header, bytes));
                 (
                     RowChanges::all(&state),

@@ -96,7 +96,8 @@ impl Databases {
             // Otherwise, a repeated request would switch twice.
             *epoch = self.ctx.cluster.state().databases().get(&kind).map(|record| record.epoch);
         }
-        let (deadline, mut was_sent) = (Instant::now() + OPERATION_TIMEOUT, false);
+        let deadline = Instant::now() + OPERATION_TIMEOUT;
+        let mut was_sent = false;
         loop {
             let request = LeaderRequest::Operate { kind, operation: operation.clone(), cause: cause.clone() };
             was_sent |= self.ctx.cluster.status().has_leader_contact();
@@ -130,7 +131,8 @@ impl Databases {
     async fn handle(&self, from: NodeId, request: LeaderRequest) -> Result<LeaderResponse, String> {
         let leader = self.ctx.cluster.lead().ok_or("the leader is changing")?;
         leader.confirm().await?;
-        let (trackers, cluster) = (&self.ctx.trackers, &self.ctx.cluster);
+        let trackers = &self.ctx.trackers;
+        let cluster = &self.ctx.cluster;
         match request {
             LeaderRequest::Reports(kind) => {
                 Ok(LeaderResponse::Reports(self.complete_reports(&leader, kind).await?))
@@ -153,9 +155,12 @@ impl Databases {
                 let reports = self.complete_reports(&leader, kind).await?;
                 let contacts =
                     trackers.with(leader.term(), kind, |tracker| tracker.contacts(clock::steady()));
-                let (state, contacts) = (cluster.state(), contacts.unwrap_or_default());
-                let (record, hosts) = (state.databases().get(&kind), database::hosts(&state));
-                let (lease_s, clock) = (self.lease_s, clock::now());
+                let state = cluster.state();
+                let contacts = contacts.unwrap_or_default();
+                let record = state.databases().get(&kind);
+                let hosts = database::hosts(&state);
+                let lease_s = self.lease_s;
+                let clock = clock::now();
                 let context =
                     Context { kind, hosts: &hosts, reports: &reports, contacts: &contacts, lease_s, clock };
                 match operate(record, &operation, &context) {
@@ -186,7 +191,8 @@ impl Databases {
     /// # Errors
     /// None. Failures are tried again, also by the next leader.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let (mut states, mut leadership) = (self.ctx.cluster.watch(), self.ctx.cluster.leadership());
+        let mut states = self.ctx.cluster.watch();
+        let mut leadership = self.ctx.cluster.leadership();
         let deciding = async {
             while states.wait_for(|state| !state.databases().is_empty()).await.is_ok()
                 && leadership.wait_for(Option::is_some).await.is_ok()
@@ -237,7 +243,8 @@ async fn commit(
     cause: Cause,
 ) -> Result<Revision, String> {
     let change = DatabaseChange { kind, before: before.map(|record| record.version), after };
-    let (fence, body) = (Fence::Term(leader.term()), Body::Database(Box::new(change)));
+    let fence = Fence::Term(leader.term());
+    let body = Body::Database(Box::new(change));
     let committed = leader.propose(Proposal { request: None, cause, fence, body }).await;
     let committed = committed.map_err(|error| error.to_string())?;
     committed.outcome.into_result().map(|_| committed.revision).map_err(|refusal| refusal.to_string())

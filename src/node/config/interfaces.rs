@@ -191,7 +191,8 @@ mod tests {
                   tun0\t00000000\t00000000\t0001\t0\t0\t0\t00000080\t0\t0\t0\n\
                   bad0\t00000000\t00000000\t0200\t0\t0\t0\t00000000\t0\t0\t0\n";
         assert_eq!(default_route_v4(v4).as_deref(), Some("eth0"));
-        let (any, gateway) = ("0".repeat(32), format!("fe80{}1", "0".repeat(27)));
+        let any = "0".repeat(32);
+        let gateway = format!("fe80{}1", "0".repeat(27));
         let v6 = format!(
             "{any} 00 {any} 00 {any} ffffffff 00000001 00000000 00200200       lo\n\
              {any} 00 {any} 00 {gateway} 00000400 00000005 00000000 00000003     eth0\n\

@@ -36,7 +36,8 @@ impl StateDir {
         shutdown: CancellationToken,
     ) -> Result<(), std::convert::Infallible> {
         while let Some(Ok(())) = shutdown.run_until_cancelled(rollbacks.changed()).await {
-            let (this, loss) = (self.clone(), rollbacks.borrow_and_update().loss);
+            let this = self.clone();
+            let loss = rollbacks.borrow_and_update().loss;
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || this.store_loss(loss)).await {
                 warn!(%error, "failed to record whether this node has lost entries of its log");
             }

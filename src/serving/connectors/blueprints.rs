@@ -139,7 +139,8 @@ pub(super) async fn publish(
 ) {
     let sources = [BlueprintSource::File, BlueprintSource::Provisioning, BlueprintSource::Labels];
     let mut publishers = sources.map(|source| Publisher::new(ctx.clone(), site, source));
-    let (mut warned_at, began) = (None::<Instant>, Instant::now());
+    let mut warned_at = None::<Instant>;
+    let began = Instant::now();
     loop {
         let Declared {
             is_active,
@@ -203,7 +204,9 @@ async fn store_warnings(ctx: &NodeContext, site: SiteId, batch: Batch, reason: &
 
 impl Publisher {
     fn new(ctx: NodeContext, site: SiteId, source: BlueprintSource) -> Self {
-        let (missing, hashes, reported) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let missing = BTreeMap::new();
+        let hashes = BTreeMap::new();
+        let reported = Vec::new();
         Self {
             ctx,
             site,
@@ -255,7 +258,8 @@ impl Publisher {
             }
         };
         let is_news = errors != self.reported || (is_new && self.source != BlueprintSource::Labels);
-        let (success, source) = (errors.is_empty(), self.source.as_str());
+        let success = errors.is_empty();
+        let source = self.source.as_str();
         let message = format!("{source}: {}", if success { "applied".to_owned() } else { errors.join("; ") });
         self.reported = errors;
         is_news.then_some(BlueprintResult { success, message })
@@ -297,11 +301,15 @@ impl Publisher {
     /// Returns a plan with real hashes. The first attempt finds the secrets whose hashes are not known yet.
     async fn plan(&mut self, content: &Content, gone: BTreeSet<Slug>) -> Result<Outcome, String> {
         const OFF: &str = "blueprints are off for this site";
-        let (state, site, source) = (self.ctx.cluster.state(), self.site, self.source);
+        let state = self.ctx.cluster.state();
+        let site = self.site;
+        let source = self.source;
         let org = &state.site_spec(site).ok_or(OFF)?.org_id;
         loop {
             let hashes = Hashes { known: self.hashes.clone(), needed: RefCell::default() };
-            let (base, content, gone) = (Arc::clone(&state), content.clone(), gone.clone());
+            let base = Arc::clone(&state);
+            let content = content.clone();
+            let gone = gone.clone();
             let planned = tokio::task::spawn_blocking(move || {
                 let input = match &content {
                     Content::Text(text) => Input::Text(text),

@@ -76,7 +76,8 @@ impl ConnectorBackend {
         invitation: &InvitationText,
         connector_secret: Digest,
     ) -> Option<(TunnelsChange, String)> {
-        let (site, state) = (invitation.site, self.ctx.cluster.state());
+        let site = invitation.site;
+        let state = self.ctx.cluster.state();
         let known = |secret| principal::knows_invitation(&state, site, secret).then_some(secret);
         let change = match known(invitation.spare_digest()) {
             Some(secret) => TunnelsChange::SpareAdded { site, secret, connector_secret },

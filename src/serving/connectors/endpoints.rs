@@ -84,7 +84,8 @@ impl EndpointsFile {
                 }
             };
             if endpoints.has_changed().unwrap_or(false) {
-                let (file, sites) = (self.clone(), endpoints.borrow_and_update().clone());
+                let file = self.clone();
+                let sites = endpoints.borrow_and_update().clone();
                 let result = spawn_blocking(move || file.write(sites)).await;
                 let result = result.map_err(io::Error::other).flatten();
                 match &result {

@@ -45,7 +45,8 @@ impl TunnelMoves {
     /// None. Failed moves are tried again.
     pub async fn run(mut self, shutdown: CancellationToken) -> Result<(), std::convert::Infallible> {
         let mut followed = BTreeMap::new();
-        let (mut peers, mut reports) = (self.ctx.peers.seen(), self.ctx.reports.changes());
+        let mut peers = self.ctx.peers.seen();
+        let mut reports = self.ctx.reports.changes();
         let mut attached = self.control.attached();
         loop {
             peers.mark_unchanged();

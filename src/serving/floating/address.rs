@@ -128,9 +128,11 @@ impl<'a> FollowedAddress<'a> {
 
     /// Returns when the interface fails.
     async fn keep_on_host(&self, mut local: LocalAddress) -> Obstacle {
-        let (mut states, mut changes) = (self.task.ctx.cluster.watch(), self.progress.subscribe());
+        let mut states = self.task.ctx.cluster.watch();
+        let mut changes = self.progress.subscribe();
         loop {
-            let (state, now) = (states.borrow_and_update().clone(), clock::steady());
+            let state = states.borrow_and_update().clone();
+            let now = clock::steady();
             let progress = changes.borrow_and_update().clone();
             let assigned = self.assigned(&state);
             let known = state.floating_address(self.address);
@@ -250,7 +252,8 @@ impl<'a> FollowedAddress<'a> {
             sleep(STANDBY_CHECK).await;
             return Ok(());
         };
-        let (mut failing_since, mut check) = (None, CHECK_MIN);
+        let mut failing_since = None;
+        let mut check = CHECK_MIN;
         loop {
             let pause = match self.direct(router, epoch).await {
                 Ok(false) => CONFIRM_RETRY,
@@ -312,7 +315,8 @@ impl<'a> FollowedAddress<'a> {
 
     /// Asks the leader whether this node still has the epoch.
     async fn confirm(&self, epoch: u64) -> bool {
-        let (cluster, asked_at) = (&self.task.ctx.cluster, clock::steady());
+        let cluster = &self.task.ctx.cluster;
+        let asked_at = clock::steady();
         let is_confirmed = cluster.read_barrier(CONFIRM_TIMEOUT).await.is_ok()
             && clock::steady().since(asked_at) <= 2 * CONFIRM_TIMEOUT
             && self.assigned(&cluster.state()) == Some(epoch);

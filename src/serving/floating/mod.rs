@@ -66,7 +66,8 @@ impl FloatingTask {
     /// None. Each failure is reported for its address.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
         let mut states = self.ctx.cluster.watch();
-        let (mut started, mut following) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut started = BTreeSet::new();
+        let mut following = FuturesUnordered::new();
         loop {
             let state = states.borrow_and_update().clone();
             for (address, known) in state.floating_addresses().filter(|(address, _)| started.insert(*address))
@@ -122,7 +123,8 @@ impl FloatingTask {
 pub async fn hand_over(ctx: &NodeContext) {
     let began = Instant::now();
     loop {
-        let (state, seen) = (ctx.cluster.state(), ctx.reports.snapshot());
+        let state = ctx.cluster.state();
+        let seen = ctx.reports.snapshot();
         let on_host = ctx.findings.floating_on_host.borrow().clone();
         let movable = FloatingView::all(&state, &seen, clock::steady()).filter(|view| {
             on_host.contains(&view.address)

@@ -136,7 +136,8 @@ async fn run(program: &Path, arguments: [String; 3]) -> Result<(), RouterError> 
     // Otherwise, the program could send messages to systemd in the name of the node.
     let mut child = command.env_remove("NOTIFY_SOCKET").process_group(0).spawn().map_err(failed)?;
     let _group = child.id().and_then(|id| i32::try_from(id).ok()).map(|id| Group(Pid::from_raw(id)));
-    let (errors, mut message) = (child.stderr.take(), Vec::new());
+    let errors = child.stderr.take();
+    let mut message = Vec::new();
     let reading = async {
         if let Some(mut errors) = errors {
             let _ = (&mut errors).take(MESSAGE_MAX as u64).read_to_end(&mut message).await;

@@ -45,7 +45,8 @@ impl Packages {
     /// Returns false if a copy has failed.
     async fn update_copies(&self) -> bool {
         let (offers, is_complete) = self.offers().await;
-        let (mut present, mut has_succeeded) = (self.list().await, true);
+        let mut present = self.list().await;
+        let mut has_succeeded = true;
         for (node, package) in &offers {
             if present.iter().any(|known| known.sha256 == package.sha256) {
                 continue;
@@ -73,7 +74,8 @@ impl Packages {
     /// Returns the own packages of the other nodes, and whether all have responded.
     async fn offers(&self) -> (Vec<(NodeId, Package)>, bool) {
         let nodes = self.ctx.cluster.state().nodes().clone();
-        let (mut offers, mut is_complete) = (Vec::new(), !nodes.is_empty());
+        let mut offers = Vec::new();
+        let mut is_complete = !nodes.is_empty();
         for node in nodes.values() {
             if node.id == self.ctx.node || node.spec.role != NodeRole::Data || node.spec.version != VERSION {
                 continue;

@@ -58,12 +58,14 @@ impl PackageFiles {
     }
 
     fn checksum(&self, path: &Path) -> io::Result<String> {
-        let (mut file, mut checksums) = (File::open(path)?, self.checksums.lock());
+        let mut file = File::open(path)?;
+        let mut checksums = self.checksums.lock();
         let stamp = file.metadata().map(|data| (data.ino(), data.ctime(), data.ctime_nsec()))?;
         if let Some((_, checksum)) = checksums.get(path).filter(|(known, _)| *known == stamp) {
             return Ok(checksum.clone());
         }
-        let (mut hash, mut buffer) = (Context::new(&SHA256), vec![0; 64 << 10]);
+        let mut hash = Context::new(&SHA256);
+        let mut buffer = vec![0; 64 << 10];
         while let length @ 1.. = file.read(&mut buffer)? {
             hash.update(&buffer[..length]);
         }

@@ -76,7 +76,9 @@ impl Layers {
         let mut rollbacks = self.ctx.cluster.rollback();
         let mut former = states.borrow().clone();
         let mut planner = Planner::new(&former, self.ctx.node);
-        let (mut pacer, mut ended, mut repaired) = (Pacer::default(), Instant::now(), Instant::now());
+        let mut pacer = Pacer::default();
+        let mut ended = Instant::now();
+        let mut repaired = Instant::now();
         loop {
             keyrings.borrow_and_update();
             let began = Instant::now();
@@ -194,9 +196,12 @@ impl LiveUpdates {
         let mut changes = self.ctx.reports.changes();
         let mut peers = self.ctx.peers.seen();
         let mut tunnels = self.tunnel.seen();
-        let (mut known_health, mut known_sites) = (BTreeMap::new(), None);
-        let (mut carried, mut gone) = (BTreeSet::new(), BTreeSet::new());
-        let (mut states, mut remote) = (self.ctx.cluster.watch(), RemoteSites::default());
+        let mut known_health = BTreeMap::new();
+        let mut known_sites = None;
+        let mut carried = BTreeSet::new();
+        let mut gone = BTreeSet::new();
+        let mut states = self.ctx.cluster.watch();
+        let mut remote = RemoteSites::default();
         let mut period = None;
         let mut keyrings = self.keyring.watch();
         loop {
@@ -307,7 +312,8 @@ impl LiveUpdates {
     fn update_dns(&self) {
         let contact = self.ctx.cluster.status().has_leader_contact();
         self.dns.set_leader_contact(contact);
-        let (mut own, mut names) = (Vec::new(), BTreeSet::new());
+        let mut own = Vec::new();
+        let mut names = BTreeSet::new();
         if !contact {
             let state = self.ctx.cluster.state();
             let tunnels = self.tunnel.seen();

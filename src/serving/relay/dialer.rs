@@ -42,7 +42,9 @@ pub struct NodeDialer {
 
 impl Dialer for NodeDialer {
     fn dial(&self, target: &RouteTarget, exclude: &[NodeId]) -> BoxFuture<'_, Result<Dialed, DialError>> {
-        let (site, port, exclude) = (target.site, target.port, exclude.to_vec());
+        let site = target.site;
+        let port = target.port;
+        let exclude = exclude.to_vec();
         Box::pin(async move {
             let dial = |node| async move {
                 if node == self.ctx.node {
@@ -52,7 +54,8 @@ impl Dialer for NodeDialer {
                     stream.map(|stream| Dialed { io: Box::new(stream), via: Via::Relay(node) })
                 }
             };
-            let (excluded, mut used) = (exclude.len(), exclude);
+            let excluded = exclude.len();
+            let mut used = exclude;
             let next = || match self.dial_order(site, &used).first() {
                 Some(node) => {
                     used.push(*node);
@@ -70,7 +73,10 @@ impl Dialer for NodeDialer {
         target: &RouteTarget,
         exclude: &[NodeId],
     ) -> BoxFuture<'_, Result<(BoxedDatagrams, Via), DialError>> {
-        let (id, site, port, exclude) = (target.id, target.site, target.port, exclude.to_vec());
+        let id = target.id;
+        let site = target.site;
+        let port = target.port;
+        let exclude = exclude.to_vec();
         Box::pin(async move {
             let mut failure = None;
             for node in self.dial_order(site, &exclude) {
@@ -93,7 +99,8 @@ impl Dialer for NodeDialer {
     }
 
     fn reason(&self, target: &RouteTarget, via: Via) -> BoxFuture<'_, Option<String>> {
-        let (site, port) = (target.site, target.port);
+        let site = target.site;
+        let port = target.port;
         Box::pin(async move {
             match via {
                 // Without a connector, the error of the connection already contains the reason.
@@ -170,7 +177,8 @@ enum Next<F> {
 async fn connect_first<T, F: Future<Output = Result<T, DialError>>>(
     mut next: impl FnMut() -> Next<F>,
 ) -> Result<T, Option<DialError>> {
-    let (mut attempts, mut failure) = (FuturesUnordered::new(), None::<DialError>);
+    let mut attempts = FuturesUnordered::new();
+    let mut failure = None::<DialError>;
     let deadline = Instant::now() + MOVE_TIMEOUT;
     loop {
         let is_refused = failure.as_ref().is_some_and(DialError::by_target);
@@ -232,7 +240,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_next_path_is_tried_if_one_does_not_respond() {
-        let (now, never) = (Duration::ZERO, Duration::from_secs(3600));
+        let now = Duration::ZERO;
+        let never = Duration::from_secs(3600);
         /// Response of each path, and the time until then. None: a path appears later.
         type Paths = Vec<Option<(Duration, Result<u8, bool>)>>;
         let cases: [(&str, Paths, Result<u8, Option<bool>>); 8] = [

@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn a_count_expires_after_its_last_datagram() {
-        let (counts, start) = (DropCounts::default(), Instant::now());
+        let counts = DropCounts::default();
+        let start = Instant::now();
         counts.add(TargetId(1), "first", start);
         counts.add(TargetId(2), "other", start);
         counts.add(TargetId(1), "second", start + LIFETIME / 2);

@@ -82,7 +82,8 @@ impl LocalSites {
     /// # Errors
     /// This node does not reach the site, or the target refuses or does not respond.
     pub async fn connect_to_check(&self, site: SiteId, port: u16) -> Result<KernelStream, DialError> {
-        let (mut target, plan) = (self.target(site, port)?, self.plan.load_full());
+        let mut target = self.target(site, port)?;
+        let plan = self.plan.load_full();
         let planned = plan.local_sites.get(&site).and_then(|site| site.targets.get(&port));
         if let Some(own) =
             planned.filter(|one| one.is_checked_elsewhere()).and_then(|one| one.health_request.as_ref())
@@ -196,7 +197,8 @@ mod tests {
         let site =
             LocalSite { nodes: vec![NodeId(1)], targets: [(40_000, target)].into(), ..LocalSite::default() };
         let plan = EdgePlan { local_sites: [(SITE, site)].into(), ..EdgePlan::default() };
-        let (plan, policy) = (Arc::new(ArcSwap::from_pointee(plan)), Arc::new(policy));
+        let plan = Arc::new(ArcSwap::from_pointee(plan));
+        let policy = Arc::new(policy);
         LocalSites { node: NodeId(1), plan, policy, services }
     }
 

@@ -74,7 +74,8 @@ impl LocalTargets {
             holding.max_by_key(|network| network.prefix_len()).copied()
         };
         let length = |network: Option<IpNet>| network.map(|network| network.prefix_len());
-        let (allowed, denied) = (smallest(&self.allow), smallest(&self.deny));
+        let allowed = smallest(&self.allow);
+        let denied = smallest(&self.deny);
         // `allow` and `deny` never contain the same network.
         let mut refused = REFUSED.map(network).to_vec();
         refused.extend(own.into_iter().flatten());
@@ -96,7 +97,8 @@ impl LocalTargets {
         addresses: impl IntoIterator<Item = SocketAddr>,
         own: Option<&[IpNet]>,
     ) -> io::Result<Vec<SocketAddr>> {
-        let (mut permitted, mut refusal) = (Vec::new(), None);
+        let mut permitted = Vec::new();
+        let mut refusal = None;
         for address in addresses {
             match self.check(address.ip(), own) {
                 Ok(()) => permitted.push(address),

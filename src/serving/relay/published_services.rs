@@ -103,7 +103,8 @@ impl PublishedServices {
             if ctx.cluster.leader().is_none() || self.allowed.load().is_empty() {
                 continue;
             }
-            let (this, state) = (self.clone(), ctx.cluster.state());
+            let this = self.clone();
+            let state = ctx.cluster.state();
             if let Ok(Err(error)) = spawn_blocking(move || this.prune(&state, Instant::now())).await {
                 warn!(%error, "failed to remove unused services of this host; they stay allowed");
             }
@@ -114,7 +115,8 @@ impl PublishedServices {
     /// Removes the addresses that have had no target for [`UNUSED_MAX`]. Their sites stay, so that they reach nothing else.
     fn prune(&self, state: &ClusterState, now: Instant) -> Result<(), String> {
         let mut unused = self.unused.lock();
-        let (earlier, before) = (std::mem::take(&mut *unused), self.allowed.load_full());
+        let earlier = std::mem::take(&mut *unused);
+        let before = self.allowed.load_full();
         let mut allowed = Allowed::clone(&before);
         for (site, addresses) in &mut allowed {
             addresses.retain(|address| {

@@ -30,8 +30,10 @@ impl SingleCertificates {
         keyring: &Keyring,
     ) -> Result<Vec<Value>, String> {
         let trusted = by_name(plan, |one| !one.is_internal && withheld_because(&one.chain).is_none());
-        let (internal, issuer) = (by_name(plan, |one| one.is_internal), open_issuer(state, keyring)?);
-        let (mut whole, mut earlier) = (BTreeMap::new(), std::mem::take(&mut self.0));
+        let internal = by_name(plan, |one| one.is_internal);
+        let issuer = open_issuer(state, keyring)?;
+        let mut whole = BTreeMap::new();
+        let mut earlier = std::mem::take(&mut self.0);
         let is_web = |host| state.resource_for(host).is_none_or(|resource| uses_certificate(state, resource));
         for host in plan.routes.keys() {
             if let Some(certificate) = find(&trusted, host) {

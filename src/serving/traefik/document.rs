@@ -68,7 +68,8 @@ pub(super) fn build(
         (https["middlewares"], https["tls"]) = (json!(middlewares), json!({}));
         document["http"]["routers"][name("https")] = https;
         if let Some(entry_point) = &config.http_entry_point {
-            let (mut http, mark) = (router(entry_point, &rule), format!("{OWN}-plain"));
+            let mut http = router(entry_point, &rule);
+            let mark = format!("{OWN}-plain");
             document["http"]["middlewares"][&mark] = set_field(PLAIN_HTTP);
             http["middlewares"] = json!([mark]);
             document["http"]["routers"][name("http")] = http;
@@ -175,7 +176,8 @@ mod tests {
             http_entry_point: None,
             link: TraefikLink { listen, address: None, hosts: Vec::new(), public_port: 443 },
         };
-        let (not_before, not_after) = (Timestamp(0), Timestamp(0));
+        let not_before = Timestamp(0);
+        let not_after = Timestamp(0);
         let client =
             IssuedCertificate { chain: vec![vec![1]], key_pkcs8: vec![2].into(), not_before, not_after };
         let document = build(&config, &plan, &client, Vec::new());

@@ -107,7 +107,8 @@ impl TraefikFile {
 fn only_the_own_file_is_replaced_and_removed() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = |node: &str| TraefikFile::new(directory.path(), &node.parse().expect("a name"));
-    let (own, other) = (file("n1"), file("n2"));
+    let own = file("n1");
+    let other = file("n2");
     fs::set_permissions(directory.path(), Permissions::from_mode(0o750)).expect("changed");
     assert!(own.replace("one").is_err_and(|reason| reason.contains("chmod g+s")));
     fs::set_permissions(directory.path(), Permissions::from_mode(0o2750)).expect("changed");

@@ -85,7 +85,8 @@ impl TraefikSync {
         let writing = async {
             loop {
                 reached.borrow_and_update();
-                let (began, writer) = (Instant::now(), Arc::clone(&sync));
+                let began = Instant::now();
+                let writer = Arc::clone(&sync);
                 let plan = sync.plan.load_full();
                 let used = Arc::clone(&plan);
                 let written = spawn_blocking(move || writer.write(&used)).await;

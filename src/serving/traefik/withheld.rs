@@ -27,7 +27,8 @@ pub fn withheld_certificates(state: &ClusterState) -> impl Iterator<Item = Strin
     let imported = state.issuance().sources.iter().filter(|(_, source)| **source == Source::Imported);
     let notes = imported.filter_map(|(id, _)| {
         let certificate = state.certificates().get(id)?;
-        let (name, reason) = (certificate.names.first()?, withheld_because(&certificate.chain)?);
+        let name = certificate.names.first()?;
+        let reason = withheld_because(&certificate.chain)?;
         Some(format!("Traefik does not get certificate {id} for {name}: {reason}"))
     });
     notes.take(NAMED_MAX)

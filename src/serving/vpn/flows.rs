@@ -75,7 +75,8 @@ impl Flows {
 
 async fn serve_datagrams(admitted: VpnFlow, datagrams: &DeviceDatagrams) {
     // The flow has its own queue.
-    let ((sender, received), send) = (mpsc::channel(1), |datagram: &[u8]| datagrams.send(datagram));
+    let (sender, received) = mpsc::channel(1);
+    let send = |datagram: &[u8]| datagrams.send(datagram);
     let receiving = async {
         while let Ok(datagram) = datagrams.next().await
             && sender.send(datagram).await.is_ok()

@@ -62,7 +62,8 @@ impl VpnTask {
     /// # Errors
     /// None. A gateway that can't start is a problem in the report of the node.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let (mut states, report) = (self.ctx.cluster.watch(), &self.ctx.findings.gateway);
+        let mut states = self.ctx.cluster.watch();
+        let report = &self.ctx.findings.gateway;
         while !shutdown.is_cancelled() {
             let state = states.borrow_and_update().clone();
             let Some(assignment) = self.assignment(&state) else {
@@ -91,8 +92,8 @@ impl VpnTask {
     }
 
     fn assignment(&self, state: &ClusterState) -> Option<Assignment> {
-        let (setup, (index, _)) =
-            (state.enabled_vpn()?, state.gateways().find(|(_, node)| node.id == self.ctx.node)?);
+        let setup = state.enabled_vpn()?;
+        let (index, _) = state.gateways().find(|(_, node)| node.id == self.ctx.node)?;
         Some(Assignment {
             index,
             port: setup.port,
@@ -160,7 +161,9 @@ impl VpnTask {
     }
 
     async fn follow_profiles(&self, gateway: &Gateway, assignment: Assignment) -> Result<(), TunnelError> {
-        let (mut states, mut known, mut saving) = (self.ctx.cluster.watch(), None, interval(INTERVAL));
+        let mut states = self.ctx.cluster.watch();
+        let mut known = None;
+        let mut saving = interval(INTERVAL);
         saving.reset();
         loop {
             let state = states.borrow_and_update().clone();

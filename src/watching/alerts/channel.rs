@@ -141,11 +141,15 @@ impl ChannelTask {
         if deliveries.recipients.0 != alert.id {
             deliveries.recipients = (alert.id.clone(), BTreeSet::new());
         }
-        let (ctx, keys, name, spec) = (&self.ctx, &self.keys, &self.name, &self.spec);
+        let ctx = &self.ctx;
+        let keys = &self.keys;
+        let name = &self.name;
+        let spec = &self.spec;
         let sender = Sender { ctx, keys, name, spec, limit: ATTEMPT_TIMEOUT };
         let was_partial = !deliveries.recipients.1.is_empty();
         let failure = sender.send(alert, &mut deliveries.recipients.1).await.err();
-        let (is_partial, now) = (!deliveries.recipients.1.is_empty(), Instant::now());
+        let is_partial = !deliveries.recipients.1.is_empty();
+        let now = Instant::now();
         // The count starts again when the first recipient has the alert.
         let failures =
             deliveries.retry.filter(|_| is_partial == was_partial).map_or(0, |(failures, _)| failures);

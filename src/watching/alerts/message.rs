@@ -73,7 +73,8 @@ impl Message<'_> {
         if self.is_short {
             return self.last_lines(0);
         }
-        let (mut text, mut left) = (String::new(), self.alert.problems.len());
+        let mut text = String::new();
+        let mut left = self.alert.problems.len();
         for paragraph in
             self.alert.problems.iter().map(|(problem, end)| paragraph(self.alert.event, problem, *end))
         {

@@ -63,7 +63,8 @@ impl Alerts {
     /// # Errors
     /// None. Failed deliveries are repeated, and reported as problems.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let (mut channels, mut outages) = (BTreeMap::new(), OutageWatch::default());
+        let mut channels = BTreeMap::new();
+        let mut outages = OutageWatch::default();
         loop {
             self.update_tasks(&mut channels);
             if let Some(alert) = self.outage_alert(&mut outages).await {

@@ -153,7 +153,9 @@ impl Sender<'_> {
                 "Add one with `pangolinctl mail set`.",
             ));
         }
-        let (keyring, subject, text) = (self.keys.now(), message.title(), message.text());
+        let keyring = self.keys.now();
+        let subject = message.title();
+        let text = message.text();
         let waiting: Vec<String> = self.spec.recipients.difference(reached).cloned().collect();
         let mut attempts = Vec::new();
         for to in &waiting {

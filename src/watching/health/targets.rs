@@ -32,7 +32,8 @@ impl TargetStates {
     /// None before the edge starts.
     pub(crate) fn state(&self, state: &ClusterState, target: &Target) -> Option<TargetState> {
         let (edge, results) = self.edge.get()?;
-        let (seen, found) = (edge.target_state(target.id), results.of(target.id));
+        let seen = edge.target_state(target.id);
+        let found = results.of(target.id);
         let (standing, reason) = state_and_reason(target, state.sites().get(&target.site), seen, found);
         Some(TargetState { standing, reason, checked_at: None })
     }
@@ -144,7 +145,8 @@ mod tests {
             let ejected_for = ejected.map(Duration::from_secs);
             Some(EdgeState { condition, health, ejected_for, running: 0, problem: None })
         };
-        let (sound, checked) = (site(true), target(true, true));
+        let sound = site(true);
+        let checked = target(true, true);
         let unknown = || seen(TargetCondition::Unknown, TargetHealth::Unknown, None);
         let refused = |condition| {
             let reason = "connection refused by 10.0.0.1:80".to_owned();

@@ -74,7 +74,9 @@ mod tests {
 
     #[test]
     fn decisions_are_copied_from_the_time_when_this_node_joined() {
-        let (first, second, site) = (NodeId(1), NodeId(4), SiteId(2));
+        let first = NodeId(1);
+        let second = NodeId(4);
+        let site = SiteId(2);
         let mut commands = beginning();
         for body in [
             Body::SitePlaced { site, home: first, standbys: vec![second] },

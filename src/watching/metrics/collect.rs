@@ -73,8 +73,8 @@ pub(super) fn flag(value: bool) -> f64 {
 
 fn node(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error> {
     let own = snapshot.state.nodes().get(&snapshot.node);
-    let (id, name) =
-        (snapshot.node.to_string(), own.map(|node| node.spec.name.to_string()).unwrap_or_default());
+    let id = snapshot.node.to_string();
+    let name = own.map(|node| node.spec.name.to_string()).unwrap_or_default();
     let role = match own.map(|node| node.spec.role) {
         Some(NodeRole::Data) => "data",
         Some(NodeRole::Witness) => "witness",
@@ -224,7 +224,8 @@ fn cluster(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error
 }
 
 fn certificates(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error> {
-    let (state, now) = (snapshot.state, snapshot.now);
+    let state = snapshot.state;
+    let now = snapshot.now;
     let of =
         |certificate: &Certificate| certificate.names.first().map(ToString::to_string).unwrap_or_default();
     let known: Vec<(String, String, f64, f64)> = state

@@ -191,10 +191,13 @@ impl BoundMetrics {
         sources: Sources,
         shutdown: CancellationToken,
     ) -> Result<(), std::convert::Infallible> {
-        let (token, places) = (Arc::new(self.token), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+        let token = Arc::new(self.token);
+        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let connections = TaskTracker::new();
         let accept = |listener: TcpListener| {
-            let (token, places, sources) = (token.clone(), places.clone(), sources.clone());
+            let token = token.clone();
+            let places = places.clone();
+            let sources = sources.clone();
             let connections = connections.clone();
             async move {
                 loop {
@@ -202,7 +205,8 @@ impl BoundMetrics {
                         Ok((stream, _)) => {
                             // Above the limit, connections are closed, and Prometheus tries again later.
                             if let Ok(place) = places.clone().try_acquire_owned() {
-                                let (token, sources) = (token.clone(), sources.clone());
+                                let token = token.clone();
+                                let sources = sources.clone();
                                 connections.spawn(async move {
                                     serve(stream, token, sources).await;
                                     drop(place);
@@ -228,7 +232,8 @@ impl BoundMetrics {
 
 async fn serve(stream: TcpStream, token: Arc<Option<Token>>, sources: Sources) {
     let service = service_fn(|request: Request<hyper::body::Incoming>| {
-        let (token, sources) = (token.clone(), sources.clone());
+        let token = token.clone();
+        let sources = sources.clone();
         async move { Ok::<_, std::convert::Infallible>(answer(&request, token.as_ref().as_ref(), &sources).await) }
     });
     let served = hyper::server::conn::http1::Builder::new()
@@ -280,7 +285,8 @@ fn plain(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
 impl Sources {
     async fn scrape(&self) -> Result<Vec<u8>, String> {
         let NodeContext { node: own, cluster, peers, .. } = &self.ctx;
-        let (state, raft) = (cluster.state(), cluster.status());
+        let state = cluster.state();
+        let raft = cluster.status();
         let traffic = match self.layers.get() {
             Some(layers) => Some(layers.traffic(&state).await),
             None => None,
@@ -296,7 +302,9 @@ impl Sources {
             });
             others.collect()
         };
-        let (node, started, disk) = (*own, self.started, cluster.disk_space());
+        let node = *own;
+        let started = self.started;
+        let disk = cluster.disk_space();
         let situation = self.ctx.situation();
         let outdated = state.nodes().keys().copied().filter(|id| situation.is_outdated(*id)).collect();
         let in_contact = raft.has_leader_contact();
@@ -304,7 +312,8 @@ impl Sources {
         for seen in self.connections.seen() {
             *services.entry(seen.kind.name()).or_insert(true) &= seen.up.is_some_and(|(up, _)| up);
         }
-        let (services, databases) = (services.into_iter().collect(), self.ctx.databases(&state));
+        let services = services.into_iter().collect();
+        let databases = self.ctx.databases(&state);
         let floating = self.ctx.findings.floating_on_host.borrow().clone();
         // On a blocking thread, because this takes a while with many certificates.
         let text = move || {

@@ -76,8 +76,10 @@ impl ProblemWatch {
     /// Looks for problems, and returns them with their starts. The lock keeps the observations in their order.
     fn look<T>(&self, then: impl FnOnce(&Tracker, Situation, Vec<ClusterProblem>, Now) -> T) -> T {
         let mut tracker = self.tracker.lock();
-        let (reports, situation) = (self.ctx.reports.changes(), self.ctx.situation());
-        let (mut found, now) = (problems(&situation), Now { steady: situation.now, clock: situation.clock });
+        let reports = self.ctx.reports.changes();
+        let situation = self.ctx.situation();
+        let mut found = problems(&situation);
+        let now = Now { steady: situation.now, clock: situation.clock };
         tracker.observe(&mut found, situation.state.problems(), now);
         *self.known.lock() = situation.state.is_large().then(|| KnownProblems {
             problems: found.clone(),
@@ -90,7 +92,8 @@ impl ProblemWatch {
 
     /// Returns the last list, if it is still valid.
     fn unchanged(&self) -> Option<(Situation, Vec<ClusterProblem>)> {
-        let (situation, known) = (self.ctx.situation(), self.known.lock());
+        let situation = self.ctx.situation();
+        let known = self.known.lock();
         let known = known.as_ref().filter(|known| {
             known.basis == basis(&situation)
                 && known.at.elapsed() < UNCHANGED_LIFETIME
@@ -106,7 +109,8 @@ impl ProblemWatch {
         if let Some((_, overview)) = recent.as_ref().filter(|(until, _)| Instant::now() < *until) {
             return Ok(overview.clone());
         }
-        let (this, began) = (self.clone(), Instant::now());
+        let this = self.clone();
+        let began = Instant::now();
         let look = move || {
             let (situation, mut problems) = this
                 .unchanged()
@@ -135,7 +139,8 @@ impl ProblemWatch {
                         *tracker = Tracker::default();
                     }
                 } else if self.ctx.cluster.state().cluster().is_some() {
-                    let (this, began) = (self.clone(), Instant::now());
+                    let this = self.clone();
+                    let began = Instant::now();
                     let due = spawn_blocking(move || {
                         this.look(|tracker, situation, found, now| {
                             // A node without a majority might be cut off, and would record its own failure.
@@ -145,7 +150,8 @@ impl ProblemWatch {
                             tracker.due(&found, situation.state.problems(), now)
                         })
                     });
-                    let (due, took) = (due.await.ok().flatten(), began.elapsed());
+                    let due = due.await.ok().flatten();
+                    let took = began.elapsed();
                     if let Some(change) = due
                         && self.record(&leader, change).await
                     {

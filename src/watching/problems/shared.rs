@@ -72,7 +72,8 @@ async fn callers_share_a_request_until_it_expires_or_the_state_changes() {
         );
         response.map(|((_, name), _)| name.unwrap_or_default())
     };
-    let (first, second) = (join(1, 0, "first"), join(1, 0, "second"));
+    let first = join(1, 0, "first");
+    let second = join(1, 0, "second");
     assert_eq!([first.await, second.await], ["first", "first"]);
     assert_eq!(join(1, 3600, "recent").await, "first");
     assert_eq!(join(1, 0, "expired").await, "expired");

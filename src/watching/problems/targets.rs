@@ -129,7 +129,8 @@ impl TargetProbes {
 
     /// Starts the regular probes of one interval, spread over it.
     async fn watch(self: &Arc<Self>) {
-        let (state, raft) = (self.ctx.cluster.state(), self.ctx.cluster.status());
+        let state = self.ctx.cluster.state();
+        let raft = self.ctx.cluster.status();
         let leader = raft.leader.filter(|id| raft.has_leader_contact() && !self.ctx.is_witness(*id));
         let can_watch = |id: &NodeId| {
             *id == self.ctx.node || !(self.ctx.peers.is_suspect(*id) || self.ctx.is_witness(*id))
@@ -244,7 +245,8 @@ impl TargetProbes {
     }
 
     fn start_probe(self: &Arc<Self>, id: TargetId, is_regular: bool) -> Option<watch::Receiver<()>> {
-        let (mut last, mut tasks) = (self.last.lock(), self.tasks[usize::from(is_regular)].lock());
+        let mut last = self.last.lock();
+        let mut tasks = self.tasks[usize::from(is_regular)].lock();
         if let Some(probe) = last.get(&id).filter(|probe| probe.is_running()) {
             return Some(probe.running.clone());
         }
@@ -278,7 +280,8 @@ impl TargetProbes {
         let attempt = |has_failed| {
             self.edge.probe_target(id, (&host, &path), ProbeHistory { has_failed, serves_elsewhere })
         };
-        let (start, mut result) = (Instant::now(), attempt(has_failed).await);
+        let start = Instant::now();
+        let mut result = attempt(has_failed).await;
         // No request has failed before, so this needs a second failure. A connector might still be starting.
         if is_regular && !has_failed && matches!(result, ProbeResult::Fails(_)) && start.elapsed() < PROBE_GAP
         {
@@ -315,7 +318,8 @@ impl TargetProbes {
 
 /// Returns the `Host` and the path for the probe of a target.
 fn request_for(state: &ClusterState, id: TargetId) -> Option<(String, String)> {
-    let (target, spec) = (state.targets().get(&id)?, state.target_spec(id)?);
+    let target = state.targets().get(&id)?;
+    let spec = state.target_spec(id)?;
     let published = state.resources().get(&target.resource)?.host.as_str().replace('*', "www");
     let checked = target.health_check.as_ref().and_then(|check| check.path.as_ref());
     let path = checked

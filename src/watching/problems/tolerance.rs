@@ -44,14 +44,16 @@ impl ToleranceCache {
             .as_mut()
             .filter(|known| known.began.elapsed() < LIFETIME && known.nodes == nodes(situation))?;
         if known.began.elapsed() > REFRESH_AFTER && !std::mem::replace(&mut known.is_refreshing, true) {
-            let (this, situation) = (self.clone(), situation.clone());
+            let this = self.clone();
+            let situation = situation.clone();
             spawn_blocking(move || this.calculate(&situation));
         }
         Some(known.tolerance.clone())
     }
 
     fn calculate(&self, situation: &Situation) -> Tolerance {
-        let (began, tolerance) = (Instant::now(), Dependencies::of(situation).tolerance());
+        let began = Instant::now();
+        let tolerance = Dependencies::of(situation).tolerance();
         let mut latest = self.0.lock();
         if latest.as_ref().is_none_or(|known| known.began <= began) {
             *latest = Some(Calculation {

@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn a_delayed_report_does_not_make_a_clock_wrong() {
-        let (node, mut clocks) = (NodeId(1), WallClocks::default());
+        let node = NodeId(1);
+        let mut clocks = WallClocks::default();
         assert_eq!(clocks.ahead(node), None);
         for (clock, arrived) in [(100_000, 50_000), (101_000, 58_000), (102_000, 52_010)] {
             clocks.add(node, Timestamp(clock), Timestamp(arrived));

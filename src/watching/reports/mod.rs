@@ -78,7 +78,8 @@ impl Reports {
     /// The sites to which a node that is not suspect has a live tunnel.
     #[must_use]
     pub fn reached_sites(&self, is_suspect: impl Fn(NodeId) -> bool) -> BTreeSet<SiteId> {
-        let (seen, now) = (self.seen.read(), clock::steady());
+        let seen = self.seen.read();
+        let now = clock::steady();
         let answering = seen.fresh(now).filter(|(node, _)| !is_suspect(*node));
         let tunnels = answering.flat_map(|(_, report)| report.tunnels.iter());
         tunnels.filter(|(_, seen)| seen.alive).map(|(site, _)| *site).collect()
@@ -92,14 +93,16 @@ impl Reports {
         tunnels: impl Iterator<Item = SiteId>,
         is_suspect: impl Fn(NodeId) -> bool,
     ) -> Vec<SiteId> {
-        let (seen, now) = (self.seen.read(), clock::steady());
+        let seen = self.seen.read();
+        let now = clock::steady();
         tunnels.filter(|site| seen.has_left(*site, node, &is_suspect, now)).collect()
     }
 
     /// Health of all targets in the reports.
     #[must_use]
     pub fn target_health(&self) -> BTreeMap<TargetId, TargetHealth> {
-        let (seen, now) = (self.seen.read(), clock::steady());
+        let seen = self.seen.read();
+        let now = clock::steady();
         let ids: BTreeSet<TargetId> =
             seen.fresh(now).flat_map(|(_, report)| report.targets.keys().copied()).collect();
         ids.into_iter().map(|id| (id, seen.target(id, now))).collect()
@@ -108,14 +111,16 @@ impl Reports {
     /// Why a target fails, if any node reports that.
     #[must_use]
     pub fn failure_of(&self, target: TargetId) -> Option<String> {
-        let (seen, now) = (self.seen.read(), clock::steady());
+        let seen = self.seen.read();
+        let now = clock::steady();
         seen.fresh(now).find_map(|(_, report)| Some(report.failing_targets.get(&target)?.reason.clone()))
     }
 
     /// The targets for which other nodes report results.
     #[must_use]
     pub fn targets_of_others(&self, me: NodeId) -> BTreeSet<TargetId> {
-        let (seen, now) = (self.seen.read(), clock::steady());
+        let seen = self.seen.read();
+        let now = clock::steady();
         let others = seen.fresh(now).filter(|(node, _)| *node != me);
         others.flat_map(|(_, report)| report.targets.keys().copied()).collect()
     }
@@ -128,12 +133,14 @@ impl Reports {
 
     /// Calls `look` with the latest report of a node. None if there is no recent one.
     pub fn look_at<T>(&self, node: NodeId, look: impl FnOnce(&Report) -> T) -> Option<T> {
-        let (seen, now) = (self.seen.read(), clock::steady());
+        let seen = self.seen.read();
+        let now = clock::steady();
         seen.fresh(now).find(|(id, _)| *id == node).map(|(_, report)| look(report))
     }
 
     pub(crate) fn insert(&self, node: NodeId, report: Report) {
-        let (mut seen, now) = (self.seen.write(), clock::steady());
+        let mut seen = self.seen.write();
+        let now = clock::steady();
         self.clocks.lock().add(node, report.clock, now);
         let known = seen.fresh(now).find(|(known, _)| *known == node);
         let has_changed = known.is_none_or(|(_, before)| report.has_news_since(before));

@@ -289,7 +289,8 @@ impl Deliveries {
             }
         }
         let Some(first) = self.queued.lock().offer(node, report) else { return };
-        let (peers, queued) = (peers.clone(), Arc::clone(&self.queued));
+        let peers = peers.clone();
+        let queued = Arc::clone(&self.queued);
         self.tasks.spawn(async move {
             let mut next = Some(first);
             while let Some(report) = next {
@@ -336,7 +337,8 @@ mod tests {
 
     #[test]
     fn the_newest_report_follows_the_current_one() {
-        let (one, two) = (NodeId(1), NodeId(2));
+        let one = NodeId(1);
+        let two = NodeId(2);
         let report = |text: &'static str| Bytes::from_static(text.as_bytes());
         let mut queued = Queued::default();
         assert_eq!(queued.offer(one, report("a")), Some(report("a")));

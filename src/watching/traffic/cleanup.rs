@@ -29,7 +29,8 @@ fn limits(ctx: &NodeContext) -> Option<(u32, u32)> {
 
 /// Deletes old rows while this node leads, until it is dropped.
 pub(super) async fn run(ctx: &NodeContext, postgres: &Postgres) {
-    let (mut due, mut applied) = (Instant::now() + FIRST_DELAY, limits(ctx));
+    let mut due = Instant::now() + FIRST_DELAY;
+    let mut applied = limits(ctx);
     loop {
         ctx.peers.beat(TICK).await;
         let Some(limits) = limits(ctx).filter(|_| ctx.cluster.lead().is_some()) else { continue };

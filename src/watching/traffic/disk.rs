@@ -49,7 +49,8 @@ pub(super) struct Disk {
 
 impl Disk {
     pub(super) fn new(dir: PathBuf) -> Self {
-        let (requests, visits) = (HourFiles::open(dir.join("requests")), HourFiles::open(dir.join("visits")));
+        let requests = HourFiles::open(dir.join("requests"));
+        let visits = HourFiles::open(dir.join("visits"));
         let (periods, written, versions, errors, batch_is_ready) = Default::default();
         Self { dir, requests, visits, periods, written, versions, errors, batch_is_ready }
     }
@@ -109,16 +110,18 @@ impl Shared {
             .cluster_spec()
             .filter(|spec| spec.requests_on_disk)
             .map_or(0, |spec| u64::from(spec.request_disk_mib) << 20);
-        let (for_requests, for_visits) = (space - space / VISITS_SHARE, space / VISITS_SHARE);
+        let for_requests = space - space / VISITS_SHARE;
+        let for_visits = space / VISITS_SHARE;
         requests.prune(clock::now(), for_requests)?;
         visits.prune(clock::now(), for_visits)?;
-        let (mut written, end) = (written.lock(), self.log.blocking_lock().end());
+        let mut written = written.lock();
+        let end = self.log.blocking_lock().end();
         if requests.oldest().or(visits.oldest()).is_none() {
             *written = 0;
         }
         while space > 0 && *written < end {
-            let ((entries, next), mut parts) =
-                (self.log.blocking_lock().batch(*written, BATCH), Visits::default());
+            let (entries, next) = self.log.blocking_lock().batch(*written, BATCH);
+            let mut parts = Visits::default();
             entries.iter().filter_map(Visit::of).for_each(|part| parts.add(part));
             requests.append(entries, for_requests)?;
             *written = next;
@@ -128,7 +131,8 @@ impl Shared {
     }
 
     fn save_periods(&self) -> Result<(), StorageError> {
-        let (mut versions, mut has_changed) = (self.disk.versions.lock(), false);
+        let mut versions = self.disk.versions.lock();
+        let mut has_changed = false;
         let periods = match self.disk.periods.get() {
             Some(periods) => periods,
             None => {

@@ -76,7 +76,8 @@ fn clock_offset(ctx: &NodeContext) -> Option<i64> {
 }
 
 pub(super) fn measure(ctx: &NodeContext, started: Timestamp, samples: &LoadSamples) -> NodeLoad {
-    let (now, state) = (Sample::now(), ctx.cluster.state());
+    let now = Sample::now();
+    let state = ctx.cluster.state();
     // The newest sample can be only a moment old.
     let cpu = samples.0.iter().take(2).next_back().map_or(0, |before| now.cpu_permille(before));
     let (cpu_permille_series, memory_bytes_series) = samples.minutes();
@@ -84,7 +85,8 @@ pub(super) fn measure(ctx: &NodeContext, started: Timestamp, samples: &LoadSampl
     let round_trips = others
         .filter_map(|node| Some((node.spec.name.to_string(), ctx.peers.rtt(node.id)?.as_micros() as u64)));
     // The service can't read `/proc/meminfo` and `/proc/loadavg`.
-    let (host, disk) = (sysinfo().ok(), ctx.cluster.disk_space());
+    let host = sysinfo().ok();
+    let disk = ctx.cluster.disk_space();
     NodeLoad {
         node_id: ctx.node,
         name: state.name_of(&Key::Node(ctx.node)).unwrap_or_default(),

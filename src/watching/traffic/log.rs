@@ -76,7 +76,8 @@ impl RequestLog {
 
     /// Returns at most `limit` entries: the oldest from a position on, or the newest.
     pub(super) fn search(&self, filter: &RequestFilter, from: Option<u64>, limit: usize) -> FoundRequests {
-        let (complete_since, not_stored) = (self.complete_since, self.not_stored);
+        let complete_since = self.complete_since;
+        let not_stored = self.not_stored;
         let mut found =
             FoundRequests { next: self.end(), complete_since, not_stored, ..FoundRequests::default() };
         let Some(from) = from else {
@@ -141,7 +142,8 @@ mod tests {
     const STARTED: Timestamp = Timestamp(1000);
 
     fn entry(number: u64, path_len: usize) -> LoggedRequest {
-        let (id, resource) = (EdgeRequestId(u128::from(number).to_be_bytes()), Some(ResourceId(number % 2)));
+        let id = EdgeRequestId(u128::from(number).to_be_bytes());
+        let resource = Some(ResourceId(number % 2));
         let entry = LoggedRequest::new(id, resource, Protocol::Http, [192, 0, 2, 1].into());
         LoggedRequest { at: Timestamp(STARTED.0 + number / 20), path: "a".repeat(path_len).into(), ..entry }
     }

@@ -305,7 +305,8 @@ impl Traffic {
         &self,
         search: impl FnOnce(&Self) -> TrafficReply + Send + 'static,
     ) -> Result<TrafficReply, String> {
-        let (this, permit) = (self.clone(), Arc::clone(&self.0.searches).acquire_owned().await);
+        let this = self.clone();
+        let permit = Arc::clone(&self.0.searches).acquire_owned().await;
         let reply = spawn_blocking(move || {
             let _permit = permit;
             search(&this)

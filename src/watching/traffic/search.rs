@@ -73,7 +73,8 @@ impl Shared {
         let mut found =
             FoundUsage { sums, started: self.started, kept_from, stored, stored_runs, stored_since };
         let Some(periods) = self.disk.periods.get() else { return found };
-        let (times, in_memory) = (periods.times(table), self.started.max(kept_from));
+        let times = periods.times(table);
+        let in_memory = self.started.max(kept_from);
         found.stored_since = times.first().copied();
         for at in times.into_iter().filter(|at| (filter.from..in_memory).contains(at)) {
             let Some((run, start, sums)) = periods.get::<StoredUsage>(table, at) else { continue };

@@ -122,7 +122,8 @@ mod tests {
     const MINUTE: u64 = Step::Minute.millis();
 
     fn request(minute: u64, resource: u64) -> FinishedRequest {
-        let (id, resource) = (EdgeRequestId([0; 16]), Some(ResourceId(resource)));
+        let id = EdgeRequestId([0; 16]);
+        let resource = Some(ResourceId(resource));
         let entry = LoggedRequest::new(id, resource, Protocol::Http, [192, 0, 2, 1].into());
         let entry =
             LoggedRequest { at: Timestamp(minute * MINUTE + 1), status: Some(502), bytes_out: 10, ..entry };
@@ -147,7 +148,8 @@ mod tests {
         let changed: Vec<u64> = table.changed_after(version).0.iter().map(|(.., sum)| sum.requests).collect();
         assert_eq!(changed, [2, 1]);
 
-        let (from, until) = (Timestamp(0), Timestamp(u64::MAX));
+        let from = Timestamp(0);
+        let until = Timestamp(u64::MAX);
         let filter = UsageFilter {
             resources: None,
             site: None,

@@ -103,7 +103,8 @@ impl Writer {
     }
 
     async fn write_usage(&mut self, own: &Head) -> anyhow::Result<()> {
-        let (traffic, stored) = (self.traffic.clone(), self.usage_version);
+        let traffic = self.traffic.clone();
+        let stored = self.usage_version;
         let (rows, version) = spawn_blocking(move || {
             let (changed, version) = traffic.0.hours.lock().changed_after(stored);
             let run = (traffic.0.ctx.node, traffic.0.started);

@@ -62,7 +62,8 @@ impl Entry {
     fn is_due(&self, now: Timestamp, is_on: bool, is_watcher: bool) -> bool {
         let TargetSpec { method, health_check, watch, .. } = &*self.spec;
         // Some servers ban clients that only connect, so TCP is tried once.
-        let (is_web, is_untried) = (*method != Method::Tcp, self.result.is_none());
+        let is_web = *method != Method::Tcp;
+        let is_untried = self.result.is_none();
         let is_wanted = match watch {
             _ if health_check.is_some() || *method == Method::Udp => false,
             Watch::Never => false,
@@ -96,8 +97,9 @@ impl Table {
         if state.revision() <= self.revision {
             return;
         }
-        let (mut former, now, is_new) =
-            (std::mem::take(&mut self.entries), clock::steady(), self.revision != Revision::default());
+        let mut former = std::mem::take(&mut self.entries);
+        let now = clock::steady();
+        let is_new = self.revision != Revision::default();
         let before = std::mem::replace(&mut self.revision, state.revision());
         let entries = state.targets().values().filter_map(|target| {
             let key = (target.resource, target.id);
@@ -139,7 +141,8 @@ impl TargetChecks {
     /// Returns the last passed check of a resource. One that only redirects needs none.
     #[must_use]
     pub fn of_resource(&self, state: &ClusterState, resource: ResourceId) -> LastCheck {
-        let (table, now) = (self.table(state), clock::steady());
+        let table = self.table(state);
+        let now = clock::steady();
         let entries = table.entries.range(targets_of(resource));
         let best = entries.map(|(_, entry)| (entry.has_passed_within(LIFETIME, now), entry.passed_at)).max();
         let (is_recent, at) =
@@ -168,7 +171,8 @@ impl TargetChecks {
 
     /// Returns at most `limit` targets that this node must probe now: new ones, then those that have waited longest.
     pub fn due(&self, state: &ClusterState, is_watcher: bool, limit: usize) -> Vec<TargetId> {
-        let (mut table, now) = (self.0.lock(), clock::steady());
+        let mut table = self.0.lock();
+        let now = clock::steady();
         table.update(state);
         let is_on = state.cluster_spec().is_some_and(|spec| spec.watch_targets);
         let mut due: Vec<_> =
@@ -181,7 +185,8 @@ impl TargetChecks {
 
     /// Records the result of a probe with these settings.
     pub fn note_probe(&self, state: &ClusterState, id: TargetId, spec: &TargetSpec, has_passed: bool) {
-        let (mut table, target) = (self.table(state), (spec.resource_id, id));
+        let mut table = self.table(state);
+        let target = (spec.resource_id, id);
         if table.entries.get(&target).is_none_or(|entry| *entry.spec != *spec) {
             table.update(state);
         }
@@ -194,7 +199,8 @@ impl TargetChecks {
 
     /// Renews the checks of targets that work without a probe. `age` returns the time since that was last seen.
     pub fn renew(&self, age: impl Fn(TargetId, &TargetSpec) -> Option<Duration>) {
-        let (Table { entries, unsent, .. }, now) = (&mut *self.0.lock(), clock::steady());
+        let Table { entries, unsent, .. } = &mut *self.0.lock();
+        let now = clock::steady();
         for (target, entry) in
             entries.iter_mut().filter(|(_, entry)| !entry.has_passed_within(RENEW_AFTER, now))
         {
@@ -216,7 +222,8 @@ impl TargetChecks {
 
     /// Returns all passed checks that still count.
     pub(super) fn recent(&self) -> (Revision, Vec<CheckResult>) {
-        let (table, now) = (self.0.lock(), clock::steady());
+        let table = self.0.lock();
+        let now = clock::steady();
         let passed = table.entries.iter().filter(|(_, entry)| entry.has_passed_within(LIFETIME, now));
         let results = passed.filter_map(|(target, entry)| {
             Some(CheckResult { target: *target, passed_at: entry.passed_at, age: now.since(entry.result?.0) })
@@ -226,7 +233,8 @@ impl TargetChecks {
 
     /// Adds the results of a node that had this revision.
     pub(super) fn receive(&self, state: &ClusterState, revision: Revision, results: Vec<CheckResult>) {
-        let (mut table, now) = (self.0.lock(), clock::steady());
+        let mut table = self.0.lock();
+        let now = clock::steady();
         if table.revision < revision {
             table.update(state);
         }

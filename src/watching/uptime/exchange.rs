@@ -86,7 +86,8 @@ impl Exchange {
         target_checks.receive(&cluster.state(), revision, results);
         uptime.add(recordings, false);
         let Some(known) = known else { return Ok(Message::default()) };
-        let ((revision, results), mut recordings) = (target_checks.recent(), uptime.recordings());
+        let (revision, results) = target_checks.recent();
+        let mut recordings = uptime.recordings();
         recordings.retain(|own| known.get(&own.start) < Some(&own.until));
         Ok(Message { revision, results, recordings, known: None })
     }

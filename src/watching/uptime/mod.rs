@@ -58,7 +58,8 @@ struct Known {
 impl Uptime {
     /// Records the condition of each application.
     pub(super) fn observe(&self, situation: &Situation, problems: &[ClusterProblem], checks: &TargetChecks) {
-        let (state, now) = (&situation.state, situation.clock);
+        let state = &situation.state;
+        let now = situation.clock;
         let effects = Effects::of(problems).with_maintenance(state.in_maintenance(now));
         let observe = |resource: &Resource| {
             let check = checks.of_resource(state, resource.id);

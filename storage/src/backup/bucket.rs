@@ -199,7 +199,8 @@ impl BucketPlace {
 
 impl Copies for BucketPlace {
     fn list(&self, known: &[Listed]) -> Result<Vec<Listed>, StorageError> {
-        let (mut found, mut token) = (Vec::new(), None::<String>);
+        let mut found = Vec::new();
+        let mut token = None::<String>;
         loop {
             // With an empty key, it is a request for the bucket. The library's own request expects the XML namespace of AWS.
             let mut list = self.bucket.get_object(Some(&self.credentials), "");

@@ -67,7 +67,9 @@ pub fn chain(files: &[Header], point: Point) -> Result<Chain, String> {
         .collect();
     // If two segments start with the same entry, use the longer one.
     segments.sort_by_key(|(_, header, first)| (*first, std::cmp::Reverse(header.revision)));
-    let (mut reached, mut time, mut chosen) = (start.revision.index, start.time, Vec::new());
+    let mut reached = start.revision.index;
+    let mut time = start.time;
+    let mut chosen = Vec::new();
     for (position, header, first) in segments {
         let done = match point {
             Point::Latest => false,

@@ -458,7 +458,8 @@ mod tests {
 
     #[test]
     fn keys_of_another_cluster_and_changed_headers_are_rejected() {
-        let (mine, other) = (keys(), keys());
+        let mine = keys();
+        let other = keys();
         let (state, bytes) = sealed(&mine);
         assert!(open(&bytes, Key::Keyring(&other.keyring)).is_err());
         let error = open(&bytes, Key::Recovery(&other.recovery)).expect_err("refused");

@@ -93,7 +93,8 @@ impl BackupFolder {
     /// The file can't be written. Then a previous version is unchanged.
     pub fn write(&self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
         create(&self.0)?;
-        let (temporary, path) = (self.0.join(format!("{name}{TEMPORARY}")), self.0.join(name));
+        let temporary = self.0.join(format!("{name}{TEMPORARY}"));
+        let path = self.0.join(name);
         let file =
             AtomicFile { path: &path, temporary: &temporary, mode: 0o600, durability: Durability::Either };
         file.write(bytes).map_err(|error| StorageError::io("write", &path, &error))?;

@@ -152,7 +152,8 @@ impl<T: Logged> HourFiles<T> {
 
     fn append_block(&self, entries: &[T], limit: u64) -> Result<(), StorageError> {
         let failed = |error| StorageError::io("write", &self.dir, &error);
-        let (first, body) = (entries[0].at(), pack(entries).map_err(failed)?);
+        let first = entries[0].at();
+        let body = pack(entries).map_err(failed)?;
         let length = u32::try_from(body.len()).unwrap_or_default();
         let block = [&length.to_le_bytes()[..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
         create(&self.dir)?;
@@ -160,7 +161,8 @@ impl<T: Logged> HourFiles<T> {
         if self.is_disk_low() {
             return Err(failed(io::Error::other("the disk has little free space")));
         }
-        let (mut current, mut files) = (self.current.lock(), self.files.lock());
+        let mut current = self.current.lock();
+        let mut files = self.files.lock();
         let fits = |start: &Timestamp| {
             (Step::Hour.start_of(first)..=first).contains(start)
                 && files

@@ -60,7 +60,8 @@ impl Periods {
     /// # Errors
     /// The directory is locked, or can't be read or created.
     pub fn open(dir: PathBuf) -> Result<Self, StorageError> {
-        let (records, mut sizes) = (Journal::open_numbered(dir.clone())?, BTreeMap::new());
+        let records = Journal::open_numbered(dir.clone())?;
+        let mut sizes = BTreeMap::new();
         let mut last = None;
         while let Some(record) = records.range(last, 1)?.pop().filter(|record| Some(record.serial) > last) {
             *sizes.entry(record.serial >> PART_BITS).or_default() += record.body.len();
@@ -79,7 +80,8 @@ impl Periods {
         if DiskSpace::of(&self.dir).is_ok_and(|space| space.is_full()) {
             return Err(failed(std::io::ErrorKind::StorageFull.into()));
         }
-        let (key, body) = (table.keys(at).start, pack(value).map_err(failed)?);
+        let key = table.keys(at).start;
+        let body = pack(value).map_err(failed)?;
         let mut sizes = self.sizes.lock();
         self.replace(key, sizes.get(&key).copied().unwrap_or_default(), &body)?;
         sizes.insert(key, body.len());
@@ -98,7 +100,8 @@ impl Periods {
     /// The disk has failed.
     pub fn flush(&self, now: Timestamp) -> Result<(), StorageError> {
         for table in [Table::Minutes, Table::Hours, Table::Uptime] {
-            let (mut sizes, all) = (self.sizes.lock(), table.keys(Timestamp(0)));
+            let mut sizes = self.sizes.lock();
+            let all = table.keys(Timestamp(0));
             let mut total: usize = sizes.range(all.clone()).map(|(_, size)| size).sum();
             while let Some((&key, &size)) = sizes.range(all.clone()).next()
                 && (total > table.bytes_max() || key < table.keys(now - table.age_max()).start)
@@ -121,7 +124,8 @@ impl Periods {
     /// Returns the value for a time, unless it is missing or can't be read.
     #[must_use]
     pub fn get<T: DeserializeOwned>(&self, table: Table, at: Timestamp) -> Option<T> {
-        let (key, sizes) = (table.keys(at).start, self.sizes.lock());
+        let key = table.keys(at).start;
+        let sizes = self.sizes.lock();
         let parts =
             self.records.range(Some((key << PART_BITS) - 1), sizes.get(&key)?.div_ceil(PART_BYTES)).ok()?;
         drop(sizes);

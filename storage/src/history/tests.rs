@@ -77,7 +77,8 @@ fn three_times_the_limit_leaves_the_newest_requests_within_it() {
 #[test]
 fn a_truncated_file_loses_only_its_end() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (files, path) = (HourFiles::open(dir.path().into()), dir.path().join(format!("{START}.v1")));
+    let files = HourFiles::open(dir.path().into());
+    let path = dir.path().join(format!("{START}.v1"));
     let ends = [0, 1, 2]
         .map(|at| files.append(vec![request(at)], u64::MAX).map(|()| size(dir.path())).expect("written"));
     let whole = fs::read(&path).expect("a file");
@@ -96,7 +97,9 @@ fn searches_skip_files_and_continue_after_their_deadline() {
     files.append((0..200).map(|hour| request(hour * HOUR)).collect(), u64::MAX).expect("written");
     assert_eq!(files.oldest(), Some(Timestamp(START + (199 - 7 * 24) * HOUR)));
     assert_eq!(read(&files, Search { resources: Some(&[ResourceId(50)].into()), ..all() }).0, [50 * HOUR]);
-    let (mut found, mut next, mut pages) = (BTreeSet::new(), Some(all().until), 0);
+    let mut found = BTreeSet::new();
+    let mut next = Some(all().until);
+    let mut pages = 0;
     while let Some(until) = next {
         let (times, stop) = read(&files, Search { until, deadline: Instant::now(), ..all() });
         found.extend(times);
@@ -108,7 +111,8 @@ fn searches_skip_files_and_continue_after_their_deadline() {
 #[test]
 fn periods_keep_their_age_and_size_across_restarts() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (periods, start) = (Periods::open(dir.path().into()).expect("opened"), Timestamp(START));
+    let periods = Periods::open(dir.path().into()).expect("opened");
+    let start = Timestamp(START);
     periods
         .put(Table::Minutes, start, &1_u8)
         .and_then(|()| periods.put(Table::Hours, start, &2_u8))
@@ -132,7 +136,8 @@ fn periods_keep_their_age_and_size_across_restarts() {
 
 #[test]
 fn replaced_values_free_their_space() {
-    let (dir, at) = (tempfile::tempdir().expect("a directory"), Timestamp(START));
+    let dir = tempfile::tempdir().expect("a directory");
+    let at = Timestamp(START);
     let values = [100 << 10, 70 << 10].map(|length| hex::encode(noise(length, length)));
     for _ in 0..3 {
         let periods = Periods::open(dir.path().into()).expect("opened");

@@ -74,7 +74,8 @@ impl File {
             let touching: Vec<_> =
                 self.pending.iter().filter(|(at, new)| *at < end && at + new.len() > start).collect();
             for (at, new) in &touching[..random.below(touching.len() + 1)] {
-                let (from, to) = (start.max(*at), end.min(at + new.len()));
+                let from = start.max(*at);
+                let to = end.min(at + new.len());
                 bytes[from..to].copy_from_slice(&new[from - at..to - at]);
             }
         }
@@ -307,7 +308,8 @@ fn run_seed(seed: u64) -> Result<(), String> {
         let mut history = History { states: vec![base], begun: Vec::new(), acknowledged: Vec::new() };
         for _ in 0..=work.random.next() % WRITES {
             let mut now = history.states.last().cloned().unwrap_or_default();
-            let (ops, sync) = (work.ops(now.clone()), !work.random.one_in(3));
+            let ops = work.ops(now.clone());
+            let sync = !work.random.one_in(3);
             for op in &ops {
                 now.apply(op.clone());
                 history.states.push(now.clone());

@@ -225,7 +225,8 @@ fn unsynced_records_before_the_first_missing_sector_survive() {
     log.write((1..12).map(|index| LogOp::Append(large(index))).collect(), false).expect("written");
     let whole = fs::read(&path).expect("read");
     drop(log);
-    let (first, last) = (durable / sectors, used(&whole).div_ceil(sectors));
+    let first = durable / sectors;
+    let last = used(&whole).div_ceil(sectors);
     // Test losing few or most of the sectors, because all combinations would take too long.
     for choice in 0..1u32 << (last - first) {
         if choice.count_ones() > 2 && choice.count_zeros() > 34 - u32::try_from(last - first).expect("small")

@@ -66,7 +66,8 @@ impl DiskLog {
         let found = found.unwrap_or_default();
         if found.end < mark.end() {
             let why = found.tail.map(|tail| format!(" ({tail})")).unwrap_or_default();
-            let (end, known) = (found.end, mark.end());
+            let end = found.end;
+            let known = mark.end();
             return Err(rejoin(format!(
                 "the log ends at byte {end}, but was durable up to byte {known}{why}"
             )));

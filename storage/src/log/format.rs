@@ -203,7 +203,8 @@ fn read_content(mut content: &[u8], at: u64) -> Option<Record> {
         kind @ (OPENED | OPENED_ADJACENT) => {
             let previous_end = if kind == OPENED { bytes.try_get_u64_le().ok()? } else { at };
             let vote = if read_flag(bytes)? { Some(read_vote(bytes)?) } else { None };
-            let (committed, purged) = (read_optional(bytes)?, read_optional(bytes)?);
+            let committed = read_optional(bytes)?;
+            let purged = read_optional(bytes)?;
             let state = LogState { vote, committed, purged, last: read_optional(bytes)? };
             Record::Opened { state, previous_end }
         }
@@ -238,7 +239,8 @@ fn read_optional(bytes: &mut &[u8]) -> Option<Option<LogId>> {
 }
 
 fn read_vote(bytes: &mut &[u8]) -> Option<Vote> {
-    let (term, node) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
+    let term = bytes.try_get_u64_le().ok()?;
+    let node = bytes.try_get_u64_le().ok()?;
     Some(Vote { term, node, elected: read_flag(bytes)? })
 }
 
@@ -336,7 +338,8 @@ mod tests {
         ) {
             let whole = encoded(&record, at);
             // Simulate a sector that was not written.
-            let (first, last) = (at / SECTOR, (at + whole.len() as u64 - 1) / SECTOR);
+            let first = at / SECTOR;
+            let last = (at + whole.len() as u64 - 1) / SECTOR;
             let missing = first + sector.index(usize::try_from(last - first + 1).expect("small")) as u64;
             let mut torn = whole.clone();
             for (offset, byte) in torn.iter_mut().enumerate() {

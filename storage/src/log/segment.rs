@@ -177,7 +177,9 @@ impl SegmentCreator {
         if self.next.is_some() {
             return;
         }
-        let (dir, size, space) = (self.dir.clone(), self.size, self.space.clone());
+        let dir = self.dir.clone();
+        let size = self.size;
+        let space = self.space.clone();
         let create = move || {
             space.retry_while_full(size, || create_file(&dir, start, size)).inspect_err(|error| {
                 tracing::warn!(log = %dir.display(), %error, "can't create the next log file yet");

@@ -73,7 +73,8 @@ impl Disk {
     #[must_use]
     pub fn copy(&self) -> Self {
         let content = self.0.lock();
-        let (durable, snapshot) = (content.durable.clone(), content.snapshot.clone());
+        let durable = content.durable.clone();
+        let snapshot = content.snapshot.clone();
         Self(Arc::new(Mutex::new(Content { durable, snapshot, ..Content::default() })))
     }
 

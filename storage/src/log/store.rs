@@ -74,7 +74,8 @@ pub(super) struct Shared {
 impl Shared {
     fn of(backend: &impl LogBackend) -> Arc<Self> {
         let view = Mutex::new(View { state: backend.state(), cache: Cache::default() });
-        let (failed, running) = (watch::Sender::new(None), Mutex::new(None));
+        let failed = watch::Sender::new(None);
+        let running = Mutex::new(None);
         Arc::new(Self { view, failed, space: backend.space(), running })
     }
 
@@ -271,7 +272,8 @@ impl LogStore {
     pub async fn read(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<Entry>, StorageError> {
         let (from, edge, cached) = {
             let view = self.shared.view.lock();
-            let (from, to) = (from.max(view.state.first_index()), to.min(view.state.next_index()));
+            let from = from.max(view.state.first_index());
+            let to = to.min(view.state.next_index());
             if from >= to {
                 return Ok(Vec::new());
             }

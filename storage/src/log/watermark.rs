@@ -101,7 +101,8 @@ fn read_slot(file: &LogFile, number: u64) -> Option<(u64, u64)> {
         word.copy_from_slice(&bytes[at..at + 8]);
         u64::from_le_bytes(word)
     };
-    let (sequence, end) = (word(8), word(16));
+    let sequence = word(8);
+    let end = word(16);
     (bytes == slot(sequence, end)).then_some((sequence, end))
 }
 

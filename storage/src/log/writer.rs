@@ -151,7 +151,8 @@ impl<B: LogBackend> Writer<B> {
     /// Processes a batch of jobs. Returns true if the writer must stop.
     fn process(&mut self, jobs: Vec<Job>) -> bool {
         let mut batch = Vec::new();
-        let (mut sync, mut voted) = (false, false);
+        let mut sync = false;
+        let mut voted = false;
         let mut callbacks = Vec::new();
         let mut stop = false;
         for job in jobs {

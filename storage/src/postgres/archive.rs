@@ -44,8 +44,8 @@ pub(super) fn table() -> Table {
         ),
         Column::new("bytes", "bytea", "The encrypted file."),
     ];
-    let (comment, key) =
-        ("A file for `pangolinctl init --restore`.", Column::new("name", "text", "File name."));
+    let comment = "A file for `pangolinctl init --restore`.";
+    let key = Column::new("name", "text", "File name.");
     // Encrypted data can't be compressed.
     let setup = "ALTER TABLE pangolin_private.backup ALTER COLUMN bytes SET STORAGE EXTERNAL";
     Table { setup, ..Table::new(PRIVATE, "backup", comment, vec![key], columns) }
@@ -66,8 +66,10 @@ pub(super) async fn insert(
     header: &Header,
     bytes: &[u8],
 ) -> Result<(), tokio_postgres::Error> {
-    let (name, is_state) = (header.file_name(), header.is_state());
-    let (lineage, index) = (bigint(header.revision.lineage), bigint(header.revision.index));
+    let name = header.file_name();
+    let is_state = header.is_state();
+    let lineage = bigint(header.revision.lineage);
+    let index = bigint(header.revision.index);
     transaction
         .execute_typed(
             INSERT,

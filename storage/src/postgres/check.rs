@@ -40,7 +40,9 @@ impl Postgres {
             other => TestFailure::new(other),
         })?;
         let row = client.query_typed_one(REQUIREMENTS, &[]).await.map_err(|error| self.explain(&error))?;
-        let (encoding, has_schema, has_tables): (String, bool, bool) = (row.get(0), row.get(1), row.get(2));
+        let encoding: String = row.get(0);
+        let has_schema: bool = row.get(1);
+        let has_tables: bool = row.get(2);
         if encoding != "UTF8" {
             let failure = TestFailure::new(format!("the encoding of the database is {encoding}, not UTF8"));
             return Err(failure.remedy(format!("Use a new database: {}", self.create_database())));

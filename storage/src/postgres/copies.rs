@@ -73,7 +73,8 @@ impl Copies for PostgresCopies {
         let listed = self.postgres.with("list the backups", async |client| {
             let mut listed = Vec::new();
             for row in client.query_typed(LIST, &[(&self.part, Type::TEXT)]).await? {
-                let (name, size): (String, i64) = (row.get(0), row.get(1));
+                let name: String = row.get(0);
+                let size: i64 = row.get(1);
                 let size = u64::try_from(size).unwrap_or(0);
                 let same = known.iter().find(|other| other.name == name && other.size == size);
                 let header = match same {

@@ -148,7 +148,8 @@ impl EventRow<'_> {
             Self::Change { decision, number, change, object: (kind, id), author, unlisted } => {
                 let Decision { revision, at, term, ref cause, .. } = *decision;
                 // The ID of a request is derived from the credentials of its sender.
-                let (request, changes) = (None, vec![change.clone()]);
+                let request = None;
+                let changes = vec![change.clone()];
                 let single =
                     Decision { revision, at, term, request, cause: cause.clone(), changes, more: unlisted };
                 let edits = if let ChangeKind::Edited(edits) = &change.what { &edits[..] } else { &[] };
@@ -323,7 +324,8 @@ impl Postgres {
             }
             let range = transaction.query_typed_one(RANGE, &[]).await?;
             let missing_up_to = Revision { lineage: unsigned(&range, 0)?, index: unsigned(&range, 1)? };
-            let (revision, complete_since) = (head.revision, Timestamp(unsigned(&range, 2)?));
+            let revision = head.revision;
+            let complete_since = Timestamp(unsigned(&range, 2)?);
             let rows = transaction.query_typed(&selection.query(), &parameters).await?;
             let decisions = decisions(&rows).map_err(|error| format!("an event is damaged: {error}"));
             Ok(decisions.map(|decisions| FoundEvents { decisions, revision, missing_up_to, complete_since }))

@@ -76,10 +76,11 @@ impl Postgres {
         let of_revision = |of: fn(Revision) -> u64| {
             rows.iter().map(|row| row.revision.map(|revision| number(of(revision)))).collect::<Vec<_>>()
         };
-        let (written, serials) = (numbers(|row| row.place.written), numbers(|row| row.place.serial));
+        let written = numbers(|row| row.place.written);
+        let serials = numbers(|row| row.place.serial);
         let at = numbers(|row| row.at.0);
-        let (lineages, indexes) =
-            (of_revision(|revision| revision.lineage), of_revision(|revision| revision.index));
+        let lineages = of_revision(|revision| revision.lineage);
+        let indexes = of_revision(|revision| revision.index);
         let what: Vec<&str> = rows.iter().map(|row| row.what.as_str()).collect();
         let why: Vec<Option<&str>> = rows.iter().map(|row| row.why.as_deref()).collect();
         let events: Vec<&str> = rows.iter().map(|row| row.event.as_str()).collect();

@@ -278,7 +278,8 @@ impl Postgres {
             )
             .await
             .map_err(failed)?;
-        let (encoding, ready): (String, bool) = (row.get(0), row.get(1));
+        let encoding: String = row.get(0);
+        let ready: bool = row.get(1);
         if encoding != "UTF8" {
             return Err(self.wrong(format!(
                 "its encoding is {encoding}, which does not support all characters: create a database with ENCODING \

@@ -107,7 +107,8 @@ fn decode(row: &Row) -> Result<LoggedRequest, tokio_postgres::Error> {
     let number = |column: usize| {
         row.try_get::<_, Option<i64>>(column).map(|value| value.and_then(|value| u64::try_from(value).ok()))
     };
-    let (protocol, outcome) = (text(4)?, text(11)?);
+    let protocol = text(4)?;
+    let outcome = text(11)?;
     let protocol = Protocol::ALL.into_iter().find(|known| Some(known.name()) == protocol);
     let outcome = RequestOutcome::ALL.into_iter().find(|known| Some(known.name()) == outcome);
     Ok(LoggedRequest {

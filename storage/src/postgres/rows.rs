@@ -68,7 +68,8 @@ fn other_values(state: &ClusterState, key: &Key) -> Option<Value> {
     let created_at = state.created_at(key).map(|at| at.to_string());
     Some(match key {
         Key::Cluster => {
-            let (cluster, settings) = (state.cluster()?, state.settings()?);
+            let cluster = state.cluster()?;
+            let settings = state.settings()?;
             json!({
                 "name": cluster.name, "zone": settings.zone, "control_host": settings.control_host,
                 "created_at": cluster.created_at.to_string(),
@@ -235,7 +236,8 @@ impl Rows {
         });
         self.add(&TABLES.certificate, row);
         let key = &certificate.key;
-        let (wrapped_key, content) = (bytea(&key.wrapped_key), bytea(&key.content));
+        let wrapped_key = bytea(&key.wrapped_key);
+        let content = bytea(&key.content);
         let row =
             json!({ "certificate_id": id, "kek": key.kek, "wrapped_key": wrapped_key, "content": content });
         self.add(&TABLES.certificate_key, row);
@@ -270,8 +272,8 @@ impl RowChanges {
     /// Returns the changes that make the tables equal to a state, whatever they contain now. Blocks.
     #[must_use]
     pub fn all(state: &ClusterState) -> Self {
-        let (mut rows, mut changes) =
-            (Rows::of(state, state.specs().keys(), state.certificates().keys()), Self::default());
+        let mut rows = Rows::of(state, state.specs().keys(), state.certificates().keys());
+        let mut changes = Self::default();
         for table in TABLES.all() {
             let (keys, rows) = rows.0.remove(&*table.name).unwrap_or_default().into_iter().unzip();
             changes.0.push((table.delete_others(), keys));

@@ -129,7 +129,8 @@ fn add_fields(pointer: &str, shape: &'static Shape, schema: &Value, found: &mut 
         }
         return;
     }
-    let (name, comment) = (column_name(pointer), description(schema));
+    let name = column_name(pointer);
+    let comment = description(schema);
     let column = match shape.form {
         _ if is_hidden(shape) => {
             Column::new(&format!("has_{name}"), "boolean", &format!("Whether this is set: {comment}"))
@@ -149,7 +150,8 @@ fn add_fields(pointer: &str, shape: &'static Shape, schema: &Value, found: &mut 
 impl SettingsTable {
     /// Creates the table of a kind. `more` are columns for other data than settings.
     pub(super) fn new(kind: Kind, more: Vec<Column>) -> Self {
-        let (schema, mut fields) = (kind.schema(), Vec::new());
+        let schema = kind.schema();
+        let mut fields = Vec::new();
         add_fields("", kind.shape(), &schema, &mut fields);
         // Required settings identify an object, so they are shown first.
         fields.sort_by_key(|field| (field.pointer.matches('/').count() > 1, field.shape.default.is_some()));
@@ -186,7 +188,8 @@ mod tests {
 
     #[test]
     fn settings_have_typed_columns_without_secrets() {
-        let (org, host) = ("lab".parse().expect("a name"), "a.example".parse().expect("a name"));
+        let org = "lab".parse().expect("a name");
+        let host = "a.example".parse().expect("a name");
         let mut resource = ResourceSpec::new(org, DomainId(2), host);
         resource.access.pin = Some(Secret("hidden".to_owned()));
         resource.access.basic.insert("ann".to_owned(), Secret("hidden".to_owned()));

@@ -73,7 +73,9 @@ fn list(columns: &[Column], prefix: &str) -> String {
 
 impl Table {
     pub(super) fn new(schema: &str, name: &str, comment: &str, key: Vec<Column>, rest: Vec<Column>) -> Self {
-        let (name, comment, key_len) = (format!("{schema}.{name}"), comment.to_owned(), key.len());
+        let name = format!("{schema}.{name}");
+        let comment = comment.to_owned();
+        let key_len = key.len();
         Self { name, comment, key_len, columns: [key, rest].concat(), setup: "" }
     }
 
@@ -83,11 +85,13 @@ impl Table {
 
     /// Returns the statements that add what is missing, and correct comments. They never remove or rename anything.
     pub(super) fn migration(&self, existing: &Existing) -> Vec<String> {
-        let (name, mut statements) = (&self.name, Vec::new());
+        let name = &self.name;
+        let mut statements = Vec::new();
         let is_new = !existing.contains_key(name);
         if is_new {
             let columns: Vec<String> = self.columns.iter().map(Column::definition).collect();
-            let (columns, key) = (columns.join(", "), list(self.key(), ""));
+            let columns = columns.join(", ");
+            let key = list(self.key(), "");
             statements.push(format!("CREATE TABLE {name} ({columns}, PRIMARY KEY ({key})); {}", self.setup));
         }
         if existing.get(name) != Some(&self.comment) {
@@ -122,9 +126,12 @@ impl Table {
 
     /// Returns the statement that adds or updates the rows in `$1`. It does not touch equal rows.
     pub(super) fn upsert(&self) -> String {
-        let (name, sent, all) = (&self.name, self.sent_rows(), list(&self.columns, ""));
-        let (key, old_key, new_key) =
-            (list(self.key(), ""), list(self.key(), "kept."), list(self.key(), "sent."));
+        let name = &self.name;
+        let sent = self.sent_rows();
+        let all = list(&self.columns, "");
+        let key = list(self.key(), "");
+        let old_key = list(self.key(), "kept.");
+        let new_key = list(self.key(), "sent.");
         let [old, new, excluded] = ["kept.", "sent.", "excluded."].map(|row| list(&self.columns, row));
         format!(
             "INSERT INTO {name} ({all}) SELECT {new} FROM {sent} WHERE NOT EXISTS \
@@ -135,13 +142,16 @@ impl Table {
 
     /// Returns the statement that deletes the rows with the keys in `$1`.
     pub(super) fn delete(&self) -> String {
-        let (key, sent_key) = (list(self.key(), ""), list(self.key(), "sent."));
+        let key = list(self.key(), "");
+        let sent_key = list(self.key(), "sent.");
         format!("DELETE FROM {} WHERE ({key}) IN (SELECT {sent_key} FROM {})", self.name, self.sent_rows())
     }
 
     /// Returns the statement that deletes all rows except those with the keys in `$1`.
     pub(super) fn delete_others(&self) -> String {
-        let (name, key, sent_key) = (&self.name, list(self.key(), ""), list(self.key(), "sent."));
+        let name = &self.name;
+        let key = list(self.key(), "");
+        let sent_key = list(self.key(), "sent.");
         format!(
             "DELETE FROM {name} WHERE ({key}) IN (SELECT {key} FROM {name} EXCEPT SELECT {sent_key} FROM {})",
             self.sent_rows()
@@ -177,7 +187,8 @@ mod tests {
 
     #[test]
     fn a_migration_adds_only_what_is_missing() {
-        let (id, name) = (Column::new("id", "bigint", "ID."), Column::new("from", "text", r"It's a \."));
+        let id = Column::new("id", "bigint", "ID.");
+        let name = Column::new("from", "text", r"It's a \.");
         let table = Table::new(READABLE, "site", "Sites.", vec![id], vec![name]);
         let mut existing: Existing =
             [("pangolin.site", "Sites."), ("pangolin.site.id", "ID."), ("pangolin.site.later", "")]

@@ -25,7 +25,8 @@ pub(super) struct TlsOptions {
 impl TlsOptions {
     /// Returns the options, and the connection string without them.
     pub(super) fn take(url: &str) -> Result<(Self, String), String> {
-        let (mut options, mut url) = (Self::default(), url.to_owned());
+        let mut options = Self::default();
+        let mut url = url.to_owned();
         if take_option(&mut url, "sslmode", "verify-ca") {
             options = Self { ignores_name: true, is_required: true };
         }
@@ -65,12 +66,15 @@ fn store(certificates: &[CertificateDer<'static>]) -> RootCertStore {
 /// - that is itself among the operator's own certificates.
 pub(super) fn client_config(config: &PostgresConfig) -> Result<ClientConfig, String> {
     let PostgresConfig { server, credentials, tls, .. } = config;
-    let (mut all, mut own) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut own = Vec::new();
     if server.get_ssl_mode() != SslMode::Disable {
         all.extend(credentials.authorities()?.into_iter().map(CertificateDer::from));
         own.extend(credentials.own_authorities()?.into_iter().map(CertificateDer::from));
     }
-    let (all_roots, own_roots, ignores_name) = (store(&all), store(&own), tls.ignores_name);
+    let all_roots = store(&all);
+    let own_roots = store(&own);
+    let ignores_name = tls.ignores_name;
     let algorithms = default_provider().signature_verification_algorithms.all;
     let verifier = Verifier::new(move |certificate, intermediates, name, now| {
         let parsed = ParsedCertificate::try_from(certificate)?;

@@ -143,12 +143,14 @@ impl Postgres {
         filter: &UsageFilter,
         skipped: &[HoursOnNode],
     ) -> Result<(UsageSums, Option<Timestamp>), StorageError> {
-        let (from, until) = (filter.from.to_string(), filter.until.to_string());
+        let from = filter.from.to_string();
+        let until = filter.until.to_string();
         let site = filter.site.map(|site| bigint(site.0));
         let resources: Option<Vec<i64>> =
             filter.resources.as_ref().map(|all| all.iter().map(|id| bigint(id.0)).collect());
         let column = |of: fn(&HoursOnNode) -> u64| skipped.iter().map(of).map(bigint).collect::<Vec<_>>();
-        let (nodes, starts) = (column(|kept| kept.node.0), column(|kept| kept.started.0));
+        let nodes = column(|kept| kept.node.0);
+        let starts = column(|kept| kept.started.0);
         let firsts = column(|kept| kept.from.0);
         let parameters: [Parameter<'_>; 7] = [
             (&from, Type::TEXT),

@@ -64,7 +64,8 @@ struct Target {
 impl Target {
     /// Replaces the target of the lab's resource.
     async fn replace(lab: &Lab) -> Self {
-        let (client, resource) = (&lab.client, format!("/resource/{}", lab.resource.resource_id));
+        let client = &lab.client;
+        let resource = format!("/resource/{}", lab.resource.resource_id);
         let targets: Value = client.get(&format!("{resource}/targets")).await.expect("targets");
         let target = &targets["targets"][0];
         let listener =
@@ -188,7 +189,8 @@ impl Trial {
 
     /// Makes a random change, in the cluster and in the model.
     async fn change(&mut self, dice: &mut Dice, step: usize) {
-        let (resource, user) = (self.lab.resource.resource_id, self.lab.user.user_id);
+        let resource = self.lab.resource.resource_id;
+        let user = self.lab.user.user_id;
         match if self.model.is_disabled { 0 } else { dice.below(24) } {
             0 => {
                 self.model.is_disabled ^= true;
@@ -219,7 +221,8 @@ impl Trial {
                 self.model.is_role_listed = false;
             }
             10..=14 => {
-                let (number, rule) = (dice.below(3), (dice.below(4) > 0).then(|| Rule::random(dice)));
+                let number = dice.below(3);
+                let rule = (dice.below(4) > 0).then(|| Rule::random(dice));
                 self.set_access(json!({ "rules": { number.to_string(): rule.as_ref().map(Rule::text) } }))
                     .await;
                 self.model.rules.remove(&number);
@@ -244,8 +247,8 @@ impl Trial {
             true => "connection: upgrade\r\nupgrade: websocket\r\n",
             false => "x-stream: 1\r\n",
         };
-        let (start, fields) =
-            (format!("{} {}", request.method, request.text), format!("{kind}{}", self.lines[&credentials]));
+        let start = format!("{} {}", request.method, request.text);
+        let fields = format!("{kind}{}", self.lines[&credentials]);
         let (head, open) = self.send(self.lab.resource.full_domain.as_str(), &start, &fields, "").await;
         let seen = head.split("X-Seen: ").nth(1).and_then(|line| line.split(' ').nth(1));
         assert_eq!(seen.is_some(), self.model.admits(&request), "{request:?}\n{head}\n{:#?}", self.model);
@@ -278,8 +281,10 @@ async fn the_edge_admits_what_the_model_admits() {
     assert!(head.contains("X-Seen"), "not the new target: {head}");
     trial.set_access(json!({ "access": "protected" })).await;
 
-    let (mut dice, mut open) = (Dice(seed), Vec::<(Request, AbortOnDropHandle<()>)>::new());
-    let (mut admitted, mut closed) = (0, 0);
+    let mut dice = Dice(seed);
+    let mut open = Vec::<(Request, AbortOnDropHandle<()>)>::new();
+    let mut admitted = 0;
+    let mut closed = 0;
     for step in 1..=STEPS {
         trial.change(&mut dice, step).await;
         for (request, connection) in open.extract_if(.., |(request, _)| !trial.model.admits(request)) {

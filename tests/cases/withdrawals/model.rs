@@ -54,7 +54,8 @@ pub(super) struct Request {
 
 impl Request {
     pub(super) fn random(dice: &mut Dice, credentials: Credentials) -> Self {
-        let (first, rest) = (dice.pick(&["a", "b", "c"]), dice.pick(&["x", "b/x"]));
+        let first = dice.pick(&["a", "b", "c"]);
+        let rest = dice.pick(&["x", "b/x"]);
         let (text, spelling) = match dice.below(16) {
             0 => (format!("//{first}//{rest}/"), Spelling::Plain),
             1 => (format!("/{first}/{rest}?next=/a/../b"), Spelling::Plain),

@@ -130,7 +130,8 @@ impl DataBed {
 
     /// Runs `pangolinctl` on n1.
     pub(super) async fn command(&self, kind: Kind, args: &[&str]) -> Result<()> {
-        let (mut process, until) = (self.start_command(kind, args)?, Instant::now() + COMMAND_TIMEOUT);
+        let mut process = self.start_command(kind, args)?;
+        let until = Instant::now() + COMMAND_TIMEOUT;
         while process.exit_status().is_none() && Instant::now() < until {
             sleep(POLL_INTERVAL / 6).await;
         }
@@ -147,7 +148,8 @@ impl DataBed {
 
     /// Returns the primary if it serves, according to a node. With `is_complete`, all standbys must be promotable.
     pub(super) async fn primary(&self, kind: Kind, node: usize, is_complete: bool) -> Result<Primary> {
-        let (client, path) = (self.bed.cluster.nodes[node].client(), format!("/database/{}", kind.command()));
+        let client = self.bed.cluster.nodes[node].client();
+        let path = format!("/database/{}", kind.command());
         let json: serde_json::Value = timeout(STATUS_TIMEOUT, client.get(&path))
             .await
             .with_context(|| format!("GET {path} gets no response"))??;
@@ -175,7 +177,8 @@ impl DataBed {
 
     /// Waits until everything has worked for a moment. Returns the primaries in the order of [`Kind::ALL`].
     pub(super) async fn settle(&mut self) -> Result<[Primary; 2]> {
-        let (until, mut steady) = (Instant::now() + RECOVERY_TIMEOUT, None);
+        let until = Instant::now() + RECOVERY_TIMEOUT;
+        let mut steady = None;
         loop {
             if let Some((node, status)) = self.bed.take_ended().first() {
                 bail!("the node {} has ended ({status})", self.bed.names(&[*node]));

@@ -39,7 +39,9 @@ pub(super) fn one_primary(writes: &[DirectWrite]) -> Result<(), String> {
     for (first, last) in primaries.values() {
         let mut newer = primaries.values().filter(|(it, _)| it.host != first.host && it.began >= first.began);
         if let Some((newer, _)) = newer.find(|(newer, _)| last.began > newer.ended) {
-            let (old, new, overlap) = (first.host + 1, newer.host + 1, last.began - newer.ended);
+            let old = first.host + 1;
+            let new = newer.host + 1;
+            let overlap = last.began - newer.ended;
             return Err(format!(
                 "n{old} ({}) accepted a write {overlap:.1?} after the first one on n{new} ({})",
                 first.history, newer.history

@@ -251,7 +251,8 @@ impl<'a> Injector<'a> {
 
     /// Fills the disk, and uses up the WAL files that Postgres has allocated in advance.
     async fn fill_disk(&self, victim: usize) -> Result<()> {
-        let (host, until) = (&self.data.hosts[victim], Instant::now() + RECOVERY_TIMEOUT);
+        let host = &self.data.hosts[victim];
+        let until = Instant::now() + RECOVERY_TIMEOUT;
         loop {
             // A checkpoint can free some space.
             fill_disk(&host.ballast())?;

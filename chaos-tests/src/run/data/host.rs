@@ -70,7 +70,8 @@ impl Installation {
 
     /// Puts the agent into `dir`, because its user might have no access to the build directory.
     pub(super) fn install_agent(&mut self, dir: &Path) -> Result<()> {
-        let (source, target) = (self.agent.canonicalize()?, dir.join("pangolin-agent"));
+        let source = self.agent.canonicalize()?;
+        let target = dir.join("pangolin-agent");
         fs::hard_link(&source, &target).or_else(|_| fs::copy(&source, &target).map(drop))?;
         self.agent = target;
         Ok(())
@@ -98,7 +99,9 @@ impl DatabaseHost {
         logs: &Path,
     ) -> Result<Self> {
         let node = &bed.cluster.nodes[position];
-        let (name, address, node_dir) = (node.name.clone(), node.address, node.socket().with_file_name(""));
+        let name = node.name.clone();
+        let address = node.address;
+        let node_dir = node.socket().with_file_name("");
         let dir = bed.cluster.dir().canonicalize()?.join(format!("{name}-db"));
         let network = bed.network(&name)?;
         let host = Self { position, name, network, installation, dir, logs: logs.to_owned() };
@@ -146,7 +149,8 @@ impl DatabaseHost {
     }
 
     fn write_server_files(&self) -> Result<()> {
-        let (dir, password) = (self.dir.display(), &self.installation.password);
+        let dir = self.dir.display();
+        let password = &self.installation.password;
         let postgres = format!(
             "data_directory = '{dir}/disk/postgres/main'\nhba_file = '{dir}/etc/pg_hba.conf'\n\
              ident_file = '{dir}/etc/pg_ident.conf'\nlisten_addresses = '127.0.0.1'\nport = {POSTGRES_PORT}\n\
@@ -166,7 +170,8 @@ impl DatabaseHost {
     }
 
     fn write_agent_files(&self, kind: Kind, address: IpAddr, node_dir: &Path) -> Result<()> {
-        let (dir, name) = (self.dir.display(), kind.command());
+        let dir = self.dir.display();
+        let name = kind.command();
         let server = match kind {
             Kind::Postgres => format!(
                 "bin_dir = \"{}\"\ndata_dir = \"{dir}/disk/postgres/main\"\n\
@@ -207,7 +212,8 @@ impl DatabaseHost {
 
     /// Returns the IDs of all its units.
     pub(super) fn unit_ids(&self) -> Vec<UnitId> {
-        let (host, parts) = (self.position, [Part::Server, Part::Agent, Part::Guard]);
+        let host = self.position;
+        let parts = [Part::Server, Part::Agent, Part::Guard];
         Kind::ALL.into_iter().flat_map(|kind| parts.map(|part| UnitId { host, kind, part })).collect()
     }
 
@@ -218,7 +224,8 @@ impl DatabaseHost {
 
     pub(super) fn unit(&self, id: UnitId) -> Unit {
         let UnitId { kind, part, .. } = id;
-        let (dir, installation) = (self.dir.display(), &self.installation);
+        let dir = self.dir.display();
+        let installation = &self.installation;
         let agent = |verb: &str| {
             let config = format!("{dir}/etc/{}.toml", kind.command());
             (
@@ -300,12 +307,14 @@ impl DatabaseHost {
 
     /// Deletes what the agents have moved aside. Returns the numbers of rewinds and copies of Postgres that left it.
     pub(super) fn delete_old_data(&self) -> Result<(usize, usize)> {
-        let (mut rewinds, mut copies) = (0, 0);
+        let mut rewinds = 0;
+        let mut copies = 0;
         let entries = |dir: &str| fs::read_dir(self.dir.join(dir));
         for entry in entries("disk/postgres")?.chain(entries("disk/valkey-agent")?) {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let (is_wal, is_data) = (name.starts_with("main.wal-"), name.starts_with("main.aside-"));
+            let is_wal = name.starts_with("main.wal-");
+            let is_data = name.starts_with("main.aside-");
             (rewinds, copies) = (rewinds + usize::from(is_wal), copies + usize::from(is_data));
             if is_wal || is_data {
                 fs::remove_dir_all(entry.path())?;

@@ -93,7 +93,8 @@ pub(super) fn start(bed: &TestBed, hosts: &[DatabaseHost], results: &SharedResul
     let mut workers = Vec::new();
     for host in hosts {
         let writers = (0..WRITERS).filter(|writer| writer % hosts.len() == host.position).count();
-        let (own, results) = (host.clone(), Arc::clone(results));
+        let own = host.clone();
+        let results = Arc::clone(results);
         workers.push(Worker::start(&host.name, Some(&host.network), move |stop| async move {
             for kind in std::iter::repeat_n(Kind::Postgres, writers).chain([Kind::Valkey]) {
                 spawn_local(write(kind, own.installation.password.clone(), Arc::clone(&results)));
@@ -104,13 +105,18 @@ pub(super) fn start(bed: &TestBed, hosts: &[DatabaseHost], results: &SharedResul
             stop.cancelled().await;
         })?);
     }
-    let (https, page, results) = (bed.https.clone(), bed.site.host.clone(), Arc::clone(results));
+    let https = bed.https.clone();
+    let page = bed.site.host.clone();
+    let results = Arc::clone(results);
     let members = bed.registry.members();
     workers.push(Worker::start("visitors", Some(&bed.network(VISITORS_HOST)?), move |stop| async move {
         while stop.run_until_cancelled(sleep(VISIT_PAUSE)).await.is_some() {
             for (node, _, entry) in &members {
-                let (node, address) = (*node, entry.https);
-                let (https, page, results) = (https.clone(), page.clone(), Arc::clone(&results));
+                let node = *node;
+                let address = entry.https;
+                let https = https.clone();
+                let page = page.clone();
+                let results = Arc::clone(&results);
                 spawn_local(async move {
                     let probe = prober::probe(&https, address, &page).await;
                     results.lock().visits.push(Visit { node, sent: probe.sent, problem: probe.result.err() });
@@ -217,7 +223,8 @@ pub(super) async fn ask(kind: Kind, host: &DatabaseHost, request: &str) -> Resul
         let asking = async { host.postgres().await?.query(request).await };
         return Ok(within(WRITE_TIMEOUT, asking).await?.concat());
     }
-    let (password, request) = (host.installation.password.clone(), request.to_owned());
+    let password = host.installation.password.clone();
+    let request = request.to_owned();
     let thread = host.network.spawn("valkey client", move || {
         let words: Vec<&str> = request.split(' ').collect();
         let asking =

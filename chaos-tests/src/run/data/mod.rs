@@ -56,8 +56,10 @@ pub(super) async fn run(options: &RunOptions) -> Result<CheckResult> {
         say(&format!("{error:#}"));
     }
     std::fs::create_dir_all(&options.out).with_context(|| format!("creating {}", options.out.display()))?;
-    let (seed, began) = (options.seed.unwrap_or_else(random_seed), Instant::now());
-    let (mut report, mut data) = (Report::default(), None);
+    let seed = options.seed.unwrap_or_else(random_seed);
+    let began = Instant::now();
+    let mut report = Report::default();
+    let mut data = None;
     let test = async {
         let data = data.insert(create(options, seed, installation).await?);
         say(&format!("seed {seed}: adopting the databases; logs are in {}", data.logs.display()));
@@ -87,7 +89,9 @@ pub(super) async fn run(options: &RunOptions) -> Result<CheckResult> {
             report.add(CheckResult::Unknown, &format!("{} has never had an effect", fault.name()));
         }
     }
-    let (text, mut line, repeat) = (report.text(), report.json(), command(options, seed));
+    let text = report.text();
+    let mut line = report.json();
+    let repeat = command(options, seed);
     std::fs::write(options.out.join("report.md"), format!("# Database failovers\n\n`{repeat}`\n\n{text}"))?;
     line["profile"] = json!(options.profile.name());
     line["seed"] = json!(seed);

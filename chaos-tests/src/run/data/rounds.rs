@@ -43,13 +43,15 @@ impl<'a> Rounds<'a> {
         for host in &data.hosts {
             host.delete_old_data()?;
         }
-        let (timelines, slowdown) = (Timelines::default(), Slowdown::watch());
+        let timelines = Timelines::default();
+        let slowdown = Slowdown::watch();
         Ok(Self { data, report, primaries, timelines, kept: vec![1], slowdown })
     }
 
     /// Runs each fault once, and continues until Postgres has had this number of failovers.
     pub(super) async fn run(&mut self, faults: &[Fault], failovers: usize, seed: u64) -> Result<()> {
-        let (mut rng, mut order) = (SeededRng::new(seed), faults.to_vec());
+        let mut rng = SeededRng::new(seed);
+        let mut order = faults.to_vec();
         rng.shuffle(&mut order);
         for fault in &order {
             for _ in 0..ATTEMPTS {
@@ -74,7 +76,8 @@ impl<'a> Rounds<'a> {
     }
 
     async fn round(&mut self, fault: Fault, rng: &mut SeededRng) -> Result<()> {
-        let (began, before) = (Instant::now(), self.primaries);
+        let began = Instant::now();
+        let before = self.primaries;
         let damage = Box::pin(Injector::new(self.data, before).run(fault, rng)).await?;
         self.primaries = self.data.settle().await?;
         let ended = Instant::now();

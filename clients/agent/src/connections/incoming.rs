@@ -80,7 +80,8 @@ pub(super) async fn open_server(
     epoch: Option<u64>,
     is_remote: bool,
 ) -> anyhow::Result<Box<dyn Stream>> {
-    let (now, kind) = (files::now(), host.config.kind);
+    let now = files::now();
+    let kind = host.config.kind;
     host.read(|state| {
         let record = state.agent.record.as_ref().context("the database is not adopted")?;
         let is_primary = epoch.is_some() && state.agent.serves(now) == epoch;

@@ -157,8 +157,9 @@ pub(crate) async fn listen(host: &Arc<Host>, tasks: &mut JoinSet<()>) -> anyhow:
         None => {}
     }
     for (route, address, key) in ports {
-        let (host, listener, is_remote) =
-            (host.clone(), bind(address, key).await?, !address.ip().is_loopback());
+        let host = host.clone();
+        let listener = bind(address, key).await?;
+        let is_remote = !address.ip().is_loopback();
         tasks.spawn(async move {
             let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
             loop {

@@ -32,7 +32,8 @@ pub(super) async fn connect(
     is_remote: bool,
 ) -> anyhow::Result<()> {
     let is_client = matches!(route, Route::Primary | Route::Standby);
-    let (deadline, mut routes) = (Instant::now() + WAIT_MAX, host.routes.subscribe());
+    let deadline = Instant::now() + WAIT_MAX;
+    let mut routes = host.routes.subscribe();
     loop {
         let Routes { epoch, members, .. } = routes.borrow_and_update().clone();
         let is_valid = |routes: &Routes| {
@@ -79,7 +80,8 @@ async fn open(
     is_remote: bool,
 ) -> anyhow::Result<Box<dyn Stream>> {
     let (own, servers) = host.read(|state| {
-        let (own, mut servers) = (state.agent.node, Vec::<(NodeId, Contact)>::new());
+        let own = state.agent.node;
+        let mut servers = Vec::<(NodeId, Contact)>::new();
         if let Some(record) = &state.agent.record {
             let mut nodes: Vec<NodeId> = record.standbys().filter(|_| route == Route::Standby).collect();
             nodes.sort_by_key(|node| *node != own);

@@ -90,8 +90,8 @@ async fn take(host: &Host, config: &PostgresConfig) -> anyhow::Result<()> {
 }
 
 pub(super) async fn move_work_aside(config: &PostgresConfig) -> anyhow::Result<()> {
-    let (work, aside) =
-        (work_dir(config), with_suffix(&config.data_dir, &format!(".aside-{}", files::time_in_name())));
+    let work = work_dir(config);
+    let aside = with_suffix(&config.data_dir, &format!(".aside-{}", files::time_in_name()));
     if work.try_exists()? {
         stop_immediately(&work).await;
         files::rename(&work, &aside)?;
@@ -118,8 +118,8 @@ async fn run(
     command.args(arguments).env_clear().env("LC_ALL", "C").current_dir("/").kill_on_drop(true);
     let spawned = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.with_context(|| format!("cannot run {}", path.display()))?;
-    let (mut lines, mut messages) =
-        (BufReader::new(child.stderr.take().context("no output")?).split(b'\n'), Vec::new());
+    let mut lines = BufReader::new(child.stderr.take().context("no output")?).split(b'\n');
+    let mut messages = Vec::new();
     while let Some(line) = lines.next_segment().await? {
         let line = String::from_utf8_lossy(&line);
         if !read(&line)? {
@@ -141,8 +141,8 @@ pub(super) async fn copy(host: &Host, config: &PostgresConfig) -> anyhow::Result
         false => Ok(()),
     };
     remove_unfinished()?;
-    let (source, slot) =
-        (settings::connection(&host.config, COPY_PORT), standby_name(host.read(|state| state.agent.node)));
+    let source = settings::connection(&host.config, COPY_PORT);
+    let slot = standby_name(host.read(|state| state.agent.node));
     let options = [
         "--dbname",
         &source,
@@ -191,8 +191,8 @@ pub(super) async fn rewind(host: &Host, config: &PostgresConfig, record: &Databa
         return Ok(false);
     }
     take(host, config).await?;
-    let (work, source) =
-        (work_dir(config), format!("{} dbname=postgres", settings::connection(&host.config, REWIND_PORT)));
+    let work = work_dir(config);
+    let source = format!("{} dbname=postgres", settings::connection(&host.config, REWIND_PORT));
     let saved = with_suffix(&config.data_dir, &format!(".wal-{}", files::time_in_name()));
     block_in_place(|| save_log(&work.join("pg_wal"), &saved, (common, end)))?;
     info!(directory = %saved.display(), "saved the log of the changes that the primary does not have");
@@ -228,7 +228,8 @@ fn save_log(log: &Path, to: &Path, (from, end): (u64, u64)) -> anyhow::Result<()
         .with_context(|| format!("cannot create {}", to.display()))?;
     for entry in fs::read_dir(log)? {
         let entry = entry?;
-        let (name, size) = (entry.file_name().to_string_lossy().into_owned(), entry.metadata()?.len());
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let size = entry.metadata()?.len();
         if segment_start(&name, size).is_some_and(|start| start + size > from && start <= end)
             || name.ends_with(".history")
         {

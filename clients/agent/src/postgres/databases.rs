@@ -54,7 +54,8 @@ impl Databases {
             (name, attempt)
         };
         self.0 = rows.into_iter().flatten().map(known).collect();
-        let (mut due, began): (Vec<_>, _) = (self.0.iter_mut().collect(), files::now());
+        let mut due: Vec<_> = self.0.iter_mut().collect();
+        let began = files::now();
         due.sort_by_key(|(_, attempt)| attempt.at);
         for (name, attempt) in due.into_iter().take_while(|_| files::now().since(began) < ROUND_MAX) {
             attempt.at = files::now();

@@ -115,11 +115,14 @@ const CHECKS: [(&str, bool, &str, &str); 10] = [
 
 /// Keeps the facts in the report up to date.
 pub(crate) async fn follow(host: Arc<Host>, config: PostgresConfig) {
-    let (mut size, mut measured, mut databases) = (0, None, Databases::default());
+    let mut size = 0;
+    let mut measured = None;
+    let mut databases = Databases::default();
     loop {
         let was_open = host.read(|state| state.report.facts.is_some() && !state.needs_password);
         let read = timeout(TIMEOUT, read(&config, size, was_open)).await;
-        let (found, kept) = (read.ok().and_then(Result::ok), data::kept(&config));
+        let found = read.ok().and_then(Result::ok);
+        let kept = data::kept(&config);
         let is_due = found.is_some() && measured.is_none_or(|at| files::now().since(at) >= TIMEOUT);
         let is_settled = host.update(|state| {
             state.report.kept = kept;
@@ -216,7 +219,8 @@ async fn read(config: &PostgresConfig, size: u64, was_open: bool) -> anyhow::Res
 
 /// Checks that the agent can move the data aside. `used` is the directory that the server reports.
 fn check_directories(config: &PostgresConfig, used: &str) -> Option<Finding> {
-    let (data_dir, shown) = (&config.data_dir, config.data_dir.display());
+    let data_dir = &config.data_dir;
+    let shown = config.data_dir.display();
     let parent = data_dir.parent().unwrap_or(data_dir);
     let device = |path| fs::metadata(path).map(|found| found.dev()).ok();
     let is_writable = |path| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();

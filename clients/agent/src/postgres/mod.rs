@@ -179,7 +179,8 @@ impl Postgres {
     /// Returns the state of a standby that has replayed its log, but refuses connections. If a transaction with many
     /// subtransactions was open at a crash, Postgres does that until it gets more from a primary.
     fn read_closed(&mut self, record: &Database) -> anyhow::Result<Option<Server>> {
-        let (data_dir, now) = (&self.config.data_dir, files::now());
+        let data_dir = &self.config.data_dir;
+        let now = files::now();
         let is_detached =
             self.host.read(|state| state.agent.attached.is_none() && state.agent.saved.rewound_in.is_none());
         let is_waiting =

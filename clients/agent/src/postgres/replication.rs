@@ -133,7 +133,8 @@ impl Postgres {
     }
 
     fn are_slots_due(&mut self, record: &Database) -> bool {
-        let ((version, at), now) = (self.slots_updated, files::now());
+        let (version, at) = self.slots_updated;
+        let now = files::now();
         let is_due = version != record.version || now.since(at) >= COMMIT_INTERVAL;
         if is_due {
             self.slots_updated = (record.version, now);
@@ -152,11 +153,13 @@ impl Postgres {
 
     /// Gives exactly these nodes a slot, and returns the slots. A lost slot is replaced when its standby is back.
     pub(super) async fn update_slots(&self, nodes: &BTreeSet<NodeId>) -> anyhow::Result<Vec<Row>> {
-        let (present, mut missing) = (self.host.read(|state| state.agents.clone()), nodes.clone());
-        let (slots, mut statements) = (self.query(SLOTS).await?, String::new());
+        let present = self.host.read(|state| state.agents.clone());
+        let mut missing = nodes.clone();
+        let slots = self.query(SLOTS).await?;
+        let mut statements = String::new();
         for slot in &slots {
-            let (name, [is_lost, is_active, has_xmin]) =
-                (&slot[0], [2, 3, 4].map(|column| slot[column] == "t"));
+            let name = &slot[0];
+            let [is_lost, is_active, has_xmin] = [2, 3, 4].map(|column| slot[column] == "t");
             let Some(node) = node_of(name) else { continue };
             // On a former primary, `xmin` would prevent vacuuming on the new one.
             let is_replaced =
@@ -192,7 +195,8 @@ impl Postgres {
         self.update_slots(&others).await?;
         let Some(Replication { slots, lost_slots, position, .. }) = primary else { return Ok(()) };
         for (node, needed) in slots.into_iter().chain(lost_slots.into_iter().map(|node| (node, position))) {
-            let (name, needed) = (standby_name(node), position_text(Kind::Postgres, needed));
+            let name = standby_name(node);
+            let needed = position_text(Kind::Postgres, needed);
             self.query(&format!(
                 "SELECT pg_replication_slot_advance(slot_name, target)
                  FROM pg_replication_slots, least('{needed}'::pg_lsn, pg_last_wal_replay_lsn()) AS target

@@ -80,7 +80,8 @@ pub(super) fn write(
     node: NodeId,
     synchronous: &str,
 ) -> anyhow::Result<bool> {
-    let (upstream, slot) = (connection(agent, REPLICATION_PORT), standby_name(node));
+    let upstream = connection(agent, REPLICATION_PORT);
+    let slot = standby_name(node);
     let own = [
         ("primary_conninfo", upstream.as_str()),
         ("primary_slot_name", &slot),

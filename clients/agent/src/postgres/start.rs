@@ -55,7 +55,8 @@ pub(crate) fn before_start(agent: &Config) -> anyhow::Result<()> {
     let control = Control::read(config)?;
     // `ALTER SYSTEM` writes this file, which overrides all others.
     let automatic = config.data_dir.join("postgresql.auto.conf");
-    let (mut raised, mut altered) = (String::new(), std::fs::read_to_string(&automatic).unwrap_or_default());
+    let mut raised = String::new();
+    let mut altered = std::fs::read_to_string(&automatic).unwrap_or_default();
     for (name, label) in LIMITS {
         let mut file = std::ffi::OsString::from("--config-file=");
         file.push(&config.config_file);
@@ -68,8 +69,8 @@ pub(crate) fn before_start(agent: &Config) -> anyhow::Result<()> {
         if let Some(needed) =
             needed.filter(|needed: &u64| own.trim().parse().is_ok_and(|own: u64| own < *needed))
         {
-            let (line, is_altered) =
-                (format!("{name} = {needed}\n"), altered.lines().any(|it| it.starts_with(name)));
+            let line = format!("{name} = {needed}\n");
+            let is_altered = altered.lines().any(|it| it.starts_with(name));
             if is_altered {
                 altered = format!("{}\n{line}", altered.trim_end());
                 files::replace(&automatic, &altered)?;

@@ -46,7 +46,8 @@ impl Owner {
 
     /// Runs `action` with only the rights of this user, who could replace any of its files by a symbolic link.
     pub(super) fn act<T>(&self, action: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let (uid, gid) = (geteuid(), getegid());
+        let uid = geteuid();
+        let gid = getegid();
         setgroups(&[])?;
         setegid(self.gid)?;
         seteuid(self.uid)?;

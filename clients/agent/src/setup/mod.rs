@@ -55,7 +55,8 @@ pub(crate) struct Disable {
 /// Configures and starts the agent. The database is not restarted.
 pub(crate) fn enable(Enable { kind, server, ports_only, listen }: Enable) -> anyhow::Result<()> {
     let kind = Kind::from(kind);
-    let (command, path) = (kind.command(), default_path(kind));
+    let command = kind.command();
+    let path = default_path(kind);
     host::check_root_and_systemd()?;
     host::check_node()?;
     let old_config = path.exists().then(|| Config::read(kind, &path)).transpose()?;
@@ -67,7 +68,8 @@ pub(crate) fn enable(Enable { kind, server, ports_only, listen }: Enable) -> any
     let found = (!ports_only).then(|| server::find(kind, server.or_else(|| old_name.clone()))).transpose()?;
 
     let file = merge(old_file.clone().unwrap_or_default(), found, listen);
-    let (config, default) = (Config::new(kind, file.clone())?, Config::new(kind, ConfigFile::default())?);
+    let config = Config::new(kind, file.clone())?;
+    let default = Config::new(kind, ConfigFile::default())?;
     ensure!(
         (&config.state_dir, &config.runtime_dir) == (&default.state_dir, &default.runtime_dir),
         "{}: remove state_dir and runtime_dir, because systemd creates these directories",
@@ -167,7 +169,8 @@ pub(crate) fn disable(Disable { kind, force, dry_run }: Disable) -> anyhow::Resu
 }
 
 fn check_unsupervised(config: &Config) -> anyhow::Result<()> {
-    let (kind, command) = (config.kind, config.kind.command());
+    let kind = config.kind;
+    let command = config.kind.command();
     let saved = files::read_saved(config)?;
     let Some(record) = saved.supervised() else { return Ok(()) };
     let name = record.name(saved.node);
@@ -181,7 +184,8 @@ fn check_unsupervised(config: &Config) -> anyhow::Result<()> {
 /// Removes the agent. Each step can be repeated, and the configuration is removed last.
 fn remove(config: &Config, is_supervised: bool) -> anyhow::Result<()> {
     let kind = config.kind;
-    let (agent, guard) = (units::agent(kind), units::guard(kind));
+    let agent = units::agent(kind);
+    let guard = units::guard(kind);
     let server = config.server.as_ref().filter(|it| server::config_file(it).exists());
     let server = server.map(Server::new).transpose()?;
     if let Some(server) = server.as_ref().filter(|_| is_supervised) {
@@ -225,7 +229,9 @@ mod tests {
         let section = |name: &str, port: u16| {
             format!("[valkey]\nconfig_file = \"{name}\"\ninclude_file = \"i\"\nport = {port}\n")
         };
-        let (edited, found, other) = (section("a", 1), section("a", 2), section("b", 2));
+        let edited = section("a", 1);
+        let found = section("a", 2);
+        let other = section("b", 2);
         for (old, found, listen, expected) in [
             ("", &*found, None, &*found),
             (&edited, &found, None, &edited),

@@ -108,14 +108,16 @@ fn find_postgres(wanted: Option<String>) -> anyhow::Result<PostgresConfig> {
         version.parse().is_ok_and(|major: u32| major >= POSTGRES_MIN),
         "Postgres {name} is too old: upgrade it to version {POSTGRES_MIN} or later"
     );
-    let (owner, dir) = (Owner::named(user, "")?, Path::new("/etc/postgresql").join(&name));
+    let owner = Owner::named(user, "")?;
+    let dir = Path::new("/etc/postgresql").join(&name);
     let setting = |key: &str| {
         let mut command = Command::new("pg_conftool");
         command.args(["--short", version, cluster, "show", key]);
         let value = output(command.uid(owner.uid.as_raw()).gid(owner.gid.as_raw()));
         value.with_context(|| format!("set {key} in the configuration of Postgres {name}"))
     };
-    let (data_dir, sockets) = (setting("data_directory")?, setting("unix_socket_directories")?);
+    let data_dir = setting("data_directory")?;
+    let sockets = setting("unix_socket_directories")?;
     let socket_dir = sockets.split(',').map(str::trim).find(|dir| dir.starts_with('/'));
     let config_file = dir.join("postgresql.conf");
     owner.act(|| {
@@ -175,7 +177,8 @@ fn last_value<'a>(text: &'a str, key: &str) -> Option<&'a str> {
 
 impl Server {
     pub(super) fn new(config: &ServerConfig) -> anyhow::Result<Self> {
-        let (name, unit) = (name(config)?, unit(config)?);
+        let name = name(config)?;
+        let unit = unit(config)?;
         let owner = match config {
             ServerConfig::Postgres(postgres) => {
                 // The data directory is missing while the agent exchanges it.

@@ -28,7 +28,8 @@ pub(super) fn drop_ins(
     Owner { user, group, .. }: &Owner,
     writable: &[PathBuf],
 ) -> anyhow::Result<Vec<(String, String)>> {
-    let (agent, guard) = (agent(kind), guard(kind));
+    let agent = agent(kind);
+    let guard = guard(kind);
     let paths = writable.iter().map(|path| quote(path)).collect::<anyhow::Result<Vec<_>>>()?.join(" ");
     let unit = format!("{HEADER}[Unit]\nRequiresMountsFor={paths}\n");
     let service = format!("[Service]\nDynamicUser=no\nUser={user}\nGroup={group}\nReadWritePaths={paths}\n");

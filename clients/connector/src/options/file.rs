@@ -119,7 +119,8 @@ impl File {
     /// Parses JSON like Newt: names are case-insensitive, and empty values are ignored.
     fn from_json(text: &str) -> Result<Self, String> {
         let given: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let (mut known, mut ignored_newt_options) = (Map::new(), Vec::new());
+        let mut known = Map::new();
+        let mut ignored_newt_options = Vec::new();
         for (key, value) in given.into_iter().filter(|(_, value)| !is_empty(value)) {
             let name = newt::normalize_name(&key);
             let own = NAMES.iter().find(|own| newt::normalize_name(own) == name).copied();

@@ -27,7 +27,8 @@ async fn wait_for(file: &Path, condition: impl Fn(&Status) -> bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_tunnel_returns_from_tls_to_another_address_of_its_node() {
     let (shared, nodes) = cluster(1).await;
-    let (blocked, folder) = (UdpSocket::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
+    let blocked = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
     shared.change(|plan| {
         plan.nodes.get_mut(&NodeId(1)).unwrap().endpoint = blocked.local_addr().unwrap().to_string()
     });
@@ -43,20 +44,25 @@ async fn a_single_tunnel_returns_from_tls_to_another_address_of_its_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_name_leads_back_to_an_older_lineage() {
     let (shared, mut nodes) = cluster(2).await;
-    let (old, restored, folder) = (nodes.remove(0), nodes.remove(0), tempfile::tempdir().unwrap());
+    let old = nodes.remove(0);
+    let restored = nodes.remove(0);
+    let folder = tempfile::tempdir().unwrap();
     announce(&shared, &old, 1, "localhost");
     announce(&shared, &restored, 2, "localhost");
-    let (file, servers) = (folder.path().join("status"), vec![server(&old), server(&restored)]);
+    let file = folder.path().join("status");
+    let servers = vec![server(&old), server(&restored)];
     let start = || {
         connect_with(&shared, &[], |options| {
             (options.servers, options.status_file) = (servers.clone(), Some(file.clone()));
             options.network.learned_file = Some(folder.path().join("cluster"));
         })
     };
-    let (old, connector) = (old.kill().await, start());
+    let old = old.kill().await;
+    let connector = start();
     restored.wait_until_connected().await;
     connector.stop().await;
-    let (old, connector) = (old.start().await, start());
+    let old = old.start().await;
+    let connector = start();
     wait_for(&file, |status| status.control.server == Some(servers[1].to_string())).await;
 
     // The name has the port of the first server.

@@ -212,7 +212,8 @@ async fn tcp_and_udp_targets_are_reachable_with_a_namespace() {
 async fn check_forwarding(backend: SiteBackend) {
     let mut tasks = JoinSet::new();
     let (shared, nodes) = cluster(3).await;
-    let (tcp, udp) = (tcp_target(&mut tasks).await, udp_target(&mut tasks).await);
+    let tcp = tcp_target(&mut tasks).await;
+    let udp = udp_target(&mut tasks).await;
     shared.change_site(|site| site.targets = vec![target(1, Method::Tcp, tcp), target(2, Method::Udp, udp)]);
     let connector = connect_with(&shared, &[&nodes[0]], |options| options.backend = backend);
     for node in &nodes {

@@ -123,7 +123,8 @@ impl SiteControl for NodeControl {
     ) -> futures_util::future::BoxFuture<'_, Result<Provisioned, ProvisionError>> {
         Box::pin(async move {
             let good = key == PROVISIONING_KEY;
-            let (connector_id, secret) = (ID.to_owned(), SECRET.to_owned().into());
+            let connector_id = ID.to_owned();
+            let secret = SECRET.to_owned().into();
             good.then_some(Provisioned { connector_id, secret, issuer: None }).ok_or(ProvisionError::Key)
         })
     }
@@ -257,7 +258,8 @@ impl KilledNode {
         tasks.spawn(async move { task.run(CancellationToken::new()).await.unwrap() });
 
         let (plan, applied_plan) = watch::channel(Arc::default());
-        let (mut shared_plan, applied_layer) = (shared.plan.subscribe(), layer.clone());
+        let mut shared_plan = shared.plan.subscribe();
+        let applied_layer = layer.clone();
         tasks.spawn(async move {
             loop {
                 let (index, shared) = shared_plan.borrow_and_update().clone();
@@ -286,7 +288,8 @@ impl KilledNode {
 impl Node {
     /// Stops the node without a notice to the others.
     pub(crate) async fn kill(mut self) -> KilledNode {
-        let (https, wireguard) = (self.address, self.layer.listen_address());
+        let https = self.address;
+        let wireguard = self.layer.listen_address();
         self.tasks.shutdown().await;
         KilledNode { id: self.id, key: self.key, https, wireguard, shared: self.shared }
     }
@@ -313,7 +316,8 @@ fn acceptor(certified: &rcgen::CertifiedKey<rcgen::KeyPair>) -> TlsAcceptor {
 async fn serve(listener: TcpListener, tls: TlsAcceptor, control: Arc<ControlService>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        let (tls, control) = (tls.clone(), Arc::clone(&control));
+        let tls = tls.clone();
+        let control = Arc::clone(&control);
         connections.spawn(async move {
             let Ok(stream) = tls.accept(stream).await else { return };
             let answer = service_fn(move |request: hyper::Request<Incoming>| {

@@ -125,7 +125,9 @@ impl Database<'_> {
         (connect, valkey_password): (bool, Option<String>),
         yes: bool,
     ) -> Result<(), Failure> {
-        let (session, kind, command) = (self.session, self.kind, self.kind.command());
+        let session = self.session;
+        let kind = self.kind;
+        let command = self.kind.command();
         let check: DatabaseCheck = session.parse(&self.checked(primary).await?)?;
         if check.supervised {
             self.remark(&format!("{kind} is already adopted."));
@@ -172,7 +174,8 @@ impl Database<'_> {
         let mut all: BTreeMap<NodeId, Progress> = BTreeMap::new();
         let command = self.kind.command();
         let have_copies = |status: &DatabaseStatus| {
-            let (now, mut are_done) = (Instant::now(), true);
+            let now = Instant::now();
+            let mut are_done = true;
             for member in status.members.iter().filter(|member| member.role == DatabaseRole::Standby) {
                 let progress = all.entry(member.node_id).or_insert_with(|| Progress::new(now));
                 if let Some(line) = progress.line(member, now) {
@@ -204,7 +207,8 @@ impl Database<'_> {
 
     /// Connects the cluster to the local ports, and returns the message about it.
     async fn connect(self, status: &DatabaseStatus, mut password: Option<String>) -> Result<String, Failure> {
-        let (kind, command) = (self.kind, self.kind.command());
+        let kind = self.kind;
+        let command = self.kind.command();
         let mut ports = status.members.iter().filter_map(|member| member.client_port);
         let Some(port) = ports.next().filter(|first| ports.all(|port| port == *first)) else {
             let message =
@@ -225,7 +229,8 @@ impl Database<'_> {
             let url = format!("valkey://127.0.0.1:{port}");
             (url, "If it needs a password, run `pangolinctl valkey adopt --password-file FILE`.".to_owned())
         };
-        let (request, mut attempts) = (ConnectService { url, password, roots: None, synchronous: false }, 1);
+        let request = ConnectService { url, password, roots: None, synchronous: false };
+        let mut attempts = 1;
         loop {
             let result = match kind {
                 Kind::Postgres => self.session.send(PutPostgres, &request).await,
@@ -246,7 +251,8 @@ impl Database<'_> {
 
 #[test]
 fn a_copy_fails_if_it_keeps_restarting_or_stalls() {
-    let (start, fault) = (Instant::now(), "disk full".to_owned());
+    let start = Instant::now();
+    let fault = "disk full".to_owned();
     let restarting = [9, 1, 9, 1, 9, 1].map(|bytes| (1, Some(bytes), bytes == 1));
     for (steps, expected) in [
         (&[(1, Some(5), false), (200, Some(6), false), (400, Some(7), false)][..], None),

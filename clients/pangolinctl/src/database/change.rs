@@ -60,7 +60,8 @@ impl Database<'_> {
             Ok(is_done)
         };
         let status = self.wait("the change of the primary", CHANGE_MAX, serves).await?;
-        let (name, took) = (primary(&status), began.elapsed().as_secs_f64());
+        let name = primary(&status);
+        let took = began.elapsed().as_secs_f64();
         let text =
             format!("{name} is the primary of {} (epoch {}), after {took:.1} s", self.kind, status.epoch);
         Ok((status, text))
@@ -72,7 +73,8 @@ impl Database<'_> {
     }
 
     pub(super) async fn switchover(self, to: Option<NodeId>) -> Result<(), Failure> {
-        let (before, began) = (self.status().await?, Instant::now());
+        let before = self.status().await?;
+        let began = Instant::now();
         if to.is_some_and(|to| is_chosen(&before, to)) {
             return self.already_primary(&before).await;
         }
@@ -87,7 +89,9 @@ impl Database<'_> {
     }
 
     pub(super) async fn failover(self, to: NodeId, accept_data_loss: bool, yes: bool) -> Result<(), Failure> {
-        let (session, kind, before) = (self.session, self.kind, self.status().await?);
+        let session = self.session;
+        let kind = self.kind;
+        let before = self.status().await?;
         if is_chosen(&before, to) {
             return self.already_primary(&before).await;
         }
@@ -104,7 +108,8 @@ impl Database<'_> {
                 "No acknowledged write is lost: a standby with newer data is promoted instead.".to_owned()
             }
         };
-        let (old, new) = (primary(&before), name_of(&before, to));
+        let old = primary(&before);
+        let new = name_of(&before, to);
         let statement =
             format!("This will stop {kind} on {old}, close its connections, and promote {new}. {effect}");
         if accept_data_loss && !yes && is_interactive() {
@@ -136,11 +141,13 @@ impl Database<'_> {
     }
 
     pub(super) async fn rebuild(self, node: NodeId, yes: bool) -> Result<(), Failure> {
-        let (kind, status) = (self.kind, self.status().await?);
+        let kind = self.kind;
+        let status = self.status().await?;
         let member = status.members.iter().find(|member| member.node_id == node);
         // The cluster refuses the other nodes, and says why.
         if let Some(member) = member.filter(|member| member.role != DatabaseRole::Primary) {
-            let (name, source) = (&member.node, primary(&status));
+            let name = &member.node;
+            let source = primary(&status);
             let contents = member.own_data.as_ref().map(|own| format!(" ({own})")).unwrap_or_default();
             let statement = format!(
                 "This will move the data of {kind} on {name}{contents} aside, and copy that of {source}. Until the copy is \
@@ -152,7 +159,8 @@ impl Database<'_> {
     }
 
     pub(super) async fn release(self, node: Option<NodeId>, yes: bool) -> Result<(), Failure> {
-        let (session, kind) = (self.session, self.kind);
+        let session = self.session;
+        let kind = self.kind;
         let status = match self.status().await {
             Ok(status) => Some(status),
             // A repeated release succeeds.

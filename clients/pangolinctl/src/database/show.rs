@@ -55,7 +55,8 @@ fn details(status: &DatabaseStatus) -> String {
         status.partial.iter().map(|reason| format!("The reports of the agents are missing: {reason}."));
     let mut lines: Vec<String> = partial.collect();
     for member in &status.members {
-        let (name, command) = (&member.node, status.kind.command());
+        let name = &member.node;
+        let command = status.kind.command();
         lines.extend(member.fault.iter().map(|fault| format!("{name}: fault: {fault}")));
         let unfit = member.unfit.iter().filter(|_| member.works());
         lines.extend(unfit.map(|reason| format!("{name}: can't be promoted, because {reason}")));

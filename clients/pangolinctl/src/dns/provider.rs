@@ -114,11 +114,9 @@ async fn connect(session: &Session, args: Connect) -> Result<(), Failure> {
         None if is_interactive() => Some(secret::ask(&format!("Token for {provider}: "))?),
         None => return Err(Failure::usage("missing token: use --token-file FILE")),
     };
-    let (roots, keep, replace) = (
-        roots.as_ref().map(pem).transpose()?,
-        keep.into_iter().collect(),
-        start.replace.iter().cloned().collect(),
-    );
+    let roots = roots.as_ref().map(pem).transpose()?;
+    let keep = keep.into_iter().collect();
+    let replace = start.replace.iter().cloned().collect();
     let request =
         ConnectDnsProvider { provider, token, server, url, roots, ttl, keep, replace, dry_run: false };
     start.send(session, PutDnsProvider, |dry_run| ConnectDnsProvider { dry_run, ..request.clone() }).await

@@ -54,7 +54,8 @@ pub(super) async fn run(session: &Session, args: &Args) -> Result<(), Failure> {
         Failure::usage(format!("{}:{}: invalid content", file.display(), error.line()))
             .hint("To write the file again, run `pangolinctl import pangolin`.")
     })?;
-    let (mut lines, mut manifests) = (Vec::new(), BTreeMap::new());
+    let mut lines = Vec::new();
+    let mut manifests = BTreeMap::new();
     for (id, org) in &credentials.orgs {
         let manifest = ImportedManifest::read(&args.folder.join(format!("{id}.yaml")), id, &org.hashes)?;
         if args.update || !exists(session.call(GetOrg(id.clone())).await)? {

@@ -67,8 +67,9 @@ fn convert(bytes: &[u8], args: &Args, org: &Slug) -> Result<(Value, Vec<String>)
     let [document] = &documents[..] else { return Err("it must contain one YAML document".to_owned()) };
     let converted =
         blueprint::convert(document, Defaults { site: args.site.as_ref(), domain: args.domain.as_ref() })?;
-    let (mut resources, mut remarks, mut errors) =
-        (Map::new(), [converted.mistakes, converted.warnings].concat(), Vec::new());
+    let mut resources = Map::new();
+    let mut remarks = [converted.mistakes, converted.warnings].concat();
+    let mut errors = Vec::new();
     for (name, entry) in converted.resources {
         match entry {
             Ok(mut entry) => {
@@ -127,7 +128,8 @@ mod tests {
             .find(|rest| rest.starts_with("public-resources"))
             .and_then(|rest| rest.split("```").next())
             .expect("an example");
-        let (org, domain): (Slug, _) = ("home".parse().expect("a name"), "apps.example.com".parse().ok());
+        let org: Slug = "home".parse().expect("a name");
+        let domain = "apps.example.com".parse().ok();
         let mut args = Args { file: PathBuf::new(), site: Some(org.clone()), domain, manifest: org.clone() };
         let windows = format!("\u{feff}{}", example.replace('\n', "\r\n"));
         let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();

@@ -64,7 +64,8 @@ impl Files {
                 return Err(invalid(path.display(), "this folder has no .yaml, .yml or .json files"));
             }
             for file in found {
-                let (mut bytes, limit) = (Vec::new(), MANIFEST_MAX as u64 + 1);
+                let mut bytes = Vec::new();
+                let limit = MANIFEST_MAX as u64 + 1;
                 let read = match file.as_os_str() == "-" {
                     true => io::stdin().lock().take(limit).read_to_end(&mut bytes),
                     false => {
@@ -140,7 +141,8 @@ impl Files {
             };
             self.error_at(&error.path, format!("{error}{}", first.unwrap_or_default()))
         })?;
-        let (mut secrets, mut missing) = (BTreeMap::new(), Vec::new());
+        let mut secrets = BTreeMap::new();
+        let mut missing = Vec::new();
         for (path, source) in sources {
             let secret = match source {
                 Source::Env(name) => variable(&name)

@@ -133,10 +133,8 @@ mod tests {
             "ports": { "22/tcp": { "allow": ["192.0.2.0/24"], "proxy_protocol": "v1" } },
             "targets": [{ "site": "a", "url": "https://one:443", "tls_verify": true }],
         });
-        let (one, two) = (
-            json!({ "site": "a", "url": "https://one:443" }),
-            json!({ "site": "a", "url": "https://two:443" }),
-        );
+        let one = json!({ "site": "a", "url": "https://one:443" });
+        let two = json!({ "site": "a", "url": "https://two:443" });
         for (mut resource, expected) in [
             (json!({ "access": "public" }), json!({ "access": { "public": true, "device": true } })),
             (json!({ "access": { "device": false } }), json!({ "access": { "device": false } })),

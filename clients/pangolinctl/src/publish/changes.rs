@@ -114,7 +114,8 @@ impl Changes<'_> {
         org: &Slug,
         mut request: CreateApplication,
     ) -> Result<ResourceId, Failure> {
-        let (session, site) = (self.session, self.create_site(org, &mut request).await?);
+        let session = self.session;
+        let site = self.create_site(org, &mut request).await?;
         if let Some(new) = request.new_domain.clone().map(|base_domain| CreateDomain { base_domain }) {
             self.send(PutDomain(org.clone()), &new, |new| Undo::DeleteDomain(new.domain_id)).await?;
         }
@@ -126,8 +127,8 @@ impl Changes<'_> {
         let id = match request.resource_id {
             Some(id) => self.restrict(wanted, id).await.map(|()| id)?,
             None => {
-                let (full_domain, access) =
-                    (Some(wanted.host.clone()), (!request.public).then_some(AccessMode::Protected));
+                let full_domain = Some(wanted.host.clone());
+                let access = (!request.public).then_some(AccessMode::Protected);
                 let new = CreateResource { full_domain, access, ..CreateResource::default() };
                 self.send(PutResource(org.clone()), &new, |new| Undo::DeleteResource(new.resource_id))
                     .await?
@@ -194,7 +195,8 @@ impl Changes<'_> {
     async fn restrict(&mut self, wanted: &Wanted<'_>, id: ResourceId) -> Result<(), Failure> {
         let Some(ports) = wanted.ports.filter(|_| !wanted.allow.is_empty()) else { return Ok(()) };
         let open = self.session.call(GetResourceSettings(id)).await?.data["ports"].take();
-        let (mut patch, mut earlier) = (Value::Null, Value::Null);
+        let mut patch = Value::Null;
+        let mut earlier = Value::Null;
         for name in ports.kinds().map(|kind| kind.to_string()).filter(|name| !open[name].is_null()) {
             patch["ports"][&name]["allow"] = json!(wanted.allow);
             earlier["ports"][&name]["allow"] = open[&name]["allow"].clone();
@@ -224,7 +226,8 @@ impl Changes<'_> {
             // Earlier objects are still in use, or the cluster is not available.
             if let Err(other) = undo.send(self.session).await {
                 let left: Vec<&str> = self.log.iter().map(|(description, _)| description.as_str()).collect();
-                let (reason, left) = (other.message(), left.join(", "));
+                let reason = other.message();
+                let left = left.join(", ");
                 return failure.and_hint(&format!("These changes could not be reverted ({reason}): {left}."));
             }
             self.log.pop();

@@ -79,8 +79,8 @@ async fn request(session: &Session, wanted: &Wanted<'_>, plan: &Plan) -> Result<
         Planned::Existing(site) => (Some(site), None),
         Planned::New(name) => (None, Some(name.clone())),
     };
-    let (site_id, resource_id) =
-        (site.map(|site| site.site_id), plan.resource.as_ref().map(|known| known.resource_id));
+    let site_id = site.map(|site| site.site_id);
+    let resource_id = plan.resource.as_ref().map(|known| known.resource_id);
     let node = if wanted.here.is_some() { Some(super::this_node(session).await?.node_id) } else { None };
     let protects = (wanted.ports.is_none() || wanted.private)
         && !wanted.public
@@ -130,7 +130,8 @@ fn has_closed(wanted: &Wanted<'_>, plan: &Plan, ports: Ports) -> bool {
 
 /// Returns the new target of a step, or the change of the existing one if it differs.
 fn target(wanted: &Wanted<'_>, site: Option<SiteId>, step: &Step) -> Option<ApplicationTarget> {
-    let (mut settings, Address { method, host, port }) = (wanted.tls.clone(), &step.to);
+    let mut settings = wanted.tls.clone();
+    let Address { method, host, port } = &step.to;
     match &step.existing {
         Some(known)
             if Some(known.site_id) == site && Address::from(known) == step.to && settings == json!({}) =>

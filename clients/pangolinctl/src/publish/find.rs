@@ -44,7 +44,8 @@ pub(super) struct Plan {
 pub(super) async fn plan(session: &Session, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
     let host = wanted.host;
     let (org, domain) = org_and_domain(session, host).await?;
-    let (mut doubts, mut elsewhere) = (Vec::new(), None);
+    let mut doubts = Vec::new();
+    let mut elsewhere = None;
     let domain = match domain {
         Some(domain) => Planned::Existing(domain),
         None => {
@@ -61,7 +62,8 @@ pub(super) async fn plan(session: &Session, wanted: &Wanted<'_>) -> Result<Plan,
             Planned::New(name)
         }
     };
-    let (mut sites, mut resource) = (Vec::new(), None);
+    let mut sites = Vec::new();
+    let mut resource = None;
     if let Some(org) = &org {
         sites = names::entries::<Site, _>(session, GetSites(org.clone()), "sites").await?;
         let all: Vec<Resource> = names::entries(session, GetResources(org.clone()), "resources").await?;

@@ -127,8 +127,11 @@ struct Wanted<'a> {
 }
 
 pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure> {
-    let (host, (to, here), pin) = (&args.name, address(session, args)?, args.pin.choose()?);
-    let (ports, tls) = (public_ports(args, pin.is_some())?, &args.tls.patch(session).await?);
+    let host = &args.name;
+    let (to, here) = address(session, args)?;
+    let pin = args.pin.choose()?;
+    let ports = public_ports(args, pin.is_some())?;
+    let tls = &args.tls.patch(session).await?;
     let site = match &args.site {
         None if args.here => Some(this_node(session).await?.name.to_string()),
         site => site.clone(),
@@ -138,7 +141,9 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
         (_, true) => OnConflict::Replace,
         _ => OnConflict::Refuse,
     };
-    let (site, pin, Publish { allow, public, .. }) = (site.as_deref(), pin.as_ref(), args);
+    let site = site.as_deref();
+    let pin = pin.as_ref();
+    let Publish { allow, public, .. } = args;
     let wanted = Wanted {
         host,
         site,
@@ -157,7 +162,8 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
         check_roots(tls)?;
     }
     plan.doubts.iter().try_for_each(|doubt| args.confirmation.confirm(doubt))?;
-    let (nodes, ca) = (wait::places(session).await?, wait::extra_ca(session, args.no_wait)?);
+    let nodes = wait::places(session).await?;
+    let ca = wait::extra_ca(session, args.no_wait)?;
     let published = Box::pin(create::publish(session, &wanted, &plan)).await?;
     if args.public && ports.is_none() && published.resource.access == AccessMode::Protected {
         let command = format!("pangolinctl access set {host} --public");
@@ -202,7 +208,9 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
 
 /// The address of the application, if it can be published like this. If it runs on this host, its IP address as well.
 fn address(session: &Session, args: &Publish) -> Result<(Service, Option<IpAddr>), Failure> {
-    let (host, range, mut to) = (&args.name, args.to.range, args.to.address.clone());
+    let host = &args.name;
+    let range = args.to.range;
+    let mut to = args.to.address.clone();
     if to.host.eq_ignore_ascii_case(host.as_str()) {
         return Err(Failure::usage(format!("{host} cannot point to itself"))
             .hint("Give --to the address of the application in the network of the site."));

@@ -59,7 +59,8 @@ pub(super) async fn warning(check: &Check<'_>, patience: Duration) -> Result<Opt
         Resolution::Unknown => Duration::ZERO,
     };
     let issuers = names::entries::<CertificateIssuer, _>(check.session, GetIssuers, "issuers").await;
-    let (start, mut is_announced) = (Instant::now(), check.session.is_json());
+    let start = Instant::now();
+    let mut is_announced = check.session.is_json();
     loop {
         let best = match certificates(check).await {
             Ok(mut all) => all.pop(),

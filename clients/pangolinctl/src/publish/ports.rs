@@ -32,7 +32,8 @@ impl FromStr for Range {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
-        let (first, last) = (port_number(first)?, port_number(last)?);
+        let first = port_number(first)?;
+        let last = port_number(last)?;
         match last.checked_sub(first) {
             None => Err(format!("invalid range {text:?}: use {last}-{first}")),
             Some(more) if more >= RANGE_MAX => {
@@ -118,7 +119,8 @@ impl Service {
 
     /// Returns the ports that the nodes open: those of the service, unless `--port` sets others, or the first of them.
     pub(super) fn public_ports(&self, wanted: Option<Range>) -> Result<Ports, String> {
-        let (wanted, more) = (wanted.unwrap_or(self.range), self.range.last - self.range.first);
+        let wanted = wanted.unwrap_or(self.range);
+        let more = self.range.last - self.range.first;
         match wanted.first.checked_add(more).filter(|last| wanted.is_single() || wanted.last == *last) {
             Some(last) => Ok(Ports { range: Range { last, ..wanted }, method: self.address.method }),
             None => Err(format!("--port {wanted} does not fit {}: use the same number of ports", self.range)),

@@ -43,8 +43,9 @@ pub(crate) async fn unpublish(session: &Session, args: &Unpublish) -> Result<(),
     let id = names::resource(session, &args.name).await?;
     let resource: Resource = session.parse(&session.call(GetResource(id)).await?)?;
     let mut targets: Vec<Target> = names::entries(session, GetTargets(id), "targets").await?;
-    let (host, mut ports, mut domain) =
-        (&resource.full_domain, [&resource.ports[..], &resource.private_ports].concat(), None);
+    let host = &resource.full_domain;
+    let mut ports = [&resource.ports[..], &resource.private_ports].concat();
+    let mut domain = None;
     let total = targets.len() + ports.len();
     if let Some(only) = args.port {
         ports.retain(|open| only.kinds().any(|kind| kind.to_string() == *open));
@@ -138,7 +139,8 @@ fn listed(kind: &str, names: &[String]) -> Option<String> {
 /// Returns the domain of a resource, if `publish` has created it for this name and nothing else uses it.
 async fn own_domain(session: &Session, resource: &Resource) -> Result<Option<Domain>, Failure> {
     let domain: Domain = session.parse(&session.call(GetDomain(resource.domain_id)).await?)?;
-    let (host, name): (&HostName, _) = (&resource.full_domain, &domain.base_domain);
+    let host: &HostName = &resource.full_domain;
+    let name = &domain.base_domain;
     let has_same_name = name == host || (host.is_wildcard() && host.parent().as_ref() == Some(name));
     let head_start = resource.created_at.0.0.checked_sub(domain.created_at.0.0);
     if !has_same_name || head_start.is_none_or(|time| time > SAME_COMMAND_MS) {

@@ -104,7 +104,8 @@ impl Current<'_> {
 
     fn conflict(&self, port: Option<PortKind>, rivals: &[&Target]) -> Failure {
         let describe = |target: &&Target| {
-            let (address, site) = (Address::from(*target), (self.site_name)(target.site_id));
+            let address = Address::from(*target);
+            let site = (self.site_name)(target.site_id);
             format!("{address} at the site {site} (target {})", target.target_id)
         };
         let known: Vec<String> = rivals.iter().map(describe).collect();
@@ -173,8 +174,10 @@ mod tests {
 
     #[test]
     fn a_target_is_created_once_and_another_one_only_if_that_is_wanted() {
-        let (same, other) = (|| target(7, 2, WEB, None), || target(8, 2, "http://10.0.0.6:8080", None));
-        let (elsewhere, of_path) = (|| target(9, 3, WEB, None), || target(10, 2, WEB, Some("/api")));
+        let same = || target(7, 2, WEB, None);
+        let other = || target(8, 2, "http://10.0.0.6:8080", None);
+        let elsewhere = || target(9, 3, WEB, None);
+        let of_path = || target(10, 2, WEB, Some("/api"));
         for (targets, on_conflict, expected) in [
             (vec![], Refuse, "create for None"),
             (vec![target(9, 2, SSH, None)], Replace, "create for None"),

@@ -83,7 +83,8 @@ impl Check<'_> {
 
     /// Waits until the site's connector has registered.
     pub(super) async fn connector(&self, patience: Duration) -> Result<(), Failure> {
-        let (site, end) = (&self.published.site, Instant::now() + patience);
+        let site = &self.published.site;
+        let end = Instant::now() + patience;
         loop {
             let now: pangolin_wire::Site =
                 self.session.parse(&self.session.call(GetSite(site.site_id)).await?)?;
@@ -141,7 +142,8 @@ impl Check<'_> {
                 && port.deny.is_empty()
         };
         let can_connect = ports.method == Method::Tcp && open.iter().any(is_for_all);
-        let (places, start) = (if can_connect { &self.places[..] } else { &[] }, Instant::now());
+        let places = if can_connect { &self.places[..] } else { &[] };
+        let start = Instant::now();
         self.until_it_answers(async || connect(places, ports.range.first, start).await, patience).await
     }
 
@@ -151,7 +153,8 @@ impl Check<'_> {
         patience: Duration,
     ) -> Result<Vec<(String, Found)>, Failure> {
         let end = Instant::now() + patience;
-        let (mut last, mut shown) = (String::new(), String::new());
+        let mut last = String::new();
+        let mut shown = String::new();
         loop {
             let found = look().await;
             let Some(problem) = self.problem(&found).await? else { return Ok(found) };

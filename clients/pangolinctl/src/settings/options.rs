@@ -140,7 +140,8 @@ impl<S> Options<S> {
                 .iter()
                 .find(|(given, _)| format!("{}.", given.path).starts_with(&format!("{}.", whole.path)));
             if let Some((part, _)) = first.filter(|(given, _)| given.path != whole.path) {
-                let (part, whole) = (&part.option, &whole.option);
+                let part = &part.option;
+                let whole = &whole.option;
                 return Err(Failure::usage(format!(
                     "--{part} has no effect now: omit it, or add --{whole} true"
                 )));

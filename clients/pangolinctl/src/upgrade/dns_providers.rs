@@ -16,7 +16,8 @@ pub(super) async fn wait_until_removed(
     node: NodeId,
     limit: Duration,
 ) -> Result<Duration, Failure> {
-    let (start, mut is_announced) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut is_announced = false;
     loop {
         let mut providers = match session.call(GetDnsProviders).await {
             Ok(answer) => session.parse::<DnsProviderList>(&answer)?.providers,

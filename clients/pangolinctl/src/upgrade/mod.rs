@@ -146,7 +146,8 @@ fn describe(status: &ClusterStatus) -> String {
 const ONE_WAY: &str = "Upgraded nodes refuse changes of settings until the last one runs the new version. Then a rollback is not possible.";
 
 fn levels(status: &ClusterStatus) -> String {
-    let (level, common) = (status.feature_level, status.common_level);
+    let level = status.feature_level;
+    let common = status.common_level;
     if level < pangolin_core::values::feature::THIRD {
         return format!("Feature level {level}. {ONE_WAY}");
     }

@@ -221,7 +221,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             session.done(&session.send(PostUser(id), &update).await?)
         }
         Verb::Assign { user, roles, no_roles: _ } => {
-            let (id, org) = (names::user(session, &user).await?, names::the_org(session).await?);
+            let id = names::user(session, &user).await?;
+            let org = names::the_org(session).await?;
             let mut role_ids = Vec::with_capacity(roles.len());
             for role in roles {
                 role_ids.push(names::role(session, &role).await?);
@@ -229,7 +230,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             session.done(&session.send(PostOrgUser(org, id), &SetMembership { role_ids }).await?)
         }
         Verb::Unassign { user } => {
-            let (id, org) = (names::user(session, &user).await?, names::the_org(session).await?);
+            let id = names::user(session, &user).await?;
+            let org = names::the_org(session).await?;
             session.done(&session.call(DeleteOrgUser(org, id)).await?)
         }
         Verb::Delete { user, confirmation } => {

@@ -139,8 +139,8 @@ async fn a_password_is_typed_twice_and_not_shown() {
         Ok(terminal) => terminal,
         Err(error) => return println!("skipped: no terminal without script: {error}"),
     };
-    let (mut input, mut output) =
-        (terminal.stdin.take().expect("its input"), terminal.stdout.take().expect("its output"));
+    let mut input = terminal.stdin.take().expect("its input");
+    let mut output = terminal.stdout.take().expect("its output");
     let mut shown = Vec::new();
     for question in ["New password: ", "Repeat it: "] {
         while !text(&shown).contains(question) {

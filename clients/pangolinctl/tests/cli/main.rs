@@ -313,7 +313,8 @@ async fn watching_prints_a_status_whenever_it_changes() {
 async fn api_keys_work_over_tls() {
     let server = Server::start().await;
     let key = ok(&server, &["key", "create", "automation", "--cluster"]).await;
-    let (key_file, ca_file) = (file(&server, "key", &key), file(&server, "ca.pem", &server.ca));
+    let key_file = file(&server, "key", &key);
+    let ca_file = file(&server, "ca.pem", &server.ca);
     let endpoint = format!("https://localhost:{}", server.tls.port());
     let arguments = [
         "--endpoint",

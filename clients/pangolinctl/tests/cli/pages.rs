@@ -30,7 +30,8 @@ async fn maintenance_is_started_planned_exported_and_ended() {
 
 #[tokio::test]
 async fn the_logo_is_checked_and_stays_out_of_the_history() {
-    let (server, dir) = (Server::start().await, tempfile::tempdir().expect("a directory"));
+    let server = Server::start().await;
+    let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("logo");
     let set = ["branding", "set", "--name", "Acme Ltd", "--logo", file.to_str().expect("a path")];
     std::fs::write(&file, "<html></html>").expect("written");

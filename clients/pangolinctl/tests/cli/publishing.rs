@@ -145,8 +145,8 @@ async fn answer(server: &Server, arguments: &str, answer: &str) -> Option<String
     terminal.args(["-qec", &line, "/dev/null"]).env("PANGOLIN_SOCKET", &server.socket);
     let mut terminal =
         terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().ok()?;
-    let (mut input, mut output) =
-        (terminal.stdin.take().expect("input"), terminal.stdout.take().expect("output"));
+    let mut input = terminal.stdin.take().expect("input");
+    let mut output = terminal.stdout.take().expect("output");
     let mut shown = Vec::new();
     while output.read_buf(&mut shown).await.expect("output") > 0 {
         if shown.ends_with(b"[y/N] ") {

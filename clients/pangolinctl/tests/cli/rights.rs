@@ -38,8 +38,8 @@ async fn roles_keys_and_access_are_shown_with_names() {
         let shown = output(&server, line).await.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(parts.iter().all(|part| shown.contains(part)), "{line}: {shown}");
     }
-    let (ca, endpoint) =
-        (file(&server, "ca.pem", &server.ca), format!("https://localhost:{}", server.tls.port()));
+    let ca = file(&server, "ca.pem", &server.ca);
+    let endpoint = format!("https://localhost:{}", server.tls.port());
     for (viewers, rights) in [("true", "read org lab"), ("false", "none")] {
         output(&server, &format!("role update editors --viewers {viewers}")).await;
         let mut whoami =

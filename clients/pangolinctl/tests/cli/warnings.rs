@@ -57,7 +57,8 @@ async fn output_for(envelope: &Value, arguments: &[&str]) -> (String, String) {
     let dir = tempfile::tempdir().expect("a directory");
     let socket = dir.path().join("socket");
     let listener = UnixListener::bind(&socket).expect("a socket");
-    let (status, body) = (&envelope["status"], envelope.to_string());
+    let status = &envelope["status"];
+    let body = envelope.to_string();
     let response =
         format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     let server = tokio::spawn(async move {

@@ -19,7 +19,8 @@ impl History<'_> {
         kind: Option<Kind>,
         name: &str,
     ) -> Result<(About, Option<Explanation>), FindError> {
-        let (state, principal) = (self.state, self.principal);
+        let state = self.state;
+        let principal = self.principal;
         let is_complete = self.missing_up_to == Revision::default()
             && state.decisions().all().iter().all(|decision| decision.more == 0);
         if is_complete {
@@ -58,7 +59,8 @@ impl History<'_> {
 
     /// Adds decisions from Postgres. Returns whether it has found any.
     async fn add(&mut self, older: &mut Vec<Decision>, selection: EventSelection<'_>) -> bool {
-        let (known, found) = (older.len(), self.search(&EventFilter::default(), selection).await);
+        let known = older.len();
+        let found = self.search(&EventFilter::default(), selection).await;
         older.extend(found.decisions.into_iter().map(|(decision, _)| decision));
         older.len() > known
     }

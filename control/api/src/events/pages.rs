@@ -57,7 +57,8 @@ impl EventRequest {
                 ApiFailure::invalid("observations of nodes have no filters: remove node").field("node")
             );
         }
-        let (from, until) = (from.map(|at| at.0), until.map(|at| at.0));
+        let from = from.map(|at| at.0);
+        let until = until.map(|at| at.0);
         let filter = EventFilter {
             kind,
             object,
@@ -107,7 +108,8 @@ impl History<'_> {
         let mut decisions = self.state.decisions().since(filter.since);
         let is_shortened = request.is_by_object() && decisions.iter().any(|decision| decision.more > 0);
         let actors = Actors::of(self.state);
-        let (mut found, mut authors) = (BTreeMap::new(), BTreeMap::new());
+        let mut found = BTreeMap::new();
+        let mut authors = BTreeMap::new();
         if !is_forward {
             decisions.reverse();
         }
@@ -151,7 +153,9 @@ impl History<'_> {
             filter.from.zip(self.range.complete_since).is_some_and(|(from, since)| from > since.0);
         let missing_up_to =
             (is_forward && !is_after_gap && self.missing_up_to > filter.since).then_some(self.missing_up_to);
-        let (after, unavailable, history) = (None, BTreeMap::new(), Some(self.range));
+        let after = None;
+        let unavailable = BTreeMap::new();
+        let history = Some(self.range);
         EventPage { events, more, next, missing_up_to, after, unavailable, history }
     }
 }

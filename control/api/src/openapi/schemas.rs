@@ -62,8 +62,8 @@ impl Schemas {
 
 /// Replaces a `oneOf` of texts with an `enum`, because some generated clients accept only its first alternative.
 fn join_constants(schema: &mut serde_json::Map<String, Value>) -> Option<()> {
-    let (mut values, mut description) =
-        (Vec::new(), schema.get("description").and_then(Value::as_str).unwrap_or_default().to_owned());
+    let mut values = Vec::new();
+    let mut description = schema.get("description").and_then(Value::as_str).unwrap_or_default().to_owned();
     for option in schema.get("oneOf")?.as_array()? {
         match (option["const"].as_str(), option["description"].as_str()) {
             (Some(value), meaning) => {

@@ -79,8 +79,10 @@ async fn update(call: CallTo<PostAccess>) -> Reply<PostAccess> {
 }
 
 async fn preview(call: CallTo<PostAccessPreview>) -> Reply<PostAccessPreview> {
-    let (PostAccessPreview(id), state) = (call.path(), &*call.state);
-    let (wanted, key) = (prepare(&call, id, call.body()?, true).await?, Key::Resource(id));
+    let PostAccessPreview(id) = call.path();
+    let state = &*call.state;
+    let wanted = prepare(&call, id, call.body()?, true).await?;
+    let key = Key::Resource(id);
     let mut spec = state.resource_spec(id).ok_or_else(|| ApiFailure::missing(&key))?.clone();
     spec.access = apply_changes(&wanted, &sign_in(&call, id, &wanted)?, spec.access);
     let mut batch = batch_for(state, &key, Some(spec.into())).map_err(|failure| failure.inside("access"))?;
@@ -299,7 +301,8 @@ pub(super) fn mode(state: &ClusterState, resource: ResourceId) -> AccessMode {
 
 fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
     let state = view.state;
-    let (settings, spec) = (state.access_of(resource.id), state.resource_spec(resource.id));
+    let settings = state.access_of(resource.id);
+    let spec = state.resource_spec(resource.id);
     ResourceAccess {
         resource_id: resource.id,
         full_domain: resource.host.clone(),

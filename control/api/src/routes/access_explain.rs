@@ -163,7 +163,8 @@ fn port_explanation(
     let Some(port) = state.resource_spec(id).and_then(|spec| spec.any_port(kind)) else {
         return by_address(client, false, format!("the port {kind} is not open"));
     };
-    let (rules, is_private) = (port.rules(kind), state.port_spec(id, kind).is_none());
+    let rules = port.rules(kind);
+    let is_private = state.port_spec(id, kind).is_none();
     let guard = PortGuard { rules: &rules, is_private, admits_networks: port.admit_seconds.is_some() };
     let is_admitted = network.admitted_until > Some(now);
     let excluded =

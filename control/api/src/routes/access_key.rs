@@ -72,7 +72,8 @@ async fn create(call: CallTo<PutAccessKey>) -> Reply<PutAccessKey> {
     let change = AccessChange::KeyCreated { id: id.clone(), key: Box::new(key) };
     let changed = call.propose_as(request, Body::Access(Box::new(change))).await?;
     let view = call.view_of(&changed);
-    let (stored, resource) = (view.access_key(&id)?, view.resource(resource)?);
+    let stored = view.access_key(&id)?;
+    let resource = view.resource(resource)?;
     // A repeated request with the same credentials gets the same response.
     let key = (stored.secret == digest).then_some(text);
     let url = key.as_ref().and_then(|key| address(&changed.state, resource, (kind, key)));

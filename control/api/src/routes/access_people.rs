@@ -22,7 +22,8 @@ fn emails(state: &ClusterState, sign_in: &UsersSpec) -> Vec<String> {
 
 /// An organisation sees only its members, and the users whom the resource names.
 pub(super) fn render(view: View<'_>, resource: &Resource, sign_in: &UsersSpec) -> SignInAccess {
-    let (state, org) = (view.state, &resource.org);
+    let state = view.state;
+    let org = &resource.org;
     let planned = PlannedSignIn::of(state, resource);
     let is_visible = |user: &&User| {
         user.memberships.contains_key(org)
@@ -53,7 +54,8 @@ pub(super) fn render(view: View<'_>, resource: &Resource, sign_in: &UsersSpec) -
 
 /// Returns why the account of a user gives no access to a protected resource, or not yet.
 pub(super) fn missing(state: &ClusterState, resource: &Resource, user: &User) -> Option<String> {
-    let (org, access) = (&resource.org, state.access_of(resource.id));
+    let org = &resource.org;
+    let access = state.access_of(resource.id);
     if access.public {
         return None;
     }
@@ -87,7 +89,8 @@ pub(super) fn dropped(before: &ClusterState, after: &ClusterState, resource: &Re
         lost.extend(emails(before, sign_in));
     }
     (!lost.is_empty()).then(|| {
-        let (host, lost) = (&resource.host, lost.into_iter().collect::<NameList>());
+        let host = &resource.host;
+        let lost = lost.into_iter().collect::<NameList>();
         format!("{host} is public, so its users and guests were removed: {lost}. If you protect it again, add them again")
     })
 }

@@ -104,7 +104,8 @@ pub(super) fn unprotected_ports(
 /// Warns about settings that give no access, because a second factor is required.
 pub(super) fn blocked_by_second_factor(state: &ClusterState, resource: &record::Resource) -> Option<String> {
     let access = Some(state.access_of(resource.id)).filter(|_| needs_second_factor(state, resource))?;
-    let (host, blocked) = (&resource.host, listed(one_factor_methods(access, access))?);
+    let host = &resource.host;
+    let blocked = listed(one_factor_methods(access, access))?;
     let advice = if access.sign_in.is_some() {
         String::new()
     } else {
@@ -137,7 +138,8 @@ pub(super) fn kept_credentials(
     let keys = after.accesses().keys.iter().filter(|(_, key)| key.resource == resource.id);
     let keys = keys.filter(|(_, key)| key.until.is_none_or(|until| until > after.time()));
     kept.extend(keys.map(|(id, _)| format!("access key {id}")));
-    let (key, host) = (Key::Resource(resource.id), Some(resource.host.clone()));
+    let key = Key::Resource(resource.id);
+    let host = Some(resource.host.clone());
     (!kept.is_empty())
         .then(|| Opening { key, host, former: None, kind: OpeningKind::Methods(kept) }.to_string())
 }

@@ -52,7 +52,8 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
     let PutUserLink(id) = call.path();
     let CreateAccountLink { mail } = call.body()?;
     let user = call.view().user(id)?;
-    let (state, email) = (&call.state, &user.email);
+    let state = &call.state;
+    let email = &user.email;
     if state.is_suspended(id) {
         let failure = ApiFailure::new(Code::Conflict, format!("{email} is suspended"));
         return Err(failure.hint(format!(
@@ -161,7 +162,8 @@ async fn remove_second_factor(call: CallTo<DeleteSecondFactor>) -> Reply<DeleteS
     let email = &call.view().user(user)?.email;
     let change = AccountChange::SecondFactorSet { user, factor: None, session: None };
     let changed = propose(&call, change).await?;
-    let (before, after) = (call.state.credentials_of(user), changed.state.credentials_of(user));
+    let before = call.state.credentials_of(user);
+    let after = changed.state.credentials_of(user);
     let passkeys = before.iter().filter(|own| own.id.kind() == "passkey" && !after.contains(own)).count();
     let passkeys = if passkeys == 0 { String::new() } else { format!(", with the passkeys ({passkeys})") };
     let message = format!("second factor of {email} removed{passkeys}");

@@ -47,7 +47,8 @@ async fn list(call: CallTo<GetAdmissions>) -> Reply<GetAdmissions> {
 async fn end(call: CallTo<DeleteAdmission>) -> Reply<DeleteAdmission> {
     let DeleteAdmission(id, address) = call.path();
     let resource = call.view().resource(id)?;
-    let (host, address) = (&resource.host, untranslated(address));
+    let host = &resource.host;
+    let address = untranslated(address);
     let network = admitted_network(address);
     require_level(&call.state, feature::SIXTH, "ending the admission of another person")?;
     call.check_removal(|_| {

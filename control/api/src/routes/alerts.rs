@@ -98,8 +98,8 @@ async fn set(call: CallTo<PutAlertChannel>) -> Reply<PutAlertChannel> {
 
 /// Returns why a receiver would show no alert, although it might respond with a success.
 fn wrong_url(format: AlertFormat, url: &Uri) -> Option<&'static str> {
-    let (path, has_chat) =
-        (url.path().to_lowercase(), url.query().is_some_and(|query| query.contains("chat_id=")));
+    let path = url.path().to_lowercase();
+    let has_chat = url.query().is_some_and(|query| query.contains("chat_id="));
     Some(match format {
         AlertFormat::Ntfy if path == "/" => "the URL has no topic: use https://HOST/TOPIC",
         AlertFormat::Gotify if !path.ends_with("/message") => {

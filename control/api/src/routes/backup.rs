@@ -90,7 +90,8 @@ async fn restore(call: CallTo<PostRestore>) -> Reply<PostRestore> {
         None => "the catalog was already restored by an earlier attempt of this request".to_owned(),
     };
     let after = call.latest().await;
-    let (before, later) = (call.state.clone(), after.clone());
+    let before = call.state.clone();
+    let later = after.clone();
     let warnings =
         without_blocking(move || Ok(warnings([&before, &later], judge(&before, &later).openings))).await?;
     Ok(ApiResponse::new(after.revision(), message, restored).with_warnings(warnings))

@@ -88,7 +88,8 @@ fn describe(state: &ClusterState, org: &Slug, host: &HostName) -> Vec<String> {
 
 async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
     let PostSiteHandOver(site) = call.path();
-    let (HandOver { resource_ids, manifest }, state) = (call.body()?, &call.state);
+    let HandOver { resource_ids, manifest } = call.body()?;
+    let state = &call.state;
     require_level(state, feature::FOURTH, "a hand-over")?;
     let named: BTreeSet<ResourceId> = resource_ids.into_iter().collect();
     let in_manifest = |id: &ResourceId| {
@@ -96,7 +97,9 @@ async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
     };
     let others: BTreeSet<ResourceId> =
         state.targets_at(site).map(|target| target.resource).filter(in_manifest).collect();
-    let (mut batch, mut handed, mut warnings) = (Batch::default(), Vec::new(), Vec::new());
+    let mut batch = Batch::default();
+    let mut handed = Vec::new();
+    let mut warnings = Vec::new();
     for id in named.union(&others) {
         match blueprint::hand_over(state, site, *id, &mut batch) {
             Ok(()) => handed.extend(state.resource_spec(*id)),

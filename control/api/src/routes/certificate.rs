@@ -93,7 +93,8 @@ impl Call {
 async fn show(call: CallTo<GetCertificate>) -> Reply<GetCertificate> {
     let GetCertificate(id) = call.path();
     let names = call.certificate_names(id)?;
-    let (state, answers) = (&call.state, call.app.node.dns().parent_answers());
+    let state = &call.state;
+    let answers = call.app.node.dns().parent_answers();
     let certificate = with_missing_records(state, &Delegations::new(state, &answers), render(state, &names));
     Ok(ApiResponse::new(state.revision(), format!("certificate {id}"), certificate))
 }

@@ -66,7 +66,8 @@ async fn show(call: CallTo<GetControlHost>) -> Reply<GetControlHost> {
 
 async fn set(call: CallTo<PostControlHost>) -> Reply<PostControlHost> {
     let SetControlHost { name: host, dry_run, skip_dns_check } = call.body()?;
-    let (state, message) = (call.latest().await, format!("the control host is {host}"));
+    let state = call.latest().await;
+    let message = format!("the control host is {host}");
     if is_control_host(&state, &host) {
         return Ok(ApiResponse::new(state.revision(), message, only(Vec::new())));
     }
@@ -166,7 +167,8 @@ async fn check_name_servers(call: &Call, state: &ClusterState, zone: &HostName) 
 
 async fn remove(call: CallTo<PostControlHostRemove>) -> Reply<PostControlHostRemove> {
     let RemoveControlHost { name, dry_run, force } = call.body()?;
-    let (state, message) = (call.latest().await, format!("{name} is no longer a name of the control host"));
+    let state = call.latest().await;
+    let message = format!("{name} is no longer a name of the control host");
     let Some(second) = state.second_name().filter(|second| second.name.host == name) else {
         if state.outcome_of(call.request_id()).is_some() {
             return Ok(ApiResponse::new(state.revision(), message, only(Vec::new())));
@@ -185,7 +187,8 @@ async fn remove(call: CallTo<PostControlHostRemove>) -> Reply<PostControlHostRem
         )
         .hint("Change that first, or remove it anyway (--force)."));
     }
-    let (removal, mut effects) = (command(ControlHostChange::Removed(name)), removal_effects(&state, second));
+    let removal = command(ControlHostChange::Removed(name));
+    let mut effects = removal_effects(&state, second);
     effects.extend(obstacles.iter().map(|obstacle| format!("It is still needed: {obstacle}.")));
     let after = state.after(removal.clone(), call.actor())?;
     let lost = state.record_sets().keys().filter(|key| !after.record_sets().contains_key(*key));

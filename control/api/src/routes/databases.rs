@@ -86,8 +86,11 @@ async fn reports(call: &Call, kind: Kind, node: Option<NodeId>) -> Result<Report
 }
 
 async fn check_hosts(call: CallTo<GetDatabaseCheck>) -> Reply<GetDatabaseCheck> {
-    let (kind, primary, state) = (call.path().0, call.query()?.primary, &call.state);
-    let (reports, hosts) = (reports(&call, kind, primary).await?, hosts(state));
+    let kind = call.path().0;
+    let primary = call.query()?.primary;
+    let state = &call.state;
+    let reports = reports(&call, kind, primary).await?;
+    let hosts = hosts(state);
     let record = state.databases().get(&kind);
     let checked = check(kind, &hosts, &reports, primary.or(record.map(|record| record.primary)));
     let name = |node: &NodeId| state.node_name(*node).to_string();
@@ -110,8 +113,10 @@ async fn check_hosts(call: CallTo<GetDatabaseCheck>) -> Reply<GetDatabaseCheck> 
 }
 
 async fn loss(call: CallTo<GetDatabaseFailover>) -> Reply<GetDatabaseFailover> {
-    let (kind, to) = (call.path().0, call.query()?.to);
-    let (reports, command) = (reports(&call, kind, Some(to)).await?, kind.command());
+    let kind = call.path().0;
+    let to = call.query()?.to;
+    let reports = reports(&call, kind, Some(to)).await?;
+    let command = kind.command();
     let conflict = |message: String| ApiFailure::new(Code::Conflict, message);
     let record = call.state.databases().get(&kind).ok_or_else(|| {
         conflict(format!("the cluster does not supervise {kind}: run pangolinctl {command} adopt"))
@@ -138,7 +143,8 @@ async fn operate(
 }
 
 async fn adopt(call: CallTo<PostDatabaseAdopt>) -> Reply<PostDatabaseAdopt> {
-    let (kind, AdoptDatabase { primary, replace, password }) = (call.path().0, call.body()?);
+    let kind = call.path().0;
+    let AdoptDatabase { primary, replace, password } = call.body()?;
     replace.iter().chain(&primary).try_for_each(|node| require_node(&call, Some(*node)))?;
     let invalid = |message: &str| Err(ApiFailure::invalid(message).field("password"));
     let account = match password {
@@ -157,14 +163,16 @@ async fn adopt(call: CallTo<PostDatabaseAdopt>) -> Reply<PostDatabaseAdopt> {
 }
 
 async fn switchover(call: CallTo<PostDatabaseSwitchover>) -> Reply<PostDatabaseSwitchover> {
-    let (kind, DatabaseSwitchover { to, epoch }) = (call.path().0, call.body()?);
+    let kind = call.path().0;
+    let DatabaseSwitchover { to, epoch } = call.body()?;
     require_node(&call, to)?;
     operate(&call, kind, Operation::Switchover { to, epoch }, format!("the switchover of {kind} has started"))
         .await
 }
 
 async fn failover(call: CallTo<PostDatabaseFailover>) -> Reply<PostDatabaseFailover> {
-    let (kind, DatabaseFailover { to, accept_data_loss }) = (call.path().0, call.body()?);
+    let kind = call.path().0;
+    let DatabaseFailover { to, accept_data_loss } = call.body()?;
     require_node(&call, Some(to))?;
     let message = format!("the failover of {kind} has started");
     operate(&call, kind, Operation::Failover { to, accept_data_loss }, message).await
@@ -192,14 +200,16 @@ async fn resume(call: CallTo<PostDatabaseResume>) -> Reply<PostDatabaseResume> {
 }
 
 async fn rebuild(call: CallTo<PostDatabaseRebuild>) -> Reply<PostDatabaseRebuild> {
-    let (kind, node) = (call.path().0, call.body()?.node);
+    let kind = call.path().0;
+    let node = call.body()?.node;
     require_node(&call, Some(node))?;
     let message = format!("{} gets a new copy of {kind}", call.state.node_name(node));
     operate(&call, kind, Operation::Rebuild(node), message).await
 }
 
 async fn release(call: CallTo<PostDatabaseRelease>) -> Reply<PostDatabaseRelease> {
-    let (kind, node) = (call.path().0, call.body()?.node);
+    let kind = call.path().0;
+    let node = call.body()?.node;
     require_node(&call, node)?;
     let message = match node {
         Some(node) => format!("{} is no longer a standby of {kind}", call.state.node_name(node)),
@@ -209,7 +219,8 @@ async fn release(call: CallTo<PostDatabaseRelease>) -> Reply<PostDatabaseRelease
 }
 
 async fn settings(call: CallTo<PostDatabaseSettings>) -> Reply<PostDatabaseSettings> {
-    let (kind, durability) = (call.path().0, call.body()?.durability);
+    let kind = call.path().0;
+    let durability = call.body()?.durability;
     if kind != Kind::Postgres {
         let message = "only Postgres has this setting: the replication of Valkey is asynchronous";
         return Err(ApiFailure::invalid(message).field("durability"));

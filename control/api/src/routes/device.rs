@@ -62,7 +62,8 @@ async fn create(call: CallTo<PutDevice>) -> Reply<PutDevice> {
     let CreateDevice { name, lifetime_seconds } = call.body()?;
     let lifetime = lifetime(lifetime_seconds.unwrap_or(LIFETIME))?;
     let cluster = call.state.settings().map(|settings| settings.control_host.as_str()).unwrap_or_default();
-    let (name, port) = (name.trim().to_owned(), call.app.node.certificates());
+    let name = name.trim().to_owned();
+    let port = call.app.node.certificates();
     let issued = port.issue_device(&format!("{name} ({})", user.email), cluster, lifetime)?;
     let (ClientCertificate { key, until, .. }, _) = port.read_client_certificate(&issued.certificate)?;
     let device = access::Device { user: id, name: name.clone(), created: now(), until };
@@ -99,7 +100,8 @@ async fn list(call: CallTo<GetDevices>) -> Reply<GetDevices> {
 
 async fn list_of_user(call: CallTo<GetUserDevices>) -> Reply<GetUserDevices> {
     let GetUserDevices(id) = call.path();
-    let (message, own) = (format!("devices of {}", call.view().user(id)?.email), call.state.devices_of(id));
+    let message = format!("devices of {}", call.view().user(id)?.email);
+    let own = call.state.devices_of(id);
     let (devices, pagination) = call.list(own, |(key, _)| device_id(key), |one| render(&call.state, one))?;
     Ok(ApiResponse::new(call.state.revision(), message, DeviceList { devices, pagination }))
 }
@@ -140,7 +142,8 @@ async fn show_authorities(call: CallTo<GetDeviceAuthorities>) -> Reply<GetDevice
 async fn set_authorities(call: CallTo<PutDeviceAuthorities>) -> Reply<PutDeviceAuthorities> {
     let PutDeviceAuthorities(org) = call.path();
     let SetDeviceAuthorities { certificates } = call.body()?;
-    let (mut wanted, mut names) = (Vec::new(), Vec::new());
+    let mut wanted = Vec::new();
+    let mut names = Vec::new();
     for (der, ClientCertificate { subject, until, .. }, is_authority) in
         read(&call, &certificates, "certificates")?
     {

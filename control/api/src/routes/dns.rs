@@ -163,7 +163,8 @@ async fn add_record(call: CallTo<PutRecord>) -> Reply<PutRecord> {
 async fn replace_records(call: CallTo<PostRecord>) -> Reply<PostRecord> {
     let ReplaceRecords { name, kind: word, values, ttl } = call.body()?;
     call.check_name_access(&name)?;
-    let (kind, zone) = (kind(&word)?, call.zone_of(&name)?);
+    let kind = kind(&word)?;
+    let zone = call.zone_of(&name)?;
     if values.is_empty() {
         return Err(ApiFailure::invalid("missing values: name at least one").field("values"));
     }
@@ -194,7 +195,8 @@ async fn remove_record(call: CallTo<PostRecordRemove>) -> Reply<PostRecordRemove
     let zone = call.zone_of(&name)?;
     let data = value.map(|value| call.read_value(&zone, kind, &value)).transpose()?;
     let change = |set: &mut record::RecordSet| {
-        let (count, data) = (set.data.len(), data.clone().map(|data| set.known_form(data)));
+        let count = set.data.len();
+        let data = data.clone().map(|data| set.known_form(data));
         set.data.retain(|known| data.as_ref().is_some_and(|data| known != data));
         match count {
             0 => Err(ApiFailure::new(Code::NotFound, format!("there is no record set {name} {kind}"))),
@@ -367,8 +369,8 @@ fn render(call: &Call, delegations: &Delegations<'_>, zone: &ZonePlan) -> Zone {
 
 fn render_delegation(delegations: &Delegations<'_>, zone: &HostName) -> ZoneDelegation {
     let Comparison { state, cause, add, remove } = delegations.compare(zone);
-    let (uses_addresses, address_records) =
-        (delegations.uses_addresses(zone), delegations.address_records(zone));
+    let uses_addresses = delegations.uses_addresses(zone);
+    let address_records = delegations.address_records(zone);
     let has_provider = !delegations.is_delegated(zone)
         && delegations.state().provider_above(zone).is_some_and(|one| one.has_failover());
     let uses_floating = delegations.uses_floating(zone);

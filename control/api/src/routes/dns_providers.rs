@@ -116,7 +116,8 @@ async fn connect(call: CallTo<PutDnsProvider>) -> Reply<PutDnsProvider> {
     let PutDnsProvider(zone) = call.path();
     let ConnectDnsProvider { provider, token, server, url, roots: pem, ttl, keep, replace, dry_run } =
         call.body()?;
-    let (key, state) = (Key::DnsProvider(zone.clone()), call.latest().await);
+    let key = Key::DnsProvider(zone.clone());
+    let state = call.latest().await;
     check_zone(&call, &state, &zone)?;
     if token.as_ref().is_some_and(|token| token.len() > TOKEN_MAX) {
         return Err(ApiFailure::invalid(format!("the token is longer than {TOKEN_MAX} bytes, the limit"))
@@ -133,8 +134,8 @@ async fn connect(call: CallTo<PutDnsProvider>) -> Reply<PutDnsProvider> {
 }
 
 async fn resume(call: CallTo<PostDnsProviderResume>) -> Reply<PostDnsProviderResume> {
-    let (PostDnsProviderResume(zone), ResumeDnsProvider { mut replace, dry_run }) =
-        (call.path(), call.body()?);
+    let PostDnsProviderResume(zone) = call.path();
+    let ResumeDnsProvider { mut replace, dry_run } = call.body()?;
     let state = call.latest().await;
     let connection = find(&state, &zone)?;
     replace.extend(connection.marker_name());
@@ -254,7 +255,8 @@ async fn wait_for_write(call: &Call, zone: &HostName, deadline: Instant) -> Opti
 }
 
 async fn disconnect(call: CallTo<DeleteDnsProvider>) -> Reply<DeleteDnsProvider> {
-    let (DeleteDnsProvider(zone), state) = (call.path(), call.latest().await);
+    let DeleteDnsProvider(zone) = call.path();
+    let state = call.latest().await;
     let changed =
         call.replace(&Key::DnsProvider(zone.clone()), |state| find(state, &zone).map(|_| None)).await?;
     let mut warnings = vec![format!("failover of {zone} now needs a person, unless you delegate the zone")];

@@ -46,7 +46,8 @@ fn situation(call: &Call, state: &ClusterState) -> Situation {
 }
 
 fn render(situation: &Situation, view: &FloatingView<'_>) -> FloatingAddress {
-    let (known, is_paused) = (view.known, situation.state.is_floating_paused(view.known));
+    let known = view.known;
+    let is_paused = situation.state.is_floating_paused(view.known);
     let holder = known.holder.filter(|_| !is_paused);
     let failure = situation.floating_failure(view).filter(|_| !is_paused);
     let state = match failure {
@@ -141,7 +142,8 @@ async fn add(call: CallTo<PutFloatingAddress>) -> Reply<PutFloatingAddress> {
 }
 
 async fn assign(call: CallTo<PostFloatingMove>) -> Reply<PostFloatingMove> {
-    let (PostFloatingMove(address), MoveFloatingAddress { node_id }) = (call.path(), call.body()?);
+    let PostFloatingMove(address) = call.path();
+    let MoveFloatingAddress { node_id } = call.body()?;
     let situation = situation(&call, &*call.latest().await);
     let view = situation.floating().find(|view| view.address == address).ok_or_else(|| missing(address))?;
     situation.state.nodes().get(&node_id).ok_or_else(|| ApiFailure::missing(&Key::Node(node_id)))?;

@@ -61,7 +61,8 @@ fn provider_of<'a>(state: &'a ClusterState, id: &Slug) -> Option<&'a ProviderSpe
 
 async fn set(call: CallTo<PutIdentityProvider>) -> Reply<PutIdentityProvider> {
     let wanted = call.body()?;
-    let (id, key) = (&wanted.provider_id, Key::Provider(wanted.provider_id.clone()));
+    let id = &wanted.provider_id;
+    let key = Key::Provider(wanted.provider_id.clone());
     let latest = call.latest().await;
     let mut provider = merge(&call, &wanted, &latest)?;
     provider.prepare(&key, provider_of(&latest, id))?;

@@ -129,7 +129,8 @@ fn provider_of<'a>(state: &'a ClusterState, email: &str) -> Option<&'a str> {
 
 async fn add(call: CallTo<PutMember>) -> Reply<PutMember> {
     require_switch(&call)?;
-    let (PutMember(org), AddMember { email, name, role_ids, mail, no_link }) = (call.path(), call.body()?);
+    let PutMember(org) = call.path();
+    let AddMember { email, name, role_ids, mail, no_link } = call.body()?;
     if mail {
         admit_mail(&call, &org).await?;
     }

@@ -127,7 +127,8 @@ pub(super) fn find(state: &ClusterState, id: NodeId) -> Result<&record::Node, Ap
 }
 
 pub(super) fn render(state: &ClusterState, node: &record::Node) -> Node {
-    let (spec, capacity) = (&node.spec, state.capacity(node.id));
+    let spec = &node.spec;
+    let capacity = state.capacity(node.id);
     Node {
         node_id: node.id,
         name: spec.name.clone(),

@@ -21,7 +21,8 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn list(call: CallTo<GetNodeConditions>) -> Reply<GetNodeConditions> {
-    let (situation, raft) = (call.app.node.situation(), call.app.cluster.status());
+    let situation = call.app.node.situation();
+    let raft = call.app.cluster.status();
     let state = &situation.state;
     let (voters, up) = raft.weakest_quorum(|node| situation.is_current(*node));
     let list = NodeConditionList {

@@ -205,7 +205,8 @@ fn check_users(call: &Call, before: &Spec, after: &Spec) -> Result<(), ApiFailur
 
 /// Warns about changed access settings and ports that probably have another effect than expected.
 pub(super) fn resource_warnings(call: &Call, changed: &AppliedChange, id: ResourceId) -> Vec<String> {
-    let (before, after) = (&*call.state, &*changed.state);
+    let before = &*call.state;
+    let after = &*changed.state;
     let Some(resource) = after.resources().get(&id) else { return Vec::new() };
     if before.access_of(id) == after.access_of(id) {
         return unprotected_ports(after, resource, |port| {

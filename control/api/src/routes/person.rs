@@ -54,7 +54,8 @@ async fn suspend(call: CallTo<PostUserSuspend>) -> Reply<PostUserSuspend> {
     let PostUserSuspend(id) = call.path();
     let email = &call.view().user(id)?.email;
     let changed = call.set(Key::User(id), |user: &mut UserSpec| user.suspended = true).await?;
-    let (before, after) = (&call.state, &changed.state);
+    let before = &call.state;
+    let after = &changed.state;
     let [was, is] = [before, after].map(|state| {
         let created = state.people().origins.values().filter(|origin| origin.user == Some(id));
         let tokens = state.people().tokens.values().filter(|token| token.user == id);
@@ -126,7 +127,8 @@ fn people(change: PeopleChange) -> Body {
 fn credentials(state: &ClusterState, user: UserId) -> Vec<(UserCredential, Removal)> {
     let entry =
         |kind: &str, id: String, name: &str, (created, until): (Option<Timestamp>, Option<Timestamp>)| {
-            let (created_at, expires_at) = (created.map(Into::into), until.map(Into::into));
+            let created_at = created.map(Into::into);
+            let expires_at = until.map(Into::into);
             UserCredential {
                 credential_id: id,
                 kind: kind.to_owned(),
@@ -284,7 +286,8 @@ pub(super) fn ended_tokens_of_others(
         .chain(profiles)
         .filter_map(|user| Some(&before.users().get(&user)?.email))
         .collect();
-    let (holders, email) = (pangolin_core::values::listed(holders)?, &before.users().get(&creator)?.email);
+    let holders = pangolin_core::values::listed(holders)?;
+    let email = &before.users().get(&creator)?.email;
     Some(format!("the {kinds} that {email} has created for these people have ended: {holders}"))
 }
 
@@ -325,7 +328,8 @@ async fn create_token(call: CallTo<PutUserToken>) -> Reply<PutUserToken> {
     let request = RequestId { client: ClientId(random_bytes()), serial: 0 };
     let changed =
         call.propose_as(request, people(PeopleChange::TokenCreated { id: id.to_owned(), token })).await?;
-    let (state, email) = (&changed.state, &known.email);
+    let state = &changed.state;
+    let email = &known.email;
     let has_access = applications_of(state, known).any(|own| resource_id.is_none_or(|id| id == own.id));
     let warnings = [
         (!has_access)

@@ -54,7 +54,8 @@ async fn list(call: CallTo<GetProblems>) -> Reply<GetProblems> {
             .field("applications")
         })?;
     let (overview, partial) = call.app.node.problems().await;
-    let (state, principal) = (&call.state, &call.principal);
+    let state = &call.state;
+    let principal = &call.principal;
     let effects = Effects::of(&overview.problems).with_maintenance(state.in_maintenance(super::now()));
     let resources = state.resources().values().filter(|resource| principal.can_read(&resource.org));
     let mut applications: Vec<_> = resources.map(|resource| (effects.on(resource), resource)).collect();

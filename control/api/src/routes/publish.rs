@@ -21,7 +21,8 @@ use crate::{
 const TARGETS_MAX: usize = 100;
 
 pub(super) async fn publish(call: CallTo<PutApplication>) -> Reply<PutApplication> {
-    let (PutApplication(org), wanted) = (call.path(), call.body()?);
+    let PutApplication(org) = call.path();
+    let wanted = call.body()?;
     if !wanted.new_org {
         call.view().org(&org)?;
     }
@@ -35,8 +36,8 @@ pub(super) async fn publish(call: CallTo<PutApplication>) -> Reply<PutApplicatio
         Publication { call: &call, view, org: &org, wanted: &wanted, batch: Batch::default() }
             .finish(pin.clone())
     };
-    let (changed, host) =
-        (call.propose_from_latest(&Key::Org(org.clone()), edit).await?, &wanted.full_domain);
+    let changed = call.propose_from_latest(&Key::Org(org.clone()), edit).await?;
+    let host = &wanted.full_domain;
     let found = changed.state.resource_at(host).filter(|resource| resource.org == org);
     let found = found.ok_or_else(|| {
         ApiFailure::new(Code::NotFound, format!("{host} was published, but no longer exists"))
@@ -96,7 +97,8 @@ struct Publication<'a> {
 
 impl Publication<'_> {
     fn finish(mut self, pin: Option<Secret<String>>) -> Result<Batch, ApiFailure> {
-        let (wanted, (id, mut resource)) = (self.wanted, self.resource()?);
+        let wanted = self.wanted;
+        let (id, mut resource) = self.resource()?;
         if resource.access.public && (wanted.members || pin.is_some()) {
             return Err(ApiFailure::new(
                 Code::Conflict,
@@ -139,7 +141,8 @@ impl Publication<'_> {
 
     /// Returns the existing resource, or a new one to which nobody has access.
     fn resource(&mut self) -> Result<(ResourceId, ResourceSpec), ApiFailure> {
-        let (org, host) = (self.org, &self.wanted.full_domain);
+        let org = self.org;
+        let host = &self.wanted.full_domain;
         if let Some(id) = self.wanted.resource_id {
             let known = self
                 .view

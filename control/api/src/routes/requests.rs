@@ -72,7 +72,8 @@ fn filter(call: &Call, query: &RequestsQuery) -> Result<RequestFilter, ApiFailur
 
 async fn list(call: CallTo<GetRequests>) -> Reply<GetRequests> {
     let query = call.query()?;
-    let (filter, limit) = (filter(&call, &query)?, page_size(query.limit.or(Some(LIMIT_DEFAULT)))?);
+    let filter = filter(&call, &query)?;
+    let limit = page_size(query.limit.or(Some(LIMIT_DEFAULT)))?;
     let page = match (query.after.as_deref(), query.wait.unwrap_or_default()) {
         (Some(_), _) if query.before.is_some() => {
             return Err(ApiFailure::invalid("use either before or after, not both").field("before"));

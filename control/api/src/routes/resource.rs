@@ -140,10 +140,12 @@ async fn show(call: CallTo<GetResource>) -> Reply<GetResource> {
 async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
     let PostResource(id) = call.path();
     let (update, more) = call.body_with(ResourceChange::read)?;
-    let (key, patch) = (Key::Resource(id), patch_of(update, more.as_ref())?);
+    let key = Key::Resource(id);
+    let patch = patch_of(update, more.as_ref())?;
     let change = |state: &ClusterState| {
         let before = state.resource_spec(id).ok_or_else(|| ApiFailure::not_found(&key.object()))?;
-        let (mut resource, mut batch) = (before.clone(), Batch::default());
+        let mut resource = before.clone();
+        let mut batch = Batch::default();
         call.patch_spec(&mut resource, &patch)?;
         more.iter().try_for_each(|more| more.apply(&call, &key, &mut resource))?;
         resource.prepare(&key, Some(before))?;

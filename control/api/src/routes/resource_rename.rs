@@ -20,7 +20,8 @@ use crate::{
 pub(super) async fn rename(call: CallTo<PostResourceRename>) -> Reply<PostResourceRename> {
     let PostResourceRename(id) = call.path();
     let RenameResource { full_domain, name, nice_id, redirect } = call.body()?;
-    let (key, org) = (Key::Resource(id), &call.view().resource(id)?.org);
+    let key = Key::Resource(id);
+    let org = &call.view().resource(id)?.org;
     let (domain_id, host) = domain_and_host(call.view(), org, Some(full_domain), None, None)?;
     let edit = |state: &ClusterState| {
         let old = state.resource_spec(id).ok_or_else(|| ApiFailure::not_found(&Object::Resource(id)))?;
@@ -30,7 +31,8 @@ pub(super) async fn rename(call: CallTo<PostResourceRename>) -> Reply<PostResour
             new.name = host.to_string();
         }
         new.nice_id = nice_id.clone().or(new.nice_id);
-        let (mut batch, mut changes) = (Batch::default(), vec![(key.clone(), Spec::from(new))]);
+        let mut batch = Batch::default();
+        let mut changes = vec![(key.clone(), Spec::from(new))];
         if redirect && host != old.full_domain {
             changes.push((Key::Resource(ResourceId(batch.new_id())), redirecting(state, old, &host)?.into()));
         }

@@ -38,11 +38,13 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn list(call: CallTo<GetResourceSummaries>) -> Reply<GetResourceSummaries> {
     let query = call.query()?;
-    let (wanted, limit) = (states(query.state.as_deref())?, page_size(query.limit)?);
+    let wanted = states(query.state.as_deref())?;
+    let limit = page_size(query.limit)?;
     let offset = usize::try_from(query.offset.unwrap_or(0)).unwrap_or(usize::MAX);
     let (overview, partial) = call.app.node.problems().await;
     let effects = Effects::of(&overview.problems).with_maintenance(call.state.in_maintenance(super::now()));
-    let (mut counts, mut found) = (ResourceCounts::default(), Vec::new());
+    let mut counts = ResourceCounts::default();
+    let mut found = Vec::new();
     for resource in selected(&call, &query)? {
         let state = effects.on(resource).0;
         *match state {
@@ -55,7 +57,8 @@ async fn list(call: CallTo<GetResourceSummaries>) -> Reply<GetResourceSummaries>
         found.extend(wanted.contains(&state).then_some((state, resource)));
     }
     // Only the resources up to the end of the page are sorted.
-    let (total, end) = (found.len(), offset.saturating_add(limit));
+    let total = found.len();
+    let end = offset.saturating_add(limit);
     if end < total {
         found.select_nth_unstable_by_key(end, |(state, resource)| (*state, resource.host.as_str()));
         found.truncate(end);
@@ -101,7 +104,8 @@ fn states(name: Option<&str>) -> Result<Vec<ApplicationState>, ApiFailure> {
 
 /// Returns the resources that match all filters except the state.
 fn selected<'a>(call: &'a Call, query: &ResourcesQuery) -> Result<Vec<&'a Resource>, ApiFailure> {
-    let (state, view) = (&*call.state, call.view());
+    let state = &*call.state;
+    let view = call.view();
     if let Some(org) = &query.org {
         view.org(org)?;
     }
@@ -136,7 +140,8 @@ fn summary(
     certificates: &Certificates<'_>,
     work: &mut Work,
 ) -> ResourceSummary {
-    let (state, (verdict, affecting)) = (&*call.state, effects.on(resource));
+    let state = &*call.state;
+    let (verdict, affecting) = effects.on(resource);
     let targets: Vec<&Target> = state.targets_of(resource.id).collect();
     let is_available = |target: &Target| {
         let health = call.app.node.target_state(state, target);

@@ -64,7 +64,8 @@ async fn list(call: CallTo<GetRoles>) -> Reply<GetRoles> {
 
 async fn show(call: CallTo<GetRole>) -> Reply<GetRole> {
     let GetRole(id) = call.path();
-    let (state, role) = (&call.state, call.view().role(id)?);
+    let state = &call.state;
+    let role = call.view().role(id)?;
     let users = |suspended: bool| {
         let has_role =
             |user: &&record::User| user.memberships.get(&role.org).is_some_and(|own| own.contains(&id));

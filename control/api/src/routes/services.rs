@@ -69,7 +69,9 @@ async fn connect(
     kind: ServiceKind,
     wanted: ConnectService,
 ) -> Result<ApiResponse<()>, ApiFailure> {
-    let (key, state, url) = (kind.key(), call.latest().await, wanted.url.trim());
+    let key = kind.key();
+    let state = call.latest().await;
+    let url = wanted.url.trim();
     let mut batch = Batch::default();
     // Nodes of earlier versions can't test the connection.
     require_level(&state, batch.feature_level(), "this connection")?;
@@ -105,7 +107,8 @@ async fn connect(
 }
 
 async fn disconnect(call: &Call, kind: ServiceKind) -> Result<ApiResponse<()>, ApiFailure> {
-    let (key, state) = (kind.key(), call.latest().await);
+    let key = kind.key();
+    let state = call.latest().await;
     let mut batch = Batch::default();
     // A repeated request gets the outcome of the first one.
     if state.outcome_of(call.request_id()).is_none() {

@@ -43,13 +43,15 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn list(call: CallTo<GetSiteSummaries>) -> Reply<GetSiteSummaries> {
     let SitesQuery { search, state: wanted, org, site, limit, offset } = call.query()?;
-    let (limit, offset) = (page_size(limit)?, usize::try_from(offset.unwrap_or(0)).unwrap_or(usize::MAX));
+    let limit = page_size(limit)?;
+    let offset = usize::try_from(offset.unwrap_or(0)).unwrap_or(usize::MAX);
     if let Some(wanted) = wanted.as_ref().filter(|wanted| !STATES.contains(&wanted.as_str())) {
         let message = format!("invalid state {wanted:?}: use {}", STATES.join(", "));
         return Err(ApiFailure::invalid(message).field("state"));
     }
     let situation = Situation { state: (*call.state).clone(), ..call.app.node.situation() };
-    let (state, reports) = (&situation.state, SiteReports::of(&situation));
+    let state = &situation.state;
+    let reports = SiteReports::of(&situation);
     let search = search.map(|text| text.to_lowercase());
     let contains = |site: &Site, text: &str| {
         let region = state.site_spec(site.id).and_then(|spec| spec.region.as_ref());
@@ -102,7 +104,8 @@ async fn list(call: CallTo<GetSiteSummaries>) -> Reply<GetSiteSummaries> {
 }
 
 async fn targets(call: CallTo<GetSiteTargets>) -> Reply<GetSiteTargets> {
-    let (GetSiteTargets(site), state) = (call.path(), &call.state);
+    let GetSiteTargets(site) = call.path();
+    let state = &call.state;
     let found =
         state.targets_at(site).filter_map(|target| Some((target, state.resources().get(&target.resource)?)));
     let (targets, pagination) = call.list(
@@ -145,7 +148,8 @@ impl<'a> SiteReports<'a> {
         let nodes = state.nodes().values().filter(|node| has_edge(node)).map(|node| node.id);
         let mut outages: BTreeMap<SiteId, Vec<SiteOutage>> = BTreeMap::new();
         for record in state.problems().ended.iter().chain(state.problems().open.values()) {
-            let (problem, until) = (&record.problem, record.ended.map(|(_, at)| at));
+            let problem = &record.problem;
+            let until = record.ended.map(|(_, at)| at);
             if let (ProblemKind::Site, Object::Site(site), Some(since)) =
                 (problem.kind, &problem.subject.object, problem.since)
                 && until.is_none_or(|until| situation.clock.since(until) < OUTAGES_AGE)

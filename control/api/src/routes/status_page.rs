@@ -54,7 +54,8 @@ pub(crate) async fn public_states(
 
 async fn show(app: &App, org: &str) -> Reply<GetStatusPage> {
     let state = app.cluster.state();
-    let (org, revision): (Slug, _) = (Parameter::parse("orgId", org)?, state.revision());
+    let org: Slug = Parameter::parse("orgId", org)?;
+    let revision = state.revision();
     let missing = || ApiFailure::new(Code::NotFound, "there is no such status page");
     state.org_spec(&org).ok_or_else(missing)?;
     let mut pages = app.status_pages.lock().await;

@@ -29,7 +29,8 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn users(call: CallTo<GetUserSummaries>) -> Reply<GetUserSummaries> {
     let UserSummariesQuery { search, role, administrator, suspended, limit, offset, cursor } =
         call.query()?;
-    let (view, search) = (call.view(), search.unwrap_or_default().to_lowercase());
+    let view = call.view();
+    let search = search.unwrap_or_default().to_lowercase();
     let is_wanted = |user: &&User| {
         let mut memberships = user.memberships.iter().filter(|(org, _)| view.can_access(org)).peekable();
         (view.principal.can_read_cluster() || memberships.peek().is_some())
@@ -47,7 +48,8 @@ async fn users(call: CallTo<GetUserSummaries>) -> Reply<GetUserSummaries> {
 }
 
 fn render(view: View<'_>, user: &User) -> UserSummary {
-    let (state, sees_cluster) = (view.state, view.principal.can_read_cluster());
+    let state = view.state;
+    let sees_cluster = view.principal.can_read_cluster();
     let methods = || {
         let own = state.credentials_of(user.id).into_iter().map(|own| own.id);
         let own = own.filter(|id| {
@@ -71,8 +73,10 @@ fn render(view: View<'_>, user: &User) -> UserSummary {
 }
 
 async fn roles(call: CallTo<GetRoleSummaries>) -> Reply<GetRoleSummaries> {
-    let (view, state) = (call.view(), &call.state);
-    let (mut users, mut resources) = (BTreeMap::<RoleId, usize>::new(), BTreeMap::<RoleId, usize>::new());
+    let view = call.view();
+    let state = &call.state;
+    let mut users = BTreeMap::<RoleId, usize>::new();
+    let mut resources = BTreeMap::<RoleId, usize>::new();
     for id in state.users().values().flat_map(|user| user.memberships.values().flatten()) {
         *users.entry(*id).or_default() += 1;
     }

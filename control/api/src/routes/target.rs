@@ -65,7 +65,8 @@ async fn show(call: CallTo<GetTarget>) -> Reply<GetTarget> {
 
 async fn update(call: CallTo<PostTarget>) -> Reply<PostTarget> {
     let PostTarget(id) = call.path();
-    let (resource, key) = (call.view().target(id)?.resource, Key::Target(id));
+    let resource = call.view().target(id)?.resource;
+    let key = Key::Target(id);
     let (update, more) = call.body_with(|fields| pangolin::target(fields, &call.state, resource, false))?;
     let patch = patch_of(update, more.as_ref())?;
     let change =

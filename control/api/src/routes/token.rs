@@ -38,7 +38,8 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn create(call: CallTo<PutToken>) -> Reply<PutToken> {
     let CreateToken { role, lifetime_seconds } = call.body()?;
-    let (role, lifetime) = (role.unwrap_or(NodeRole::Data), lifetime(lifetime_seconds)?);
+    let role = role.unwrap_or(NodeRole::Data);
+    let lifetime = lifetime(lifetime_seconds)?;
     create_token(&call, NewToken { role, lifetime, replaces: None }).await
 }
 

@@ -83,7 +83,8 @@ async fn open(call: CallTo<PutPort>) -> Reply<PutPort> {
     let PutPort(id) = call.path();
     let wanted = call.body()?;
     let kind = kind(&wanted.port)?;
-    let (is_private, rules) = (wanted.private, wanted.spec(kind));
+    let is_private = wanted.private;
+    let rules = wanted.spec(kind);
     let changed = change_port(&call, id, (kind, Some(is_private)), |_| Ok(Some(rules.clone()))).await?;
     let resource = call.view_of(&changed).resource(id)?;
     let port = render(&changed.state, resource, kind, &rules);
@@ -140,7 +141,8 @@ fn not_open(id: ResourceId, kind: PortKind) -> ApiFailure {
 fn render(state: &ClusterState, resource: &record::Resource, kind: PortKind, rules: &PortSpec) -> Port {
     let method = kind.target_method();
     let served = !state.port_targets(resource.id, kind).is_empty();
-    let (host, name) = (&resource.host, if method == Method::Udp { "udp" } else { "tcp" });
+    let host = &resource.host;
+    let name = if method == Method::Udp { "udp" } else { "tcp" };
     let warning = format!(
         "{kind} does not work: {host} has no target with the method {name}. Create one: pangolinctl target create \
          --resource {host} --site SITE --ip ADDRESS --port PORT --method {name}"

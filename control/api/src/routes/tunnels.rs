@@ -153,7 +153,8 @@ fn invitation(state: &ClusterState, site: SiteId) -> Result<InvitationText, ApiF
             .collect()
     };
     // A site can have either family. IPv6 starts with the last node, so that the addresses belong to different ones.
-    let (ipv4, ipv6) = (of_family(true), of_family(false));
+    let ipv4 = of_family(true);
+    let ipv6 = of_family(false);
     let addresses = ipv4.into_iter().take(ADDRESSES_MAX - ipv6.len().min(1)).chain(ipv6.into_iter().rev());
     Ok(InvitationText {
         site,

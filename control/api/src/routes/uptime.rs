@@ -37,9 +37,11 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn list(call: CallTo<GetUptime>) -> Reply<GetUptime> {
-    let (query, view, now) = (call.query()?, call.view(), now());
-    let (limit, offset) =
-        (page_size(query.limit)?, usize::try_from(query.offset.unwrap_or(0)).unwrap_or(usize::MAX));
+    let query = call.query()?;
+    let view = call.view();
+    let now = now();
+    let limit = page_size(query.limit)?;
+    let offset = usize::try_from(query.offset.unwrap_or(0)).unwrap_or(usize::MAX);
     let from = query.since.as_deref().map_or(Ok(now - 30 * DAY), since)?;
     if now.since(from) > Table::Uptime.age_max() {
         return Err(ApiFailure::invalid("invalid since: the nodes keep the uptime of 35 days").field("since"));

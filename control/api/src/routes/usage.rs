@@ -68,11 +68,14 @@ fn filter(call: &Call, query: &UsageQuery) -> Result<UsageFilter, ApiFailure> {
 
 async fn usage(call: CallTo<GetUsage>) -> Reply<GetUsage> {
     let query = call.query()?;
-    let (filter, limit) = (filter(&call, &query)?, page_size(query.limit)?);
+    let filter = filter(&call, &query)?;
+    let limit = page_size(query.limit)?;
     let found = |reply| if let TrafficReply::Usage(found) = reply { Some(found) } else { None };
     let (replies, unavailable) =
         call.ask_nodes(|node| has_edge(node).then(|| TrafficQuery::Usage(filter.clone())), found).await;
-    let (mut sums, mut on_nodes, mut starts) = (UsageSums::default(), Vec::new(), Vec::new());
+    let mut sums = UsageSums::default();
+    let mut on_nodes = Vec::new();
+    let mut starts = Vec::new();
     for (node, found) in replies {
         sums.merge(&found.sums);
         sums.merge(&found.stored);
@@ -114,7 +117,8 @@ async fn usage(call: CallTo<GetUsage>) -> Reply<GetUsage> {
 
 /// Returns the traffic of each site in the last day, as far as the nodes have it.
 pub(super) async fn by_site(call: &Call) -> BTreeMap<u64, Counts> {
-    let (from, until) = (Step::Hour.start_of(now() - 24 * BY_MINUTE), Timestamp(u64::MAX));
+    let from = Step::Hour.start_of(now() - 24 * BY_MINUTE);
+    let until = Timestamp(u64::MAX);
     let filter =
         UsageFilter { resources: None, site: None, from, until, step: Step::Hour, by: Grouping::Site };
     let found =
@@ -134,8 +138,8 @@ fn name(state: &ClusterState, by: Grouping, id: u64) -> Option<String> {
         Grouping::Site => state.sites().get(&SiteId(id)).map(|site| format!("{}/{}", site.org, site.nice_id)),
         Grouping::Target => {
             let target = state.targets().get(&TargetId(id))?;
-            let (host, site) =
-                (&state.resources().get(&target.resource)?.host, state.name_of(&Key::Site(target.site))?);
+            let host = &state.resources().get(&target.resource)?.host;
+            let site = state.name_of(&Key::Site(target.site))?;
             Some(format!("{host} -> {} at {site}", state.name_of(&Key::Target(TargetId(id)))?))
         }
         Grouping::Node => state.name_of(&Key::Node(NodeId(id))),

@@ -169,7 +169,8 @@ pub(super) fn remaining_access(state: &ClusterState, org: &Slug, user: UserId) -
     let is_named = |id| state.access_of(id).sign_in.as_ref().is_some_and(|named| named.users.contains(&user));
     let hosts =
         state.resources_of(org).filter(|resource| is_named(resource.id)).map(|resource| &resource.host);
-    let (hosts, email) = (listed(hosts)?, &state.users().get(&user)?.email);
+    let hosts = listed(hosts)?;
+    let email = &state.users().get(&user)?.email;
     Some(format!(
         "{email} still has access to these applications, which name the user: {hosts}. To end it, change their access \
          (`pangolinctl access set`), or suspend the person (`pangolinctl user suspend`)"

@@ -39,7 +39,9 @@ async fn list(call: CallTo<GetVisits>) -> Reply<GetVisits> {
     let found = |reply| if let TrafficReply::Visits(found) = reply { Some(found) } else { None };
     let (replies, unavailable) =
         call.ask_nodes(|node| has_edge(node).then(|| TrafficQuery::Visits(filter.clone())), found).await;
-    let (mut visits, mut start, mut stop) = (Visits::default(), None, None);
+    let mut visits = Visits::default();
+    let mut start = None;
+    let mut stop = None;
     for (_, found) in replies {
         (start, stop) = (start.max(Some(found.complete_since)), stop.max(found.stopped_at));
         found.visits.into_iter().for_each(|part| visits.add(part));

@@ -53,7 +53,8 @@ fn no_key() -> ApiFailure {
 }
 
 fn status(call: &Call, state: &ClusterState) -> VpnStatus {
-    let (situation, setup) = (call.app.node.situation(), state.vpn().setup.as_ref());
+    let situation = call.app.node.situation();
+    let setup = state.vpn().setup.as_ref();
     let (network, port) = setup.map_or((VPN_NETWORK, VPN_PORT), |setup| (setup.network, setup.port));
     let gateways = state.gateways().filter_map(|(index, node)| {
         let problem = match gateway_failure(&situation, node) {
@@ -61,7 +62,8 @@ fn status(call: &Call, state: &ClusterState) -> VpnStatus {
             None if !situation.responds(node.id) => Some("it does not respond".to_owned()),
             None => (!node.in_service()).then(|| "it is not in service".to_owned()),
         };
-        let (endpoint, range) = (setup?.endpoints()[index].take()?, setup?.range(index).to_string());
+        let endpoint = setup?.endpoints()[index].take()?;
+        let range = setup?.range(index).to_string();
         Some(VpnGateway { node_id: node.id, name: node.spec.name.to_string(), endpoint, range, problem })
     });
     VpnStatus {
@@ -112,7 +114,8 @@ fn choose_nodes<'a>(
 }
 
 async fn enable(call: CallTo<PutVpn>) -> Reply<PutVpn> {
-    let (EnableVpn { node_ids, network, port }, state) = (call.body()?, call.latest().await);
+    let EnableVpn { node_ids, network, port } = call.body()?;
+    let state = call.latest().await;
     let current = state.vpn().setup.as_ref();
     let network = match network {
         None => current.map_or(VPN_NETWORK, |setup| setup.network),
@@ -176,8 +179,8 @@ async fn disable(call: CallTo<DeleteVpn>) -> Reply<DeleteVpn> {
 
 async fn create_profile(call: CallTo<PutVpnProfile>) -> Reply<PutVpnProfile> {
     let PutVpnProfile(id) = call.path();
-    let (user, CreateVpnProfile { name, public_key, lifetime_seconds, dns }) =
-        (call.view().user(id)?, call.body()?);
+    let user = call.view().user(id)?;
+    let CreateVpnProfile { name, public_key, lifetime_seconds, dns } = call.body()?;
     let until = call.app.cluster.corrected_clock()
         + super::device::lifetime(lifetime_seconds.unwrap_or(PROFILE_DAYS * 86_400))?;
     let invalid_key =
@@ -188,7 +191,8 @@ async fn create_profile(call: CallTo<PutVpnProfile>) -> Reply<PutVpnProfile> {
     };
     let new = NewProfile { user: id, name, public_key, until, session: None };
     let changed = call.propose(Body::Vpn(VpnChange::ProfileAdded(new).into())).await?;
-    let (state, email) = (&*changed.state, &user.email);
+    let state = &*changed.state;
+    let email = &user.email;
     // A repeated request gets the outcome of the first one, which had another key.
     let Some((setup, stored)) =
         state.vpn().setup.as_ref().zip(state.vpn().profiles.get(&profile_id(public_key)))
@@ -242,7 +246,8 @@ fn render(state: &ClusterState, profile: &access::VpnProfile) -> VpnProfile {
 }
 
 async fn list_profiles(call: CallTo<GetVpnProfiles>) -> Reply<GetVpnProfiles> {
-    let (DevicesQuery { search, limit, offset, cursor }, state) = (call.query()?, &*call.state);
+    let DevicesQuery { search, limit, offset, cursor } = call.query()?;
+    let state = &*call.state;
     let search = search.unwrap_or_default().to_lowercase();
     let found = state.vpn().profiles.iter().filter(|(id, profile)| {
         [id.as_str(), &profile.name, email(state, profile)]

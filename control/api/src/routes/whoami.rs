@@ -14,7 +14,8 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn show(call: CallTo<GetCaller>) -> Reply<GetCaller> {
-    let (state, principal) = (&call.state, &call.principal);
+    let state = &call.state;
+    let principal = &call.principal;
     let (operator, key) = match &principal.actor {
         Actor::Operator(name) => (Some(name.clone()), None),
         Actor::ApiKey(id) => (None, state.api_keys().get(id)),

@@ -101,7 +101,8 @@ async fn explain_database(
 ) -> ApiResponse<Explanation> {
     let status = super::databases::status(call, kind).await;
     let facts = Explanation::new(&why::database(&call.state, &status));
-    let (prefix, (all, _)) = (format!("database:{}:", kind.command()), call.app.node.problems().await);
+    let prefix = format!("database:{}:", kind.command());
+    let (all, _) = call.app.node.problems().await;
     let own = all.problems.iter().filter(|problem| problem.id.starts_with(&prefix));
     let problems = own.map(|problem| super::problems::shown(call, problem)).collect();
     let state = match status.phase {
@@ -130,10 +131,8 @@ fn sites_of(state: &ClusterState, about: &About) -> BTreeSet<SiteId> {
 
 /// Reports the tunnels of a site that use TLS.
 async fn tunnels_over_tls(call: &Call, id: SiteId) -> Option<Fact> {
-    let (site, situation) = (
-        call.state.sites().get(&id).filter(|site| call.principal.can_read(&site.org))?,
-        call.app.node.situation(),
-    );
+    let site = call.state.sites().get(&id).filter(|site| call.principal.can_read(&site.org))?;
+    let situation = call.app.node.situation();
     let ends: BTreeSet<NodeId> =
         situation.seen.tunnels_to(id, situation.now).filter(|node| situation.responds(*node)).collect();
     let uses_tls =

@@ -21,8 +21,8 @@ pub(crate) fn request_id(call: &Call, name: &str) -> Option<EdgeRequestId> {
 /// Explains the request with an ID.
 pub(crate) async fn explain(call: &Call, id: EdgeRequestId) -> Result<ApiResponse<Explanation>, ApiFailure> {
     let resources = call.selected_resources(None, None)?;
-    let (mut filter, start) =
-        (RequestFilter { id: Some(id), resources, ..RequestFilter::default() }, Instant::now());
+    let mut filter = RequestFilter { id: Some(id), resources, ..RequestFilter::default() };
+    let start = Instant::now();
     let mut page = newest(call, &filter, 1).await;
     while let Some(before) =
         page.before.as_deref().filter(|_| page.requests.is_empty() && start.elapsed() < SEARCH_TIMEOUT)

@@ -60,14 +60,16 @@ impl Call {
         query: impl Fn(&Node) -> Option<TrafficQuery>,
         expected: fn(TrafficReply) -> Option<T>,
     ) -> Replies<T> {
-        let (mut nodes, mut requests) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut requests = Vec::new();
         for node in self.state.nodes().values() {
             if let Some(query) = query(node) {
                 nodes.push(node.id);
                 requests.push(self.app.node.traffic(node.id, query));
             }
         }
-        let (mut replies, mut unavailable) = (Vec::new(), BTreeMap::new());
+        let mut replies = Vec::new();
+        let mut unavailable = BTreeMap::new();
         for (node, reply) in nodes.into_iter().zip(join_all(requests).await) {
             match reply.and_then(|reply| expected(reply).ok_or_else(|| "unexpected response".to_owned())) {
                 Ok(reply) => replies.push((node, reply)),

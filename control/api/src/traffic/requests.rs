@@ -112,7 +112,10 @@ fn merge(
     (replies, unavailable): Replies<FoundRequests>,
     positions: &mut Positions,
 ) -> (RequestPage, Vec<LoggedRequest>) {
-    let (mut entries, mut nodes, mut more, mut missed) = (Vec::new(), Vec::new(), false, 0_u64);
+    let mut entries = Vec::new();
+    let mut nodes = Vec::new();
+    let mut more = false;
+    let mut missed = 0_u64;
     for (node, found) in replies {
         positions.insert(node, found.next);
         entries.extend(found.entries);
@@ -135,7 +138,8 @@ fn merge(
     let after: Vec<String> = positions.iter().map(|(node, position)| format!("{node}.{position}")).collect();
     let complete_since = nodes.iter().map(|node| node.complete_since).max().or_else(|| Some(Moment(now())));
     let history = HistoryRange { complete_since, ..HistoryRange::default() };
-    let (requests, after) = (Vec::new(), after.join(","));
+    let requests = Vec::new();
+    let after = after.join(",");
     (RequestPage { requests, before: None, after, more, missed, history, nodes, unavailable }, entries)
 }
 

@@ -61,7 +61,8 @@ async fn org_keys_can_manage_their_org() {
 #[tokio::test]
 async fn org_keys_have_no_access_to_other_orgs() {
     let server = Server::start().await;
-    let (_, other) = (create_objects(&server, "lab").await, create_objects(&server, "other").await);
+    let _ = create_objects(&server, "lab").await;
+    let other = create_objects(&server, "other").await;
     let operator = server.operator();
     let scope = |org: &str| json!({"name": "key", "scope": {"org": org}});
     let key: CreatedApiKey = operator.put("/api-key", &scope("lab")).await.expect("a key");
@@ -78,7 +79,8 @@ async fn org_keys_have_no_access_to_other_orgs() {
     let resource = format!("/resource/{}", other.resource.resource_id);
     let target = format!("/target/{}", other.target.target_id);
     let send = |method: Method, path: String, body: &'static str| {
-        let (server, bearer) = (&server, &bearer);
+        let server = &server;
+        let bearer = &bearer;
         async move {
             let response =
                 server.send_as_client(&[("authorization", bearer)], method.clone(), &path, body).await;
@@ -134,7 +136,8 @@ async fn org_keys_have_no_access_to_other_orgs() {
 #[tokio::test]
 async fn targets_cannot_use_sites_of_other_orgs() {
     let server = Server::start().await;
-    let (own, other) = (create_objects(&server, "lab").await, create_objects(&server, "other").await);
+    let own = create_objects(&server, "lab").await;
+    let other = create_objects(&server, "other").await;
     let body = json!({"siteId": other.site.site.site_id, "ip": "a", "port": 1}).to_string();
     let path = format!("/resource/{}/target", own.resource.resource_id);
     server.send(Method::PUT, &path, body).await.assert_error(Code::NotFound, "there is no site");

@@ -35,10 +35,12 @@ impl RecordedStates {
 
     /// Prepares the restore of a recorded state, or the undo of the changes since the one before it.
     fn prepare(&self, at: &str, is_undo: bool) -> Result<PreparedReversal, ApiFailure> {
-        let (states, now) = (self.states.lock().expect("no panic"), self.cluster.state());
+        let states = self.states.lock().expect("no panic");
+        let now = self.cluster.state();
         let position =
             states.iter().position(|state| state.revision().to_string() == at).ok_or_else(missing)?;
-        let (before, then) = (&states[position.saturating_sub(1)], &states[position]);
+        let before = &states[position.saturating_sub(1)];
+        let then = &states[position];
         let reversal = match is_undo {
             true => revert::undo(&now, before, then, &|_| None),
             false => revert::restore(&now, then, None, &|_| None),

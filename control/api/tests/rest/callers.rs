@@ -88,7 +88,9 @@ impl Server {
     }
 
     pub(crate) async fn change_user(&self, user: UserId, settings: Value) {
-        let (state, key, mut batch) = (self.cluster.state(), Key::User(user), Batch::default());
+        let state = self.cluster.state();
+        let key = Key::User(user);
+        let mut batch = Batch::default();
         batch.put(&state, key.clone(), &state.spec(&key).expect("a user").merged(&settings).expect("valid"));
         self.commit(Body::Batch(Box::new(batch))).await;
     }
@@ -100,7 +102,8 @@ impl Server {
 
     /// Opens a session with this number of factors, which began some minutes ago. Other sessions of the user end.
     pub(crate) async fn sign_in(&self, user: UserId, factors: u8, minutes: u64) -> TestCaller {
-        let (now, id) = (self.cluster.state().time(), SessionId(pangolin_wire::random_bytes()));
+        let now = self.cluster.state().time();
+        let id = SessionId(pangolin_wire::random_bytes());
         let session = Session {
             secret: Digest([1; 32]),
             created: pangolin_core::Timestamp(now.0 - minutes * 60_000),

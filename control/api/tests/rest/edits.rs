@@ -135,7 +135,8 @@ async fn head_returns_the_headers_of_get_without_a_body() {
         let body = http_body_util::BodyExt::collect(body).await.expect("a body").to_bytes();
         (head.status, head.headers[header::CONTENT_LENGTH].clone(), body)
     };
-    let ((status, length, body), head) = (send(Method::GET).await, send(Method::HEAD).await);
+    let (status, length, body) = send(Method::GET).await;
+    let head = send(Method::HEAD).await;
     assert_eq!(status, StatusCode::OK);
     assert!(serde_json::from_slice::<Value>(&body).is_ok());
     assert_eq!(head, (status, length, bytes::Bytes::new()));

@@ -9,7 +9,8 @@ use crate::{Server, catalog::create_objects};
 async fn checks_of_handlers_name_the_invalid_field() {
     let server = Server::start().await;
     let id = create_objects(&server, "lab").await.resource.resource_id;
-    let (access, headers) = (format!("/resource/{id}/access"), format!("/resource/{id}/headers"));
+    let access = format!("/resource/{id}/access");
+    let headers = format!("/resource/{id}/headers");
     for (method, path, body, field) in [
         (Method::POST, &*access, json!({ "pin": "1" }), "pin"),
         (Method::POST, &access, json!({ "password": "x" }), "password"),

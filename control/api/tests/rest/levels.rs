@@ -108,7 +108,8 @@ fn settings(server: &Server) -> Vec<Value> {
 
 #[tokio::test]
 async fn routes_have_the_same_effect_at_both_levels() {
-    let (old, new) = (Server::at_level(feature::THIRD).await, Server::start().await);
+    let old = Server::at_level(feature::THIRD).await;
+    let new = Server::start().await;
     for server in [&old, &new] {
         create_objects(server, "lab").await;
     }

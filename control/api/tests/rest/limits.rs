@@ -69,7 +69,8 @@ async fn a_second_large_body_is_refused_until_the_first_has_gone() {
         "PUT /api/v1/org/lab/manifest/one HTTP/1.1\r\nhost: localhost\r\ncontent-length: 8000000\r\n\r\n";
     // The socket buffers much less, so the server has read more than a small body.
     first.write_all(format!("{head}{}", " ".repeat(4 << 20)).as_bytes()).await.expect("sent");
-    let (path, small) = ("/org/lab/manifest/two", site_with_role("two", 1));
+    let path = "/org/lab/manifest/two";
+    let small = site_with_role("two", 1);
     let large = format!("{small}{}", " ".repeat(REQUEST_BODY_MAX));
     server.send(Method::PUT, path, large.clone()).await.assert_error(Code::Behind, "busy");
     assert_eq!(server.send(Method::PUT, path, small).await.status, StatusCode::OK);

@@ -67,7 +67,8 @@ async fn the_key_of_an_organisation_is_limited() {
 #[tokio::test]
 async fn an_export_with_equal_targets_can_be_applied_but_not_a_truncated_one() {
     let server = Server::start().await;
-    let (objects, client) = (create_objects(&server, "lab").await, server.operator());
+    let objects = create_objects(&server, "lab").await;
+    let client = server.operator();
     let target =
         json!({ "siteId": objects.site.site.site_id, "ip": "10.0.0.5", "port": 80, "hostHeader": "other" });
     let _: Value = client

@@ -23,7 +23,8 @@ const TIMING: Timing = Timing {
 
 /// Creates a cluster with node 1 as its leader. The task for its peers runs in `tasks`.
 pub(crate) async fn cluster(dir: &Path, level: FeatureLevel, tasks: &mut JoinSet<()>) -> Cluster {
-    let (node, id) = (NodeId(1), ClusterId([7; 16]));
+    let node = NodeId(1);
+    let id = ClusterId([7; 16]);
     let authority = AuthorityKey::create("test").expect("an authority");
     let key = NodeKey::generate().expect("a key");
     let csr = key.csr_der().expect("a request");

@@ -132,7 +132,8 @@ impl Lab {
     /// Creates an object for a parameter.
     async fn create(&self, parameter: &str) -> Value {
         let name = format!("a{}", random_id().to_lowercase());
-        let (host, resource) = (format!("{name}.lab.example.org"), &self.resource);
+        let host = format!("{name}.lab.example.org");
+        let resource = &self.resource;
         let (path, body) = match parameter {
             "orgId" => return "lab".into(),
             "object" => return format!("site:{}", self.site).into(),
@@ -218,9 +219,11 @@ impl Lab {
 #[tokio::test]
 async fn every_route_answers_every_role_as_listed() {
     let mut lab = Lab::start().await;
-    let (callers, api) = (lab.callers().await, lab.server.api.clone());
+    let callers = lab.callers().await;
+    let api = lab.server.api.clone();
     for route in api.routes() {
-        let (statuses, name) = (statuses(route), route.name);
+        let statuses = statuses(route);
+        let name = route.name;
         let (allowed, body, _) = lab.call(&TestCaller::operator(), route).await;
         let is_hidden =
             |body: &Value| body["message"].as_str().is_some_and(|text| text.starts_with("there is no "));
@@ -239,7 +242,8 @@ async fn every_route_answers_every_role_as_listed() {
 #[tokio::test]
 async fn every_route_needs_two_factors_and_some_need_a_recent_sign_in() {
     let mut lab = Lab::start().await;
-    let (server, mut sessions) = (&lab.server, Vec::new());
+    let server = &lab.server;
+    let mut sessions = Vec::new();
     for (name, factors, minutes) in [("ada", 1, 0), ("bob", 2, 16)] {
         let user = server.user(name, json!({ "administrator": true })).await;
         sessions.push(server.sign_in(user, factors, minutes).await);

@@ -12,7 +12,8 @@ use crate::{Server, catalog::create_objects};
 async fn repeated_requests_are_executed_once() {
     let server = Server::start().await;
     create_objects(&server, "lab").await;
-    let (id, body) = (Uuid::new_v4().to_string(), r#"{"name":"Shed"}"#);
+    let id = Uuid::new_v4().to_string();
+    let body = r#"{"name":"Shed"}"#;
     let headers = [(REQUEST_ID_HEADER, id.as_str())];
     let first = server.send_with(&headers, Method::PUT, "/org/lab/site", body).await;
     let again = server.send_with(&headers, Method::PUT, "/org/lab/site", body).await;
@@ -32,7 +33,8 @@ async fn repeated_requests_return_the_credentials_of_the_client() {
     let server = Server::start().await;
     create_objects(&server, "lab").await;
     let id = Uuid::new_v4().to_string();
-    let (newt_id, secret) = (random_id(), random_secret());
+    let newt_id = random_id();
+    let secret = random_secret();
     let body = json!({"name": "Shed", "newtId": newt_id, "secret": secret}).to_string();
     for _ in 0..2 {
         let headers = [(REQUEST_ID_HEADER, id.as_str())];
@@ -48,7 +50,8 @@ async fn repeated_requests_return_the_credentials_of_the_client() {
 async fn repeated_removals_succeed_and_new_ones_fail() {
     let server = Server::start().await;
     let objects = create_objects(&server, "lab").await;
-    let (id, path) = (Uuid::new_v4().to_string(), format!("/target/{}", objects.target.target_id));
+    let id = Uuid::new_v4().to_string();
+    let path = format!("/target/{}", objects.target.target_id);
     for _ in 0..2 {
         let response = server.send_with(&[(REQUEST_ID_HEADER, &id)], Method::DELETE, &path, "").await;
         assert_eq!(response.status, StatusCode::OK, "{}", response.body);

@@ -8,10 +8,12 @@ use crate::{Server, callers::TestCaller, catalog::create_objects};
 #[tokio::test]
 async fn resources_are_listed_by_state_within_the_rights_of_the_caller() {
     let server = Server::start().await;
-    let (lab, other) = (create_objects(&server, "lab").await, create_objects(&server, "other").await);
+    let lab = create_objects(&server, "lab").await;
+    let other = create_objects(&server, "other").await;
     let disabled = json!({ "fullDomain": "a.lab.example.org", "name": "Old Wiki", "enabled": false });
     server.ok("PUT /org/lab/resource", disabled).await;
-    let (all, key) = (TestCaller::operator(), server.key(json!({ "scope": { "org": "lab" } })).await);
+    let all = TestCaller::operator();
+    let key = server.key(json!({ "scope": { "org": "lab" } })).await;
     let at_site = format!("siteId={}", other.site.site.site_id);
     for (caller, query, expected) in [
         (&all, "", &["app.lab", "app.other", "a.lab"][..]),
@@ -46,8 +48,10 @@ async fn resources_are_listed_by_state_within_the_rights_of_the_caller() {
 #[tokio::test]
 async fn an_application_is_published_completely_or_not_at_all() {
     let server = Server::start().await;
-    let (lab, other) = (create_objects(&server, "lab").await, create_objects(&server, "other").await);
-    let (home, foreign) = (lab.site.site.site_id, other.site.site.site_id);
+    let lab = create_objects(&server, "lab").await;
+    let other = create_objects(&server, "other").await;
+    let home = lab.site.site.site_id;
+    let foreign = other.site.site.site_id;
     for (label, site, ip, pin, is_valid) in [
         ("app", home, "10.0.0.6", "123456", false),
         ("wiki", foreign, "10.0.0.6", "123456", false),
@@ -59,7 +63,8 @@ async fn an_application_is_published_completely_or_not_at_all() {
         let body = json!({ "fullDomain": format!("{label}.lab.example.org"), "target": target, "members": true, "pin": pin });
         let response = TestCaller::operator().call(&server, "PUT /org/lab/application", body).await;
         assert_eq!(response.status.is_success(), is_valid, "{}", response.body);
-        let (state, count) = (server.cluster.state(), 2 + usize::from(is_valid));
+        let state = server.cluster.state();
+        let count = 2 + usize::from(is_valid);
         assert_eq!((state.resources().len(), state.targets().len()), (count, count));
     }
     let found = server.ok("GET /resources?search=wiki", Value::Null).await;
@@ -88,7 +93,8 @@ async fn the_export_of_one_object_can_be_applied_without_deleting_others() {
 async fn errors_for_pages_name_the_objects_that_the_user_can_read() {
     let server = Server::start().await;
     let site = create_objects(&server, "lab").await.site.site.site_id;
-    let (role, removal) = (server.administrators_of("lab").await, format!("DELETE /site/{site}"));
+    let role = server.administrators_of("lab").await;
+    let removal = format!("DELETE /site/{site}");
     let ada = server.user("ada", json!({ "memberships": { "lab": [role] } })).await;
     let ada = server.sign_in(ada, 2, 0).await;
     let named = "site home is still used by target http://10.0.0.5:80 of app.lab.example.org";
@@ -101,7 +107,8 @@ async fn errors_for_pages_name_the_objects_that_the_user_can_read() {
 async fn a_renamed_resource_leaves_a_redirect_that_ends_when_it_returns() {
     let server = Server::start().await;
     let id = create_objects(&server, "lab").await.resource.resource_id;
-    let (path, list) = (format!("POST /resource/{id}/rename"), "GET /org/lab/resources");
+    let path = format!("POST /resource/{id}/rename");
+    let list = "GET /org/lab/resources";
     let before = server.ok(list, Value::Null).await;
     let renamed = server.ok(&path, json!({ "fullDomain": "new.lab.example.org", "redirect": true })).await;
     assert_eq!(renamed["targetIds"], before["resources"][0]["targetIds"]);

@@ -21,7 +21,8 @@ async fn start() -> (Server, UserId, String) {
     let resource = create_objects(&server, "lab").await.resource.resource_id;
     create_objects(&server, "shop").await;
     create_objects(&server, "other").await;
-    let (lab, shop) = (server.administrators_of("lab").await, server.administrators_of("shop").await);
+    let lab = server.administrators_of("lab").await;
+    let shop = server.administrators_of("shop").await;
     let ada = server.user("ada", json!({ "memberships": { "lab": [lab], "shop": [shop] } })).await;
     (server, ada, format!("/resource/{resource}"))
 }
@@ -91,7 +92,8 @@ async fn the_right_to_read_elsewhere_does_not_widen_a_change() {
 #[tokio::test]
 async fn keys_belong_to_their_creator_and_follow_their_rights() {
     let (server, user, _) = start().await;
-    let (ada, eve) = (server.sign_in(user, 2, 0).await, server.user("eve", json!({})).await);
+    let ada = server.sign_in(user, 2, 0).await;
+    let eve = server.user("eve", json!({})).await;
     let wanted = json!({ "name": "ci", "scope": { "org": "lab" } });
     let first = TestCaller::with_key(&ada.ok(&server, "PUT /api-key", wanted.clone()).await);
     let second = first.ok(&server, "PUT /api-key", wanted).await;
@@ -148,7 +150,8 @@ async fn the_cookie_works_only_for_pages_of_the_control_host() {
     let Credentials::Session(user, id) = server.sign_in(user, 2, 0).await.credentials else {
         panic!("a session")
     };
-    let (own, json) = ("https://control.lab.example.com", "application/json; charset=utf-8");
+    let own = "https://control.lab.example.com";
+    let json = "application/json; charset=utf-8";
     // Origin, Sec-Fetch-Site and Content-Type, and the statuses of a read and of a change.
     for (origin, site, kind, expected) in [
         (own, "same-origin", json, [200, 200]),
@@ -229,7 +232,8 @@ async fn during_an_upgrade_sessions_only_read() {
         name: "A".into(),
         administrator: true,
     };
-    let (cause, body) = (Cause::new(Actor::Node(NodeId(1)), ""), Body::Catalog(Box::new(user)));
+    let cause = Cause::new(Actor::Node(NodeId(1)), "");
+    let body = Body::Catalog(Box::new(user));
     server
         .cluster
         .propose(Proposal { request: None, cause, fence: Fence::None, body })
@@ -257,8 +261,8 @@ async fn an_organisation_sees_who_has_access_except_foreign_administrators() {
     server.user("joe", json!({ "memberships": { "lab": [] } })).await;
     server.user("root", json!({ "administrator": true })).await;
     server.ok(&format!("POST {resource}/access"), json!({ "signIn": { "roleIds": [role] } })).await;
-    let (line, key) =
-        (format!("GET {resource}/access"), server.key(json!({ "scope": { "org": "lab" } })).await);
+    let line = format!("GET {resource}/access");
+    let key = server.key(json!({ "scope": { "org": "lab" } })).await;
     let shown = key.ok(&server, &line, NONE).await["signIn"].take();
     assert_eq!(shown["roles"], json!(["editors"]));
     assert_eq!(shown["people"], json!({ "names": ["ada@example.com", "bob@example.com"], "more": 0 }));

@@ -88,12 +88,14 @@ impl Server {
         let backups = RecordedStates::new(cluster.clone());
         let node = OneNode { cluster: cluster.clone(), backups: backups.clone(), writes: writes.clone() };
         let api = Api::new(cluster.clone(), Arc::new(node));
-        let (socket, bearer) = (dir.path().join("operator.sock"), dir.path().join("bearer.sock"));
+        let socket = dir.path().join("operator.sock");
+        let bearer = dir.path().join("bearer.sock");
         for (path, credentials) in
             [(&socket, Credentials::LocalOperator("tester".into())), (&bearer, Credentials::Bearer)]
         {
             let listener = UnixListener::bind(path).expect("a socket");
-            let (api, caller) = (api.clone(), Caller { credentials, remote: None });
+            let api = api.clone();
+            let caller = Caller { credentials, remote: None };
             tasks.spawn(async move {
                 let mut connections = JoinSet::new();
                 while let Ok((stream, _)) = listener.accept().await {
@@ -108,7 +110,8 @@ impl Server {
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, remote)) = listener.accept().await {
-                let (acceptor, api) = (acceptor.clone(), tls_api.clone());
+                let acceptor = acceptor.clone();
+                let api = tls_api.clone();
                 connections.spawn(async move {
                     if let Ok(stream) = acceptor.accept(stream).await {
                         let caller = Caller { credentials: Credentials::Bearer, remote: Some(remote) };
@@ -193,7 +196,8 @@ async fn send_request(
 
 async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(api: Api, caller: Caller, stream: S) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let (api, caller) = (api.clone(), caller.clone());
+        let api = api.clone();
+        let caller = caller.clone();
         async move { Ok::<_, std::convert::Infallible>(api.call(request, caller).await) }
     });
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
@@ -326,7 +330,8 @@ impl NodePort for OneNode {
                 created_at: now,
                 used: None,
             };
-            let (id, expires_at) = (token.id, token.expires_at);
+            let id = token.id;
+            let expires_at = token.expires_at;
             let body = Body::TokenCreated(Box::new(token));
             let proposal = Proposal { request: Some(request), cause, fence: Fence::None, body };
             self.cluster.propose(proposal).await?.outcome.into_result()?;

@@ -11,7 +11,8 @@ use crate::{Server, callers::TestCaller, catalog::create_objects};
 async fn one_request_changes_any_settings_of_a_resource_or_none() {
     let server = Server::start().await;
     let id = create_objects(&server, "lab").await.resource.resource_id;
-    let (client, path) = (server.operator(), format!("/resource/{id}/settings"));
+    let client = server.operator();
+    let path = format!("/resource/{id}/settings");
     let _: Value =
         client.post(&format!("/resource/{id}/access"), &json!({ "pin": "123456" })).await.expect("a PIN");
     let change = json!({ "niceId": "renamed", "balancing": "cookie", "ports": { "2222/tcp": {} } });
@@ -59,14 +60,15 @@ async fn concurrent_changes_of_one_object_are_all_kept() {
 async fn a_setting_needs_the_same_rights_in_every_route() {
     let server = Server::start().await;
     let objects = create_objects(&server, "lab").await;
-    let (resource, site) = (objects.resource.resource_id, objects.site.site.site_id);
+    let resource = objects.resource.resource_id;
+    let site = objects.site.site.site_id;
     let foreign = create_objects(&server, "other").await.resource.resource_id;
     let mail =
         json!({ "host": "mail.example.org", "port": 25, "encryption": "none", "from": "a@example.org" });
     server.ok("PUT /mail-server", mail).await;
     server.ok(&format!("POST /resource/{resource}/access"), json!({ "pin": "123456" })).await;
-    let (root, role) =
-        (server.user("root", json!({ "administrator": true })).await, server.administrators_of("lab").await);
+    let root = server.user("root", json!({ "administrator": true })).await;
+    let role = server.administrators_of("lab").await;
     let callers = [
         server.key(json!({ "scope": { "org": "lab" } })).await,
         server.sign_in(root, 2, 16).await,
@@ -120,8 +122,9 @@ async fn settings_can_be_sent_back_but_viewers_get_no_confidential_ones() {
 async fn a_patch_has_the_effect_that_it_names() {
     let server = Server::start().await;
     let Resource { resource_id: id, full_domain, .. } = create_objects(&server, "lab").await.resource;
-    let (line, start, end) =
-        (format!("POST /settings/resource:{id}"), "2099-01-01T00:00:00.000Z", "2099-01-02T00:00:00.000Z");
+    let line = format!("POST /settings/resource:{id}");
+    let start = "2099-01-01T00:00:00.000Z";
+    let end = "2099-01-02T00:00:00.000Z";
     for (patch, expected) in [
         (json!({ "start": start, "end": end }), json!([false, start, end])),
         (json!({ "enabled": true }), json!([true, null, end])),

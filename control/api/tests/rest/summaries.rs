@@ -15,7 +15,8 @@ async fn summaries_are_filtered_and_show_nothing_of_other_organisations() {
     let server = Server::start().await;
     let resource = create_objects(&server, "lab").await.resource.resource_id;
     create_objects(&server, "shop").await;
-    let (lab, shop) = (server.administrators_of("lab").await, server.administrators_of("shop").await);
+    let lab = server.administrators_of("lab").await;
+    let shop = server.administrators_of("shop").await;
     let staff = server.ok("PUT /org/lab/role", json!({ "name": "staff" })).await["roleId"].clone();
     server
         .ok(&format!("POST /resource/{resource}/access"), json!({ "signIn": { "roleIds": [staff] } }))

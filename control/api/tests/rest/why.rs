@@ -12,7 +12,8 @@ use crate::{Server, catalog::create_objects};
 #[tokio::test]
 async fn hosts_sites_certificates_and_nodes_can_be_explained() {
     let server = Server::start().await;
-    let (objects, client) = (create_objects(&server, "lab").await, server.operator());
+    let objects = create_objects(&server, "lab").await;
+    let client = server.operator();
     let _: Node = client.post("/node/1", &UpdateNode { admin: AdminState::Drained }).await.expect("the node");
     for (query, parts) in [
         (
@@ -86,7 +87,8 @@ async fn events_contain_the_actor_and_can_be_read_in_pages() {
     assert_eq!((org.subjects[0].kind.as_str(), org.subjects[0].id.as_deref()), ("org", Some("lab")));
 
     // Reading page by page returns the same events, without duplicates or gaps.
-    let (mut read, mut since) = (Vec::new(), "0".to_owned());
+    let mut read = Vec::new();
+    let mut since = "0".to_owned();
     loop {
         let page: EventPage = client.get(&format!("/events?since={since}&limit=2")).await.expect("a page");
         assert!(page.events.len() <= 2);

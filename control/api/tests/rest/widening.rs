@@ -151,7 +151,9 @@ async fn restrictions_that_disappear_are_named() {
     let access = format!("{resource}/access");
     let rules = json!({ "10": "deny path /admin/*", "20": "pass path /in/*", "30": "allow" });
     let strict = json!({ "rules": rules, "requestsPerMinute": 60, "isolatedGraceSeconds": 5 });
-    let (deny, rate, grace) = ("\"10 deny path /admin/*\"", "60 requests", "more than 5 s");
+    let deny = "\"10 deny path /admin/*\"";
+    let rate = "60 requests";
+    let grace = "more than 5 s";
     for (method, body, warnings) in [
         ("PUT", strict.clone(), &[][..]),
         ("POST", json!({ "access": "public" }), &[]),
@@ -186,7 +188,8 @@ async fn a_name_that_moves_to_or_from_a_wildcard_is_named() {
     let (server, resource) = start().await;
     let create = ("PUT", "/org/lab/resource");
     let wildcard = send(&server, create, json!({ "fullDomain": "*.lab.example.org" }), &[]).await;
-    let (access, protected) = (format!("{resource}/access"), json!({ "access": "protected" }));
+    let access = format!("{resource}/access");
+    let protected = json!({ "access": "protected" });
     let public = "app.lab.example.org is now public: *.lab.example.org";
     send(&server, ("POST", &access), protected.clone(), &[]).await;
     send(&server, ("POST", &resource), json!({ "enabled": false }), &[]).await;
@@ -211,7 +214,8 @@ async fn a_name_that_moves_to_or_from_a_wildcard_is_named() {
 #[tokio::test]
 async fn ports_that_avoid_or_lose_restrictions_are_named() {
     let (server, resource) = start().await;
-    let (access, port) = (format!("{resource}/access"), format!("{resource}/port"));
+    let access = format!("{resource}/access");
+    let port = format!("{resource}/port");
     let limited = |kind| json!({ "port": kind, "allow": ["10.0.0.0/8"], "deny": ["10.1.0.0/16"] });
     send(&server, ("PUT", &port), limited("2222/tcp"), &[]).await;
     send(&server, ("POST", &port), json!({ "port": "2222/tcp", "deny": ["10.0.0.0/15"] }), &[]).await;
@@ -294,9 +298,10 @@ async fn explanations_include_the_organisation_and_the_port_tls() {
 #[tokio::test]
 async fn an_old_session_can_close_but_not_open_whatever_the_route() {
     let (server, resource) = start().await;
-    let (state, lab) = (server.cluster.state(), server.administrators_of("lab").await);
-    let (site, target) =
-        (state.sites().keys().next().expect("a site"), state.targets().keys().next().expect("a target"));
+    let state = server.cluster.state();
+    let lab = server.administrators_of("lab").await;
+    let site = state.sites().keys().next().expect("a site");
+    let target = state.targets().keys().next().expect("a target");
     let session =
         server.sign_in(server.user("ada", json!({ "memberships": { "lab": [lab] } })).await, 2, 16).await;
     let blueprints = json!({ "blueprints": { "domains": ["lab.example.org"] } });

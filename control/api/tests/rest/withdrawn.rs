@@ -13,16 +13,18 @@ use crate::{Server, callers::TestCaller, catalog::create_objects};
 async fn each_route_adds_a_restriction_to_a_resource_that_was_handed_over() {
     let server = Server::start().await;
     let objects = create_objects(&server, "lab").await;
-    let (site, id) = (objects.site.site.site_id, objects.resource.resource_id);
+    let site = objects.site.site.site_id;
+    let id = objects.resource.resource_id;
     let key = server.key(json!({ "scope": { "org": "lab" } })).await;
-    let (hand_over, named) = (format!("POST /site/{site}/hand-over"), json!({ "resourceIds": [id] }));
+    let hand_over = format!("POST /site/{site}/hand-over");
+    let named = json!({ "resourceIds": [id] });
     key.call(&server, &hand_over, named.clone()).await.assert_error(Code::Invalid, "can't publish app.lab");
     let allowed = json!({ "blueprints": { "domains": ["lab.example.org"] } });
     key.ok(&server, &format!("POST /site/{site}/settings"), allowed).await;
     assert_eq!(key.ok(&server, &hand_over, named).await["hosts"], json!(["app.lab.example.org"]));
 
-    let (show, lift) =
-        (format!("GET /resource/{id}/access"), "DELETE /org/lab/restrictions/app.lab.example.org");
+    let show = format!("GET /resource/{id}/access");
+    let lift = "DELETE /org/lab/restrictions/app.lab.example.org";
     assert_eq!(
         key.ok(&server, &show, Value::Null).await["managedBy"],
         "site home, which has not declared it yet"
@@ -72,7 +74,8 @@ async fn each_route_adds_a_restriction_to_a_resource_that_was_handed_over() {
 
 #[tokio::test]
 async fn a_new_secret_ends_invitations_and_a_manifest_does_not_bring_the_old_one_back() {
-    let (server, apply) = (Server::start().await, "PUT /org/lab/manifest/m");
+    let server = Server::start().await;
+    let apply = "PUT /org/lab/manifest/m";
     let manifest = |secret: Value| {
         let sites = json!({ "home": { "credentials": { "id": "a".repeat(15), "secret": secret } } });
         json!({ "version": 1, "manifest": "m", "org": "lab", "sites": sites })
@@ -110,7 +113,9 @@ async fn tokens_for_others_end_with_the_right_of_their_creator() {
             _ => (format!("DELETE /user/{ada}"), Value::Null),
         };
         if way == "restore" {
-            let (state, key, mut batch) = (server.cluster.state(), Key::User(ada), Batch::default());
+            let state = server.cluster.state();
+            let key = Key::User(ada);
+            let mut batch = Batch::default();
             let earlier = state.spec(&key).expect("a user").merged(&json!({ "administrator": false }));
             batch.put(&state, key, &earlier.expect("valid"));
             batch.restores = Some(state.revision());

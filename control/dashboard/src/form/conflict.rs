@@ -41,7 +41,8 @@ impl ChangeForm {
     /// Returns what the user has sent, but with the current values in the fields that the user has not touched. Otherwise,
     /// sending the form again would revert the other change.
     pub(super) fn merge(&self, sent: &Values) -> Values {
-        let (seen, mut merged) = (sent.text(SEEN), sent.clone());
+        let seen = sent.text(SEEN);
+        let mut merged = sent.clone();
         for field in &self.fields {
             if seen.contains(&field_digest(field, &sent.all(&field.name))) {
                 merged.set(&field.name, field.initial());
@@ -60,7 +61,8 @@ fn a_conflict_keeps_the_changes_of_both_users() {
             Field::check("enabled", "").value(enabled),
         ])
     };
-    let (opened, current) = (form("first", "eu", true), form("theirs", "us", false));
+    let opened = form("first", "eu", true);
+    let current = form("theirs", "us", false);
     assert_ne!(opened.seen(), current.seen());
     let sent = format!("name=mine&region=eu&enabled=true&{SEEN}={}", opened.seen());
     let merged = current.merge(&Values::decode(sent.as_bytes()).expect("a form"));
@@ -70,7 +72,8 @@ fn a_conflict_keeps_the_changes_of_both_users() {
 #[test]
 fn only_an_unchanged_form_repeats_its_request() {
     let sent = || Values::decode(format!("{REQUEST}={}", Uuid::new_v4()).as_bytes()).expect("a form");
-    let (form, allow) = (sent(), json!({ "action": "allow" }));
+    let form = sent();
+    let allow = json!({ "action": "allow" });
     assert_eq!(request_id(&form, &allow), request_id(&form, &allow));
     assert_ne!(request_id(&form, &allow), request_id(&form, &json!({ "action": "deny" })));
     assert_ne!(request_id(&form, &allow), request_id(&sent(), &allow));

@@ -233,7 +233,8 @@ impl Field {
 
     /// Returns the value for the request. None: the field is omitted. The error says what to enter.
     pub(super) fn read(&self, values: &Values) -> Result<Option<Value>, String> {
-        let (bytes, typed) = (values.bytes(&self.name), values.text(&self.name));
+        let bytes = values.bytes(&self.name);
+        let typed = values.text(&self.name);
         let text = typed.trim();
         if matches!(self.input, Input::Check) && !(self.is_required && text.is_empty()) {
             return Ok(Some(Value::Bool(!text.is_empty())));

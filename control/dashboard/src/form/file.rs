@@ -103,7 +103,8 @@ impl Object {
         is_managed: bool,
         edit: impl FnOnce(&mut Value),
     ) -> Result<String, String> {
-        let (kind, mut entry) = (self.kind.as_str(), self.take(&mut document));
+        let kind = self.kind.as_str();
+        let mut entry = self.take(&mut document);
         let needs_adopt = !is_managed && !entry.is_null();
         edit(&mut entry);
         if !entry.is_null() {
@@ -251,7 +252,8 @@ mod tests {
         };
         let wiki = |value: Value| json!({ "host": "a.test", "request_headers": [{ "name": "x-key", "value": value }] });
         let mail = |ttl: u32| json!({ "name": "@", "type": "MX", "values": ["1 mx"], "ttl": ttl });
-        let (site, records) = (Object::site(&lab, "a"), Object::records(&lab, "a.test", "a.test", "MX"));
+        let site = Object::site(&lab, "a");
+        let records = Object::records(&lab, "a.test", "a.test", "MX");
         for (object, is_managed, before, change, expected) in [
             (
                 &site,

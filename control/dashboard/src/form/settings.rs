@@ -52,7 +52,8 @@ impl Stored {
 
     /// Adds the command for a patch, unless that is empty.
     pub(crate) fn command(&self, command: CommandLine, patch: &Value) -> CommandLine {
-        let (kind, word) = (self.kind(), kind_word(self.kind()));
+        let kind = self.kind();
+        let word = kind_word(self.kind());
         let changed =
             Vec::from_iter(Setting::all(kind).iter().filter(|setting| setting.get(patch).is_some()));
         if changed.is_empty() {
@@ -95,7 +96,8 @@ impl Field {
     pub(crate) fn of(setting: &'static Setting, settings: &Value) -> Self {
         let Setting { path: name, title, input, if_empty, .. } = setting;
         let value = setting.get(settings).or(setting.default.as_ref()).cloned().unwrap_or_default();
-        let (typed, empty) = (input.text(&value), if_empty.as_deref().unwrap_or_default());
+        let typed = input.text(&value);
+        let empty = if_empty.as_deref().unwrap_or_default();
         let field = match input {
             Input::Switch if setting.is_nullable => {
                 let unset = text::sentence(empty).trim_end_matches('.').to_owned();
@@ -113,7 +115,8 @@ impl Field {
     }
 
     fn typed(setting: &'static Setting, before: Value) -> Self {
-        let (Setting { path: name, title, input, .. }, typed) = (setting, setting.input.text(&before));
+        let Setting { path: name, title, input, .. } = setting;
+        let typed = setting.input.text(&before);
         let (field, format) = match input {
             Input::Number { .. } => (Self::number(name, title), ""),
             Input::Reference(_) => (Self::number(name, title), " Enter its ID."),
@@ -157,7 +160,8 @@ impl CommandLine {
     pub(crate) fn settings(self, kind: Kind, patch: &Value) -> Self {
         Setting::all(kind).iter().fold(self, |command, setting| {
             let Some(value) = setting.get(patch) else { return command };
-            let (option, typed) = (format!("--{}", setting.option), setting.input.text(value));
+            let option = format!("--{}", setting.option);
+            let typed = setting.input.text(value);
             match setting.input {
                 Input::Json if value.is_null() => command.with(&option, "null"),
                 _ if typed.is_empty() => command.with(&option, setting.null_text()),

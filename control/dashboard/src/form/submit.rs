@@ -208,7 +208,8 @@ impl ChangeForm {
     fn show_failure(&self, ctx: &PageContext, mut attempt: Attempt<'_>, failure: Failure) -> Content {
         attempt.status = StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST);
         // The API names the option for a missing file, which is a field here.
-        let (message, option) = (text::failure(&failure), |field: &Field| format!("--{} FILE", field.name));
+        let message = text::failure(&failure);
+        let option = |field: &Field| format!("--{} FILE", field.name);
         let named =
             failure.field.as_ref().and_then(|path| self.fields.iter().find(|field| field.is_named(path)));
         match self.fields.iter().find(|field| message.contains(&option(field))).or(named) {
@@ -266,7 +267,8 @@ impl ChangeForm {
 
     /// Returns the body of the request, and the errors by field.
     fn read(&self, values: &Values) -> (Value, BTreeMap<String, String>) {
-        let (mut body, mut errors) = (self.fixed.clone(), BTreeMap::new());
+        let mut body = self.fixed.clone();
+        let mut errors = BTreeMap::new();
         for field in self.fields.iter().filter(|field| field.setting.is_none() || field.differs(values)) {
             match (field.read(values), field.setting) {
                 // If the user has switched off what the value needs, the value no longer applies.

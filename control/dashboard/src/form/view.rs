@@ -266,7 +266,9 @@ fn show_field(field: &Field, id: &str, attempt: &Attempt<'_>) -> Markup {
     };
     let notes_id = (!notes.0.is_empty()).then(|| format!("{id}-notes"));
     let notes = html! { @if let Some(id) = &notes_id { small id=(id) { (notes) } } };
-    let (name, required, invalid) = (&field.name, field.is_required, error.map(|_| "true"));
+    let name = &field.name;
+    let required = field.is_required;
+    let invalid = error.map(|_| "true");
     let placeholder = Some(&field.placeholder).filter(|text| !text.is_empty());
     let line = |kind: &str| {
         html! {

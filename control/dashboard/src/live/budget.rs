@@ -68,7 +68,8 @@ impl Budget {
 
     /// Runs an admitted update, and charges the time above the expected one. Also returns its CPU time.
     pub(super) async fn run<T>(&self, expected: Duration, update: impl Future<Output = T>) -> (T, Duration) {
-        let (mut update, mut used) = (pin!(update), Duration::ZERO);
+        let mut update = pin!(update);
+        let mut used = Duration::ZERO;
         let output = poll_fn(|cx| {
             let started = thread_time();
             let polled = update.as_mut().poll(cx);
@@ -88,7 +89,8 @@ fn thread_time() -> Duration {
 
 #[test]
 fn a_round_is_completed_and_the_next_one_waits_until_it_is_paid() {
-    let (budget, start) = (Budget::default(), Instant::now());
+    let budget = Budget::default();
+    let start = Instant::now();
     // (time of the update in seconds, whether it is admitted); each takes a second
     for (at, expected) in [(0, true), (0, true), (0, true), (0, false), (1, false), (50, false), (51, true)] {
         assert_eq!(budget.admit(Duration::from_secs(1), start + Duration::from_secs(at)), expected, "{at}");

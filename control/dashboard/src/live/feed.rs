@@ -119,15 +119,23 @@ impl Renderer {
 
     /// Sends updates until there is a reason to stop.
     async fn send_updates(&self) -> End {
-        let (dashboard, streams, start) = (&*self.dashboard, self.streams(), Instant::now());
+        let dashboard = &*self.dashboard;
+        let streams = self.streams();
+        let start = Instant::now();
         let version = || (dashboard.cluster.state().revision(), NodeStates::of(dashboard));
-        let (mut seen, mut cost, mut interval) = (version(), FIRST_COST, TICK);
+        let mut seen = version();
+        let mut cost = FIRST_COST;
+        let mut interval = TICK;
         let shows_nodes = NODE_PAGES.contains(&self.key.page.as_str());
-        let (mut refresh_at, mut settled_at) = (start, start);
+        let mut refresh_at = start;
+        let mut settled_at = start;
         // Since when an update is needed for a change or a new stream, and when the last change needs another one.
-        let (mut waiting_since, mut has_changed, mut follow_up_at) = (None, false, None);
+        let mut waiting_since = None;
+        let mut has_changed = false;
+        let mut follow_up_at = None;
         loop {
-            let (current, now) = (version(), Instant::now());
+            let current = version();
+            let now = Instant::now();
             if current.1 != seen.1 {
                 settled_at = now + SETTLING;
             }

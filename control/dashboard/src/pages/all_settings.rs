@@ -21,8 +21,8 @@ pub(super) async fn form(ctx: PageContext) -> Prepared {
         return Err(PageError::NotFound);
     }
     let stored = Stored::read(&ctx, key.clone()).await?;
-    let (name, org) =
-        (stored.name().unwrap_or_default(), stored.values["orgId"].as_str().unwrap_or_default());
+    let name = stored.name().unwrap_or_default();
+    let org = stored.values["orgId"].as_str().unwrap_or_default();
     let (parent, address) = match &key {
         Key::Resource(_) => (&*name, format!("/resources/{org}/{name}")),
         Key::Site(_) => (&*name, format!("/sites/{org}/{name}")),

@@ -48,7 +48,8 @@ async fn own_name(ctx: &PageContext) -> Result<String, Failure> {
 }
 
 async fn show(ctx: PageContext) -> Shown {
-    let (name, can_change) = (own_name(&ctx).await?, ctx.can_change(None));
+    let name = own_name(&ctx).await?;
+    let can_change = ctx.can_change(None);
     let (own, summaries, signs) = tokio::join!(
         ctx.get(GetBackups),
         optional(ctx.get(GetBackupSummaries)),

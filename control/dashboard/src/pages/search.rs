@@ -60,7 +60,8 @@ async fn show(ctx: PageContext) -> Shown {
 }
 
 async fn results(ctx: &PageContext, typed: &str) -> Result<Markup, Failure> {
-    let (search, limit) = (|| Some(typed.to_owned()), Some(EACH_MAX));
+    let search = || Some(typed.to_owned());
+    let limit = Some(EACH_MAX);
     let applications = ctx
         .get_with(GetResourceSummaries, ResourcesQuery { search: search(), limit, ..Default::default() })
         .await?;

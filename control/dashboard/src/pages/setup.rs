@@ -167,7 +167,8 @@ async fn resource(ctx: PageContext) -> Prepared {
 async fn done(ctx: PageContext) -> Shown {
     let id = ctx.query.get("resource").parse().map_err(|_| PageError::redirect(PATH))?;
     let resource = ctx.get(GetResource(id)).await?;
-    let (host, page) = (&resource.full_domain, resources::path(&resource));
+    let host = &resource.full_domain;
+    let page = resources::path(&resource);
     let summary = ctx.get(GetAccess(id)).await?.access_summary;
     let title = format!("{host} is published");
     let main = html! {

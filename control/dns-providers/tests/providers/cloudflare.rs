@@ -89,7 +89,8 @@ async fn each_batch_of_a_long_write_depends_on_the_marker() {
     let server = start().await;
     let labels: Vec<_> = (0..150).map(|n| format!("{n}.lab")).collect();
     let sets: Vec<_> = labels.iter().map(|name| (name.as_str(), "A", 60, "192.0.2.1,192.0.2.2")).collect();
-    let (old, new) = (&mut server.client(LAB), &mut server.client(LAB));
+    let old = &mut server.client(LAB);
+    let new = &mut server.client(LAB);
     apply(old, "1", &[]).await;
     let late = plan(old, "2", &sets).await;
     apply(new, "3", &[]).await;

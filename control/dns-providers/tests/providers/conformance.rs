@@ -76,7 +76,8 @@ pub(crate) fn add_other_records(server: &StandIn) {
 pub(crate) async fn records_follow_a_cluster_and_others_stay(server: StandIn) {
     add_other_records(&server);
     let others = server.records();
-    let (proof, foreign) = ("_acme-challenge.lab", r#""<a&" "\"b""#);
+    let proof = "_acme-challenge.lab";
+    let foreign = r#""<a&" "\"b""#;
     server.add(proof, "TXT", foreign, "");
     server.add("lab", "AAAA", "2001:DB8:0::1", "");
     let client = &mut server.client(LAB);
@@ -176,7 +177,8 @@ pub(crate) async fn errors_are_classified_and_printable(server: StandIn) {
 }
 
 pub(crate) async fn a_late_write_changes_nothing(server: StandIn) {
-    let (old, new) = (&mut server.client(LAB), &mut server.client(LAB));
+    let old = &mut server.client(LAB);
+    let new = &mut server.client(LAB);
     apply(old, "term 1", &[]).await;
     let late = plan(old, "term 1 again", &[("lab", "A", 60, "192.0.2.1")]).await;
     apply(new, "term 2", &[]).await;

@@ -83,8 +83,9 @@ fn handle(zone: &mut Zone, request: &Request) -> Reply {
         "GET /api/v1/domains/example.com/rrsets/" => list(zone, request),
         "PATCH /api/v1/domains/example.com/rrsets/" => {
             for set in items(&request.json()) {
-                let (name, kind, ttl) =
-                    (full(text(&set["subname"])), text(&set["type"]), set["ttl"].as_u64());
+                let name = full(text(&set["subname"]));
+                let kind = text(&set["type"]);
+                let ttl = set["ttl"].as_u64();
                 assert!(ttl.is_none_or(|ttl| ttl >= 3600) && set["subname"] != "@");
                 let old = zone.remove(&name, kind);
                 for value in items(&set["records"]) {

@@ -41,7 +41,9 @@ impl Zone {
     pub(crate) fn add(&mut self, name: &str, kind: &str, value: &str, ttl: u64) -> &mut Record {
         assert!(kind != "TXT" || value.starts_with('"'), "texts need quotes");
         self.last_id += 1;
-        let (name, kind, value) = (name.into(), kind.into(), value.into());
+        let name = name.into();
+        let kind = kind.into();
+        let value = value.into();
         self.records.push(Record { id: self.last_id, name, kind, value, ttl, extra: String::new() });
         self.records.last_mut().unwrap()
     }
@@ -161,7 +163,8 @@ impl StandIn {
     }
 
     pub(crate) fn client(&self, zone: &str) -> Client {
-        let (zone, url) = (zone.parse().unwrap(), Some(self.url.clone()));
+        let zone = zone.parse().unwrap();
+        let url = Some(self.url.clone());
         Client::new(Settings { api: self.api, zone, url, token: format!(" {TOKEN}\n"), roots: Vec::new() })
             .unwrap()
     }

@@ -258,7 +258,8 @@ impl MailServer {
             let tls = TlsParameters::builder(self.host.clone()).dangerous_accept_invalid_certs(any_issuer);
             roots.fold(tls, |tls, root| tls.add_root_certificate(root)).build_rustls()
         };
-        let (address, hello) = ((self.host.as_str(), self.port), ClientId::Domain(self.hello.clone()));
+        let address = (self.host.as_str(), self.port);
+        let hello = ClientId::Domain(self.hello.clone());
         let at_once = (self.encryption == Encryption::Tls).then(tls).transpose()?;
         let mut connection =
             AsyncSmtpConnection::connect_tokio1(address, Some(CONNECT_TIMEOUT), &hello, at_once, None)
@@ -277,7 +278,8 @@ async fn access_token(oauth: &OAuth, secret: String, roots: &[Vec<u8>]) -> Resul
         .set_client_secret(ClientSecret::new(secret))
         .set_auth_type(AuthType::RequestBody)
         .set_token_uri(address(&oauth.token_url, TokenUrl::new)?);
-    let (requests, scope) = (TokenRequests(&https), oauth.scope.clone().map(Scope::new));
+    let requests = TokenRequests(&https);
+    let scope = oauth.scope.clone().map(Scope::new);
     let tokens = match oauth.refresh_token.clone().map(RefreshToken::new) {
         Some(token) => client.exchange_refresh_token(&token).add_scopes(scope).request_async(&requests).await,
         None => client.exchange_client_credentials().add_scopes(scope).request_async(&requests).await,

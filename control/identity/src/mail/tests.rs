@@ -13,7 +13,8 @@ const LIMIT: Duration = Duration::from_secs(10);
 async fn receive(listener: &TcpListener, to_recipient: &str) -> String {
     let (stream, _) = listener.accept().await.expect("a client");
     let (read, mut write) = stream.into_split();
-    let (mut lines, mut all) = (BufReader::new(read).lines(), String::new());
+    let mut lines = BufReader::new(read).lines();
+    let mut all = String::new();
     write.write_all(b"220 mail.test ESMTP\r\n").await.expect("sent");
     let mut in_text = false;
     while let Ok(Some(line)) = lines.next_line().await {

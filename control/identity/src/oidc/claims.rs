@@ -298,7 +298,8 @@ mod tests {
 
     #[test]
     fn an_address_is_verified_only_by_its_own_source() {
-        let (ada, eve) = ("ada@example.com", "eve@example.com");
+        let ada = "ada@example.com";
+        let eve = "eve@example.com";
         for (token, mut info, expected) in [
             (json!({ "email": ada }), json!({ "email": eve, "email_verified": true }), None),
             (json!({ "email": ada }), json!({ "email_verified": true }), None),

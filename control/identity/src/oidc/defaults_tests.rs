@@ -20,8 +20,8 @@ fn providers() -> [Value; 9] {
     let usual = ["openid", "email", "profile", "groups", "offline_access"];
     let verified = json!({ "email": ADA, "email_verified": true, "groups": ["editors"] });
     let unverified = json!({ "email": ADA, "email_verified": false, "groups": ["editors"] });
-    let (invalid_grant, invalid_client) =
-        (json!({ "error": "invalid_grant" }), json!({ "error": "invalid_client" }));
+    let invalid_grant = json!({ "error": "invalid_grant" });
+    let invalid_client = json!({ "error": "invalid_client" });
     let described = |code: &str, text: &str| json!({ "error": code, "error_description": text });
     [
         json!({
@@ -159,7 +159,8 @@ fn query(metadata: &Metadata, settings: &OidcSettings, prompt: Prompt) -> String
 #[test]
 fn each_provider_gets_the_scopes_and_parameters_that_it_needs() {
     for provider in providers() {
-        let ((metadata, settings), name) = (configured(&provider), &provider["name"]);
+        let (metadata, settings) = configured(&provider);
+        let name = &provider["name"];
         let best = scope_choices(&metadata, &settings).remove(0);
         assert_eq!(provider["scopes"], Vec::from_iter(best).join(" "), "{name}");
         let expected = provider["parameters"].as_str().unwrap_or_default();
@@ -171,7 +172,8 @@ fn each_provider_gets_the_scopes_and_parameters_that_it_needs() {
 #[test]
 fn each_provider_sends_an_address_and_roles() {
     for provider in providers() {
-        let ((metadata, settings), name) = (configured(&provider), &provider["name"]);
+        let (metadata, settings) = configured(&provider);
+        let name = &provider["name"];
         let user = json!({ "iss": metadata.issuer, "sub": "7" });
         let mut claims = Claims::new(merged(&user, &provider["token"])).expect("a subject");
         claims.add_keycloak_roles(merged(&user, &provider["access"]));

@@ -133,7 +133,8 @@ impl Discovery {
     ) -> Result<Arc<Known>, OidcError> {
         let asked = Instant::now();
         let remembered = || {
-            let (results, age) = (self.results.lock(), |at: Instant| asked.saturating_duration_since(at));
+            let results = self.results.lock();
+            let age = |at: Instant| asked.saturating_duration_since(at);
             let known = results.known.clone().filter(|known| age(known.at) <= max_age);
             let failure = results.failure.clone().filter(|(at, _)| age(*at) < FAILURE_LIFETIME);
             known.map(Ok).or(failure.map(|(_, error)| Err(error)))
@@ -174,8 +175,8 @@ pub(super) async fn json<T: DeserializeOwned>(
     let uri = request.uri().to_string();
     let response = https.send(request).await?;
     if response.status() != StatusCode::OK {
-        let (status, text) =
-            (response.status(), super::shortened(&format!("{uri} returned status {}", response.status())));
+        let status = response.status();
+        let text = super::shortened(&format!("{uri} returned status {}", response.status()));
         let is_temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
         return Err(if is_temporary { OidcError::Busy(text) } else { OidcError::Response(text) });
     }
@@ -239,8 +240,8 @@ mod tests {
                 sleep(Duration::from_millis(50)).await;
             }
         });
-        let (https, discovery) =
-            (HttpsClient::new(&[], "test".to_owned()).expect("a client"), Discovery::default());
+        let https = HttpsClient::new(&[], "test".to_owned()).expect("a client");
+        let discovery = Discovery::default();
         let visit = || discovery.recent(&https, &issuer, Duration::ZERO);
         let (first, second) = tokio::join!(visit(), visit());
         assert!(

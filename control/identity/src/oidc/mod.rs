@@ -267,7 +267,8 @@ impl OidcClient {
     /// # Errors
     /// [`OidcError::Refused`] if the session has ended. Other errors say nothing about the user.
     pub async fn refresh(&self, refresh_token: &str, subject: &str) -> Result<Answer, OidcError> {
-        let (known, token) = (self.known().await?, RefreshToken::new(refresh_token.to_owned()));
+        let known = self.known().await?;
+        let token = RefreshToken::new(refresh_token.to_owned());
         let nothing = Claims::only(&known.metadata.issuer, subject).map_err(OidcError::Token)?;
         let client = self.client(&known)?;
         let request = client.exchange_refresh_token(&token);
@@ -321,7 +322,8 @@ impl OidcClient {
     ) -> Result<(Answer, Option<OidcError>), OidcError> {
         // The ID token might have caused new keys to be read.
         let known = self.known().await?;
-        let (access_token, mut failure) = (tokens.access_token().secret(), None);
+        let access_token = tokens.access_token().secret();
+        let mut failure = None;
         let expected = (known.metadata.issuer.as_str(), self.settings.client_id.as_str());
         if let Some(granted) = token::access_token(access_token, &known.keys, expected) {
             claims.add_keycloak_roles(granted);

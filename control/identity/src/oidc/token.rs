@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn only_signatures_of_the_provider_are_accepted() {
-        let (provider, other) = (Provider::new("a"), Provider::new("a"));
+        let provider = Provider::new("a");
+        let other = Provider::new("a");
         let valid = provider.sign(Some("a"), &claims(json!({})));
         assert_eq!(provider.read(&valid).as_deref(), Ok("7"));
         assert_eq!(
@@ -218,7 +219,8 @@ mod tests {
 
     #[test]
     fn access_tokens_count_only_if_they_are_signed_for_this_client() {
-        let (provider, other) = (Provider::new("a"), Provider::new("a"));
+        let provider = Provider::new("a");
+        let other = Provider::new("a");
         for (signer, party, is_valid) in
             [(&provider, CLIENT, true), (&provider, "x", false), (&other, CLIENT, false)]
         {
@@ -230,7 +232,8 @@ mod tests {
     #[test]
     fn logout_tokens_name_a_user_or_a_session() {
         let provider = Provider::new("a");
-        let (event, now) = (json!({ LOGOUT: {} }), get_current_timestamp());
+        let event = json!({ LOGOUT: {} });
+        let now = get_current_timestamp();
         for (changes, expected) in [
             (json!({ "events": event, "sid": "s" }), Some((Some("7"), Some("s")))),
             (json!({ "events": event, "exp": null }), Some((Some("7"), None))),

@@ -226,7 +226,8 @@ mod tests {
             ("webauthn.get", EXPECTED.origin, EXPECTED.host, 0x1d, true),
             ("webauthn.get", EXPECTED.origin, EXPECTED.host, 0x15, false),
         ] {
-            let (client, data) = (client_data(purpose, origin), data(host, flags, 9, None));
+            let client = client_data(purpose, origin);
+            let data = data(host, flags, 9, None);
             let signed = [&data[..], digest(&SHA256, &client).as_ref()].concat();
             let signature = pair.sign(&random, &signed).expect("signed");
             let verified = verify(&client, &data, signature.as_ref(), key, EXPECTED);

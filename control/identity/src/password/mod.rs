@@ -65,7 +65,8 @@ pub async fn check(caller: Caller, password: &str, hash: Option<&str>) -> Result
     if password.len() > LENGTH_MAX {
         return Ok(false);
     }
-    let (password, hash) = (Zeroizing::new(password.to_owned()), hash.map(str::to_owned));
+    let password = Zeroizing::new(password.to_owned());
+    let hash = hash.map(str::to_owned);
     let job = move || verify(&password, hash.as_ref().unwrap_or_else(|| &UNKNOWN_USER)) && hash.is_some();
     POOL.run(caller, job).await
 }

@@ -125,7 +125,8 @@ mod tests {
     fn occupied(threads: usize) -> (&'static Pool, Vec<mpsc::Sender<()>>) {
         let pool: &'static Pool = Box::leak(Box::new(Pool::new(threads)));
         let occupy = |_| {
-            let ((release, released), (start, started)) = (mpsc::channel(), mpsc::channel());
+            let (release, released) = mpsc::channel();
+            let (start, started) = mpsc::channel();
             let job = move || {
                 start.send(()).expect("the test waits");
                 let _ = released.recv();

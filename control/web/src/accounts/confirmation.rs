@@ -33,8 +33,8 @@ impl AccountPages {
         let mut passkeys = state.identity().passkeys.iter();
         let has_passkey =
             passkeys.any(|(id, key)| key.user == user && state.passkey_host(id) == control_host(&state));
-        let (has_codes, challenge) =
-            (state.has_authenticator(user), self.challenge(user).filter(|_| has_passkey));
+        let has_codes = state.has_authenticator(user);
+        let challenge = self.challenge(user).filter(|_| has_passkey);
         (state.feature_level() >= feature::FIFTH && (has_codes || challenge.is_some()))
             .then_some(Factors { has_codes, challenge })
     }
@@ -55,7 +55,8 @@ impl AccountPages {
         authority: String,
         peer: IpAddr,
     ) -> Result<(), String> {
-        let (state, request) = (self.cluster.state(), PageRequest::of_form(form, authority, peer));
+        let state = self.cluster.state();
+        let request = PageRequest::of_form(form, authority, peer);
         self.factors(user).ok_or("Sign in again.")?;
         let (factor, proved) = if request.form.find("code").is_some() {
             (self.second_factor(&state, user, &request)?, state.revision())
@@ -72,7 +73,8 @@ impl AccountPages {
                 ChangeFailure::Unavailable => "The cluster has no leader. Try again.".to_owned(),
             }
         })?;
-        let (mut confirmations, now) = (self.confirmations.lock(), clock::now());
+        let mut confirmations = self.confirmations.lock();
+        let now = clock::now();
         confirmations.retain(|_, until| *until > now);
         confirmations.insert((user, session), now + RECENT_SIGN_IN);
         Ok(())

@@ -34,7 +34,8 @@ impl AccountPages {
     }
 
     pub(super) fn ask_former_passkey(&self, request: &PageRequest) -> Response<String> {
-        let (state, destination) = (self.cluster.state(), Destination::read(&request.form));
+        let state = self.cluster.state();
+        let destination = Destination::read(&request.form);
         let former =
             state.former_control_host().filter(|host| request.address_at(host, "") == request.address(""));
         let (Some(former), Some(settings), Some(form)) =

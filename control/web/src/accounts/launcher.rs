@@ -83,8 +83,9 @@ fn is_shared(state: &ClusterState, user: &User, resource: &Resource) -> bool {
 
 impl AccountPages {
     pub(super) async fn show_applications(&self, request: &PageRequest, login: &Login) -> Response<String> {
-        let (state, user, search) =
-            (self.cluster.state(), &login.user, request.form.get("q").trim().to_lowercase());
+        let state = self.cluster.state();
+        let user = &login.user;
+        let search = request.form.get("q").trim().to_lowercase();
         let own: BTreeSet<_> = applications_of(&state, user).map(|resource| resource.id).collect();
         let is_listed = |resource: &&Resource| {
             (own.contains(&resource.id) || is_shared(&state, user, resource))
@@ -96,10 +97,8 @@ impl AccountPages {
             .iter_mut()
             .for_each(|one| one.needs_pin = !own.contains(&one.id) && !state.access_of(one.id).public);
         let reading = (self.states)(applications.iter().map(|one| one.id).collect());
-        let (states, dashboard) = (
-            tokio::time::timeout(STATES_TIMEOUT, reading).await.unwrap_or_default(),
-            dashboard(&state, login),
-        );
+        let states = tokio::time::timeout(STATES_TIMEOUT, reading).await.unwrap_or_default();
+        let dashboard = dashboard(&state, login);
         let page = Applications {
             email: &user.email,
             applications: &applications,

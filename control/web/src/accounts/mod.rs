@@ -113,12 +113,17 @@ impl AccountPages {
     /// Prepares the pages. They share the limits for wrong attempts with the gate.
     #[must_use]
     pub fn new(gate: &NodeGate, states: ReadStates) -> Self {
-        let (cluster, keys, passwords) = (gate.cluster.clone(), gate.keys.clone(), gate.passwords.clone());
-        let (assertions, records, activity) =
-            (gate.assertions.clone(), gate.records.clone(), gate.activity.clone());
-        let (codes, proofs) =
-            (SignedVisits::new(keys.clone(), CODES), SignedVisits::new(keys.clone(), "entered passwords"));
-        let (providers, mailed, routes) = (Providers::default(), Mailed::default(), routes::all());
+        let cluster = gate.cluster.clone();
+        let keys = gate.keys.clone();
+        let passwords = gate.passwords.clone();
+        let assertions = gate.assertions.clone();
+        let records = gate.records.clone();
+        let activity = gate.activity.clone();
+        let codes = SignedVisits::new(keys.clone(), CODES);
+        let proofs = SignedVisits::new(keys.clone(), "entered passwords");
+        let providers = Providers::default();
+        let mailed = Mailed::default();
+        let routes = routes::all();
         Self {
             cluster,
             keys,
@@ -228,8 +233,8 @@ impl AccountPages {
         request: Option<RequestId>,
         body: Body,
     ) -> Result<Revision, ChangeFailure> {
-        let (cause, fence) =
-            (Cause::new(Actor::User(user), reason), self.cluster.state().account_fence(user, proved));
+        let cause = Cause::new(Actor::User(user), reason);
+        let fence = self.cluster.state().account_fence(user, proved);
         self.propose(Proposal { request, cause, fence, body }).await.map(|(revision, _)| revision)
     }
 

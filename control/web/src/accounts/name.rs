@@ -22,7 +22,8 @@ impl AccountPages {
         request: &PageRequest,
         login: &Login,
     ) -> Result<&'static str, Failure> {
-        let (state, key) = (self.cluster.state(), Key::User(login.user.id));
+        let state = self.cluster.state();
+        let key = Key::User(login.user.id);
         let Some(before) = state.get::<UserSpec>(&key).filter(|_| can_rename(&state, login.user.id)) else {
             return Err(Failure::text("You can't change your name here. Ask an administrator."));
         };

@@ -46,7 +46,9 @@ impl AccountPages {
         login: &Login,
         done: Result<&str, &str>,
     ) -> Response<String> {
-        let (state, user, now) = (self.cluster.state(), login.user.id, clock::now());
+        let state = self.cluster.state();
+        let user = login.user.id;
+        let now = clock::now();
         let Some(current) = state.accounts().sessions.get(&(user, login.id)) else {
             return see_other(&request.address(SIGN_IN), None);
         };

@@ -139,7 +139,8 @@ impl AccountPages {
 
     /// Returns the user of a valid signature, the challenge that it covers, and the proof. Others are recorded.
     pub(super) fn verify_passkey(&self, request: &PageRequest) -> Option<(UserId, String, SecondFactor)> {
-        let (state, id) = (self.cluster.state(), bytes(request, "id"));
+        let state = self.cluster.state();
+        let id = bytes(request, "id");
         let refuse = |reason: &str| {
             self.records.sign_in_refused("passkey", "somebody with a passkey", request.peer, reason);
             None

@@ -166,7 +166,8 @@ impl AccountPages {
         client: &OidcClient,
         begun: &Begun,
     ) -> Option<String> {
-        let (id, state) = (&begun.provider, begun.encrypt(&self.keys.now())?);
+        let id = &begun.provider;
+        let state = begun.encrypt(&self.keys.now())?;
         let address =
             client.sign_in_address(&begun.attempt, &request.address(&format!("{RETURN}{id}")), state).await;
         self.health.record(SignInService::Discovery(id.clone()), &address);

@@ -63,7 +63,8 @@ fn remedy(refusal: &Refusal) -> &'static str {
 impl AccountPages {
     /// Returns the signed-in user, if the session can add a credential.
     pub(super) fn user_who_can_link(&self, request: &PageRequest) -> Option<UserId> {
-        let (state, login) = (self.cluster.state(), request.login.as_ref()?);
+        let state = self.cluster.state();
+        let login = request.login.as_ref()?;
         let session = state.accounts().sessions.get(&(login.user.id, login.id))?;
         let is_proved = state.missing_proof(login.user.id, session, clock::now()).is_none();
         (is_proved && state.feature_level() >= feature::THIRD).then_some(login.user.id)
@@ -120,8 +121,8 @@ impl AccountPages {
                 return refuse("code", "a visitor", &error.to_string(), &text);
             }
         };
-        let (claims, gap) =
-            (&answer.claims, answer.gap.as_ref().map(|gap| format!(" ({gap})")).unwrap_or_default());
+        let claims = &answer.claims;
+        let gap = answer.gap.as_ref().map(|gap| format!(" ({gap})")).unwrap_or_default();
         let refuse_user = |reason: &str, text: &str| refuse(claims.subject(), claims.label(), reason, text);
         let confirmation = match confirmation(id, provider, &answer) {
             Ok(confirmation) => confirmation,
@@ -161,7 +162,8 @@ impl AccountPages {
         confirmation: Confirmation,
         refresh_token: Option<&str>,
     ) -> Result<(UserId, SessionId), ChangeFailure> {
-        let (id, reason) = (confirmation.id, format!("signed in with {}", confirmation.provider));
+        let id = confirmation.id;
+        let reason = format!("signed in with {}", confirmation.provider);
         let body = if self.cluster.state().feature_level() >= feature::THIRD {
             let sealed =
                 refresh_token.map(|token| self.keys.now().seal(token.as_bytes(), &seal::refresh_token(id)));
@@ -189,7 +191,8 @@ impl AccountPages {
         confirmation: Confirmation,
         proof: (UserId, Revision),
     ) -> Result<(UserId, SessionId), ChangeFailure> {
-        let (id, reason) = (confirmation.id, format!("linked an account at {}", confirmation.provider));
+        let id = confirmation.id;
+        let reason = format!("linked an account at {}", confirmation.provider);
         let change = PeopleChange::Confirmed { confirmation, refresh_token: None, link_to: Some(proof.0) };
         self.commit_proved(proof, &reason, None, Body::People(Box::new(change))).await.map(|_| (proof.0, id))
     }

@@ -155,8 +155,9 @@ pub(super) fn login_cookie(visit: &UserVisit, secret: &str) -> String {
 pub(super) async fn login(cluster: &Cluster, headers: &HeaderMap) -> Option<Login> {
     let value = cookies::read(headers, LOGIN)?;
     let mut parts = value.splitn(4, '-');
-    let (user, id, revision) =
-        (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let user = parts.next()?.parse().ok()?;
+    let id = parts.next()?.parse().ok()?;
+    let revision = parts.next()?.parse().ok()?;
     let secret = parts.next()?;
     if cluster.state().revision() < revision {
         let _ = cluster.wait_applied(revision, APPLY_TIMEOUT).await;

@@ -64,7 +64,8 @@ impl AccountPages {
             return retry_after(message(StatusCode::TOO_MANY_REQUESTS, "No link was sent", text), wait);
         }
         // Neither the page nor its delay must reveal which addresses have an account.
-        let (pages, email) = (Arc::clone(self), request.form.get("email").to_owned());
+        let pages = Arc::clone(self);
+        let email = request.form.get("email").to_owned();
         tokio::spawn(async move {
             if let Err(reason) = pages.mail_link(&email).await {
                 warn!(reason, "failed to send a link for a new password");
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn messages_to_others_do_not_end_the_pause() {
-        let (mailed, now) = (Mailed::default(), Instant::now());
+        let mailed = Mailed::default();
+        let now = Instant::now();
         assert!((0..1000).all(|user| mailed.admit(now, UserId(user))));
         assert!(!mailed.admit(now + MAILED_AGAIN / 2, UserId(0)));
         assert!(mailed.admit(now + MAILED_AGAIN, UserId(0)));

@@ -56,7 +56,8 @@ pub(super) struct NewSession {
 
 impl NewSession {
     pub(super) fn new(request: &PageRequest) -> Self {
-        let (secret, now) = (random_secret(), clock::now());
+        let secret = random_secret();
+        let now = clock::now();
         let session = Session {
             secret: principal::digest(&secret),
             created: now,
@@ -103,7 +104,8 @@ impl AccountPages {
         let new = NewSession::new(request);
         let mut result = Err(ChangeFailure::Unavailable);
         for _ in 0..ATTEMPTS {
-            let (session, second_factor) = (new.session.clone(), second_factor.clone());
+            let session = new.session.clone();
+            let second_factor = second_factor.clone();
             let body =
                 Body::Account(Box::new(AccountChange::SessionOpened { user, id, session, second_factor }));
             // Without a request ID: the ID of the session makes it safe to repeat this. The cluster remembers a limited number
@@ -238,7 +240,8 @@ impl AccountPages {
 
     /// Shows the page to which the "Sign out" links of applications lead.
     pub(super) fn ask_sign_out(&self, request: &PageRequest) -> Response<String> {
-        let (state, destination) = (self.cluster.state(), Destination::read(&request.form));
+        let state = self.cluster.state();
+        let destination = Destination::read(&request.form);
         let Some(user) = self.sessions_to_end(request).first().and_then(|(user, _)| state.users().get(user))
         else {
             return see_other(&request.address(&Destination::keep(destination.as_ref(), SIGN_IN)), None);

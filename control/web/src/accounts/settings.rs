@@ -71,7 +71,8 @@ impl AccountPages {
         request: &PageRequest,
         login: &Login,
     ) -> Result<&'static str, Failure> {
-        let (state, user) = (self.cluster.state(), login.user.id);
+        let state = self.cluster.state();
+        let user = login.user.id;
         let mut own = state.credentials_of(user).into_iter().map(|credential| credential.id);
         let removed = |credential| {
             Body::People(Box::new(PeopleChange::CredentialRemoved { user, credential, keep: Some(login.id) }))
@@ -119,8 +120,8 @@ impl AccountPages {
         self.need_proof(login)?;
         let state = self.cluster.state();
         if state.has_password(login.user.id) {
-            let (credentials, current) =
-                (state.accounts().credentials.get(&login.user.id), request.form.get("current"));
+            let credentials = state.accounts().credentials.get(&login.user.id);
+            let current = request.form.get("current");
             let checked = self.check_password((&login.user.email, request.peer), credentials, current).await;
             checked.map_err(Failure::Text)?;
         } else if state.feature_level() < feature::THIRD {
@@ -225,7 +226,8 @@ impl AccountPages {
         request: &PageRequest,
         login: &Login,
     ) -> Response<String> {
-        let (state, user) = (self.cluster.state(), login.user.id);
+        let state = self.cluster.state();
+        let user = login.user.id;
         let removed = async {
             // After the loss of the phone, a passkey or a recovery code has opened the session.
             if request.form.find("code").is_some() || self.need_proof(login).is_err() {
@@ -247,7 +249,8 @@ impl AccountPages {
         (login, current): (&Login, &Session),
         factor: Option<(Totp, BTreeSet<Digest>)>,
     ) -> Result<String, Failure> {
-        let (user, new) = (login.user.id, NewSession::replacing(request, current));
+        let user = login.user.id;
+        let new = NewSession::replacing(request, current);
         let reason = if factor.is_some() { "set up a second factor" } else { "removed the second factor" };
         let change =
             AccountChange::SecondFactorSet { user, factor, session: Some((login.id, new.session.clone())) };

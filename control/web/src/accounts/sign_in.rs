@@ -63,8 +63,8 @@ impl AccountPages {
         request: &PageRequest,
         destination: Option<&Destination>,
     ) -> Option<Response<String>> {
-        let (state, to) =
-            (self.cluster.state(), destination.filter(|_| request.form.find(SIGNED_OUT).is_none())?);
+        let state = self.cluster.state();
+        let to = destination.filter(|_| request.form.find(SIGNED_OUT).is_none())?;
         let resource = state
             .resource_for(&to.host)
             .filter(|_| matches!(Destination::goal(destination, &state), Goal::Service(_)))?;
@@ -81,7 +81,8 @@ impl AccountPages {
         destination: Option<&Destination>,
         reason: Option<&str>,
     ) -> Response<String> {
-        let (state, user) = (self.cluster.state(), login.user.id);
+        let state = self.cluster.state();
+        let user = login.user.id;
         let session = state.accounts().sessions.get(&(user, login.id));
         // With two factors, the user might have a provider that confirms both.
         let needs_passkey = session.is_some_and(|session| session.factors < 2) && state.has_passkey(user);
@@ -115,8 +116,8 @@ impl AccountPages {
             let address = fresh.map_or_else(|| address.clone(), |fresh| with_field(&address, "fresh", fresh));
             account::Provider { name: provider.name.clone(), address }
         });
-        let (providers, passkey) =
-            (providers.collect::<Vec<_>>(), self.passkey_sign_in(request, destination));
+        let providers = providers.collect::<Vec<_>>();
+        let passkey = self.passkey_sign_in(request, destination);
         let page = account::SignIn {
             goal,
             is_repeated: request.login.is_some(),
@@ -164,7 +165,8 @@ impl AccountPages {
     /// Signs in with an email address and a password.
     pub(super) async fn sign_in(&self, request: &PageRequest) -> Response<String> {
         let destination = Destination::read(&request.form);
-        let (email, password) = (request.form.get("email"), request.form.get("password"));
+        let email = request.form.get("email");
+        let password = request.form.get("password");
         let state = self.cluster.state();
         let known = state.user_with_email(email);
         let known = known.and_then(|user| Some((user.id, state.accounts().credentials.get(&user.id)?)));
@@ -282,7 +284,8 @@ impl AccountPages {
         };
         let mut error = "Wrong code. Check that the clock of your phone is right.";
         let check = || {
-            let (credentials, code) = (state.accounts().credentials.get(&user)?, request.form.get("code"));
+            let credentials = state.accounts().credentials.get(&user)?;
+            let code = request.form.get("code");
             if let Some(bytes) = recovery::read(code) {
                 let code = principal::digest(&recovery::write(bytes));
                 return credentials

@@ -43,12 +43,14 @@ impl AccountPages {
         login: &Login,
         done: Result<&str, &str>,
     ) -> Response<String> {
-        let (state, user, now) = (self.cluster.state(), &login.user, clock::now());
+        let state = self.cluster.state();
+        let user = &login.user;
+        let now = clock::now();
         let mut networks = state.credentials_of(user.id);
         networks.retain(|known| matches!(known.id, CredentialId::Network(..)) && known.until > Some(now));
         let admitting = state.admitting_resources_of(user).map(|(resource, seconds)| {
-            let (until, limit) =
-                (now + Duration::from_secs(seconds.into()), state.access_end((user.id, login.id), resource));
+            let until = now + Duration::from_secs(seconds.into());
+            let limit = state.access_end((user.id, login.id), resource);
             (resource, limit.filter(|end| *end > now).map_or(until, |end| end.min(until)))
         });
         let page = Devices {
@@ -154,7 +156,9 @@ impl AccountPages {
 
     /// Admits only the address of the request itself, so that no link or form can name another one.
     async fn admit_network(&self, request: &PageRequest, login: &Login) -> Result<&'static str, Failure> {
-        let (state, user, id) = (self.cluster.state(), &login.user, request.form.get("id").parse().ok());
+        let state = self.cluster.state();
+        let user = &login.user;
+        let id = request.form.get("id").parse().ok();
         let found = state.admitting_resources_of(user).find(|(resource, _)| Some(resource.id) == id);
         let (resource, _) =
             found.ok_or_else(|| Failure::text("You can't allow a network for this application."))?;

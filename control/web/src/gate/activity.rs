@@ -69,7 +69,8 @@ pub(crate) struct OpenUse(Arc<SessionActivity>, SessionKey);
 
 impl Drop for OpenUse {
     fn drop(&mut self) {
-        let (mut table, now) = (self.0.table.lock(), Some(Instant::now()));
+        let mut table = self.0.table.lock();
+        let now = Some(Instant::now());
         if let Some(activity) = table.sessions.get_mut(&self.1) {
             activity.open.entry(self.0.node).and_modify(|open| *open = open.saturating_sub(1));
             activity.changed = now;
@@ -86,7 +87,8 @@ impl SessionActivity {
     /// Records a request of a valid session.
     pub(crate) fn record(self: &Arc<Self>, session: SessionKey, address: IpAddr, host: &HostName) -> OpenUse {
         let last = LastUse { at: clock::now(), address, host: host.clone(), node_id: self.node };
-        let (mut table, now) = (self.table.lock(), Some(Instant::now()));
+        let mut table = self.table.lock();
+        let now = Some(Instant::now());
         let new = || Activity { last: last.clone(), open: BTreeMap::new(), changed: None };
         let activity = table.sessions.entry(session).or_insert_with(new);
         *activity.open.entry(self.node).or_default() += 1;

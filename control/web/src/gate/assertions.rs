@@ -60,7 +60,8 @@ impl Assertions {
         user: &SignedInUser,
     ) -> Option<HeaderValue> {
         let now = clock::now().0 / 1000;
-        let (key, host) = ((user.id, session.map(|visit| visit.session), visitor.resource), visitor.host);
+        let key = (user.id, session.map(|visit| visit.session), visitor.resource);
+        let host = visitor.host;
         let known = self.signed.lock().entry(key).clone();
         let is_same = |known: &Arc<Signed>| {
             known.at + SENT_AGAIN.as_secs() > now && known.host == *host && known.user == *user

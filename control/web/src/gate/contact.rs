@@ -53,7 +53,8 @@ impl Contact {
     pub(super) async fn run(&self, shutdown: &CancellationToken) {
         let mut stored = None;
         loop {
-            let (has_contact, now) = (self.cluster.status().has_leader_contact(), clock::steady());
+            let has_contact = self.cluster.status().has_leader_contact();
+            let now = clock::steady();
             {
                 let mut lost = self.lost.lock();
                 if has_contact {

@@ -201,7 +201,8 @@ mod tests {
             (BACKOFF, [0, 0, 15, 30, 60, 120, 240, 480, 900, 900]),
             (RATE, [0, 0, 30, 30, 30, 30, 30, 30, 30, 30]),
         ] {
-            let (mut counters, mut now) = (Counters::default(), Instant::now());
+            let mut counters = Counters::default();
+            let mut now = Instant::now();
             let counter = Counters::counter(rule, 1);
             let waits = expected.map(|_| {
                 let wait = counters.wait(now, counter);
@@ -218,7 +219,8 @@ mod tests {
     #[test]
     fn an_attempt_that_is_taken_back_causes_no_wait() {
         for rule in [BACKOFF, RATE] {
-            let (mut counters, mut now) = (Counters::default(), Instant::now());
+            let mut counters = Counters::default();
+            let mut now = Instant::now();
             let counter = Counters::counter(rule, 1);
             let first = counters.add(now, counter);
             counters.add(now, counter);
@@ -234,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_full_table_keeps_its_counters_and_still_limits_new_keys() {
-        let (mut counters, now) = (Counters { own_max: 10, ..Counters::default() }, Instant::now());
+        let mut counters = Counters { own_max: 10, ..Counters::default() };
+        let now = Instant::now();
         let keys: Vec<Counter> = (0..20_000).map(|key| Counters::counter(BACKOFF, key)).collect();
         for counter in keys.iter().chain(&keys) {
             counters.add(now, *counter);

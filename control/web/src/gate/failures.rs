@@ -239,7 +239,8 @@ mod tests {
     fn one_network_does_not_delay_others() {
         let attackers: [fn(u32) -> IpAddr; 2] = [|_| client(1), in_one_network];
         for attacker in attackers {
-            let (mut failures, mut now) = (Failures::default(), Instant::now());
+            let mut failures = Failures::default();
+            let mut now = Instant::now();
             for _ in 0..200 {
                 now += 60 * SECOND;
                 checked(&mut failures, now, 50, |n| (RESOURCE, attacker(n)));
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn wrong_passwords_of_one_person_do_not_block_a_colleague() {
-        let (mut failures, mut now) = (Failures::default(), Instant::now());
+        let mut failures = Failures::default();
+        let mut now = Instant::now();
         for colleague in 2..500 {
             now += 20 * SECOND;
             checked(&mut failures, now, 20, |_| (account(1), client(1)));
@@ -263,7 +265,8 @@ mod tests {
 
     #[test]
     fn made_up_accounts_do_not_reset_a_counter() {
-        let (mut failures, now) = (Failures::default(), Instant::now());
+        let mut failures = Failures::default();
+        let now = Instant::now();
         checked(&mut failures, now, 10, |_| (account(0), client(0)));
         checked(&mut failures, now, 60_000, |n| (account(n + 1), client(n + 1)));
         assert_eq!(failures.admit(now, account(0), client(0)), Err(15 * SECOND));
@@ -271,8 +274,10 @@ mod tests {
 
     #[test]
     fn visitors_get_in_while_many_addresses_guess_the_pin() {
-        let (mut failures, mut now) = (Failures::default(), Instant::now());
-        let (regular, new) = (client(1000), client(1001));
+        let mut failures = Failures::default();
+        let mut now = Instant::now();
+        let regular = client(1000);
+        let new = client(1001);
         succeed(&mut failures, now, RESOURCE, regular);
         let mut guesses = 0;
         for second in 0..500 {
@@ -286,7 +291,8 @@ mod tests {
 
     #[test]
     fn a_success_exempts_a_client_only_from_the_failures_of_others() {
-        let (mut failures, now) = (Failures::default(), Instant::now());
+        let mut failures = Failures::default();
+        let now = Instant::now();
         for _ in 0..1000 {
             succeed(&mut failures, now, account(0), client(1));
         }

@@ -55,12 +55,15 @@ impl NodeGate {
         let (browser, cookie) = browser(request.headers());
         if includes_guest(visitor.access.guests.iter(), email) && !self.is_suspended(email) {
             let [until, _] = ends(clock::now());
-            let (code, host) = (self.guest_code(visitor, &browser, email, until), visitor.host);
+            let code = self.guest_code(visitor, &browser, email, until);
+            let host = visitor.host;
             let text = format!(
                 "Your code for {host}:\n\n{code}\n\nEnter it within 10 minutes, in the browser that has asked for it. If that was \
                  not you, ignore this message.\n"
             );
-            let (keyring, to, subject) = (self.keys.now(), email.to_owned(), format!("Your code for {host}"));
+            let keyring = self.keys.now();
+            let to = email.to_owned();
+            let subject = format!("Your code for {host}");
             let health = self.health.clone();
             tokio::spawn(async move {
                 let mail = Mail { to: &to, subject: &subject, text };

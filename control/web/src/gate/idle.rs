@@ -17,7 +17,8 @@ pub(super) async fn end_idle_sessions(cluster: &Cluster, activity: &SessionActiv
     let started = clock::now();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let (state, status) = (cluster.state(), cluster.status());
+        let state = cluster.state();
+        let status = cluster.status();
         let limit = state.cluster_spec().and_then(|spec| spec.idle_limit_seconds);
         let Some(limit) = limit.filter(|_| status.leader == Some(status.node)) else { continue };
         for (&(user, id), session) in &state.accounts().sessions {

@@ -62,7 +62,8 @@ impl NodeGate {
         if *request.method() != Method::POST {
             let title = format!("Open {}", visitor.host);
             let text = "This link works only a limited number of times. It then works in this browser until it expires.";
-            let (button, request_id) = (Some("Open"), visitor.request_id);
+            let button = Some("Open");
+            let request_id = visitor.request_id;
             return html(
                 StatusCode::OK,
                 Message { way: None, title: &title, text, sign_in: None, button, request_id }.page(),

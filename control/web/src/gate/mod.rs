@@ -95,8 +95,10 @@ impl NodeGate {
         locate: Locate,
         health: SignInHealth,
     ) -> std::io::Result<Self> {
-        let (keys, contact) = (Keys(keyring), Contact::open(cluster.clone(), contact));
-        let (passwords, records) = (Arc::new(Passwords::start()?), Arc::new(AccessRecords::new(note)));
+        let keys = Keys(keyring);
+        let contact = Contact::open(cluster.clone(), contact);
+        let passwords = Arc::new(Passwords::start()?);
+        let records = Arc::new(AccessRecords::new(note));
         let assertions = Arc::new(Assertions::new(keys.clone()));
         let [cookies, codes, guest_codes] =
             [COOKIES, CODES, GUEST_CODES].map(|purpose| SignedVisits::new(keys.clone(), purpose));
@@ -162,7 +164,8 @@ impl NodeGate {
         user: Option<&'a str>,
         wrong: &'static str,
     ) -> Attempt<'a> {
-        let (protected, host) = (Protected::Resource(visitor.resource), Some(visitor.host));
+        let protected = Protected::Resource(visitor.resource);
+        let host = Some(visitor.host);
         Attempt { protected, client: visitor.source, user, host, wrong, records: &self.records }
     }
 

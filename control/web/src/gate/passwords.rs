@@ -142,8 +142,9 @@ impl Passwords {
     }
 
     fn digest(&self, attempt: Attempt<'_>, hash: Option<&str>, password: &str) -> [u8; 32] {
-        let (protected, source, hash) =
-            (attempt.protected, client_network(attempt.client), hash.unwrap_or_default());
+        let protected = attempt.protected;
+        let source = client_network(attempt.client);
+        let hash = hash.unwrap_or_default();
         let text = Zeroizing::new(format!("{protected:?}|{source}|{hash}|{password}"));
         let mut digest = [0; 32];
         digest.copy_from_slice(hmac::sign(&self.key, text.as_bytes()).as_ref());
@@ -178,7 +179,8 @@ impl Passwords {
     /// # Errors
     /// For how long the client has to wait.
     pub(crate) fn count_mail(&self, protected: Protected, client: IpAddr) -> Result<(), Duration> {
-        let (mut failures, now) = (self.failures.lock(), Instant::now());
+        let mut failures = self.failures.lock();
+        let now = Instant::now();
         failures.begin(now, protected, client).map(|counted| failures.failed(now, &counted))
     }
 
@@ -206,13 +208,14 @@ mod tests {
 
     impl Lab {
         fn new() -> Self {
-            let (passwords, hash) =
-                (Passwords::start().expect("a key"), password::hash("right").expect("a hash"));
+            let passwords = Passwords::start().expect("a key");
+            let hash = password::hash("right").expect("a hash");
             Self { passwords, records: AccessRecords::new(drop), hash }
         }
 
         async fn check(&self, protected: Protected, client: u8, password: &str) -> PasswordCheck {
-            let (client, records) = (IpAddr::from([192, 0, 2, client]), &self.records);
+            let client = IpAddr::from([192, 0, 2, client]);
+            let records = &self.records;
             let attempt = Attempt { protected, client, user: None, host: None, wrong: "wrong", records };
             self.passwords.check(attempt, Some(&self.hash), password).await
         }

@@ -66,7 +66,8 @@ impl AccessRecords {
 
     /// Records that a visitor has no access to a service.
     pub(crate) fn refused(&self, visitor: &Visitor<'_>, remote: IpAddr, user: Option<&str>, reason: &str) {
-        let (host, reason) = (visitor.host.clone(), printable(reason));
+        let host = visitor.host.clone();
+        let reason = printable(reason);
         let event = JournalEvent::AccessRefused { host, user: user.map(printable), remote, reason };
         self.refusal((visitor.resource, user), remote, event);
     }
@@ -174,7 +175,8 @@ mod tests {
 
     #[test]
     fn refusals_of_a_network_are_recorded_once_a_minute_with_their_number() {
-        let (mut repeats, start) = (Repeats::default(), Instant::now());
+        let mut repeats = Repeats::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let address = |network, subnet| Ipv6Addr::new(0x2001, 0xdb8, network, subnet, 0, 0, 0, 1).into();
         let recorded = (0..=500).filter(|subnet| add(&mut repeats, start, "wrong PIN", address(1, *subnet)));
@@ -191,7 +193,8 @@ mod tests {
 
     #[test]
     fn many_networks_cause_a_limited_number_of_records() {
-        let (mut repeats, now) = (Repeats::default(), Instant::now());
+        let mut repeats = Repeats::default();
+        let now = Instant::now();
         let recorded = (0..5000_u32).filter(|n| add(&mut repeats, now, "wrong PIN", n.to_be_bytes().into()));
         assert_eq!(recorded.count(), SEPARATE_MAX + 1);
         let due = due(&mut repeats, now + RECORD_INTERVAL);

@@ -46,7 +46,8 @@ pub(super) fn required(visitor: &Visitor<'_>) -> Response<String> {
               for this path."
             .to_owned(),
     };
-    let (sign_in, request_id) = (Some(SIGN_IN_PATH), visitor.request_id);
+    let sign_in = Some(SIGN_IN_PATH);
+    let request_id = visitor.request_id;
     html(
         StatusCode::UNAUTHORIZED,
         Message { way: Some(Way::SignIn), title: &title, text: &text, sign_in, button: None, request_id }

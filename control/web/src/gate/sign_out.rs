@@ -30,7 +30,8 @@ impl NodeGate {
         visit: Option<Visit>,
         request: &Request<Bytes>,
     ) -> Response<String> {
-        let (state, is_post) = (self.cluster.state(), request.method() == Method::POST);
+        let state = self.cluster.state();
+        let is_post = request.method() == Method::POST;
         if is_post && !is_same_origin(visitor.authority, request.headers()) {
             return other_site(visitor);
         }
@@ -41,7 +42,8 @@ impl NodeGate {
         let might_have_session =
             visit.as_ref().map_or(visitor.access.sign_in.is_some(), |visit| matches!(visit, Visit::User(_)));
         if let Some(settings) = state.settings().filter(|_| might_have_session) {
-            let (host, port) = (&settings.control_host, port_of(visitor.authority));
+            let host = &settings.control_host;
+            let port = port_of(visitor.authority);
             let signed = visit
                 .map(|visit| self.codes.sign(sign_out_scope(host), &visit, clock::now() + PAGE_LIFETIME));
             let query = Serializer::new(String::new())

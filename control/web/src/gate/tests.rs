@@ -60,13 +60,16 @@ impl Page {
 
 impl Lab {
     async fn start() -> Self {
-        let (dir, created) =
-            (tempfile::tempdir().expect("a directory"), samples::cluster_created("lab.example"));
-        let (authority, key) =
-            (AuthorityKey::create("lab").expect("an authority"), NodeKey::generate().expect("a key"));
-        let (cluster, node, request) = (created.id, created.node, key.csr_der().expect("a request"));
+        let dir = tempfile::tempdir().expect("a directory");
+        let created = samples::cluster_created("lab.example");
+        let authority = AuthorityKey::create("lab").expect("an authority");
+        let key = NodeKey::generate().expect("a key");
+        let cluster = created.id;
+        let node = created.node;
+        let request = key.csr_der().expect("a request");
         let certificate = authority.sign_node(&request, cluster, node, SystemTime::now()).expect("signed");
-        let (authority, other_authorities) = (authority.certificate().to_vec(), vec![]);
+        let authority = authority.certificate().to_vec();
+        let other_authorities = vec![];
         let identity =
             NodeIdentity { cluster, lineage: 1, node, authority, other_authorities, certificate, key };
         let bound = BoundPeers::bind((Ipv4Addr::LOCALHOST, 0).into()).await.expect("a port");
@@ -74,7 +77,8 @@ impl Lab {
         let cluster = Cluster::start(RaftConfig::new(node, dir.path()), peers).await.expect("started");
         cluster.bootstrap().await.expect("a group of one");
         let (_, keyring) = watch::channel(Arc::new(Keyring::create().expect("a keyring")));
-        let (contact, locate) = (dir.path().join("contact"), Box::new(|_, _| ClientPlace::default()));
+        let contact = dir.path().join("contact");
+        let locate = Box::new(|_, _| ClientPlace::default());
         let gate =
             NodeGate::new(cluster, keyring, contact, drop, locate, Default::default()).expect("a gate");
         let host = HOST.parse().expect("a host");
@@ -107,7 +111,8 @@ impl Lab {
         let name = "lab.example".parse().expect("a domain");
         let domain = CatalogChange::DomainCreated { id: None, org: org.clone(), name };
         let Some(Object::Domain(domain)) = self.change(change(domain)).await else { panic!("no domain") };
-        let (host, name) = (self.host.clone(), "Wiki".to_owned());
+        let host = self.host.clone();
+        let name = "Wiki".to_owned();
         let resource = CatalogChange::ResourceCreated { id: None, org, nice_id: None, name, domain, host };
         let Some(Object::Resource(resource)) = self.change(change(resource)).await else {
             panic!("no resource")
@@ -211,7 +216,8 @@ async fn visitors_return_to_their_page_after_entering_the_pin() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_right_after_the_sign_in_waits_for_the_session() {
     let lab = Lab::start().await;
-    let (email, name) = ("ada@example.com".to_owned(), "Ada".to_owned());
+    let email = "ada@example.com".to_owned();
+    let name = "Ada".to_owned();
     let user = CatalogChange::UserCreated { id: None, email, name, administrator: false };
     let Some(Object::User(user)) = lab.change(Body::Catalog(Box::new(user))).await else { panic!("no user") };
     let password = password::hash("correct-horse").expect("a hash");
@@ -230,8 +236,8 @@ async fn a_request_right_after_the_sign_in_waits_for_the_session() {
         device: "a browser".to_owned(),
     };
     let opened = AccountChange::SessionOpened { user, id, session, second_factor: None };
-    let (visit, resource) =
-        (UserVisit { user, session: id, revision }, lab.visitor(&lab.access(), &Method::GET, "/").resource);
+    let visit = UserVisit { user, session: id, revision };
+    let resource = lab.visitor(&lab.access(), &Method::GET, "/").resource;
     assert_eq!(lab.gate.session(resource, &visit), SessionState::NotHereYet);
     let seen = async {
         lab.gate.catch_up(Some(&visit)).await;

@@ -78,7 +78,8 @@ pub(crate) fn session(state: &ClusterState, resource: ResourceId, visit: &UserVi
 
 /// Returns the state of a VPN profile for a service.
 pub(super) fn profile(state: &ClusterState, resource: ResourceId, id: &str) -> Option<SessionState> {
-    let (profile, org) = (state.vpn().profiles.get(id)?, &state.resources().get(&resource)?.org);
+    let profile = state.vpn().profiles.get(id)?;
+    let org = &state.resources().get(&resource)?.org;
     Some(open(
         state,
         state.users().get(&profile.user)?,
@@ -159,7 +160,8 @@ impl NodeGate {
         if form.find("again").is_some() {
             query.append_pair("again", "1");
         }
-        let (host, port) = (&settings.control_host, port_of(visitor.authority));
+        let host = &settings.control_host;
+        let port = port_of(visitor.authority);
         see_other(&format!("https://{host}{port}/sign-in?{}", query.finish()), cookie.as_deref())
     }
 

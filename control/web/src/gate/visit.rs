@@ -134,7 +134,9 @@ fn verify(keys: &[hmac::Key], scope: Scope<'_>, value: &str) -> Option<(Visit, T
         return None;
     }
     let mut parts = content.split('.');
-    let (kind, value, until) = (parts.next()?, parts.next()?, parts.next()?);
+    let kind = parts.next()?;
+    let value = parts.next()?;
+    let until = parts.next()?;
     let until = Timestamp(until.parse::<u64>().ok()?.saturating_mul(1000));
     let visit = match kind {
         "pin" => Some(Visit::Pin(value.parse().ok()?)),
@@ -146,7 +148,8 @@ fn verify(keys: &[hmac::Key], scope: Scope<'_>, value: &str) -> Option<(Visit, T
         }
         "user" => {
             let mut parts = value.split('-');
-            let (user, session) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+            let user = parts.next()?.parse().ok()?;
+            let session = parts.next()?.parse().ok()?;
             let revision =
                 Revision { lineage: parts.next()?.parse().ok()?, index: parts.next()?.parse().ok()? };
             Some(Visit::User(UserVisit { user, session, revision }))
@@ -191,8 +194,11 @@ mod tests {
 
     #[test]
     fn a_remembered_cookie_has_the_same_limits() {
-        let (a, b, cookies) = (host("a.example"), host("b.example"), VerifiedCookies::new());
-        let (keys, rotated): (Arc<[_]>, Arc<[_]>) = ([key(1)].into(), [key(2)].into());
+        let a = host("a.example");
+        let b = host("b.example");
+        let cookies = VerifiedCookies::new();
+        let keys: Arc<[_]> = [key(1)].into();
+        let rotated: Arc<[_]> = [key(2)].into();
         let value = write(&key(1), scope(&a, 1), &Visit::Pin(4), Timestamp(5000));
         for (other_keys, place, now, other) in [
             (&rotated, scope(&a, 1), 0, &value),
@@ -213,11 +219,13 @@ mod tests {
 
     #[test]
     fn a_cookie_is_valid_at_its_place_until_it_expires() {
-        let (a, b) = (host("a.example"), host("b.example"));
+        let a = host("a.example");
+        let b = host("b.example");
         let until = Timestamp(5_000_000);
         let session = SessionId([9; 16]);
         let user = UserVisit { user: UserId(7), session, revision: Revision { lineage: 2, index: 4711 } };
-        let (link, guest) = (Visit::Link("abc_-123".into()), Visit::Guest("jörg.x@a.example".into()));
+        let link = Visit::Link("abc_-123".into());
+        let guest = Visit::Guest("jörg.x@a.example".into());
         for visit in [Visit::Pin(4), Visit::Password(u64::MAX), link, guest, Visit::User(user)] {
             let value = write(&key(1), scope(&a, 1), &visit, until);
             let code = Scope { browser: Some("b"), ..scope(&a, 1) };
@@ -241,7 +249,8 @@ mod tests {
 
     #[test]
     fn a_cookie_from_a_date_far_ahead_is_refused() {
-        let (host, day) = (host("a.example"), Duration::from_secs(86_400));
+        let host = host("a.example");
+        let day = Duration::from_secs(86_400);
         for (days_ahead, is_valid) in [(0, true), (1, true), (2, false), (365, false)] {
             let until = Timestamp(0) + day * days_ahead + LIFETIME;
             let value = write(&key(1), scope(&host, 1), &Visit::Pin(4), until);

@@ -296,7 +296,8 @@ mod tests {
     fn text_is_escaped_wherever_it_is_inserted() {
         let evil = "\"><script>alert('1')</script>&";
         let fields = [("to", evil.to_owned())];
-        let (hidden, error) = (&fields[..], Some(evil));
+        let hidden = &fields[..];
+        let error = Some(evil);
         let providers = &[Provider { name: evil.into(), address: evil.into() }][..];
         let passkey = PasskeyForm {
             action: evil.into(),

@@ -32,10 +32,12 @@ pub fn icon(icon: Icon, name: &str) -> Markup {
 #[must_use]
 pub fn qr_code(text: &str) -> Markup {
     let Ok(code) = QrCode::new(text) else { return html! {} };
-    let (width, margin) = (code.width(), 4);
+    let width = code.width();
+    let margin = 4;
     let dark = code.to_colors().into_iter().enumerate().filter(|(_, color)| *color == Color::Dark);
     let squares = dark.map(|(at, _)| format!("M{} {}h1v1h-1z", at % width + margin, at / width + margin));
-    let (path, size) = (squares.collect::<String>(), width + 2 * margin);
+    let path = squares.collect::<String>();
+    let size = width + 2 * margin;
     html! {
         svg .qr viewBox=(format!("0 0 {size} {size}")) role="img" aria-label="QR code" shape-rendering="crispEdges" {
             rect width=(size) height=(size) fill="#fff" {}

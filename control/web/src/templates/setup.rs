@@ -165,7 +165,9 @@ mod tests {
     #[test]
     fn text_is_escaped_wherever_it_is_inserted() {
         let evil = "\"><img src=x>&";
-        let (hidden, error, goal) = (&[("to", evil.to_owned())][..], Some(evil), Goal::Service(evil));
+        let hidden = &[("to", evil.to_owned())][..];
+        let error = Some(evil);
+        let goal = Goal::Service(evil);
         let password = ChoosePassword {
             email: None,
             welcome: None,

@@ -32,7 +32,8 @@ pub(crate) fn script(text: &'static str) -> Markup {
 /// Images are the logo, and the empty icon that keeps browsers from requesting one.
 fn policy(style: &str, scripts: &[&str]) -> String {
     let hash = |text: &&str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
-    let (style, scripts) = (hash(&style), scripts.iter().map(hash).collect::<Vec<_>>().join(" "));
+    let style = hash(&style);
+    let scripts = scripts.iter().map(hash).collect::<Vec<_>>().join(" ");
     format!(
         "default-src 'none'; style-src {style}; script-src {scripts}; img-src 'self' data:; base-uri 'none'"
     )

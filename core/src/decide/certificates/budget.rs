@@ -38,7 +38,9 @@ pub fn order_planned(
     directory: &str,
     replaces: bool,
 ) -> CertificatesChange {
-    let (names, generation, directory) = (task.names.clone(), task.generation, directory.to_owned());
+    let names = task.names.clone();
+    let generation = task.generation;
+    let directory = directory.to_owned();
     if state.feature_level() < feature::SECOND {
         return CertificatesChange::OrderPlanned { names, generation, directory, replaces };
     }

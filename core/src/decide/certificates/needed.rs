@@ -173,7 +173,8 @@ pub fn certificates_wanted(state: &ClusterState) -> Vec<Vec<HostName>> {
     let Some(settings) = state.settings() else { return Vec::new() };
     let zones = state.own_zones().chain(state.domains().values().map(|domain| &domain.name));
     let mut wanted: BTreeSet<Vec<HostName>> = BTreeSet::new();
-    let (mut covered, mut with_wildcard) = (BTreeSet::<&HostName>::new(), BTreeSet::<&str>::new());
+    let mut covered = BTreeSet::<&HostName>::new();
+    let mut with_wildcard = BTreeSet::<&str>::new();
     for zone in zones {
         let Ok(wildcard) = zone.wildcard() else { continue };
         covered.insert(zone);

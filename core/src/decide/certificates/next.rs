@@ -121,7 +121,8 @@ fn next_tasks(state: &ClusterState, parents: Option<&ParentAnswers>, now: Timest
         delegations: parents.map(|parents| Delegations::new(state, parents)),
     };
     let found = wanted.into_iter().map(|names| {
-        let (renewal, certificate) = (renewals.get(&*names).copied(), certificates.get(&*names).copied());
+        let renewal = renewals.get(&*names).copied();
+        let certificate = certificates.get(&*names).copied();
         next_task(state, &context, &names, renewal, certificate, now)
     });
     found.collect()

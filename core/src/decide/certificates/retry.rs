@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn the_time_of_a_renewal_is_within_its_window_and_does_not_change() {
-        let (start, end) = (Timestamp(1000), Timestamp(9000));
+        let start = Timestamp(1000);
+        let end = Timestamp(9000);
         let drawn: Vec<u64> = (1..100).map(|id| select(CertificateId(id), 1, start, end).0).collect();
         assert!(drawn.iter().all(|at| (1000..9000).contains(at)));
         assert!(drawn.iter().any(|at| *at < 3000) && drawn.iter().any(|at| *at > 7000), "{drawn:?}");

@@ -228,7 +228,8 @@ impl Agent {
     #[must_use]
     pub fn claims(&self, now: Timestamp) -> Claims {
         let Some(record) = &self.record else { return Claims::default() };
-        let (epoch, adopted) = (record.epoch, record.adopted);
+        let epoch = record.epoch;
+        let adopted = record.adopted;
         let Some(stored) = self.saved.supervised().filter(|stored| stored.adopted == adopted) else {
             return Claims { adopted, ..Claims::default() };
         };

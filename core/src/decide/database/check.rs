@@ -31,7 +31,8 @@ impl Checked {
 /// Checks the hosts. Without `primary`, the only server with data is the primary, or the first one if all are empty.
 #[must_use]
 pub fn check(kind: Kind, hosts: &Hosts, reports: &Reports, primary: Option<NodeId>) -> Checked {
-    let (mut checked, command) = (Checked::default(), kind.command());
+    let mut checked = Checked::default();
+    let command = kind.command();
     let name = |node: &NodeId| hosts.get(node).map_or_else(|| node.to_string(), |host| host.name.to_string());
     let mut servers: Vec<(NodeId, &Report, &Facts)> = Vec::new();
     for node in hosts.keys() {

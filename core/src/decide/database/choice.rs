@@ -118,7 +118,8 @@ pub fn eligible(kind: Kind, record: &Database, detached: &[Detached]) -> Vec<Det
 /// Returns why no node can be promoted without an operator, if the epoch is ending.
 #[must_use]
 pub fn obstacle(kind: Kind, record: &Database, reports: &Reports) -> Option<String> {
-    let (detached, primary) = (detached(record, reports), record.name(record.primary));
+    let detached = detached(record, reports);
+    let primary = record.name(record.primary);
     if !matches!(record.phase, crate::model::database::Phase::Detaching { .. })
         || !promotable(kind, record, reports).is_empty()
     {
@@ -147,7 +148,8 @@ pub fn obstacle(kind: Kind, record: &Database, reports: &Reports) -> Option<Stri
 /// Returns what might be lost if `to` is promoted although it is not eligible.
 #[must_use]
 pub fn possible_loss(kind: Kind, record: &Database, reports: &Reports, to: NodeId) -> String {
-    let (name, report) = (record.name(to), reports.get(&to));
+    let name = record.name(to);
+    let report = reports.get(&to);
     let position = report.and_then(super::Report::position).unwrap_or_default();
     let mut end = format!("position {}", position_text(kind, position));
     if let Some(at) = report.and_then(|report| report.last_commit.as_ref()) {

@@ -44,7 +44,8 @@ pub fn forecast(
     runs: impl Fn(NodeId) -> bool,
     has_quorum: bool,
 ) -> DatabaseForecast {
-    let (primary, is_paused) = (record.name(record.primary), record.pause != Pause::No);
+    let primary = record.name(record.primary);
+    let is_paused = record.pause != Pause::No;
     // A replay only delays the failover.
     let is_fit =
         |node| matches!(reports.and_then(|all| unfit(record, all, node)), None | Some(Unfit::Replaying(_)));

@@ -83,7 +83,8 @@ pub fn operate(
     operation: &Operation,
     context: &Context<'_>,
 ) -> Result<Option<Database>, String> {
-    let (kind, command) = (context.kind, context.kind.command());
+    let kind = context.kind;
+    let command = context.kind.command();
     let record = match (record, operation) {
         (Some(record), _) => record,
         (None, Operation::Adopt { primary, replace, account }) => {
@@ -94,7 +95,8 @@ pub fn operate(
             return Err(format!("the cluster does not supervise {kind}: run pangolinctl {command} adopt"));
         }
     };
-    let (primary, mut next) = (record.name(record.primary), record.next());
+    let primary = record.name(record.primary);
+    let mut next = record.next();
     let need_serving = || match record.phase {
         Phase::Serving => Ok(()),
         _ => Err(format!("the primary of {kind} is changing: see pangolinctl {command} status")),
@@ -259,7 +261,9 @@ fn failover(
     accept_data_loss: bool,
     context: &Context<'_>,
 ) -> Result<Database, String> {
-    let (kind, command, reports) = (context.kind, context.kind.command(), context.reports);
+    let kind = context.kind;
+    let command = context.kind.command();
+    let reports = context.reports;
     let has_data = reports.get(&to).is_some_and(|it| it.claims.data.is_some() && it.position().is_some());
     if !record.has_server(to) || !has_data {
         return Err(format!(
@@ -303,7 +307,8 @@ pub fn is_failover_safe(kind: Kind, record: &Database, reports: &Reports, to: No
 }
 
 fn rebuilt_member(record: &Database, node: NodeId, context: &Context<'_>) -> Result<Member, String> {
-    let (kind, name) = (context.kind, name(node, context));
+    let kind = context.kind;
+    let name = name(node, context);
     let report = context.reports.get(&node).filter(|report| report.server.is_some());
     let (Some(report), Some(member)) = (report, record.members.get(&node)) else {
         return Err(format!(

@@ -175,7 +175,8 @@ impl Tracker {
         waited: Duration,
         now: Timestamp,
     ) -> Option<Decided> {
-        let (kind, primary) = (self.kind, record.name(record.primary));
+        let kind = self.kind;
+        let primary = record.name(record.primary);
         let claims = reports.get(&record.primary).map(|report| &report.claims);
         match record.pause {
             Pause::No => {}
@@ -270,7 +271,8 @@ impl Tracker {
                 format!("an operator has accepted the loss of writes after {}", at(&chosen)),
             ))
         } else {
-            let (chosen, answered) = (*eligible.first()?, record.names(detached.iter().map(|it| &it.node)));
+            let chosen = *eligible.first()?;
+            let answered = record.names(detached.iter().map(|it| &it.node));
             Some((
                 (chosen, false),
                 format!("it has the data up to {}; answers came from {answered}", at(&chosen)),

@@ -325,8 +325,10 @@ impl<'a> Delegations<'a> {
 
     /// Servers count by their addresses, so the parent can have other names for the nodes.
     fn compare_servers(&self, zone: &HostName, found: &Servers) -> Comparison {
-        let (mut add, mut remove) = (Vec::new(), Vec::new());
-        let (mut lacking, mut foreign) = (Vec::new(), Vec::new());
+        let mut add = Vec::new();
+        let mut remove = Vec::new();
+        let mut lacking = Vec::new();
+        let mut foreign = Vec::new();
         let glue = |name: &HostName, addresses: Vec<&IpAddr>| -> Vec<String> {
             let needed = addresses.into_iter().filter(|_| name.is_within(zone));
             needed.map(|address| glue_record(name, *address)).collect()

@@ -46,7 +46,8 @@ impl<'a> Delegations<'a> {
     /// Returns whether the provider has only floating addresses for a zone and its wildcard. They need no change after a failure.
     #[must_use]
     pub fn uses_floating(&self, zone: &HostName) -> bool {
-        let (records, floating) = (self.direct_records(zone), self.state.published_floating());
+        let records = self.direct_records(zone);
+        let floating = self.state.published_floating();
         !records.is_empty() && records.values().copied().flatten().all(|address| floating.contains(address))
     }
 
@@ -109,7 +110,8 @@ impl<'a> Delegations<'a> {
     /// Returns the published names that need a certificate, and some that have one, for each zone that is not delegated: the control host first,
     /// then the newest resources.
     pub(crate) fn waiting_names(&self) -> BTreeMap<&'a HostName, Vec<&'a HostName>> {
-        let (state, mut waiting) = (self.state, BTreeMap::<_, Vec<_>>::new());
+        let state = self.state;
+        let mut waiting = BTreeMap::<_, Vec<_>>::new();
         let issuance = state.issuance();
         let undelegated: BTreeSet<&HostName> = self.zones().filter(|zone| !self.is_delegated(zone)).collect();
         if issuance.issuers.is_empty() || undelegated.is_empty() {
@@ -201,8 +203,10 @@ impl<'a> Delegations<'a> {
 
     /// Compares the address records of a zone with the nodes.
     pub(super) fn compare_addresses(&self, zone: &HostName) -> Comparison {
-        let (mut add, mut remove) = (Vec::new(), Vec::new());
-        let (mut lacking, mut foreign) = (BTreeSet::new(), BTreeSet::new());
+        let mut add = Vec::new();
+        let mut remove = Vec::new();
+        let mut lacking = BTreeSet::new();
+        let mut foreign = BTreeSet::new();
         let records = self.direct_records(zone);
         // Operators remove the records of nodes that are down or drained.
         let listed = self.state.provider_above(zone).filter(|one| one.works()).map(|one| &one.progress.nodes);

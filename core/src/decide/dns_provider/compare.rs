@@ -130,7 +130,8 @@ impl Connection<'_> {
         now: Timestamp,
     ) -> Result<ProviderProgress, Vec<Foreign>> {
         let addresses = self.node_addresses();
-        let (mut values, mut foreign) = (self.progress.values.clone(), Vec::new());
+        let mut values = self.progress.values.clone();
+        let mut foreign = Vec::new();
         values.retain(|(name, ..), _| !self.spec.keep.contains(name));
         for (name, kind) in self.main_names().flat_map(|name| ADDRESS_KINDS.map(|kind| (name.clone(), kind)))
         {
@@ -158,7 +159,8 @@ impl Connection<'_> {
         }
         let claims =
             markers.iter().map(|value| claim_of(value).to_owned()).chain([self.progress.claim.clone()]);
-        let (lineage, replaced_claims) = (Some(self.state.revision().lineage), Some(claims.collect()));
+        let lineage = Some(self.state.revision().lineage);
+        let replaced_claims = Some(claims.collect());
         let progress = ProviderProgress {
             lineage,
             since: now,

@@ -83,8 +83,9 @@ impl Connection<'_> {
         });
         let of_nodes: usize = self.data_nodes().map(|node| node.spec.public_addresses.len()).sum();
         let addresses = of_nodes + self.state.published_floating().len();
-        let (mut names, mut proofs, limit) =
-            (self.names(), BTreeSet::new(), NAMES_MAX.min(VALUES_MAX / addresses.max(1)));
+        let mut names = self.names();
+        let mut proofs = BTreeSet::new();
+        let limit = NAMES_MAX.min(VALUES_MAX / addresses.max(1));
         let challenges = orders.flat_map(|order| &order.challenges);
         for challenge in challenges.filter(|one| !one.is_for_edge() && one.name.is_within(self.zone)) {
             let Ok(owner) = challenge.name.child(CHALLENGE_LABEL) else { continue };

@@ -44,8 +44,9 @@ pub(super) fn access(auth: Option<Fields>, row: &mut Row, warnings: &mut Vec<Str
 pub(super) fn rules(rules: Vec<Fields>) -> Result<Vec<String>> {
     let mut converted = Vec::new();
     for (position, mut rule) in (1..).zip(rules) {
-        let (action, kind, value) =
-            (rule.required("action")?, rule.required("match")?, rule.required("value")?);
+        let action = rule.required("action")?;
+        let kind = rule.required("match")?;
+        let value = rule.required("value")?;
         let action = if rule.flag("enabled")? == Some(false) { "off" } else { action.as_str() };
         let priority = rule.number("priority")?.unwrap_or(position);
         rule.finish()?;

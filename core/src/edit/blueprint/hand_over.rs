@@ -13,8 +13,8 @@ use crate::{
 /// # Errors
 /// The site could not publish the resource.
 pub fn hand_over(state: &ClusterState, site: SiteId, id: ResourceId, batch: &mut Batch) -> Result<()> {
-    let (name, org) =
-        (state.name_of(&Key::Site(site)).unwrap_or_default(), state.site_spec(site).map(|site| &site.org_id));
+    let name = state.name_of(&Key::Site(site)).unwrap_or_default();
+    let org = state.site_spec(site).map(|site| &site.org_id);
     let spec = state.resource_spec(id).filter(|spec| Some(&spec.org_id) == org);
     let spec = spec.ok_or_else(|| format!("the organisation of site {name} has no resource {id}"))?;
     let host = &spec.full_domain;

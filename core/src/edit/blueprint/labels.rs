@@ -91,9 +91,11 @@ pub fn convert_labels(containers: &[Container], defaults: Defaults<'_>) -> Resul
         return Err(format!("too many labels: the limit is {LABELS_MAX}"));
     }
     running.sort_by(|one, other| one.name.cmp(&other.name));
-    let (mut blueprint, mut resources) = (Blueprint::default(), BTreeMap::<&str, Vec<Part<'_>>>::new());
+    let mut blueprint = Blueprint::default();
+    let mut resources = BTreeMap::<&str, Vec<Part<'_>>>::new();
     for container in running.iter().copied() {
-        let (mut own, mut unknown) = (BTreeMap::<&str, Result<Value>>::new(), Vec::new());
+        let mut own = BTreeMap::<&str, Result<Value>>::new();
+        let mut unknown = Vec::new();
         for (label, value) in &container.labels {
             if let Some((key, path)) = field_of(label) {
                 let known = own.entry(key).or_insert(Ok(Value::Null));
@@ -150,7 +152,8 @@ fn unapplied_label(container: &Container, blueprint: &Blueprint) -> Option<Strin
 
 /// Refuses the resources of a container that need no sign-in, because the label might have protected one of them.
 fn refuse_unprotected(blueprint: &mut Blueprint, container: &Container, label: &str) {
-    let (label, shown) = (cut(label, 200), cut(&container.name, 64));
+    let label = cut(label, 200);
+    let shown = cut(&container.name, 64);
     for name in declared_names(std::slice::from_ref(container)) {
         let Some(Ok(entry)) = blueprint.resources.get(&name) else { continue };
         let needs = BlueprintNeeds::of_entry(entry);
@@ -198,7 +201,8 @@ fn insert(mut place: &mut Value, path: &str, text: &str) -> Option<()> {
 /// Returns the fields of a resource, or `None` if all containers have only targets. Other fields are not merged: otherwise,
 /// the resource could lose its protection when one container stops.
 fn merge(parts: Vec<Part<'_>>) -> Result<Option<Value>> {
-    let (mut first, mut targets) = (None::<(&str, Map<String, Value>)>, Vec::new());
+    let mut first = None::<(&str, Map<String, Value>)>;
+    let mut targets = Vec::new();
     for Part { container, fields } in parts {
         let Value::Object(mut fields) = fields? else { continue };
         match fields.remove("targets") {
@@ -215,7 +219,8 @@ fn merge(parts: Vec<Part<'_>>) -> Result<Option<Value>> {
             _ if fields.is_empty() => {}
             None => first = Some((container.name.as_str(), fields)),
             Some((other, known)) if *known != fields => {
-                let (other, name) = (cut(other, 64), cut(&container.name, 64));
+                let other = cut(other, 64);
+                let name = cut(&container.name, 64);
                 return Err(format!(
                     "containers {other:?} and {name:?} have different labels for it: only targets can differ"
                 ));

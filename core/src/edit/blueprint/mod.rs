@@ -78,7 +78,8 @@ pub fn convert(document: &Value, defaults: Defaults<'_>) -> Result<Blueprint> {
     if !document.is_object() {
         return Err("the blueprint is empty or has no fields: begin it with `public-resources:`".to_owned());
     }
-    let (mut top, mut blueprint) = (Fields::of(document.clone(), String::new())?, Blueprint::default());
+    let mut top = Fields::of(document.clone(), String::new())?;
+    let mut blueprint = Blueprint::default();
     for section in SECTIONS {
         let Some(resources) = top.take(section).filter(|value| !value.is_null()) else { continue };
         for (key, resource) in Fields::of(resources, section.to_owned())?.into_entries() {
@@ -138,7 +139,8 @@ impl Blueprint {
 pub fn insert_variables(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<String> {
     let mut result = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
-        let (mut rest, is_comment) = (line, line.trim_start().starts_with('#'));
+        let mut rest = line;
+        let is_comment = line.trim_start().starts_with('#');
         while let Some((before, after)) = rest.split_once("}}").filter(|_| !is_comment) {
             let parts = before.rsplit_once("{{");
             match parts.and_then(|(start, inner)| Some((start, inner.trim().strip_prefix("env.")?))) {

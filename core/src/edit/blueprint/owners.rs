@@ -58,7 +58,8 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn check_owners(&self, name: &Slug, entry: &Value) -> Result<()> {
-        let (needs, org) = (BlueprintNeeds::of_entry(entry), &self.site.org_id);
+        let needs = BlueprintNeeds::of_entry(entry);
+        let org = &self.site.org_id;
         if let Some((_, spec)) = self.existing.get(name).filter(|_| self.own(name).is_none()) {
             self.check_key(spec)?;
         }
@@ -145,11 +146,13 @@ impl<'a> Planner<'a> {
 
     /// Checks that the site can start to use a host name. This also applies to a disabled resource, which a site can enable.
     fn check_name(&self, host: &HostName) -> Result<()> {
-        let (state, org) = (self.state, &self.site.org_id);
+        let state = self.state;
+        let org = &self.site.org_id;
         if let Some((id, spec)) =
             state.resource_for(host).and_then(|one| Some((one.id, state.resource_spec(one.id)?)))
         {
-            let (other, origin) = (&spec.full_domain, state.origin_of(spec));
+            let other = &spec.full_domain;
+            let origin = state.origin_of(spec);
             if other == host && origin.is_none() && spec.org_id == *org {
                 return Err(format!("{host} is taken by a resource of {}", self.owner_and_advice(spec)));
             }
@@ -178,7 +181,8 @@ impl<'a> Planner<'a> {
     /// Returns the resource to refuse for an opening, and the reason. The site's own resources have passed [`Self::check_owners`] and
     /// carry their restrictions, so this is about the effects on other names.
     pub(super) fn refuse(&self, after: &ClusterState, opening: &Opening) -> Option<(Slug, String)> {
-        let (state, host) = (self.state, opening.host.as_ref()?);
+        let state = self.state;
+        let host = opening.host.as_ref()?;
         if let OpeningKind::Taken { by, is_public: true, .. } = &opening.kind
             && by != host
             && !self.site.blueprints.without_login

@@ -43,7 +43,8 @@ pub fn sent_without_permission(state: &ClusterState, id: SiteId) -> Option<Batch
         "the site has sent a blueprint or labels, but blueprints are off: to allow them, run \
          `pangolinctl site blueprints {name} --allow DOMAIN`"
     );
-    let (mut site, mut batch) = (site.clone(), Batch::default());
+    let mut site = site.clone();
+    let mut batch = Batch::default();
     site.blueprint_warnings.insert(NO_PERMISSION.to_owned(), vec![text]);
     batch.put(state, Key::Site(id), &site.into());
     Some(batch)
@@ -54,7 +55,8 @@ pub fn sent_without_permission(state: &ClusterState, id: SiteId) -> Option<Batch
 pub fn source_removed(state: &ClusterState, id: SiteId, source: BlueprintSource) -> Option<Batch> {
     let site = state.site_spec(id)?;
     site.blueprint_warnings.get(source.as_str())?.iter().find(|text| text.contains(UNREADABLE))?;
-    let (mut site, mut batch) = (site.clone(), Batch::default());
+    let mut site = site.clone();
+    let mut batch = Batch::default();
     site.blueprint_warnings.remove(source.as_str());
     site.blueprint_refusals.remove(source.as_str());
     batch.put(state, Key::Site(id), &site.into());
@@ -149,7 +151,8 @@ pub fn withdrawn(state: &ClusterState, now: Timestamp) -> Option<Batch> {
         let is_done = is_blocked || (!spec.enabled && origin.unpublished.is_some());
         (!is_done).then(|| (id, site, Some(unpublished(state, spec, origin, now))))
     });
-    let (mut batch, mut sites) = (Batch::default(), BTreeSet::new());
+    let mut batch = Batch::default();
+    let mut sites = BTreeSet::new();
     for (id, site, kept) in due.take(DELETED_MAX) {
         match kept {
             Some(spec) => batch.put(state, Key::Resource(id), &spec.into()),

@@ -106,7 +106,8 @@ pub(super) struct Planner<'a> {
 /// unpublished, because the refused part might have protected it. A conflict delays no other resource.
 #[must_use]
 pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services) -> Option<Outcome> {
-    let (site, allowed) = (state.site_spec(request.site)?, permission(state, request.site)?);
+    let site = state.site_spec(request.site)?;
+    let allowed = permission(state, request.site)?;
     let of_org = state.resource_specs().filter(|(_, spec)| spec.org_id == site.org_id);
     let existing = of_org.filter_map(|(id, spec)| Some((spec.nice_id.as_ref()?, (id, spec)))).collect();
     let mut planner = Planner {
@@ -122,7 +123,8 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
         waiting_for: BTreeSet::new(),
         absent: Vec::new(),
     };
-    let (mut mistakes, mut skipped) = (Vec::new(), Vec::new());
+    let mut mistakes = Vec::new();
+    let mut skipped = Vec::new();
     let defaults = Defaults { site: site.nice_id.as_ref(), domain: allowed.domains.first() };
     let blueprint = read(request.input, defaults).map(|blueprint| blueprint.at_level(state.feature_level()));
     if let (Err(_), Input::Containers(containers)) = (&blueprint, request.input) {
@@ -140,7 +142,8 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     let reasons = reasons.chain(planner.unknown_people.values().flatten());
     let mut errors: Vec<String> = planned.as_ref().err().into_iter().chain(reasons).cloned().collect();
     let (mut batch, conflicts) = planned.unwrap_or_default();
-    let (missing, watched) = (planner.unpublish(&mut batch), planner.watched());
+    let missing = planner.unpublish(&mut batch);
+    let watched = planner.watched();
     let mut site = site.clone();
     site.blueprint_warnings.remove(NO_PERMISSION);
     // The warnings about a container that restarts would disappear and return.
@@ -264,8 +267,8 @@ impl<'a> Planner<'a> {
 
     /// Returns an entry with the current key, host name and port of its resource, if it changes one of them.
     fn in_earlier_place(&self, name: &Slug, entry: &Value) -> Option<(Slug, Value)> {
-        let (needs, is_file) =
-            (BlueprintNeeds::of_entry(entry), self.request.source == BlueprintSource::File);
+        let needs = BlueprintNeeds::of_entry(entry);
+        let is_file = self.request.source == BlueprintSource::File;
         let by_key = self.replaced(name, &needs).map(|(_, spec)| spec);
         let by_key = by_key.filter(|spec| self.own(name).is_some() || self.is_handed_over(spec));
         let mut absent = self.absent.iter().filter_map(|key| Some((*key, self.own(key)?.1)));
@@ -324,7 +327,8 @@ impl<'a> Planner<'a> {
 
     fn plan_declared(&self, services: &dyn Services) -> std::result::Result<ManifestPlan, ManifestError> {
         let Request { site, source, .. } = self.request;
-        let (mut resources, mut origins) = (self.accepted.clone(), BTreeMap::new());
+        let mut resources = self.accepted.clone();
+        let mut origins = BTreeMap::new();
         for (name, entry) in &mut resources {
             let needs = BlueprintNeeds::of_entry(entry);
             let old = self.replaced(name, &needs).map(|(_, old)| old);

@@ -71,7 +71,8 @@ pub fn warnings(state: &ClusterState, id: SiteId) -> BTreeMap<String, Vec<String
         }
     }
     if !is_off {
-        let (mut work, mut by_source) = (Work::for_resource(), BTreeMap::<_, Vec<String>>::new());
+        let mut work = Work::for_resource();
+        let mut by_source = BTreeMap::<_, Vec<String>>::new();
         for (_, spec) in state.unusual_resources() {
             let Some(origin) = spec.origin.as_ref().filter(|origin| origin.site == id.0) else { continue };
             by_source.entry(origin.source.as_str()).or_default().extend(dead_rule_warnings(spec, &mut work));

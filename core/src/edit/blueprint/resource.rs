@@ -52,7 +52,8 @@ pub(super) fn convert(
             return Err(fields.error("mode", &reason));
         }
     }
-    let (targets, names) = (fields.objects("targets")?.into_iter(), TargetNames::of(&row));
+    let targets = fields.objects("targets")?.into_iter();
+    let names = TargetNames::of(&row);
     let targets = targets.map(|target| target::convert(target, &mode, &names, defaults.site, warnings));
     entry["targets"] = targets.collect::<Result<Value>>()?;
     fields.finish()?;

@@ -39,7 +39,8 @@ fn put(
     mut spec: ResourceSpec,
     names_unknown: bool,
 ) -> Result<Option<String>, InvalidSetting> {
-    let (old, own) = (state.get::<ResourceSpec>(&key), spec.restriction_key());
+    let old = state.get::<ResourceSpec>(&key);
+    let own = spec.restriction_key();
     let mut conflict = None;
     if state.feature_level() < feature::FIFTH {
         if let Some(restriction) = state.earlier_restriction(&spec.org_id, &spec.full_domain) {

@@ -33,7 +33,8 @@ pub(super) fn convert(
             fields.error("priority", "not supported, because the longest path always wins: remove it")
         );
     }
-    let (enabled, mut paths) = (fields.flag("enabled")?, Row::default());
+    let enabled = fields.flag("enabled")?;
+    let mut paths = Row::default();
     fields.alias("rewritePath", "rewrite-path")?;
     fields.texts_into(
         &mut paths,
@@ -56,17 +57,15 @@ pub(super) fn convert(
         |old: &String| site.is_some() && Slug::from_title(&imported_name("site", old)).as_ref() == site;
     let named = fields.text("site")?.filter(|named| !is_own(named));
     let site = named.map(|site| site.to_lowercase()).or_else(|| site.map(Slug::to_string));
-    let (host, port, check) = (fields.text("hostname")?, fields.port("port")?, fields.object("healthcheck")?);
+    let host = fields.text("hostname")?;
+    let port = fields.port("port")?;
+    let check = fields.object("healthcheck")?;
     fields.finish()?;
     let missing = |name: &str| fields.error("", &format!("missing field {name}"));
-    let (host, port) = (
-        host.ok_or_else(|| missing("hostname"))?,
-        port.ok_or_else(|| {
-            missing(
-                &exposed.map_or_else(|| "port".to_owned(), |ports| format!("port: choose one of {ports}")),
-            )
-        })?,
-    );
+    let host = host.ok_or_else(|| missing("hostname"))?;
+    let port = port.ok_or_else(|| {
+        missing(&exposed.map_or_else(|| "port".to_owned(), |ports| format!("port: choose one of {ports}")))
+    })?;
     let address = target_address(&host).map_err(|error| fields.error("hostname", &error.to_string()))?;
     let mut target = TargetSpec::new(ResourceId(0), SiteId(0), address, port);
     target.method =

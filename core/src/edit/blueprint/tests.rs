@@ -5,7 +5,8 @@ use serde_json::json;
 use super::*;
 
 fn with_defaults<T>(run: impl FnOnce(Defaults<'_>) -> T) -> T {
-    let (site, domain) = ("home".parse().ok(), "apps.example.com".parse().ok());
+    let site = "home".parse().ok();
+    let domain = "apps.example.com".parse().ok();
     run(Defaults { site: site.as_ref(), domain: domain.as_ref() })
 }
 
@@ -200,7 +201,8 @@ fn newer_settings_are_left_out_during_an_upgrade() {
         (feature::FIFTH, json!([0, "1", { "path": "/up" }, { "port": 9000 }])),
     ] {
         let found = with_defaults(|defaults| convert(&document, defaults)).unwrap().at_level(level);
-        let (warnings, entry) = (found.warnings.len(), only(Ok(found)).unwrap());
+        let warnings = found.warnings.len();
+        let entry = only(Ok(found)).unwrap();
         let target = &entry["targets"][0];
         assert_eq!(
             json!([warnings, entry["sign_in_provider"], target["health_check"], target["health_request"]]),

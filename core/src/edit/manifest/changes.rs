@@ -52,14 +52,18 @@ fn name(state: &ClusterState, key: &Key) -> String {
 pub(super) fn changes(before: &ClusterState, after: &ClusterState) -> Vec<PlannedChange> {
     let mut updates = 0;
     let describe = |change: SpecChange<'_>| {
-        let (key, existed, exists) = (change.key, change.before.is_some(), change.after.is_some());
-        let (kind, name) = (key.kind(), name(if exists { after } else { before }, key));
+        let key = change.key;
+        let existed = change.before.is_some();
+        let exists = change.after.is_some();
+        let kind = key.kind();
+        let name = name(if exists { after } else { before }, key);
         let mut edits = if exists { edits(change, before, after) } else { Vec::new() };
         edits.retain(|edit| !edit.field.starts_with("ruleIds"));
         if !existed {
             edits.retain(|edit| derived_from(kind, setting(key, edit)).is_none());
             if let Some(Spec::Resource(new)) = change.after {
-                let (field, after) = ("fullDomain".to_owned(), new.full_domain.to_string());
+                let field = "fullDomain".to_owned();
+                let after = new.full_domain.to_string();
                 edits.insert(0, Edit { field, before: String::new(), after });
             }
         }
@@ -96,7 +100,9 @@ fn has_secret(access: &AccessSpec) -> bool {
 }
 
 pub(super) fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
-    let (mut warnings, mut created, mut deleted) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+    let mut warnings = Vec::new();
+    let mut created = BTreeMap::new();
+    let mut deleted = BTreeMap::new();
     for SpecChange { key, before: old, after: new } in before.spec_changes(after) {
         let name = || shown_name(if new.is_some() { after } else { before }, key);
         match (old, new) {
@@ -110,7 +116,8 @@ pub(super) fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<Strin
                     && site.imported_secret.is_none()
                     && site.local.is_none() =>
             {
-                let (org, name) = (&site.org_id, name());
+                let org = &site.org_id;
+                let name = name();
                 warnings.push(format!(
                     "site {name} has no secret yet: to create one, run `pangolinctl site secret {org}/{name}`"
                 ));

@@ -68,7 +68,8 @@ fn document(
     let mut document = json!({ "version": VERSION, "manifest": name, "org": org });
     // Domains are sorted before record sets.
     for (key, spec) in objects {
-        let (name, mut fields) = (shown_name(state, key), settings(state, spec));
+        let name = shown_name(state, key);
+        let mut fields = settings(state, spec);
         if fields.get("name").is_some_and(|title| *title == name) {
             fields.remove("name");
         }
@@ -116,7 +117,8 @@ fn document(
 
 /// Returns the settings that have fields of their own.
 fn settings(state: &ClusterState, spec: &Spec) -> Map<String, Value> {
-    let (kind, mut value) = (spec.kind(), spec.without_defaults());
+    let kind = spec.kind();
+    let mut value = spec.without_defaults();
     if let Value::Object(fields) = &mut value {
         fields.retain(|setting, _| derived_from(kind, setting).is_none());
     }

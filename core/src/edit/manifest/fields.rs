@@ -55,7 +55,8 @@ pub(super) fn file_path(kind: Kind, setting: &str) -> String {
 
 /// Returns the error text for an unknown field, with the most similar name, or else with all names.
 pub(crate) fn unknown(name: &str, known: impl IntoIterator<Item = String>) -> String {
-    let (name, known) = (cut(name, 64), known.into_iter().collect::<BTreeSet<_>>());
+    let name = cut(name, 64);
+    let known = known.into_iter().collect::<BTreeSet<_>>();
     let lower = name.to_lowercase();
     let nearest = known.iter().map(|known| (distance(&lower, known), known)).min();
     match nearest.filter(|(distance, _)| *distance <= 2 && *distance < name.len() / 2) {

@@ -32,7 +32,9 @@ pub fn omissions(
     let exported: BTreeMap<&Key, bool> =
         inventory.objects.iter().map(|(key, spec)| (*key, is_selected(spec))).collect();
     let is_exported = |key: &Key| exported.get(key) == Some(&true);
-    let (mut own, mut of_cluster, mut secrets) = (Omitted::default(), Omitted::default(), 0);
+    let mut own = Omitted::default();
+    let mut of_cluster = Omitted::default();
+    let mut secrets = 0;
     for (key, spec) in state.specs() {
         let is_in_file = match spec {
             Spec::Target(target) => is_exported(&Key::Resource(target.resource_id)),

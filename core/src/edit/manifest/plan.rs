@@ -103,7 +103,8 @@ pub fn plan(
 /// # Errors
 /// The cluster would refuse the batch.
 pub fn release(state: &ClusterState, org: &Slug, name: &Slug, principal: &Principal) -> Result<ManifestPlan> {
-    let (inventory, mut batch) = (Inventory::of(state, org), Batch::default());
+    let inventory = Inventory::of(state, org);
+    let mut batch = Batch::default();
     for (key, spec) in inventory.members(name) {
         batch.put(state, key.clone(), &released(spec)?);
     }
@@ -132,7 +133,8 @@ fn finish(
         }
         None => state.clone(),
     };
-    let (changes, warnings) = (changes(state, &after), warnings(state, &after));
+    let changes = changes(state, &after);
+    let warnings = warnings(state, &after);
     Ok(ManifestPlan { batch, after, changes, warnings, tag: tag_of(state, involved) })
 }
 
@@ -152,7 +154,8 @@ struct Planner<'a> {
 impl Planner<'_> {
     /// Adds all objects of the document to the batch.
     fn add_objects(&mut self) -> Result<()> {
-        let (state, manifest) = (self.state, self.manifest);
+        let state = self.state;
+        let manifest = self.manifest;
         let org = &manifest.org;
         if !state.orgs().contains_key(org) {
             let spec = OrgSpec { name: org.to_string(), ..OrgSpec::default() };
@@ -174,7 +177,8 @@ impl Planner<'_> {
     /// Adds an object with its final settings to the batch.
     fn put(&mut self, key: Key, mut spec: Spec, path: &str) -> Result<()> {
         spec.keep_sent_values(self.state.spec(&key));
-        let (mut written, located) = (spec.clone(), |error| in_object(key.kind(), path, &error));
+        let mut written = spec.clone();
+        let located = |error| in_object(key.kind(), path, &error);
         spec.prepare(&key, self.state.spec(&key)).map_err(located)?;
         // `prepare` removes current values that contradict new ones. In a document, they are mistakes.
         if written != spec {
@@ -252,8 +256,8 @@ impl Planner<'_> {
             if self.inventory.domain_of(owner.as_str()).is_some_and(|domain| domain.org != *org) {
                 return Err(invalid(&entry.path, format!("{owner} belongs to another organisation")));
             }
-            let (mut settings, stored) =
-                (entry.settings.clone(), self.state.record_sets().get(&(owner.clone(), *kind)));
+            let mut settings = entry.settings.clone();
+            let stored = self.state.record_sets().get(&(owner.clone(), *kind));
             let values = settings.get_mut("values").and_then(Value::as_array_mut).into_iter().flatten();
             for (position, value) in values.enumerate() {
                 let Some(text) = value.as_str() else { continue };
@@ -327,7 +331,8 @@ impl Planner<'_> {
 
     fn resource(&mut self, resource: &NamedEntry, id: ResourceId) -> Result<()> {
         let NamedEntry { entry: Entry { path, settings }, name, targets, .. } = resource;
-        let (org, before) = (&self.manifest.org, self.state.get::<ResourceSpec>(&Key::Resource(id)));
+        let org = &self.manifest.org;
+        let before = self.state.get::<ResourceSpec>(&Key::Resource(id));
         let host = settings.get("fullDomain").and_then(Value::as_str).unwrap_or_default();
         let domains =
             with_parents(host).filter_map(|name| self.resolver.ids.get(&(Kind::Domain, name.to_owned())));
@@ -419,7 +424,8 @@ impl Planner<'_> {
         if let Some((kind, gone, all)) =
             counts.into_iter().find(is_many).filter(|_| !self.options.delete_many)
         {
-            let (what, name) = (kind.map_or("object", Kind::as_str), &self.manifest.name);
+            let what = kind.map_or("object", Kind::as_str);
+            let name = &self.manifest.name;
             let reason = format!(
                 "this would delete {gone} of the {all} {what}s of the manifest {name}: to confirm, add --delete-many"
             );

@@ -99,7 +99,8 @@ impl Manifest {
             ));
         }
         only(top, "", &["version", "manifest", "org", "domains", "sites", "resources"])?;
-        let (name, org) = (required(top, "", "manifest", short_name)?, required(top, "", "org", short_name)?);
+        let name = required(top, "", "manifest", short_name)?;
+        let org = required(top, "", "org", short_name)?;
         let mut reader = Reader::default();
         let domains = reader.section(top, "domains", host_name, Reader::domain)?;
         let sites = reader.section(top, "sites", short_name, Reader::site)?;
@@ -245,7 +246,8 @@ impl Reader {
         }
         let host = required(fields, path, "host", host_name)?;
         entry.settings.insert("fullDomain".to_owned(), host.as_str().into());
-        let (mut targets, mut paths) = (Vec::new(), BTreeMap::new());
+        let mut targets = Vec::new();
+        let mut paths = BTreeMap::new();
         for (path, target) in list(fields, path, "targets")? {
             let fields = object(target, &path)?;
             let mut target = self.entry(Kind::Target, fields, &path, &["url"])?;

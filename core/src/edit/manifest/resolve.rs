@@ -163,7 +163,8 @@ impl Resolver<'_> {
     }
 
     fn id(&self, kind: Kind, name: &str, place: Place<'_>) -> Result<u64> {
-        let (org, wanted) = (self.org, name.trim().to_lowercase());
+        let org = self.org;
+        let wanted = name.trim().to_lowercase();
         let known = match kind {
             Kind::User => {
                 let user = self.state.user_with_email(&wanted);

@@ -26,7 +26,8 @@ impl Judge<'_> {
     }
 
     fn compare_name(&mut self, host: &HostName) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         // A disabled resource keeps its name, unless it has no protection and a wildcard serves it.
         let former = serving_resource(before, host).or_else(|| before.resource_for(host));
         let Some(now) = serving_resource(after, host) else { return };
@@ -35,7 +36,8 @@ impl Judge<'_> {
         }
         self.found.read.extend(former.into_iter().chain([now]).map(|resource| Key::Resource(resource.id)));
 
-        let (first, is_own) = (self.found.openings.len(), now.host == *host);
+        let first = self.found.openings.len();
+        let is_own = now.host == *host;
         let is_public = after.access_of(now.id).public;
         // A resource that leads nowhere keeps visitors away from the wildcard, too.
         let is_closed =
@@ -46,7 +48,8 @@ impl Judge<'_> {
                 self.push(&Key::Resource(now.id), Some(host), OpeningKind::Answered(now.host.clone()));
             }
             Some(former) if is_public || !is_own => {
-                let (from, by) = (former.host.clone(), now.host.clone());
+                let from = former.host.clone();
+                let by = now.host.clone();
                 self.push(&Key::Resource(now.id), Some(host), OpeningKind::Taken { from, by, is_public });
             }
             _ => {}

@@ -14,7 +14,8 @@ use crate::{
 
 impl Judge<'_> {
     pub(super) fn compare_object(&mut self, SpecChange { key, before: old, after: new }: SpecChange<'_>) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         match key {
             // These decide where the cluster sends something, not who has access.
             Key::Node(_)
@@ -154,7 +155,8 @@ impl Judge<'_> {
         };
         let emails = self.after.users().values().filter(|user| user.administrator).map(|user| &user.email);
         let new = emails.filter(|email| confirms(is, email) && !was.is_some_and(|was| confirms(was, email)));
-        let (key, new) = (Key::Provider(id.clone()), new.cloned().collect::<Vec<_>>());
+        let key = Key::Provider(id.clone());
+        let new = new.cloned().collect::<Vec<_>>();
         if !new.is_empty() {
             self.push(&key, None, OpeningKind::Administrators(id.clone(), new));
         }
@@ -168,7 +170,8 @@ impl Judge<'_> {
 
     /// Finds new credentials that are not part of any settings.
     pub(super) fn compare_credentials(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         let invited = before.invitations().diff(after.invitations()).any(|item| match item {
             DiffItem::Update { old: (_, old), new: (_, new) } => new.iter().any(|one| !old.contains(one)),
             other => matches!(other, DiffItem::Add(..)),

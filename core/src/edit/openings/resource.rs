@@ -21,8 +21,11 @@ use crate::{
 impl Judge<'_> {
     /// Compares a resource with its earlier settings, or with the resource that it has replaced.
     pub(super) fn compare_resource(&mut self, old: &Resource, new: &Resource) {
-        let (before, after, key) = (self.before, self.after, Key::Resource(new.id));
-        let (was, is) = (before.access_of(old.id), after.access_of(new.id));
+        let before = self.before;
+        let after = self.after;
+        let key = Key::Resource(new.id);
+        let was = before.access_of(old.id);
+        let is = after.access_of(new.id);
         if was != is {
             self.found.read.insert(Key::Org(new.org.clone()));
         }
@@ -80,7 +83,8 @@ impl Judge<'_> {
 
     /// Returns the stored methods that a second factor has excluded until now.
     pub(super) fn revived_methods(&self, old: &Resource, new: &Resource) -> Option<OpeningKind> {
-        let (was, is) = (self.before.access_of(old.id), self.after.access_of(new.id));
+        let was = self.before.access_of(old.id);
+        let is = self.after.access_of(new.id);
         if is.public || !needs_second_factor(self.before, old) || needs_second_factor(self.after, new) {
             return None;
         }
@@ -89,7 +93,8 @@ impl Judge<'_> {
 
     /// Finds the clients that a port has refused, and that can now connect.
     fn compare_port(&mut self, old: &Resource, new: &Resource, port: PortKind) {
-        let (key, host) = (Key::Resource(new.id), Some(&new.host));
+        let key = Key::Resource(new.id);
+        let host = Some(&new.host);
         let Some(was) = self.before.port_spec(old.id, port) else { return };
         let Some(is) = self.after.port_spec(new.id, port) else {
             // Without the port tls, the edge itself answers for the name.

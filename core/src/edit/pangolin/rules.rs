@@ -34,7 +34,8 @@ pub fn convert_rule(action: &str, kind: &str, value: &str) -> Result<Vec<String>
 /// # Errors
 /// The match is invalid, or has no equivalent.
 pub fn convert_match(kind: &str, value: &str) -> Result<Vec<String>, String> {
-    let (kind, value) = (kind.to_lowercase(), value.trim());
+    let kind = kind.to_lowercase();
+    let value = value.trim();
     let invalid = |advice: &str| format!("invalid value {:?}: {advice}", cut(value, 100));
     let upper = value.to_uppercase();
     // Pangolin compares `ALL` and `AS0` with their case.

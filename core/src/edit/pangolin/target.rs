@@ -21,7 +21,8 @@ pub fn convert_paths(row: &Row, target: &mut TargetSpec) -> Result<(), Differenc
     let kind = row.text("pathMatchType").unwrap_or("prefix");
     let invalid =
         |_| Difference::new("pathMatchType", format!("{kind:.20} is not supported: use prefix or exact"));
-    let (kind, to) = (kind.parse::<PathMatch>().map_err(invalid)?, row.text("rewritePath"));
+    let kind = kind.parse::<PathMatch>().map_err(invalid)?;
+    let to = row.text("rewritePath");
     target.path = row.text("path").map(str::to_owned);
     if target.path.is_none() && kind == PathMatch::Exact {
         return Err(Difference::new(

@@ -53,7 +53,8 @@ pub fn record_changes(state: &ClusterState, batch: &mut Batch) -> Result<Vec<Str
 }
 
 fn check_rename(state: &ClusterState, old: &ResourceSpec, new: &ResourceSpec) -> Result<(), InvalidSetting> {
-    let (org, hosts) = (&old.org_id, [&old.full_domain, &new.full_domain]);
+    let org = &old.org_id;
+    let hosts = [&old.full_domain, &new.full_domain];
     let restricted =
         hosts.into_iter().find(|host| hosts[0] != hosts[1] && state.restriction(org, host).is_some());
     let Some(host) = restricted else { return Ok(()) };
@@ -70,7 +71,8 @@ fn check_rename(state: &ClusterState, old: &ResourceSpec, new: &ResourceSpec) ->
 /// # Errors
 /// The declaration does not fit the other settings of the resource.
 pub fn lift(state: &ClusterState, org: &Slug, host: &HostName) -> Result<Batch, InvalidSetting> {
-    let (mut batch, lifted) = (Batch::default(), RestrictionSpec::at(state, org, host));
+    let mut batch = Batch::default();
+    let lifted = RestrictionSpec::at(state, org, host);
     if let Some((id, spec)) = state.site_resource(org, host) {
         let mut base = spec.clone();
         if let Some(origin) = base.origin.as_mut().filter(|_| lifted.limits.disabled) {
@@ -109,9 +111,11 @@ pub fn follow_roles(state: &ClusterState) -> Option<Batch> {
         spec.access.sign_in.as_mut()?.users = users;
         Some((id, spec))
     });
-    let (mut batch, mut size) = (Batch::default(), 0);
+    let mut batch = Batch::default();
+    let mut size = 0;
     for (id, spec) in outdated {
-        let (key, spec) = (spec.restriction_key(), Spec::from(spec));
+        let key = spec.restriction_key();
+        let spec = Spec::from(spec);
         size += spec.to_json().to_string().len();
         if size > STAGED_PART_MAX && !batch.operations.is_empty() {
             break;

@@ -104,7 +104,8 @@ impl RestrictionSpec {
             }
             None => return None,
         };
-        let (host, lift) = (&served.full_domain, lift_command(&served.org_id, &served.full_domain));
+        let host = &served.full_domain;
+        let lift = lift_command(&served.org_id, &served.full_domain);
         let opens = if self.declared.public { ", which makes it public" } else { "" };
         Some(format!(
             "{host}: {effect}. A restriction refuses its new `auth`: use `pangolinctl access set` to add a method and remove the earlier one, or run {lift}{opens}"
@@ -113,7 +114,9 @@ impl RestrictionSpec {
 
     /// Names the declared fields that have no full effect.
     fn overruled_fields(&self, state: &ClusterState, served: &ResourceSpec) -> Option<String> {
-        let (declared, access, members) = (&self.declared, &served.access, Members(state, &served.org_id));
+        let declared = &self.declared;
+        let access = &served.access;
+        let members = Members(state, &served.org_id);
         let refused = names(state, declared.grants.keys().filter(|grant| !self.accepts(members, grant)));
         let is_replaced =
             declared.grants.keys().any(|grant| grant.needs_secret() && self.added.grants.contains_key(grant));
@@ -151,7 +154,8 @@ pub fn conflicts(state: &ClusterState, site: SiteId) -> impl Iterator<Item = (Bl
 /// Returns what restrictions overrule in a site's declarations. Operators have intended this, so it is no problem.
 pub fn overruled(state: &ClusterState, site: SiteId) -> impl Iterator<Item = (BlueprintSource, String)> {
     of_site(state, site).filter_map(|(source, spec, restriction)| {
-        let (name, fields) = (spec.nice_id.as_ref()?, restriction.overruled_fields(state, spec)?);
+        let name = spec.nice_id.as_ref()?;
+        let fields = restriction.overruled_fields(state, spec)?;
         Some((source, format!("{name}: a restriction of an operator overrules {fields}")))
     })
 }

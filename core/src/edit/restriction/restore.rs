@@ -18,7 +18,8 @@ impl RestrictionSpec {
         let then = Self { declared: self.declared.clone(), ..then.clone() };
         self.added.public &= then.added.public;
         let own = self.added.grants.clone();
-        let (served, had_exemptions) = (self.serve(state, base), self.limits_exemptions());
+        let served = self.serve(state, base);
+        let had_exemptions = self.limits_exemptions();
         let narrowed = narrow(&then.serve(state, base).into(), &served.clone().into(), state);
         let mut wanted = ResourceSpec::of(&narrowed).unwrap_or(&served).clone();
         wanted.access.rules.clone_from(&served.access.rules);
@@ -42,8 +43,8 @@ impl RestrictionSpec {
 
     /// Like [`Self::restore`], for a name without a resource. It only adds the limits that are missing now.
     pub(crate) fn restore_limits(&mut self, then: &Self) {
-        let (current, earlier) =
-            (Spec::from(self.clone()).without_defaults(), Spec::from(then.clone()).without_defaults());
+        let current = Spec::from(self.clone()).without_defaults();
+        let earlier = Spec::from(then.clone()).without_defaults();
         let limits =
             [earlier, current].into_iter().filter_map(|json| json["limits"].as_object().cloned()).flatten();
         let exemptions = self.limits_exemptions().then(|| self.limits.exemptions.clone());
@@ -56,7 +57,8 @@ impl RestrictionSpec {
     }
 
     fn restore_rules(&mut self, then: &Self) {
-        let (earlier, current) = (then.own_rules(), self.own_rules());
+        let earlier = then.own_rules();
+        let current = self.own_rules();
         // A `pass` can keep an `allow` from skipping the sign-in.
         let has_allow = self.site_rules().iter().chain(&earlier).any(|rule| rule.is(Action::Allow));
         let is_unknown = self.declared == Declaration::default();

@@ -15,7 +15,8 @@ pub fn upgrade_notes(state: &ClusterState) -> Vec<String> {
     let overwritten = overwritten(state);
     let resources = state.unusual_resources().filter(|(_, spec)| state.origin_of(spec).is_some());
     let resources = resources.filter_map(|(id, spec)| {
-        let (org, host) = (&spec.org_id, &spec.full_domain);
+        let org = &spec.org_id;
+        let host = &spec.full_domain;
         let risk = match state.restriction(org, host) {
             _ if state.feature_level() < feature::FOURTH && overwritten.contains(&id) => {
                 "has changed: its site has replaced what an operator had set".to_owned()
@@ -31,7 +32,8 @@ pub fn upgrade_notes(state: &ClusterState) -> Vec<String> {
         Some(format!("access to {host} {risk}. Check `pangolinctl access show {host} --org {org}`"))
     });
     let orgs = state.orgs().keys().filter_map(|org| {
-        let (count, limit) = (usage(state, org).objects, state.limits_of(org).objects);
+        let count = usage(state, org).objects;
+        let limit = state.limits_of(org).objects;
         (count > u64::from(limit)).then(|| {
             format!("org {org} has {count} of {limit} objects, and can add no more, not even rules: see `pangolinctl org limits {org}`")
         })
@@ -60,7 +62,8 @@ fn doubtful(state: &ClusterState, spec: &ResourceSpec, restriction: &Restriction
 
 /// Returns the resources whose access a site has changed after an operator, as far as the history shows it.
 fn overwritten(state: &ClusterState) -> BTreeSet<ResourceId> {
-    let (mut by_operator, mut found) = (BTreeSet::new(), BTreeSet::new());
+    let mut by_operator = BTreeSet::new();
+    let mut found = BTreeSet::new();
     for decision in state.decisions().all() {
         for change in &decision.changes {
             let (Object::Resource(id), ChangeKind::Edited(edits)) = (&change.subject.object, &change.what)

@@ -24,12 +24,17 @@ pub(super) fn differences(
     wanted: &ResourceSpec,
     served: &ResourceSpec,
 ) -> Vec<String> {
-    let (host, lift) = (&served.full_domain, lift_command(&served.org_id, &served.full_domain));
-    let (old, wanted, served, mut texts) = (&old.access, &wanted.access, &served.access, Vec::new());
+    let host = &served.full_domain;
+    let lift = lift_command(&served.org_id, &served.full_domain);
+    let old = &old.access;
+    let wanted = &wanted.access;
+    let served = &served.access;
+    let mut texts = Vec::new();
     if restriction.added.public && !old.public {
         texts.push(format!("the site declares `auth` for {host}, and protects it again when that changes. To keep it public, remove `auth` there, or {ADOPT}"));
     }
-    let (requested, grants) = (wanted.grants(), served.grants());
+    let requested = wanted.grants();
+    let grants = served.grants();
     if requested != grants {
         let lacks_members = requested.contains_key(&Grant::Members) && !grants.contains_key(&Grant::Members);
         let why = if lacks_members {
@@ -40,7 +45,8 @@ pub(super) fn differences(
         let all = names(state, grants.keys()).unwrap_or_else(|| "no method".to_owned());
         texts.push(format!("with the declaration of its site, {host} has: {all}{why}"));
     }
-    let (was, declared) = (old.grants(), &restriction.declared.grants);
+    let was = old.grants();
+    let declared = &restriction.declared.grants;
     let taken =
         restriction.added.grants.keys().filter(|grant| {
             grant.key().is_some() && declared.contains_key(grant) && !was.contains_key(grant)
@@ -61,10 +67,8 @@ pub(super) fn differences(
             join(&all.collect::<Vec<_>>())
         ));
     }
-    let (earlier, removed) = (
-        ListedRule::parse_all(&without_numbers(&old.rules)),
-        ListedRule::parse_all(&restriction.limits.removed_rules),
-    );
+    let earlier = ListedRule::parse_all(&without_numbers(&old.rules));
+    let removed = ListedRule::parse_all(&restriction.limits.removed_rules);
     let replaces = removed.iter().any(|rule| earlier.contains(rule) != asked.contains(rule));
     let own = asked.iter().filter(|rule| replaces && rule.admits() && !earlier.contains(rule));
     texts.extend(own.map(|rule| {
@@ -84,9 +88,11 @@ pub(super) fn differences(
 /// Returns what sites will do about an operator's change from `before` to `after`.
 #[must_use]
 pub fn site_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
-    let (mut texts, mut freed) = (Vec::new(), BTreeMap::<&Slug, Vec<&HostName>>::new());
+    let mut texts = Vec::new();
+    let mut freed = BTreeMap::<&Slug, Vec<&HostName>>::new();
     let mut reverted = BTreeMap::<ResourceId, BTreeSet<String>>::new();
-    let (mut returned, mut orphaned) = (Vec::new(), Vec::new());
+    let mut returned = Vec::new();
+    let mut orphaned = Vec::new();
     for SpecChange { key, before: old, after: new } in before.spec_changes(after) {
         match (key, old.or(new)) {
             (_, Some(Spec::Target(target))) => {
@@ -96,7 +102,8 @@ pub fn site_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String>
                 reverted.entry(target.resource_id).or_default().extend((!stays).then(|| "targets".to_owned()))
             }
             (Key::Resource(id), Some(Spec::Resource(spec))) if old.is_some() => {
-                let (host, new) = (&spec.full_domain, after.resource_spec(*id));
+                let host = &spec.full_domain;
+                let new = after.resource_spec(*id);
                 if new.is_none_or(|new| new.full_domain != *host) && after.resource_at(host).is_none() {
                     freed.entry(&spec.org_id).or_default().push(host);
                 }
@@ -123,7 +130,9 @@ pub fn site_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String>
     }
     texts.extend(reverted.into_iter().filter_map(|(id, fields)| {
         let spec = before.resource_spec(id).and(after.resource_spec(id))?;
-        let (site, fields, host) = (active_site(after, spec)?, listed(fields)?, &spec.full_domain);
+        let site = active_site(after, spec)?;
+        let fields = listed(fields)?;
+        let host = &spec.full_domain;
         Some(format!(
             "site {site} manages {host}, and its next blueprint or labels can revert this change of {fields}. To keep it, make it \
              there, or {ADOPT}"

@@ -127,7 +127,8 @@ impl Filter<'_> {
         if let Some(current) = self.now.get::<ZoneSpec>(key).filter(|current| current.signing_key.is_some()) {
             zone.signing_key.clone_from(&current.signing_key);
         }
-        let (is_signed, keys) = (zone.signing_key.is_some(), &self.now.dns().transfer_keys);
+        let is_signed = zone.signing_key.is_some();
+        let keys = &self.now.dns().transfer_keys;
         zone.secondaries.retain(|_, key| !is_signed && keys.contains_key(key));
     }
 }

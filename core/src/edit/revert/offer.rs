@@ -50,7 +50,8 @@ fn only_changes_of_settings_can_be_undone() {
             after: String::new(),
         }])
     };
-    let (site, node) = (|| Object::Site(SiteId(1)), || Object::Node(NodeId(1)));
+    let site = || Object::Site(SiteId(1));
+    let node = || Object::Node(NodeId(1));
     for (object, what, exists, expected) in [
         (site(), edit("name"), true, true),
         (site(), edit("name"), false, false),

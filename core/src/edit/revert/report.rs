@@ -41,7 +41,8 @@ fn earlier_access(access: &AccessSpec) -> &'static str {
 
 /// Returns the changes between two states, and the credentials that end with their objects.
 pub(super) fn changes(now: &ClusterState, after: &ClusterState) -> Vec<String> {
-    let (known, kept) = (credentials(now), credentials(after));
+    let known = credentials(now);
+    let kept = credentials(after);
     let ended = known.difference(&kept).map(|one| format!("delete {}", one.text(now)));
     let changed = now.spec_changes(after).map(|change| {
         let name = kind_and_name(change.key, now, after);
@@ -65,13 +66,14 @@ pub(super) fn withheld(
     after: &ClusterState,
 ) -> Vec<String> {
     let settings = wanted.iter().filter_map(|(key, wanted)| {
-        let (result, wanted) = (after.spec(key), wanted.as_ref().map(|spec| sealed::as_in(after, spec)));
+        let result = after.spec(key);
+        let wanted = wanted.as_ref().map(|spec| sealed::as_in(after, spec));
         let name = || kind_and_name(key, after, then);
         match (result, wanted.as_ref()) {
             (result, wanted) if result == wanted || matches!(key, Key::Restriction(..)) => None,
             (_, Some(_)) if is_replaced(then, after, key) => {
-                let (own, holder) =
-                    (kind_and_name(key, then, after), then.owner(key).map(|org| Key::Org(org.clone())));
+                let own = kind_and_name(key, then, after);
+                let holder = then.owner(key).map(|org| Key::Org(org.clone()));
                 let holder =
                     holder.filter(|org| is_replaced(then, after, org)).unwrap_or_else(|| key.clone());
                 Some(format!("create {own}: {holder} was deleted, and another one has its ID now"))

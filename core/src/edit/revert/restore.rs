@@ -100,7 +100,8 @@ pub fn restore(
     }
     let (batch, after, openings) = prepared;
     let bodies = batch.into_bodies()?;
-    let (changes, withheld) = (report::changes(now, &after), report::withheld(&earlier, then, now, &after));
+    let changes = report::changes(now, &after);
+    let withheld = report::withheld(&earlier, then, now, &after);
     Ok(Reversal { bodies, after, changes, withheld, openings }.with_certificates(now, then, reseal))
 }
 

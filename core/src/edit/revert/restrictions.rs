@@ -27,7 +27,8 @@ pub(super) fn derive(
     wanted: &Wanted,
     choose: impl Fn(Name<'_>) -> Option<RestrictionSpec>,
 ) -> Wanted {
-    let (now, mut result) = (filter.now, wanted.clone());
+    let now = filter.now;
+    let mut result = wanted.clone();
     if now.feature_level() < feature::FIFTH {
         return result;
     }
@@ -94,8 +95,8 @@ pub(super) fn restored(
     name: Name<'_>,
 ) -> RestrictionSpec {
     let Name { org, host, current, resource, .. } = name;
-    let (earlier, stored) =
-        (RestrictionSpec::at(then, org, host), now.restriction(org, host).map(|found| found.into_owned()));
+    let earlier = RestrictionSpec::at(then, org, host);
+    let stored = now.restriction(org, host).map(|found| found.into_owned());
     let is_undone = is_undone(&Key::Restriction(org.clone(), host.clone()));
     // Restrictions outlast resources, so missing ones were lifted, unless their organisation is missing, too.
     let returns = is_undone || !now.orgs().contains_key(org);

@@ -61,8 +61,8 @@ pub fn undo(
         .then(|| [before, after].map(ClusterState::with_converted_restrictions));
     let (before, after) = converted.as_ref().map_or((before, after), |[before, after]| (&**before, &**after));
     let conflict = |key: &Key, field: String| {
-        let (object, later) =
-            (kind_and_name(key, now, after), later_change(now, after.revision(), key, &field));
+        let object = kind_and_name(key, now, after);
+        let later = later_change(now, after.revision(), key, &field);
         RevertError::Conflict(Box::new(Conflict { object, field, later }))
     };
     let mut earlier = Wanted::new();
@@ -122,8 +122,8 @@ pub fn undo(
             return Err(conflict(change.key, first_difference(planned, change.after)));
         }
     }
-    let (changes, withheld) =
-        (report::changes(now, &result), report::withheld(&earlier, before, after, &result));
+    let changes = report::changes(now, &result);
+    let withheld = report::withheld(&earlier, before, after, &result);
     let reversal = Reversal { bodies: batch.into_bodies()?, after: result, changes, withheld, openings };
     Ok(reversal.with_certificates(now, before, reseal))
 }
@@ -190,7 +190,8 @@ fn remove_former_members(wanted: Option<&mut Spec>, key: &Key, before: &ClusterS
 
 /// Returns the latest change of a field after a revision, or else the latest change of its object.
 fn later_change(now: &ClusterState, since: Revision, key: &Key, field: &str) -> Option<Arc<Decision>> {
-    let (object, decisions) = (key.object(), now.decisions().since(since));
+    let object = key.object();
+    let decisions = now.decisions().since(since);
     let latest = |is_meant: &dyn Fn(&ChangeKind) -> bool| {
         decisions.iter().rev().find(|decision| {
             decision.changes.iter().any(|change| change.subject.object == object && is_meant(&change.what))

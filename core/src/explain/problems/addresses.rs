@@ -27,7 +27,8 @@ pub(super) fn add_new_addresses(
 ) {
     for NewAddress { node, old, new, evidence } in found {
         let Some(node) = situation.state.nodes().get(node) else { continue };
-        let (name, command) = (&node.spec.name, command(node, found));
+        let name = &node.spec.name;
+        let command = command(node, found);
         let (cause, otherwise) = match evidence {
             Evidence::Interface => (
                 format!("its host has this address instead of {old}"),
@@ -55,7 +56,8 @@ pub(super) fn add_new_addresses(
             cause,
             format!("On {name}, run {command}. {otherwise}"),
         );
-        let (key, subject) = (format!("{}:{old}", node.id), node.subject(&situation.state));
+        let key = format!("{}:{old}", node.id);
+        let subject = node.subject(&situation.state);
         problems.push(ClusterProblem::warning(ProblemKind::NodeConnection, key, subject, texts));
     }
 }

@@ -40,7 +40,8 @@ pub(super) fn sites_and_applications(situation: &Situation) -> Vec<ClusterProble
     let enabled: Vec<SiteId> =
         state.sites().values().filter(|site| site.enabled).map(|site| site.id).collect();
     let is_used = |target: &&Target| target.enabled && enabled.binary_search(&target.site).is_ok();
-    let (all_targets, mut targets) = (TargetsByResource::new(state), Vec::<&Target>::new());
+    let all_targets = TargetsByResource::new(state);
+    let mut targets = Vec::<&Target>::new();
     for resource in state.resources().values().filter(|resource| resource.enabled) {
         targets.clear();
         targets.extend(all_targets.of(resource.id).filter(is_used));
@@ -184,7 +185,8 @@ fn without_target(state: &ClusterState, resource: &Resource) -> Option<ClusterPr
     if state.resource_spec(resource.id).is_some_and(|spec| !spec.redirects.is_empty()) {
         return None;
     }
-    let (host, org) = (&resource.host, &resource.org);
+    let host = &resource.host;
+    let org = &resource.org;
     let target = state.targets_of(resource.id).max_by_key(|target| target.enabled);
     let (cause, command) = match target.map(|target| (target, state.sites().get(&target.site))) {
         None => (

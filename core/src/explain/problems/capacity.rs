@@ -18,7 +18,8 @@ const RAISE_LIMIT: &str = "Raise the hard limit there, with `LimitNOFILE=` in th
 pub(super) fn shortages(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
     let nodes = situation.reports().filter_map(|(id, report)| {
-        let (node, limit) = (state.nodes().get(&id)?, report.reached_file_limit?);
+        let node = state.nodes().get(&id)?;
+        let limit = report.reached_file_limit?;
         let texts = (
             format!("{} refuses connections", node.spec.name),
             format!("it has reached its limit of {limit} open files"),

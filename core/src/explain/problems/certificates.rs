@@ -49,7 +49,8 @@ struct Candidate<'a> {
 }
 
 pub(super) fn certificates(situation: &Situation) -> Vec<ClusterProblem> {
-    let (state, now) = (&situation.state, situation.clock);
+    let state = &situation.state;
+    let now = situation.clock;
     let mut candidates: Vec<Candidate<'_>> =
         state.certificates().values().filter_map(|certificate| candidate(state, certificate, now)).collect();
     if candidates.is_empty() {
@@ -101,7 +102,8 @@ fn candidate<'a>(
     now: Timestamp,
 ) -> Option<Candidate<'a>> {
     let issuance = state.issuance();
-    let (source, renewal) = (issuance.sources.get(&certificate.id), issuance.renewals.get(&certificate.id));
+    let source = issuance.sources.get(&certificate.id);
+    let renewal = issuance.renewals.get(&certificate.id);
     let concern = match source {
         Some(Source::Imported) if certificate.not_after > now => {
             ends_soon(certificate, now).then_some(Concern::ImportedEndsSoon)?

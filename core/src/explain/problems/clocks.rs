@@ -67,7 +67,8 @@ fn time_ahead(situation: &Situation) -> Option<ClusterProblem> {
 
 /// Returns the problem that a node without a leader has a date at which the certificates of nodes might be invalid.
 fn isolated_clock(situation: &Situation) -> Option<ClusterProblem> {
-    let (node, time) = (situation.state.nodes().get(&situation.node)?, situation.state.time());
+    let node = situation.state.nodes().get(&situation.node)?;
+    let time = situation.state.time();
     let (difference, side) = match (situation.clock.since(time), time.since(situation.clock)) {
         (ahead, _) if ahead > UNCHANGED_MAX => (ahead, "ahead of"),
         (_, behind) if behind > CRITICAL_AHEAD => (behind, "behind"),
@@ -91,9 +92,11 @@ pub(super) fn wrong_clocks(situation: &Situation) -> Vec<ClusterProblem> {
         return Vec::new();
     };
     let problem = |(ahead, id): &(i64, NodeId)| {
-        let (node, difference) = (situation.state.nodes().get(id)?, ahead.saturating_sub(median));
-        let (name, span, side) =
-            (&node.spec.name, span(difference), if difference > 0 { "ahead" } else { "behind" });
+        let node = situation.state.nodes().get(id)?;
+        let difference = ahead.saturating_sub(median);
+        let name = &node.spec.name;
+        let span = span(difference);
+        let side = if difference > 0 { "ahead" } else { "behind" };
         // Of two clocks, either one can be wrong.
         let (summary, hosts) = match clocks.len() {
             2 => (

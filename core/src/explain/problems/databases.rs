@@ -30,7 +30,9 @@ pub(super) fn supervised(situation: &Situation) -> Vec<ClusterProblem> {
 }
 
 fn of_database(situation: &Situation, kind: Kind, record: &Database) -> Vec<ClusterProblem> {
-    let (state, command, reports) = (&situation.state, kind.command(), situation.agents.get(&kind));
+    let state = &situation.state;
+    let command = kind.command();
+    let reports = situation.agents.get(&kind);
     // A leader without its majority refuses all reports.
     let reports = reports.filter(|_| situation.has_leader);
     let status = DatabaseStatus::seen_in(situation, kind, record, reports.ok_or(""));
@@ -126,7 +128,8 @@ fn without_primary_since(situation: &Situation, kind: Kind) -> Option<Timestamp>
 }
 
 fn without_primary(kind: Kind, record: &Database, status: &DatabaseStatus) -> Texts {
-    let (summary, command) = (format!("{kind} has no primary"), kind.command());
+    let summary = format!("{kind} has no primary");
+    let command = kind.command();
     match status.obstacle.clone().zip(status.remedy()) {
         Some((obstacle, remedy)) => (summary, obstacle, remedy),
         None => (
@@ -152,7 +155,8 @@ fn of_unfit(kind: Kind, member: &DatabaseMember, unfit: Unfit<'_>) -> Option<Tex
 
 /// Returns the main problem of a node.
 fn of_member(kind: Kind, member: &DatabaseMember, can_rebuild: bool) -> Option<Texts> {
-    let (name, command) = (&member.node, kind.command());
+    let name = &member.node;
+    let command = kind.command();
     let logs = format!("Read the logs of pangolin-agent and {kind} on {name}.");
     let rebuild = format!("run `pangolinctl {command} rebuild {name}`");
     Some(if !member.reports {

@@ -18,7 +18,8 @@ use crate::{
 const ZONES_NAMED: usize = 5;
 
 pub(super) fn zones(situation: &Situation) -> Vec<ClusterProblem> {
-    let (state, answers) = (&situation.state, situation.seen.delegations(situation.now));
+    let state = &situation.state;
+    let answers = situation.seen.delegations(situation.now);
     if answers.is_empty() {
         return Vec::new();
     }
@@ -118,7 +119,9 @@ fn lost_addresses(
     let down = situation.state.nodes().values().filter(|node| !situation.responds(node.id));
     let owners: BTreeMap<_, _> =
         down.flat_map(|node| node.spec.public_addresses.iter().map(|address| (address, node.id))).collect();
-    let (mut lost, mut remove, mut is_unreachable) = (BTreeSet::new(), Vec::new(), false);
+    let mut lost = BTreeSet::new();
+    let mut remove = Vec::new();
+    let mut is_unreachable = false;
     for (name, addresses) in delegations.direct_records(zone) {
         is_unreachable |= addresses.iter().all(|address| owners.contains_key(address));
         for (address, node) in addresses.iter().filter_map(|address| owners.get_key_value(address)) {

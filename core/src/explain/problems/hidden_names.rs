@@ -95,7 +95,8 @@ pub(super) fn records(situation: &Situation) -> Vec<ClusterProblem> {
     if has_proxy(state) || state.record_sets().is_empty() {
         return Vec::new();
     }
-    let (replaced, mut delegated) = (owners(&KINDS), owners(&[RecordKind::Ns]));
+    let replaced = owners(&KINDS);
+    let mut delegated = owners(&[RecordKind::Ns]);
     let answers = situation.seen.delegations(situation.now);
     let delegations = Delegations::new(state, &answers);
     for zone in delegations.zones() {
@@ -132,7 +133,8 @@ pub(super) fn at_providers(situation: &Situation) -> Vec<ClusterProblem> {
     let answers = situation.seen.delegations(situation.now);
     let delegations = Delegations::new(state, &answers);
     let problems = delegations.names_at_providers().into_iter().filter_map(|(name, resource)| {
-        let (connection, seen) = (state.provider_above(name)?, answers.get(name)?);
+        let connection = state.provider_above(name)?;
+        let seen = answers.get(name)?;
         let wildcard = connection
             .zone
             .wildcard()

@@ -60,7 +60,8 @@ pub(super) fn quorum(situation: &Situation) -> Vec<ClusterProblem> {
     }
     let missing: Vec<NodeId> =
         situation.voters.iter().copied().filter(|id| !situation.can_vote(*id)).collect();
-    let (voters, up) = (situation.voters.len(), situation.voters.len() - missing.len());
+    let voters = situation.voters.len();
+    let up = situation.voters.len() - missing.len();
     let outdated: Vec<NodeId> = missing.iter().copied().filter(|id| situation.responds(*id)).collect();
     let (cause, remedy) = match up > voters / 2 {
         true => (
@@ -111,7 +112,8 @@ pub(super) fn connections(situation: &Situation) -> Vec<ClusterProblem> {
         .values()
         .filter(|node| node.admin != AdminState::Leaving && !situation.is_forked(node.id));
     let problem = |node: &Node| {
-        let (name, address) = (&node.spec.name, node.spec.peer_address);
+        let name = &node.spec.name;
+        let address = node.spec.peer_address;
         if !situation.responds(node.id) {
             let has_been_lost = situation.reports().any(|(_, report)| is_cut_off(report, node.id));
             let runs =
@@ -173,7 +175,8 @@ pub(super) fn blocked_ports(situation: &Situation) -> Vec<ClusterProblem> {
             if purpose == "dns" && has_fixed_records {
                 continue;
             }
-            let (name, port) = (&node.spec.name, address.port());
+            let name = &node.spec.name;
+            let port = address.port();
             let texts = (
                 format!("port {port}/tcp ({purpose}) of {name} is blocked"),
                 format!(
@@ -198,7 +201,8 @@ pub(super) fn blocked_ports(situation: &Situation) -> Vec<ClusterProblem> {
                     }
                 ),
             );
-            let (key, subject) = (format!("{id}:{address}"), node.subject(&situation.state));
+            let key = format!("{id}:{address}");
+            let subject = node.subject(&situation.state);
             let gets_visitors = purpose == "https" && node.admin == AdminState::Active;
             problems.push(
                 ClusterProblem::warning(ProblemKind::BlockedPort, key, subject, texts)
@@ -238,7 +242,8 @@ fn blocked_http3(situation: &Situation, node: &Node, address: SocketAddr) -> Opt
 
 /// Returns the problems that nodes report about their own hosts.
 pub(super) fn hosts(situation: &Situation) -> Vec<ClusterProblem> {
-    let (state, mut problems) = (&situation.state, Vec::new());
+    let state = &situation.state;
+    let mut problems = Vec::new();
     for (id, report) in situation.reports() {
         let Some(node) = state.nodes().get(&id) else { continue };
         let name = &node.spec.name;

@@ -53,7 +53,8 @@ impl Situation {
 pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
     let problem = |node: &Node| {
         let (key, texts) = describe(situation, node)?;
-        let (key, subject) = (format!("{}:{key}", node.id), node.subject(&situation.state));
+        let key = format!("{}:{key}", node.id);
+        let subject = node.subject(&situation.state);
         Some(ClusterProblem::warning(ProblemKind::Node, key, subject, texts))
     };
     let staying = situation.state.nodes().values().filter(|node| node.admin != AdminState::Leaving);

@@ -39,7 +39,8 @@ impl Situation {
 }
 
 pub(super) fn without_database(situation: &Situation) -> Vec<ClusterProblem> {
-    let (state, unknown) = (&situation.state, situation.unknown_conditions());
+    let state = &situation.state;
+    let unknown = situation.unknown_conditions();
     // Few rules use locations, so the others are not parsed.
     let might_use = |rule: &String| {
         let is_unknown = |word: &str| unknown.iter().any(|name| word.eq_ignore_ascii_case(name));

@@ -179,7 +179,8 @@ pub fn sentence(
 ) -> String {
     let critical = problems.iter().filter(|problem| problem.severity == Severity::Critical).count();
     let count = |wanted| applications.iter().filter(|state| **state == wanted).count();
-    let (failing, paused) = (count(ApplicationState::Fails), count(ApplicationState::Maintenance));
+    let failing = count(ApplicationState::Fails);
+    let paused = count(ApplicationState::Maintenance);
     let enabled = applications.len() - count(ApplicationState::Disabled) - paused;
     let verdict = match (critical, problems.len() - critical) {
         (0, 0) if failing > 0 || is_blocked => "The cluster has a problem".to_owned(),

@@ -64,7 +64,8 @@ impl Tracker {
     /// Notes which problems exist now, and sets the start of each one.
     pub fn observe(&mut self, problems: &mut [ClusterProblem], recorded: &RecordedProblems, now: Now) {
         for problem in &mut *problems {
-            let (severity, reported) = (problem.severity, problem.since.unwrap_or(now.clock).min(now.clock));
+            let severity = problem.severity;
+            let reported = problem.since.unwrap_or(now.clock).min(now.clock);
             let record = recorded.open.get(&problem.id).filter(|record| record.problem.severity == severity);
             let recorded = record.and_then(|record| record.problem.since);
             let end_delay = end_delay(problem);
@@ -78,7 +79,8 @@ impl Tracker {
             problem.since = Some(sighting.since);
         }
         for (id, ProblemRecord { problem, .. }) in &recorded.open {
-            let (severity, since) = (problem.severity, problem.since.unwrap_or(now.clock));
+            let severity = problem.severity;
+            let since = problem.since.unwrap_or(now.clock);
             self.0.entry(id.clone()).or_insert(Sighting {
                 severity,
                 end_delay: end_delay(problem),

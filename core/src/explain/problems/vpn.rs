@@ -17,7 +17,8 @@ use crate::{
 /// Returns why devices can't use the gateway on a node that responds.
 #[must_use]
 pub fn gateway_failure(situation: &Situation, node: &Node) -> Option<Texts> {
-    let (name, (_, report)) = (&node.spec.name, situation.reports().find(|(id, _)| *id == node.id)?);
+    let name = &node.spec.name;
+    let (_, report) = situation.reports().find(|(id, _)| *id == node.id)?;
     let is_blocked = |address: &&_| {
         situation.reports().filter_map(|(_, other)| other.udp_checks.get(*address)).max() == Some(&false)
     };

@@ -53,7 +53,8 @@ fn under_way(history: &History<'_>, names: &[HostName]) -> Option<Fact> {
     }
     let object = state.issuance().renewal_of(names).map(|renewal| Object::Certificate(renewal.id));
     let step = |fields: &[&str]| object.as_ref().and_then(|object| history.edit(object, fields));
-    let (order, problem) = (step(&["order"]), step(&["problem", "parked", "a new one is wanted now"]));
+    let order = step(&["order"]);
+    let problem = step(&["problem", "parked", "a new one is wanted now"]);
     let steps = if order.map(|o| o.revision) == problem.map(|p| p.revision) {
         [order, None]
     } else {

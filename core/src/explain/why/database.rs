@@ -12,13 +12,15 @@ const DECISIONS_MAX: usize = 20;
 #[must_use]
 pub fn database(state: &ClusterState, status: &DatabaseStatus) -> Explanation {
     let epochs = status.history.iter().rev().take(EPOCHS_MAX).map(|epoch| {
-        let (number, primary) = (epoch.epoch, &epoch.primary);
+        let number = epoch.epoch;
+        let primary = &epoch.primary;
         let mut text =
             format!("epoch {number}: {primary} was chosen at {}, because {}", epoch.at, epoch.cause);
         text.extend(epoch.end.iter().map(|end| format!(". It ended because {end}")));
         Fact { text, steps: Vec::new() }
     });
-    let (actors, decisions) = (Actors::of(state), state.decisions().all());
+    let actors = Actors::of(state);
+    let decisions = state.decisions().all();
     let is_meant =
         |what: &ChangeKind| matches!(what, ChangeKind::Database { kind, .. } if *kind == status.kind);
     let own = decisions.into_iter().rev().filter(|it| it.changes.iter().any(|change| is_meant(&change.what)));

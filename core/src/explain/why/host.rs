@@ -226,7 +226,8 @@ fn policy(history: &History<'_>, resource: &Resource) -> Option<Fact> {
 
 fn node_fact(history: &History<'_>, node: &Node, answered: &str) -> Fact {
     let addresses: Vec<String> = node.spec.public_addresses.iter().map(ToString::to_string).collect();
-    let (verdict, admin) = (node::verdict(history, node), node::admin(history, node));
+    let verdict = node::verdict(history, node);
+    let admin = node::admin(history, node);
     let mut steps = verdict.steps;
     steps.extend(admin.steps);
     let text =
@@ -349,7 +350,8 @@ fn maintenance(history: &History<'_>, resource: &Resource) -> Option<Fact> {
 fn redirects(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
     let redirects = history.state.resource_spec(resource.id).into_iter().flat_map(|spec| &spec.redirects);
     let redirects = redirects.map(|redirect| {
-        let (path, RedirectSpec { to, status, keep_path, .. }) = (redirect.rule(), redirect);
+        let path = redirect.rule();
+        let RedirectSpec { to, status, keep_path, .. } = redirect;
         let kept = if *keep_path { ", with the path and query" } else { "" };
         let text = format!("requests for {path} are redirected to {to} ({status}){kept}");
         let field = format!("redirect of {path}");
@@ -410,7 +412,8 @@ fn ports(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
             if history.state.port_spec(resource.id, kind).is_some_and(|port| port.admit_seconds.is_some()) {
                 text.push_str("; a network that is not listed must be admitted by a person");
             }
-            let (field, label) = (format!("ports.{kind}"), format!("port {kind}"));
+            let field = format!("ports.{kind}");
+            let label = format!("port {kind}");
             history.fact(text, [history.edit(&Object::Resource(resource.id), &[&field, &label])])
         })
         .collect()

@@ -56,8 +56,8 @@ fn up_since(node: &Node) -> String {
 impl Explanation {
     /// Corrects the facts about a node that does not respond. Only a leader can mark it as down in the state.
     pub fn mark_unresponsive(&mut self, about: &About, node: &Node) {
-        let (is_subject, start) =
-            (matches!(about, About::Node(id) if *id == node.id), format!("{} (", node.spec.name));
+        let is_subject = matches!(about, About::Node(id) if *id == node.id);
+        let start = format!("{} (", node.spec.name);
         for fact in self.facts.iter_mut().filter(|fact| is_subject || fact.text.starts_with(&start)) {
             fact.text =
                 fact.text.replace(&up_since(node), "not responding, but no leader has marked it as down");

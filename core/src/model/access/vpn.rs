@@ -247,10 +247,12 @@ impl VpnSetup {
     /// Returns the file for WireGuard. Without `uses_dns`, the device keeps its own DNS servers.
     #[must_use]
     pub fn configuration(&self, profile: &VpnProfile, private_key: Option<&str>, uses_dns: bool) -> String {
-        let (mut servers, mut peers) = (Vec::new(), String::new());
+        let mut servers = Vec::new();
+        let mut peers = String::new();
         for (index, (gateway, endpoint)) in self.gateways.iter().zip(&profile.endpoints).enumerate() {
             let Some(endpoint) = endpoint else { continue };
-            let (key, range) = (BASE64_STANDARD.encode(gateway.public_key.0), self.range(index));
+            let key = BASE64_STANDARD.encode(gateway.public_key.0);
+            let range = self.range(index);
             let _ =
                 write!(peers, "\n[Peer]\nPublicKey = {key}\nEndpoint = {endpoint}\nAllowedIPs = {range}\n");
             servers.push(self.address(index, DNS_OFFSET).to_string());

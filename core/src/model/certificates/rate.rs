@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn a_rate_allows_a_burst_and_then_one_request_per_interval() {
         let rates = Rates { set: Some(Rate { burst: 3, every_ms: 100 }), ..Rates::default() };
-        let (mut spent, bucket) = (Spent::default(), Bucket::Set(CertificateId(1)));
+        let mut spent = Spent::default();
+        let bucket = Bucket::Set(CertificateId(1));
         let mut at = |now: u64| {
             let free = free_at(&spent, &rates, "d", &bucket, Timestamp(now)).map(|at| at.0);
             if free.is_none() {
@@ -181,7 +182,8 @@ mod tests {
     fn an_organisation_can_use_half_of_the_orders() {
         let rates = Rates { orders: Some(Rate { burst: 5, every_ms: 100 }), ..Rates::default() };
         let org = |name: &str| Bucket::Org(name.parse().expect("a name"));
-        let (mut spent, now) = (Spent::default(), Timestamp(1000));
+        let mut spent = Spent::default();
+        let now = Timestamp(1000);
         let mut orders = |name: &str, at| {
             let buckets = [Bucket::Orders, org(name)];
             let free = buckets.iter().filter_map(|bucket| free_at(&spent, &rates, "d", bucket, at)).max();

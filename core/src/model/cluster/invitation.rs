@@ -185,7 +185,8 @@ mod tests {
             blanks in vec((any::<prop::sample::Index>(), "[ \t\r\n]{1,3}"), 0..4),
         ) {
             let control_host = labels.join(".").parse().unwrap();
-            let (site, issuer) = (SiteId(site), Digest(issuer));
+            let site = SiteId(site);
+            let issuer = Digest(issuer);
             let invitation = InvitationText { site, secret, issuer, control_host, port, addresses };
             let mut text = invitation.to_string();
             for (at, blanks) in blanks {

@@ -79,8 +79,9 @@ impl RecordData {
             (RecordKind::Mx, ["0", "."]) => Self::NullMx,
             (RecordKind::Mx, [preference, host]) => Self::Mx(preference.parse().ok()?, host.parse().ok()?),
             (RecordKind::Srv, [priority, weight, port, host]) => {
-                let (priority, weight, port) =
-                    (priority.parse().ok()?, weight.parse().ok()?, port.parse().ok()?);
+                let priority = priority.parse().ok()?;
+                let weight = weight.parse().ok()?;
+                let port = port.parse().ok()?;
                 match *host {
                     "." => Self::NullSrv(priority, weight, port),
                     host => Self::Srv(priority, weight, port, host.parse().ok()?),
@@ -185,7 +186,8 @@ fn quoted(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
 
 /// Reads character strings that [`quoted`] has written, separated by spaces.
 fn unquoted(text: &str) -> Option<Vec<Vec<u8>>> {
-    let (mut rest, mut strings) = (text.as_bytes(), Vec::new());
+    let mut rest = text.as_bytes();
+    let mut strings = Vec::new();
     while !rest.is_empty() {
         rest = rest.trim_ascii_start().strip_prefix(b"\"")?;
         let mut string = Vec::new();

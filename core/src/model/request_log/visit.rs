@@ -63,7 +63,8 @@ impl Visit {
         let is_asset = request.path.rsplit_once('.').is_some_and(|(_, ending)| ASSETS.contains(&ending))
             || ["/favicon", "/apple-touch-icon"].iter().any(|name| request.path.contains(name));
         let resource = request.resource.filter(|_| request.target.is_some() && !is_asset)?;
-        let (visitor, client) = (request.visitor(), request.client);
+        let visitor = request.visitor();
+        let client = request.client;
         Some(Self { resource, visitor, client, from: request.start(), until: request.at, requests: 1 })
     }
 }
@@ -79,7 +80,8 @@ impl Visits {
     /// Adds a part.
     pub fn add(&mut self, mut part: Visit) {
         let visits = self.by_visitor.entry((part.resource, part.visitor.clone())).or_default();
-        let (from, until) = (part.from, part.until);
+        let from = part.from;
+        let until = part.until;
         let is_near = |other: &mut Visit| from.since(other.until).max(other.from.since(until)) <= PAUSE_MAX;
         for other in visits.extract_if(.., is_near) {
             (part.until, part.client) = (part.until, part.client).max((other.until, other.client));

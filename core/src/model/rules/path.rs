@@ -130,7 +130,8 @@ impl RequestPath {
     /// Returns whether the path matches a pattern.
     pub(crate) fn matches(&mut self, pattern: &PathPattern) -> Result<MatchResult, PathError> {
         let Some(pattern) = &pattern.readings else { return Ok(MatchResult::No) };
-        let (path, work) = (&self.readings, &mut self.work_left);
+        let path = &self.readings;
+        let work = &mut self.work_left;
         let result = match (path.certain, &path.loose) {
             (Some(certain), _) => matches_start(pattern, path, certain, work)?,
             (None, None) => matches_reading(&pattern.strict, &path.strict, work)?,
@@ -176,7 +177,8 @@ fn spend(work: &mut usize, amount: usize) -> Result<(), PathError> {
 }
 
 fn matches_segments(pattern: &[String], segments: &[String], work: &mut usize) -> Result<bool, PathError> {
-    let (mut part, mut segment) = (0, 0);
+    let mut part = 0;
+    let mut segment = 0;
     // The part after the last wildcard, and the first segment that this wildcard does not include.
     let mut back = None;
     loop {

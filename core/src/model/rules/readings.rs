@@ -43,7 +43,8 @@ impl Readings {
     pub(super) fn of(text: &str, star: &str) -> Option<Self> {
         let path = &merge_first_slashes(text).replace('*', star);
         let strict: Vec<String> = path.split('/').map(decode).collect();
-        let (mut whole, mut rounds) = (path.to_owned(), 0);
+        let mut whole = path.to_owned();
+        let mut rounds = 0;
         while has_escapes(&whole) {
             if rounds == ROUNDS_MAX {
                 return None;
@@ -87,7 +88,8 @@ impl Readings {
                 same.filter(|(segment, _)| !segment.is_empty()).count()
             }),
         };
-        let (strict, loose) = (Reading::new(strict), (steps > 0).then(|| Box::new(Reading::new(loose))));
+        let strict = Reading::new(strict);
+        let loose = (steps > 0).then(|| Box::new(Reading::new(loose)));
         Some(Self { strict, loose, certain })
     }
 

@@ -45,7 +45,8 @@ pub(crate) fn number_rules(rules: &[&str], stored: &[String]) -> Vec<String> {
     let known: Vec<(&str, (u32, String))> = known.collect();
     let mut numbers: Vec<u32> = Vec::new();
     for (position, rule) in rules.iter().map(|rule| rule.trim()).enumerate() {
-        let (last, waiting) = (numbers.last().copied(), (position - numbers.len()) as u32);
+        let last = numbers.last().copied();
+        let waiting = (position - numbers.len()) as u32;
         let has_room = |number: u32| match last {
             None => waiting == 0 || number > waiting,
             Some(last) => number.saturating_sub(last) > waiting,

@@ -78,7 +78,8 @@ fn read_days(text: &str) -> Option<[bool; 7]> {
     let mut days = [false; 7];
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last) = (position(first)?, position(last)?);
+        let first = position(first)?;
+        let last = position(last)?;
         // A range can include the end of the week.
         for day in first..=if last < first { last + 7 } else { last } {
             days[day % 7] = true;
@@ -107,7 +108,8 @@ impl TimeWindow {
         let instant = i64::try_from(now.0).ok().and_then(|now| jiff::Timestamp::from_millisecond(now).ok());
         let Some(instant) = instant else { return false };
         let local = self.zone.to_datetime(instant);
-        let (day, time) = (local.weekday(), minutes(local.time()));
+        let day = local.weekday();
+        let time = minutes(local.time());
         let begins = |day: Weekday| self.days[usize::from(day.to_monday_zero_offset().unsigned_abs())];
         match self.from < self.until {
             true => begins(day) && (self.from..self.until).contains(&time),

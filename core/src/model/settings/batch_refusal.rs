@@ -66,7 +66,8 @@ impl BatchRefusal {
 
     /// Returns the text for users. `name` returns the text for an object, for example `site 5` or `site home`.
     pub fn text(&self, name: impl Fn(&Key) -> String) -> String {
-        let (this, field) = (name(&self.key), &self.field);
+        let this = name(&self.key);
+        let field = &self.field;
         match &self.fault {
             Fault::Malformed => format!("the change of {this} is incomplete or can't be read: repeat it"),
             Fault::Changed => {

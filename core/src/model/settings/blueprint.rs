@@ -46,7 +46,9 @@ pub struct BlueprintSpec {
 
 impl Default for BlueprintSpec {
     fn default() -> Self {
-        let (domains, ports, roles) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let domains = BTreeSet::new();
+        let ports = BTreeSet::new();
+        let roles = BTreeSet::new();
         Self { domains, without_login: false, ports, roles, grace_seconds: 60 }
     }
 }
@@ -132,7 +134,8 @@ impl Origin {
     /// Returns the origin of a resource that an operator hands to a site. Released clients know no other sources, so it has the
     /// one that all others can replace.
     pub(crate) fn undeclared(site: u64) -> Self {
-        let (source, needs) = (BlueprintSource::Provisioning, BlueprintNeeds::default());
+        let source = BlueprintSource::Provisioning;
+        let needs = BlueprintNeeds::default();
         Self { site, source, needs, disabled_by_site: false, unpublished: None }
     }
 

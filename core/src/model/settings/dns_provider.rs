@@ -133,7 +133,8 @@ impl DnsProviderSpec {
 
 impl Settings for DnsProviderSpec {
     fn prepare(&mut self, key: &Key, _: Option<&Self>) -> Checked {
-        let (api, is_dns) = (self.provider, self.provider == DnsApi::Rfc2136);
+        let api = self.provider;
+        let is_dns = self.provider == DnsApi::Rfc2136;
         let fields = [
             ("server", self.server.is_some(), Some(is_dns)),
             ("token", self.token.is_some(), Some(api != DnsApi::Webhook)),

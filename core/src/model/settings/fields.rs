@@ -52,7 +52,8 @@ pub(super) fn without_defaults(part: &dyn Part, shape: &Shape) -> Value {
 
 /// Returns two structs of the same type, each with only the fields that differ.
 pub(super) fn differences(before: &dyn Part, after: &dyn Part) -> [Value; 2] {
-    let (mut earlier, mut later) = (Vec::with_capacity(32), Map::new());
+    let mut earlier = Vec::with_capacity(32);
+    let mut later = Map::new();
     let is_struct = before.visit_fields(&mut |name, field| earlier.push((name, field.to_json())));
     if !is_struct {
         return [before.to_json(), after.to_json()];

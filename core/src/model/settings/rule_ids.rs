@@ -17,7 +17,8 @@ impl ResourceSpec {
     /// Returns the ID of each rule by its number. No ID occurs twice.
     pub fn ids_of_rules(&self) -> BTreeMap<u32, u32> {
         let numbers: Vec<u32> = self.rule_texts().into_keys().collect();
-        let (mut ids, mut taken) = (BTreeMap::new(), BTreeSet::new());
+        let mut ids = BTreeMap::new();
+        let mut taken = BTreeSet::new();
         let stored = numbers.iter().filter_map(|number| Some((*number, *self.rule_ids.get(number)?)));
         for (number, id) in stored.chain(numbers.iter().map(|number| (*number, *number))) {
             if !ids.contains_key(&number) && taken.insert(id) {
@@ -32,7 +33,9 @@ impl ResourceSpec {
 
     /// Lets each rule keep the ID that it has in `before`. A rule is recognised by its text, or else by its number.
     pub fn follow_moved_rules(&mut self, before: &Self) {
-        let (ids, mut earlier, mut later) = (before.ids_of_rules(), before.rule_texts(), self.rule_texts());
+        let ids = before.ids_of_rules();
+        let mut earlier = before.rule_texts();
+        let mut later = self.rule_texts();
         self.rule_ids.clear();
         for (by_number, by_text) in [(true, true), (false, true), (true, false)] {
             later.retain(|number, text| {
@@ -50,7 +53,8 @@ impl ResourceSpec {
     /// Gives the rules of earlier settings the numbers that they have `now`, because a restore compares rules by number.
     /// Among equal priorities, each new rule moves the others.
     pub(crate) fn align_rules(&mut self, now: &Self) {
-        let (earlier, current) = (self.ids_of_rules(), now.ids_of_rules());
+        let earlier = self.ids_of_rules();
+        let current = now.ids_of_rules();
         let moved = |id: &u32| current.iter().find(|(_, own)| *own == id).map(|(number, _)| *number);
         let numbers = earlier.iter().filter_map(|(number, id)| {
             Some((*number, moved(id).or((!current.contains_key(number)).then_some(*number))?))

@@ -29,7 +29,8 @@ impl SentValues {
 
     /// Takes the values of the rules that exist `now`. Returns false, without a change, if no rule has any.
     pub(super) fn align_rules(&mut self, now: &Self, exists: impl Fn(u32) -> bool) -> bool {
-        let (mut all, current) = (self.entries(), now.entries());
+        let mut all = self.entries();
+        let current = now.entries();
         if !all.keys().chain(current.keys()).any(|name| name.starts_with(Self::RULE)) {
             return false;
         }

@@ -299,14 +299,16 @@ impl Shape {
             _ if before == after => {}
             (Form::Object(_) | Form::Map(_), Some(Value::Object(before)), Some(Value::Object(after))) => {
                 for name in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
-                    let (before, after) = (before.get(name), after.get(name));
+                    let before = before.get(name);
+                    let after = after.get(name);
                     if let Some(shape) = self.field(name).filter(|_| before != after) {
                         shape.compare(&[path, std::slice::from_ref(name)].concat(), before, after, found);
                     }
                 }
             }
             _ => {
-                let (before, after) = (before.cloned(), after.cloned());
+                let before = before.cloned();
+                let after = after.cloned();
                 found.push(FieldChange { path: path.to_vec(), shape: self, before, after });
             }
         }

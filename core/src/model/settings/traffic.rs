@@ -313,7 +313,8 @@ mod tests {
         ] {
             assert!(bad.check(tcp).is_err(), "{bad:?}");
         }
-        let (udp, tls) = (PortKind::Udp(22), PortKind::Tls);
+        let udp = PortKind::Udp(22);
+        let tls = PortKind::Tls;
         for (version, kind, fine) in [
             (ProxyProtocol::V1, tcp, true),
             (ProxyProtocol::V1, tls, true),

@@ -12,19 +12,22 @@ impl Changes<'_> {
     /// Settings and keys of a removed resource are removed with it, which is not reported separately. The use of a
     /// share link is not reported either, because visitors could displace the decisions of operators.
     pub(super) fn access(&mut self) {
-        let (before, after) = (&self.before.accesses, &self.after.accesses);
+        let before = &self.before.accesses;
+        let after = &self.after.accesses;
         let none = AccessSettings::public();
         let mut found = Vec::new();
         if self.has_labels() {
             for change in differences(&before.settings, &after.settings) {
-                let (old, new) = (change.old.unwrap_or(&none), change.new.unwrap_or(&none));
+                let old = change.old.unwrap_or(&none);
+                let new = change.new.unwrap_or(&none);
                 found.push((*change.key, edits(old, new)));
             }
             for change in differences(&self.before.accounts.resources, &self.after.accounts.resources) {
                 let text = |sign_in: Option<&SignIn>, state: &ClusterState| {
                     sign_in.map(|sign_in| users_of(sign_in, state)).unwrap_or_default()
                 };
-                let (old, new) = (text(change.old, self.before), text(change.new, self.after));
+                let old = text(change.old, self.before);
+                let new = text(change.new, self.after);
                 found.push((*change.key, Edits::default().text("users", &old, &new)));
             }
             for change in differences(&self.before.identity.guests, &self.after.identity.guests) {

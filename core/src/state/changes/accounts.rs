@@ -15,7 +15,8 @@ use crate::{
 
 impl Changes<'_> {
     pub(super) fn credentials(&mut self) {
-        let (before, after) = (&self.before.accounts, &self.after.accounts);
+        let before = &self.before.accounts;
+        let after = &self.after.accounts;
         let mut found = Vec::new();
         for change in differences(&before.credentials, &after.credentials) {
             let user = self.after.users.get(change.key).map(|user| user.subject(self.after));
@@ -28,7 +29,8 @@ impl Changes<'_> {
             for change in differences(&before.orgs, &after.orgs) {
                 let org = self.after.orgs.get(change.key).map(|org| org.subject(self.after));
                 let rules = |rules: Option<&SignInRules>| rules.copied().unwrap_or_default();
-                let (old, new) = (rules(change.old), rules(change.new));
+                let old = rules(change.old);
+                let new = rules(change.new);
                 let edits = Edits::default()
                     .flag("second factor required", old.second_factor, new.second_factor)
                     .optional("session limit in seconds", &old.session_limit, &new.session_limit);
@@ -42,7 +44,8 @@ impl Changes<'_> {
 
     /// Returns the passkeys, links to providers and personal tokens that were added or removed.
     fn other_credentials(&self) -> Vec<(Option<Subject>, Edits)> {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         let edit = |user: UserId, id: CredentialId, name: &str, is_added: bool| {
             let subject = after.users.get(&user).map(|user| user.subject(after));
             (subject, Edits::default().flag(&format!("{id} ({name})"), !is_added, is_added))
@@ -73,7 +76,8 @@ impl Changes<'_> {
         if !self.has_labels() {
             return;
         }
-        let (before, after) = (&self.before.identity, &self.after.identity);
+        let before = &self.before.identity;
+        let after = &self.after.identity;
         let mut edits = Edits::default();
         for change in differences(&before.providers, &after.providers) {
             let field = format!("identity provider {}", change.key);

@@ -5,7 +5,8 @@ use crate::model::access::device_id;
 
 impl Changes<'_> {
     pub(super) fn devices(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         for (key, device, is_added) in added_or_removed(&before.devices.issued, &after.devices.issued) {
             let field = format!("device {} ({})", device_id(key), device.name);
             let user = after.users.get(&device.user).map(|user| user.subject(after));

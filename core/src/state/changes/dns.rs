@@ -47,7 +47,8 @@ fn is_set<T>(value: Option<&T>) -> bool {
 
 impl Changes<'_> {
     pub(crate) fn dns(&mut self) {
-        let (before, after) = (&self.before.dns, &self.after.dns);
+        let before = &self.before.dns;
+        let after = &self.after.dns;
         self.rollovers();
         if before == after {
             return;
@@ -92,7 +93,8 @@ impl Changes<'_> {
     }
 
     fn rollovers(&mut self) {
-        let (before, after) = (&self.before.rollovers, &self.after.rollovers);
+        let before = &self.before.rollovers;
+        let after = &self.after.rollovers;
         for Difference { key, old, new } in differences(&before.zone_keys, &after.zone_keys) {
             let edits = Edits::default().flag(&format!("{key} has a next key"), is_set(old), is_set(new));
             self.edited(self.zone(key), edits);

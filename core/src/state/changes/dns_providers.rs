@@ -16,7 +16,8 @@ fn nodes(state: &ClusterState, progress: &ProviderProgress) -> String {
 
 impl Changes<'_> {
     pub(super) fn dns_providers(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         for change in differences(&before.dns_providers, &after.dns_providers) {
             let Some((old, new)) = change.old.zip(change.new) else { continue };
             let field = format!("nodes at the DNS provider of {}", change.key);

@@ -16,7 +16,8 @@ fn describe(state: &ClusterState, known: &FloatingAddress) -> String {
 
 impl Changes<'_> {
     pub(super) fn floating(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         for change in differences(&before.floating.addresses, &after.floating.addresses) {
             let field = format!("floating address {}", change.key);
             let old = change.old.map(|known| describe(before, known));

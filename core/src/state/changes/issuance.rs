@@ -13,9 +13,11 @@ use crate::model::{
 
 impl Changes<'_> {
     pub(super) fn issuance(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         self.direct_domains();
-        let (old, new) = (before.issuance(), after.issuance());
+        let old = before.issuance();
+        let new = after.issuance();
         if old == new {
             return;
         }
@@ -51,7 +53,8 @@ impl Changes<'_> {
     }
 
     fn renewals(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         for change in differences(&before.issuance().renewals, &after.issuance().renewals) {
             match (change.old, change.new) {
                 (was, Some(is)) => {
@@ -73,7 +76,8 @@ impl Changes<'_> {
             let named = issuers.iter().map(|issuer| format!("{} ({})", issuer.name, issuer.directory));
             named.collect::<Vec<_>>().join(", ")
         };
-        let (was, is) = (named(&old.issuers), named(&new.issuers));
+        let was = named(&old.issuers);
+        let is = named(&new.issuers);
         let edits = match (was == is, old.issuers == new.issuers) {
             // The other settings of an issuer are too long for a decision.
             (true, false) => Edits::default().changed_secret("settings of the issuers"),

@@ -5,10 +5,12 @@ use crate::model::decision::ChangeKind;
 
 impl Changes<'_> {
     pub(super) fn problems(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         for Difference { old, new, .. } in differences(&before.problems.open, &after.problems.open) {
             let Some(problem) = new.or(old).map(|record| &record.problem) else { continue };
-            let (summary, cause) = (problem.summary.clone(), problem.cause.clone());
+            let summary = problem.summary.clone();
+            let cause = problem.cause.clone();
             let what = match new {
                 Some(_) => ChangeKind::ProblemStarted { summary, cause },
                 None => ChangeKind::ProblemEnded { summary },

@@ -14,7 +14,8 @@ use crate::{
 
 impl Changes<'_> {
     pub(super) fn settings(&mut self) {
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         for change in before.spec_changes(after) {
             let SpecChange { key, before: old, after: new } = change;
             if let Key::Restriction(..) = key {
@@ -178,7 +179,8 @@ fn text(value: &Value) -> String {
 /// Returns two values as texts. Both are empty if only hidden parts differ. Of long lists, only the entries that differ are
 /// shown.
 fn texts(before: Value, after: Value) -> (String, String) {
-    let (old, new) = (text(&before), text(&after));
+    let old = text(&before);
+    let new = text(&after);
     let (old, new) = match (before, after) {
         _ if old == new => Default::default(),
         (Value::Array(before), Value::Array(after)) if old.len().max(new.len()) > VALUE_MAX => {

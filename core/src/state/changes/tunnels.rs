@@ -33,14 +33,16 @@ impl Changes<'_> {
             let subject = self.after.sites.get(change.key).map(|site| site.subject(self.after));
             self.edited(subject, Edits::default().text("spare connectors", &old, &new));
         }
-        let (before, after) = (&self.before.tunnels, &self.after.tunnels);
+        let before = &self.before.tunnels;
+        let after = &self.after.tunnels;
         if before == after {
             return;
         }
         if self.has_labels() {
             // Settings of a removed node or site are removed with it, which is not reported separately.
             for change in differences(&before.capacities, &after.capacities) {
-                let (old, new) = (before.capacity(*change.key), after.capacity(*change.key));
+                let old = before.capacity(*change.key);
+                let new = after.capacity(*change.key);
                 let edits = Edits::default()
                     .text("weight", &old.weight, &new.weight)
                     .optional("capacity", &old.sites, &new.sites);

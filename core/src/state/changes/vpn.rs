@@ -5,7 +5,9 @@ use crate::{model::decision::Subject, values::UserId};
 
 impl Changes<'_> {
     pub(super) fn vpn(&mut self) {
-        let (before, after, state) = (&self.before.vpn, &self.after.vpn, self.after);
+        let before = &self.before.vpn;
+        let after = &self.after.vpn;
+        let state = self.after;
         if (&before.setup, before.is_enabled) != (&after.setup, after.is_enabled) {
             let [old, new] = [before, after].map(|vpn| {
                 let endpoints = vpn.setup.as_ref().filter(|_| vpn.is_enabled)?.endpoints();

@@ -90,13 +90,16 @@ impl Patch {
                     Some(_) => Self::Resource { name: None, enabled: *enabled }.whole(object, state)?,
                     None => Vec::new(),
                 };
-                let (settings, sign_in) = (settings.clone(), sign_in.clone());
+                let settings = settings.clone();
+                let sign_in = sign_in.clone();
                 let change = AccountChange::AccessSet { resource, settings, sign_in };
                 whole.push(Body::Account(Box::new(change)));
                 whole
             }
             (Self::AccessOfGuests { settings, sign_in, guests }, &Object::Resource(resource)) => {
-                let (settings, sign_in, guests) = (settings.clone(), sign_in.clone(), guests.clone());
+                let settings = settings.clone();
+                let sign_in = sign_in.clone();
+                let guests = guests.clone();
                 let change = IdentityChange::AccessSet { resource, settings, sign_in, guests };
                 vec![Body::Identity(Box::new(change))]
             }

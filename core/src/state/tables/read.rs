@@ -35,7 +35,9 @@ impl ClusterState {
                 let user = self.users.get(id)?.clone();
                 let memberships =
                     user.memberships.into_iter().map(|(org, roles)| (org, roles.into_iter().collect()));
-                let (email, name, administrator) = (user.email, user.name, user.administrator);
+                let email = user.email;
+                let name = user.name;
+                let administrator = user.administrator;
                 UserSpec {
                     email,
                     name,
@@ -162,7 +164,8 @@ impl ClusterState {
 
     fn read_target(&self, id: TargetId) -> Option<TargetSpec> {
         let target = self.targets.get(&id)?.clone();
-        let (share, routing) = (self.traffic.share(id), self.routing.target(id));
+        let share = self.traffic.share(id);
+        let routing = self.routing.target(id);
         Some(TargetSpec {
             method: target.method,
             enabled: target.enabled,
@@ -188,11 +191,9 @@ impl ClusterState {
             )*};
         }
         let resource = |id: &ResourceId| Key::Resource(*id);
-        let (org, site, target) = (
-            |id: &Slug| Key::Org(id.clone()),
-            |id: &SiteId| Key::Site(*id),
-            |id: &TargetId| Key::Target(*id),
-        );
+        let org = |id: &Slug| Key::Org(id.clone());
+        let site = |id: &SiteId| Key::Site(*id);
+        let target = |id: &TargetId| Key::Target(*id);
         compare! {
             proxies => |_| Key::Cluster;
             dns.regions => |_| Key::Cluster;

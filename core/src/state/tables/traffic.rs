@@ -37,7 +37,8 @@ impl Traffic {
 
     /// Returns the open ports of a resource.
     pub fn ports_of(&self, resource: ResourceId) -> impl Iterator<Item = (PortKind, &PortRules)> {
-        let (first, last) = ((resource, PortKind::Tcp(0)), (resource, PortKind::Tls));
+        let first = (resource, PortKind::Tcp(0));
+        let last = (resource, PortKind::Tls);
         self.ports.range(first..=last).map(|((_, kind), rules)| (*kind, rules))
     }
 

@@ -145,7 +145,8 @@ impl ClusterState {
             }
             (Key::Site(id), Spec::Site(spec)) => self.write_site(*id, spec, created_at, allocator)?,
             (Key::Domain(id), Spec::Domain(spec)) => {
-                let (org, name) = (spec.org_id.clone(), spec.base_domain.clone());
+                let org = spec.org_id.clone();
+                let name = spec.base_domain.clone();
                 self.domains.insert(*id, Domain { id: *id, org, name, created_at });
             }
             (Key::Zone(zone), Spec::Zone(spec)) => self.write_zone(zone, spec),
@@ -265,8 +266,10 @@ impl ClusterState {
         unique("fullDomain", &host, self.index.resource_at(&host).map(Key::Resource))?;
         let holder = |name: &Slug| self.index.resource_called(&spec.org_id, name).map(Object::Resource);
         let nice_id = self.short_name("resource", (spec.nice_id.as_ref(), &spec.name), holder)?;
-        let (org, name, domain, enabled) =
-            (spec.org_id.clone(), spec.name.clone(), spec.domain_id, spec.enabled);
+        let org = spec.org_id.clone();
+        let name = spec.name.clone();
+        let domain = spec.domain_id;
+        let enabled = spec.enabled;
         let resource = Resource { id, org, nice_id, name, domain, host, enabled, created_at };
         self.index.add_resource(&resource);
         self.resources.insert(id, resource);
@@ -370,7 +373,8 @@ impl ClusterState {
             id,
             unless_default(Share { weight: spec.weight, priority: spec.priority }),
         );
-        let (rewrite, host_header) = (spec.rewrite_path.clone(), spec.host_header.clone());
+        let rewrite = spec.rewrite_path.clone();
+        let host_header = spec.host_header.clone();
         let routing =
             TargetRouting { path: spec.rule(), rewrite, host_header, server_name: spec.server_name() };
         set(&mut self.routing.targets, id, unless_default(routing));

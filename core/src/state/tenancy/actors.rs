@@ -21,7 +21,8 @@ pub(super) fn check(
     (before, after): (&ClusterState, &ClusterState),
     command: &Command,
 ) -> Result<Option<Slug>, Refusal> {
-    let (actor, body) = (&command.cause.actor, &command.body);
+    let actor = &command.cause.actor;
+    let body = &command.body;
     match actor {
         Actor::User(user) if before.is_suspended(*user) => return Err(AccountRefusal::Suspended.into()),
         Actor::User(user) if account_of(before, body) == Some(*user) => return Ok(None),

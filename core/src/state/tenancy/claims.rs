@@ -99,7 +99,8 @@ fn check_change(
                 check_name("fullDomain", &new.full_domain, None)?;
             }
             let limits = state.limits_of(org);
-            let (first, last) = (limits.first_port, limits.last_port);
+            let first = limits.first_port;
+            let last = limits.last_port;
             let mut opened =
                 new.ports.keys().filter(|port| old.is_none_or(|old| !old.ports.contains_key(port)));
             // Otherwise an organisation could prevent the cluster from enabling its VPN.

@@ -118,7 +118,8 @@ pub(super) fn usage(state: &ClusterState, org: &Slug) -> Usage {
     let own = state.domains().values().filter(|domain| domain.org == *org);
     let domains: BTreeMap<&str, &HostName> = own.map(|domain| (domain.name.as_str(), &domain.name)).collect();
     // Each domain has a certificate with a wildcard. Resources more than one level below it need their own certificates.
-    let (mut covered, mut records) = (0, 0);
+    let mut covered = 0;
+    let mut records = 0;
     for (&name, host) in &domains {
         let is_published = state.resource_at(host).is_some_and(|resource| resource.org == *org);
         covered += get(Counter::Children(org.clone(), name.into()));

@@ -81,7 +81,8 @@ pub(super) fn might_grow(before: &ClusterState, after: &ClusterState) -> bool {
 /// Returns the organisation whose objects count most. It reads all objects.
 #[must_use]
 pub fn largest_org(state: &ClusterState) -> Option<&Slug> {
-    let (owners, mut counts) = (Owners::new(state), BTreeMap::<&Slug, u64>::new());
+    let owners = Owners::new(state);
+    let mut counts = BTreeMap::<&Slug, u64>::new();
     let objects = state.specs().iter().filter_map(|(key, spec)| Some((owners.of(key)?, parts(spec))));
     for (org, count) in objects.chain(owners.sizes(|_| true)) {
         *counts.entry(org).or_default() += count;

@@ -41,7 +41,8 @@ impl RestrictionSpec {
 
     /// Returns the grants for the visitors whom the site admits, and the limit does not refuse.
     fn accepted_grants(&self, members: Members<'_>) -> Grants {
-        let (declared, mut grants) = (&self.declared, self.declared.grants.clone());
+        let declared = &self.declared;
+        let mut grants = self.declared.grants.clone();
         grants.retain(|grant, _| self.accepts(members, grant));
         let narrower = self.limits.grants.iter().flatten().filter(|grant| {
             let is_declared = declared.public || members.is_within(grant, declared.grants.keys());
@@ -62,7 +63,8 @@ impl RestrictionSpec {
 
     /// Returns the part of the fallback that is in service. A site that declares no methods has no secrets to replace it.
     pub(super) fn needed_fallback(&self, members: Members<'_>) -> Grants {
-        let (current, mut fallback) = (self.current_grants(members), self.declared.fallback.clone());
+        let current = self.current_grants(members);
+        let mut fallback = self.declared.fallback.clone();
         let works = |grant: &Grant| !self.limits.second_factor || grant.method() == Grant::SignIn.method();
         let lacks_secrets = self.declared.public && self.limits.grants.is_some();
         let is_needed = !self.is_public() && (lacks_secrets || !current.keys().any(works));
@@ -85,7 +87,8 @@ impl RestrictionSpec {
     }
 
     pub(super) fn record_methods(&mut self, members: Members<'_>, old: &AccessSpec, new: &AccessSpec) {
-        let (was, wanted) = (old.grants(), new.grants());
+        let was = old.grants();
+        let wanted = new.grants();
         if wanted.contains_key(&Grant::Members) && !was.contains_key(&Grant::Members) {
             // People whom the site has named earlier don't count against a new decision.
             self.declared.names_people &= self.declared.grants.keys().any(|grant| grant.key().is_some());

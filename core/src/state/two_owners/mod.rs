@@ -65,7 +65,8 @@ impl RestrictionSpec {
 
     /// Returns the settings to serve. `base` has those that restrictions don't affect, and the numbers that rules should keep.
     pub(crate) fn serve(&self, state: &ClusterState, base: &ResourceSpec) -> ResourceSpec {
-        let (Self { declared, added, limits }, mut served) = (self, base.clone());
+        let Self { declared, added, limits } = self;
+        let mut served = base.clone();
         served.enabled &= !limits.disabled;
         served.access = AccessSpec {
             public: self.is_public(),
@@ -124,7 +125,8 @@ impl RestrictionSpec {
     /// Replaces the site's declaration. `names_unknown`: it has named users or roles that were skipped.
     pub(crate) fn declare(&mut self, state: &ClusterState, spec: &ResourceSpec, names_unknown: bool) {
         let members = Members(state, &spec.org_id);
-        let (mut working, mut new) = (self.working_grants_of_site(members), Declaration::of(spec));
+        let mut working = self.working_grants_of_site(members);
+        let mut new = Declaration::of(spec);
         // Within a method that the site still declares, the missing people are withdrawn.
         working.retain(|old, _| {
             old.needs_secret() || new.grants.keys().all(|grant| grant.method() != old.method())
@@ -232,7 +234,8 @@ impl RestrictionSpec {
         self.added
             .grants
             .retain(|grant, hash| served.get(grant) != Some(hash) || known.added.grants.contains_key(grant));
-        let (own, served) = (known.own_rules(), ListedRule::parse_all(&without_numbers(&old.rules)));
+        let own = known.own_rules();
+        let served = ListedRule::parse_all(&without_numbers(&old.rules));
         if self.own_rules().iter().any(|rule| rule.admits() && served.contains(rule) && !own.contains(rule)) {
             self.added.rules.clear();
             self.keep_as_limit(without_numbers(&new.rules));

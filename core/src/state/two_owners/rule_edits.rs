@@ -33,7 +33,8 @@ fn find_authors(
     });
     let served = insert(site.iter().enumerate().map(|(at, rule)| (Author::Site(at), rule)), own);
     let mut unmatched: Vec<_> = served.into_iter().enumerate().collect();
-    let (wanted, mut authors) = (ListedRule::parse_all(&without_numbers(new)), vec![None; new.len()]);
+    let wanted = ListedRule::parse_all(&without_numbers(new));
+    let mut authors = vec![None; new.len()];
     // Both sides can have the same rule. Then the number tells which one remains.
     for needs_number in [true, false] {
         for ((author, rule), text) in
@@ -82,7 +83,8 @@ impl RestrictionSpec {
             match authors[at] {
                 Some(Author::Site(_)) => continue,
                 Some(Author::Operator { group, position }) => {
-                    let (known, place) = (&earlier[group], groups[group].position);
+                    let known = &earlier[group];
+                    let place = groups[group].position;
                     (added.rules, added.was_public) = (vec![known.rules[position].clone()], known.was_public);
                     // Unless the request moves it, the site's newer rules don't become exceptions to it.
                     if passed <= place && site_positions(&authors[at..]).all(|later| later >= place) {

@@ -49,7 +49,9 @@ pub(super) fn insert<T>(
     base: impl IntoIterator<Item = T>,
     lists: impl IntoIterator<Item = (usize, Vec<T>)>,
 ) -> Vec<T> {
-    let (mut base, mut all, mut passed) = (base.into_iter(), Vec::new(), 0);
+    let mut base = base.into_iter();
+    let mut all = Vec::new();
+    let mut passed = 0;
     for (position, items) in lists {
         all.extend(base.by_ref().take(position.saturating_sub(passed)));
         all.extend(items);

@@ -130,7 +130,8 @@ async fn both_sides_are_reset_when_the_connection_is_idle_or_cancelled() {
 async fn only_so_many_readers_can_pause() {
     let limiter = StallLimiter::new(8, CHECK_INTERVAL / 2);
     let download = async |pause| {
-        let ((mut client, mut near), (mut far, mut target)) = (duplex(64), duplex(64));
+        let (mut client, mut near) = duplex(64);
+        let (mut far, mut target) = duplex(64);
         let stalls = Some(limiter.account(ResourceId(1), [192, 0, 2, 1].into()));
         let carrying = async move {
             carry(&mut near, &mut far, CarryLimits { stalls, ..CarryLimits::default() }).await.end
@@ -143,7 +144,8 @@ async fn only_so_many_readers_can_pause() {
         let (end, _, length) = tokio::join!(carrying, sending, reading);
         (matches!(end, End::Stalled), length == 1000)
     };
-    let (long, short) = (CHECK_INTERVAL * 2, Duration::ZERO);
+    let long = CHECK_INTERVAL * 2;
+    let short = Duration::ZERO;
     let (first, second, third) = tokio::join!(download(long), download(long), download(short));
     // One address has an eighth of the limit.
     let mut paused = [first, second];
@@ -155,7 +157,8 @@ async fn only_so_many_readers_can_pause() {
 #[tokio::test]
 async fn a_side_can_be_silent_for_longer_than_it_can_stop_reading() {
     let limit = Duration::from_millis(100);
-    let ((_client, mut near), (mut target, mut far)) = (connection().await, connection().await);
+    let (_client, mut near) = connection().await;
+    let (mut target, mut far) = connection().await;
     let limits = CarryLimits { blocked: Some(limit), ..CarryLimits::default() };
     let carrying = tokio::spawn(async move { carry(&mut near, &mut far, limits).await.end });
     sleep(3 * limit).await;

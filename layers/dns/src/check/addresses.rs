@@ -119,7 +119,8 @@ impl<'a> Nodes<'a> {
     /// Returns the addresses that the provider has for a name. Follows aliases.
     async fn look_up(&self, name: &HostName, provider: SocketAddr) -> Option<BTreeSet<IpAddr>> {
         let name: HostName = name.as_str().replace('*', UNUSED_LABEL).parse().ok()?;
-        let (mut found, mut last) = (BTreeSet::new(), name.clone());
+        let mut found = BTreeSet::new();
+        let mut last = name.clone();
         for kind in [Rtype::A, Rtype::AAAA] {
             let reply = send_query(provider, name.as_str(), kind, false).await.ok()?;
             let target = |name: &HostName| {

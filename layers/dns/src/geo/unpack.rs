@@ -56,7 +56,8 @@ pub(super) fn untar(mut bytes: Vec<u8>) -> Result<Vec<u8>, GeoError> {
     if bytes.get(257..262) != Some(b"ustar") {
         return Ok(bytes);
     }
-    let (mut at, mut databases) = (0, Vec::new());
+    let mut at = 0;
+    let mut databases = Vec::new();
     // Blocks of zeros end the archive.
     while let Some(header) = bytes.get(at..at + BLOCK).filter(|header| header[0] != 0) {
         let start = at + BLOCK;

@@ -26,7 +26,8 @@ pub(super) fn lines(tokens: &[Token<'_>], room: usize) -> Result<Vec<String>, St
 fn parse_range(text: &str) -> Option<(u32, u32, usize)> {
     let (range, step) = text.split_once('/').unwrap_or((text, "1"));
     let (first, last) = range.split_once('-')?;
-    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+    let first = first.parse().ok()?;
+    let last = last.parse().ok()?;
     let step: usize = step.parse().ok().filter(|step| *step > 0)?;
     (first <= last).then_some((first, last, step))
 }

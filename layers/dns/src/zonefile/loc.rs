@@ -27,7 +27,8 @@ const LONGITUDE: Axis = Axis { name: "longitude", positive: "E", negative: "W", 
 
 /// Parses `LATITUDE LONGITUDE ALTITUDE [SIZE [HORIZONTAL-PRECISION [VERTICAL-PRECISION]]]`.
 pub(super) fn read(mut tokens: &[Token<'_>]) -> Result<Vec<u8>, String> {
-    let (latitude, longitude) = (LATITUDE.read(&mut tokens)?, LONGITUDE.read(&mut tokens)?);
+    let latitude = LATITUDE.read(&mut tokens)?;
+    let longitude = LONGITUDE.read(&mut tokens)?;
     let (height, given) = tokens.split_first().ok_or("the altitude is missing: add one such as 0m")?;
     let altitude = altitude(height.text).ok_or_else(|| {
         format!("{} is not an altitude from -100000m to 42849672.95m", excerpt(height.text))
@@ -92,7 +93,9 @@ impl Axis {
     fn print(&self, stored: u64) -> Option<String> {
         let direction = if stored < ZERO_ANGLE { self.negative } else { self.positive };
         let angle = Some(stored.abs_diff(ZERO_ANGLE)).filter(|angle| *angle <= self.degrees_max * DEGREE)?;
-        let (degrees, minutes, seconds) = (angle / DEGREE, angle % DEGREE / MINUTE, angle % MINUTE);
+        let degrees = angle / DEGREE;
+        let minutes = angle % DEGREE / MINUTE;
+        let seconds = angle % MINUTE;
         Some(format!("{degrees} {minutes} {}.{:03} {direction}", seconds / 1000, seconds % 1000))
     }
 }

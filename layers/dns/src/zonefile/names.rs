@@ -66,7 +66,8 @@ impl<'a> NameReader<'a> {
 
     /// Like [`Self::absolute`], for a name in a value, which is often in another domain.
     fn target(&mut self, token: &Token<'_>) -> String {
-        let (text, absolute) = (token.text, self.absolute(token));
+        let text = token.text;
+        let absolute = self.absolute(token);
         let is_foreign = |name: HostName| name.looks_complete() && !name.is_within(self.zone);
         if !text.ends_with('.') && self.origin != "." && text.parse().is_ok_and(is_foreign) {
             self.note_missing_dot(text, &absolute);

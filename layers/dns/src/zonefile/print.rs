@@ -64,7 +64,8 @@ pub(crate) fn record_lines(message: &Message<Vec<u8>>, section: usize) -> Vec<St
 }
 
 fn record_line(record: &ParsedRecord<'_, Vec<u8>>) -> String {
-    let (ttl, kind) = (record.ttl().as_secs(), record.rtype());
+    let ttl = record.ttl().as_secs();
+    let kind = record.rtype();
     // Escape spaces like dig does, because other programs split lines at spaces.
     let owner = record.owner().fmt_with_dot().to_string().replace("\\ ", "\\032");
     match record.to_any_record::<AllRecordData<_, _>>() {

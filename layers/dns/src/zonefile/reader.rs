@@ -178,7 +178,8 @@ impl<'a> Reader<'a> {
     /// Checks whether operators can create this type of record for this name.
     fn check_owner(&self, owner: &DnsName, kind: RecordKind) -> Result<(), RecordError> {
         let zone = self.names.zone;
-        let (kind_name, at_apex) = (rtype(kind), **owner == *zone);
+        let kind_name = rtype(kind);
+        let at_apex = **owner == *zone;
         let unused = |why: &str| Err(RecordError::Skipped(format!("{kind_name} of {owner}: {why}")));
         match kind {
             SOA => return unused("the cluster creates this record"),

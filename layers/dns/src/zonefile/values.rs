@@ -68,7 +68,9 @@ pub(super) fn read(
         }
         RecordKind::Srv => {
             let [priority, weight, port, host] = fields(kind, tokens)?;
-            let (priority, weight, port) = (number(priority)?, number(weight)?, number(port)?);
+            let priority = number(priority)?;
+            let weight = number(weight)?;
+            let port = number(port)?;
             match names.host(host)? {
                 Some(host) => RecordData::Srv(priority, weight, port, host),
                 None => RecordData::NullSrv(priority, weight, port),

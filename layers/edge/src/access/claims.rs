@@ -155,7 +155,8 @@ impl Proof {
 impl Claims {
     /// Reads everything except tokens and Basic credentials, which only resources with access settings have.
     pub(super) fn of(head: &Parts, info: RequestInfo<'_>) -> Self {
-        let (origin, site) = (head.headers.get(header::ORIGIN), head.headers.get("sec-fetch-site"));
+        let origin = head.headers.get(header::ORIGIN);
+        let site = head.headers.get("sec-fetch-site");
         let cross_origin = is_cross_origin(
             info.host.value.to_str().unwrap_or_default(),
             origin.map(HeaderValue::as_bytes),

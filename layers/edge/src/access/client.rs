@@ -139,7 +139,9 @@ pub(super) fn take_token(headers: &mut HeaderMap) -> Option<String> {
 /// Returns the token in the header fields, `ID.SECRET`.
 pub(super) fn token(headers: &HeaderMap) -> Option<String> {
     let read = |name: HeaderName| headers.get(name)?.to_str().ok().map(|text| text.trim().to_owned());
-    let (own, secret, id) = (read(TOKEN), read(PANGOLIN_TOKEN), read(PANGOLIN_TOKEN_ID));
+    let own = read(TOKEN);
+    let secret = read(PANGOLIN_TOKEN);
+    let id = read(PANGOLIN_TOKEN_ID);
     own.or_else(|| match (id, secret?) {
         (Some(id), secret) => Some(format!("{id}.{secret}")),
         (None, whole) => Some(whole),

@@ -68,7 +68,8 @@ impl ClusterRates {
         most: u32,
     ) -> Option<Duration> {
         let mut table = self.0.lock();
-        let (now, groups) = (now(), table.clients.entry(client));
+        let now = now();
+        let groups = table.clients.entry(client);
         groups.retain(|group| group.expires > now);
         if groups.iter().map(|group| u64::from(group.requests)).sum::<u64>() >= most.into() {
             return groups.iter().map(|group| group.expires - now).min();
@@ -93,7 +94,8 @@ impl ClusterRates {
 
     /// Returns the groups of this node that have changed at `since` or later, each with the time of its change.
     pub fn changes(&self, now: Instant, since: Option<Instant>) -> Vec<(Instant, RateUse)> {
-        let (table, mut changes) = (self.0.lock(), Vec::new());
+        let table = self.0.lock();
+        let mut changes = Vec::new();
         if table.changed < since {
             return changes;
         }
@@ -142,8 +144,11 @@ mod tests {
     /// Sends requests for 5 minutes to three nodes, which exchange all totals every `exchange_ms`. Returns the most that are
     /// admitted in any minute, and how many are refused.
     fn run(per_minute: u64, exchange_ms: u64, node_at: fn(u64) -> u64) -> (usize, usize) {
-        let (nodes, start) = ([(); 3].map(|()| ClusterRates::default()), Instant::now());
-        let (mut admitted, mut exchanged, total) = (Vec::new(), 0, 5 * per_minute);
+        let nodes = [(); 3].map(|()| ClusterRates::default());
+        let start = Instant::now();
+        let mut admitted = Vec::new();
+        let mut exchanged = 0;
+        let total = 5 * per_minute;
         for ms in (0..total).map(|request| request * 60_000 / per_minute) {
             let now = start + Duration::from_millis(ms);
             if ms >= exchanged + exchange_ms {

@@ -161,7 +161,8 @@ pub(crate) async fn admit(
             // Tokens are for programs. If there is no other method, people can't sign in.
             let is_useless = client == ClientKind::Page && !has_page && !shows_dialog;
             let refused = if refused == Refused::SIGN_IN && is_useless { Refused::DENIED } else { refused };
-            let (request, status) = (visitor.request_id, refused.status.as_u16());
+            let request = visitor.request_id;
+            let status = refused.status.as_u16();
             if refused == Refused::SIGN_IN {
                 // Most visits begin like this, so it is not worth an info message.
                 tracing::debug!(request, host = host.as_str(), status, %reason, "sign-in required");
@@ -250,7 +251,8 @@ async fn check(
     (head, basic): (&mut Parts, Option<BasicCredentials>),
 ) -> (Decision, Reason) {
     let refuse = |refused, why| (Decision::Refused(refused), Reason::Because(why));
-    let (gate, settings) = (&*context.gate, &control.planned.settings);
+    let gate = &*context.gate;
+    let settings = &control.planned.settings;
     if let Some(most) = settings.requests_per_minute
         && let Some(wait) = context.rates.count(Instant::now(), visitor.resource, visitor.source, most)
     {
@@ -299,7 +301,8 @@ async fn check(
         return (decision, result.reason);
     }
     let mut wait = answer::RETRY_LATER;
-    let (has_basic, mut basic_user) = (basic.is_some(), None);
+    let has_basic = basic.is_some();
+    let mut basic_user = None;
     let is_allowed = matches!(result.access, Access::Allow(_));
     let can_sign_in = matches!(result.access, Access::Login | Access::Challenge);
     let is_open = |basic: &BasicCredentials| match is_allowed {

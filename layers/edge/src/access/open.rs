@@ -144,7 +144,8 @@ pub(crate) async fn watch(context: &Arc<EdgeContext>) {
         // Thousands of checks must not delay the requests of a thread.
         let round = spawn_blocking(move || {
             watched.extend(new.into_iter().map(|request| (request, None, None)));
-            let (snapshot, now) = (context.snapshot.load_full(), now());
+            let snapshot = context.snapshot.load_full();
+            let now = now();
             let gate = &*context.gate;
             let round =
                 Round { gate, version: gate.version(), snapshot: &snapshot, now, isolated: gate.isolated() };
@@ -243,8 +244,8 @@ impl Round<'_> {
         claims.method_override.as_ref().map_err(|why| Reason::Because(why))?;
         let host: HostName = claims.host.name.parse().map_err(|_| Reason::Because("invalid host"))?;
         let visit = claims.visit(self.gate, &claims.visitor(control, &host, ""), self.now);
-        let (proof, place) =
-            (Proof::current(self.gate, (claims, control), visit), claims.place(self.gate, control));
+        let proof = Proof::current(self.gate, (claims, control), visit);
+        let place = claims.place(self.gate, control);
         let facts = claims.facts((self.gate, control), &host, (&proof, &place), self.now);
         let result = check_access(policy, &facts);
         if !matches!(result.access, Access::Allow(_)) {

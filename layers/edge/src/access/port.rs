@@ -46,7 +46,9 @@ fn check(
     peer: SocketAddr,
     profile: Option<&SessionState>,
 ) -> Result<Timestamp, Reason> {
-    let (client, rules, gate) = (peer.ip().to_canonical(), &port.rules, &*context.gate);
+    let client = peer.ip().to_canonical();
+    let rules = &port.rules;
+    let gate = &*context.gate;
     let guard = PortGuard { rules, is_private: port.is_private, admits_networks: port.admits_networks };
     let mut network = NetworkFacts::default();
     let until = match guard.entry(client, profile.is_some()) {
@@ -64,7 +66,8 @@ fn check(
     let snapshot = context.snapshot.load();
     let route = snapshot.route(port.host.as_str()).filter(|route| route.resource == port.route.resource);
     let control = route.and_then(|route| route.access.as_ref()).ok_or(Reason::Because("no permission"))?;
-    let (policy, place) = (control.port_policy(port.is_private), gate.place(client, control.place));
+    let policy = control.port_policy(port.is_private);
+    let place = gate.place(client, control.place);
     let facts = RequestFacts {
         place: Location { country: place.country.as_deref(), asn: place.asn },
         network,
@@ -134,7 +137,8 @@ impl PortClient {
         if !(self.port.is_private || self.port.admits_networks) {
             self.port.state.admission_began().await;
         }
-        let (resource, mut changes) = (self.port.route.resource, context.port_changes.sender.subscribe());
+        let resource = self.port.route.resource;
+        let mut changes = context.port_changes.sender.subscribe();
         context.port_changes.has_receiver.notify_one();
         loop {
             let port = context.snapshot.load().port_of(resource, self.port.kind).cloned();
@@ -159,7 +163,8 @@ pub(crate) struct PortChanges {
 
 /// Looks for changes until the future is dropped.
 pub(crate) async fn watch(context: &EdgeContext) {
-    let (PortChanges { sender, has_receiver }, mut known) = (&context.port_changes, None);
+    let PortChanges { sender, has_receiver } = &context.port_changes;
+    let mut known = None;
     loop {
         if sender.is_closed() {
             has_receiver.notified().await;

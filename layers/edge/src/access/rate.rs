@@ -58,7 +58,8 @@ mod tests {
     #[test]
     fn requests_are_counted_for_each_client_and_service() {
         let limits = RateLimits::default();
-        let (one, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+        let one = IpAddr::from([192, 0, 2, 1]);
+        let other = IpAddr::from([192, 0, 2, 2]);
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         for (second, resource, source, wait) in [

@@ -62,7 +62,8 @@ pub(super) fn coding_for(request: &HeaderMap) -> Option<Coding> {
         *slot = Some(weight(parameter).unwrap_or(0.0).min(slot.unwrap_or(1.0)));
     }
     // `*` does not select zstd: many clients that send it can't decode zstd.
-    let (zstd, gzip) = (zstd.unwrap_or(0.0), gzip.or(any).unwrap_or(0.0));
+    let zstd = zstd.unwrap_or(0.0);
+    let gzip = gzip.or(any).unwrap_or(0.0);
     let (coding, best) = if zstd >= gzip { (Coding::Zstd, zstd) } else { (Coding::Gzip, gzip) };
     (best > 0.0 && best >= identity.or(any).unwrap_or(0.0)).then_some(coding)
 }

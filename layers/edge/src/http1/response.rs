@@ -186,7 +186,8 @@ fn field_map(section: &Bytes, fields: &[Header<'_>]) -> Result<HeaderMap, httpar
 
 /// Reads `Content-Length`. Repetitions of the same number are removed (RFC 9110 §8.6).
 fn content_length(fields: &mut HeaderMap) -> Result<Option<u64>, InvalidResponse> {
-    let (mut length, mut count) = (None, 0);
+    let mut length = None;
+    let mut count = 0;
     for value in fields.get_all(header::CONTENT_LENGTH) {
         for text in value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
             let add = |sum: u64, byte: &u8| {
@@ -305,7 +306,9 @@ fn parse_trailers(section: &Bytes) -> Result<Option<HeaderMap>, InvalidResponse>
 /// Describes the response in `bytes`, which arrive in pieces of this size.
 #[cfg(any(test, fuzzing))]
 fn describe(bytes: &[u8], method: &Method, piece: usize) -> Result<String, InvalidResponse> {
-    let (mut input, mut decoder, mut head) = (BytesMut::new(), HeadDecoder::default(), None);
+    let mut input = BytesMut::new();
+    let mut decoder = HeadDecoder::default();
+    let mut head = None;
     let mut body = Vec::new();
     for piece in bytes.chunks(piece) {
         input.extend_from_slice(piece);

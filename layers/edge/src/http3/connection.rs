@@ -89,7 +89,8 @@ async fn open(
     incoming: Incoming,
     admission: Admission,
 ) -> Option<(Arc<Connection>, Server)> {
-    let (peer, handshake) = (incoming.remote_address(), Handshake::new(context));
+    let peer = incoming.remote_address();
+    let handshake = Handshake::new(context);
     let connecting = async { incoming.accept_with(Arc::new(handshake.config().ok()?)).ok()?.await.ok() };
     let Some(quic) = connecting.await else {
         bump(&context.counters.failed_handshakes);

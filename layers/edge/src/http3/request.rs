@@ -132,7 +132,10 @@ fn http_date(time: Timestamp) -> Option<HeaderValue> {
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     // Such as `2026-11-21T06:49:05.123Z`.
     let text = time.to_string();
-    let (year, month, day, clock) = (text.get(..4)?, text.get(5..7)?, text.get(8..10)?, text.get(11..19)?);
+    let year = text.get(..4)?;
+    let month = text.get(5..7)?;
+    let day = text.get(8..10)?;
+    let clock = text.get(11..19)?;
     let weekday = DAYS.get(usize::try_from(time.0 / DAY_MS % 7).ok()?)?;
     let month = MONTHS.get(month.parse::<usize>().ok()?.checked_sub(1)?)?;
     HeaderValue::try_from(format!("{weekday}, {day} {month} {year} {clock} GMT")).ok()

@@ -100,7 +100,8 @@ impl Handshake {
 impl ResolvesServerCert for Handshake {
     /// Returns no certificate for names that the edge does not decrypt over TCP, so their clients use TCP.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let (snapshot, name) = (self.context.snapshot.load(), hello.server_name()?.to_ascii_lowercase());
+        let snapshot = self.context.snapshot.load();
+        let name = hello.server_name()?.to_ascii_lowercase();
         let is_for_traefik = snapshot.middlewares_of(&name).is_some()
             || self.context.traefik.as_ref().is_some_and(|traefik| traefik.has_host(&snapshot, &name));
         if is_for_traefik || snapshot.tls(&name).is_some() {

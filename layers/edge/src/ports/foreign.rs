@@ -124,7 +124,8 @@ pub(crate) fn check(
     ports: &[PortKind],
     is_dry_run: bool,
 ) -> Vec<(PortKind, String)> {
-    let (addresses, deadline) = (open.lock().addresses.clone(), Instant::now() + CLOSING_TIME);
+    let addresses = open.lock().addresses.clone();
+    let deadline = Instant::now() + CLOSING_TIME;
     let conflict = |kind: PortKind| loop {
         if open.lock().listeners.contains_key(&kind) {
             return None;
@@ -178,7 +179,9 @@ mod tests {
             .expect("a program");
         // Until it runs, it has the name of this program.
         program.stdout.take().expect("its output").read_exact(&mut [0]).expect("a line");
-        let (mut ports, kind, start) = (ForeignPorts::default(), kind(address.port()), Instant::now());
+        let mut ports = ForeignPorts::default();
+        let kind = kind(address.port());
+        let start = Instant::now();
         let remembered = [start, start + HOLDING_TIME].map(|now| {
             ports.note(kind, &EdgeError::InUse { address }, now);
             ports.problem(kind).is_some()

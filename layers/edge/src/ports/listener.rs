@@ -46,7 +46,8 @@ pub(super) fn open(
             };
             let sockets = addresses.iter().map(bind).collect::<Result<Vec<_>, EdgeError>>()?;
             for socket in sockets {
-                let (context, close) = (Arc::clone(context), close.clone());
+                let context = Arc::clone(context);
+                let close = close.clone();
                 context.background.clone().spawn(async move {
                     if let Err(error) = accept(&context, kind, socket, &close).await {
                         tracing::warn!(port = %kind, %error, "a port is closed");
@@ -60,7 +61,8 @@ pub(super) fn open(
             let bind = |ip: &IpAddr| bind_udp(SocketAddr::new(*ip, port), binding);
             let sockets = addresses.iter().map(bind).collect::<Result<Vec<_>, EdgeError>>()?;
             for socket in sockets {
-                let (context, close) = (Arc::clone(context), close.clone());
+                let context = Arc::clone(context);
+                let close = close.clone();
                 context
                     .background
                     .clone()

@@ -128,7 +128,8 @@ fn find_sockets(table: &str, address: SocketAddr, is_udp: bool) -> impl Iterator
         if u16::from_str_radix(port, 16) != Ok(address.port()) || !(is_udp || state == LISTENING) {
             return None;
         }
-        let (ip, wanted) = (parse_ip(ip)?.to_canonical(), address.ip());
+        let ip = parse_ip(ip)?.to_canonical();
+        let wanted = address.ip();
         let overlaps = ip == wanted
             || ip.is_unspecified()
             || (wanted.is_unspecified() && ip.is_ipv4() == wanted.is_ipv4());

@@ -7,7 +7,8 @@ use ppp::{v1, v2};
 
 /// Returns the header for a connection or datagram from `client` to `server`, an address of this node.
 pub(crate) fn encode(version: ProxyProtocol, client: SocketAddr, server: SocketAddr) -> Vec<u8> {
-    let (client, mut server) = (canonical(client), canonical(server));
+    let client = canonical(client);
+    let mut server = canonical(server);
     // Behind a proxy, the families can differ. The header would then contain no address at all.
     match (client, server) {
         (SocketAddr::V4(_), SocketAddr::V6(_)) => server.set_ip(Ipv4Addr::UNSPECIFIED.into()),
@@ -69,7 +70,8 @@ mod tests {
             ("192.0.2.1:1000", "[::1]:7445", "PROXY TCP4 192.0.2.1 0.0.0.0 1000 7445\r\n", 16 + 12),
             ("[2001:db8::1]:1000", "127.0.0.1:7445", "PROXY TCP6 2001:db8::1 :: 1000 7445\r\n", 16 + 36),
         ] {
-            let (client, server) = (address(client), address(server));
+            let client = address(client);
+            let server = address(server);
             let line = encode(ProxyProtocol::V1, client, server);
             assert_eq!(String::from_utf8_lossy(&line), v1_text);
             let bytes = encode(ProxyProtocol::V2, client, server);

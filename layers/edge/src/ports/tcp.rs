@@ -61,7 +61,9 @@ pub(crate) async fn proxy_connection(
 }
 
 async fn proxy_to_end(context: &EdgeContext, client: &PortClient, stream: &mut Transport, prefix: Bytes) {
-    let (port, peer, trace) = (&*client.port, client.peer, &*client.trace);
+    let port = &*client.port;
+    let peer = client.peer;
+    let trace = &*client.trace;
     let header = port.rules.proxy_protocol.and_then(|version| {
         let local = stream.local_addr().ok()?;
         Some(proxy_header::encode(version, client.proven, local))

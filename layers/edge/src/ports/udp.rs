@@ -111,8 +111,9 @@ fn handle_datagram(
     let _ = sender.try_send(datagram);
     all.insert(endpoints, sender);
     drop(all);
-    let (context, flows, path) =
-        (Arc::clone(context), Arc::clone(flows), ReturnPath::Socket(Arc::clone(socket), endpoints));
+    let context = Arc::clone(context);
+    let flows = Arc::clone(flows);
+    let path = ReturnPath::Socket(Arc::clone(socket), endpoints);
     context.background.clone().spawn(async move {
         proxy_datagrams(&context, &client, endpoints.server(kind.number().unwrap_or_default()), queue, path)
             .await;
@@ -137,7 +138,9 @@ pub(crate) async fn proxy_datagrams(
     queue: mpsc::Receiver<Bytes>,
     path: ReturnPath<'_>,
 ) {
-    let (port, peer, trace) = (&*client.port, client.peer, &*client.trace);
+    let port = &*client.port;
+    let peer = client.peer;
+    let trace = &*client.trace;
     let header =
         port.rules.proxy_protocol.map(|version| proxy_header::encode(version, client.proven, server));
     let flow =

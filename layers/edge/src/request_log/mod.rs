@@ -241,7 +241,8 @@ impl Trace {
         self.change(|entry| {
             entry.bytes_in += received as u64;
             entry.bytes_out += sent as u64;
-            let (now, (due, counted)) = (Instant::now(), &mut *self.progress.lock());
+            let now = Instant::now();
+            let (due, counted) = &mut *self.progress.lock();
             // If the queue is full, the bytes wait.
             if now >= *due
                 && let Ok(slot) = self.queue.sender.try_reserve()

@@ -59,7 +59,8 @@ fn secret_start(path: &str) -> Option<usize> {
             || KEY_PREFIXES.iter().any(|prefix| before.ends_with(prefix.as_bytes()))
             || word.split(|byte| !byte.is_ascii_lowercase() && !byte.is_ascii_digit()).any(is_generated)
     };
-    let (bytes, mut start) = (path.as_bytes(), 0);
+    let bytes = path.as_bytes();
+    let mut start = 0;
     for word in bytes.split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_')) {
         if word.len() >= SECRET_MIN && is_secret(&bytes[..start], word) {
             return Some(start);
@@ -73,7 +74,8 @@ fn secret_start(path: &str) -> Option<usize> {
 /// because a mistyped link still contains a valid key.
 fn public_length(path: &str) -> usize {
     let path = path.find(';').map_or(path, |at| &path[..=at]);
-    let (mut length, mut segments) = (0, path.split_inclusive('/'));
+    let mut length = 0;
+    let mut segments = path.split_inclusive('/');
     while let Some(segment) = segments.next() {
         let decoded = normalize(segment);
         if decoded.strip_suffix('/').unwrap_or(&decoded).eq_ignore_ascii_case(OWN_SEGMENT) {
@@ -121,7 +123,9 @@ mod tests {
 
     #[test]
     fn secrets_of_the_cluster_are_removed_in_any_position() {
-        let (id, secret, digest) = ("pgtok0123456789", "s3cr3t".repeat(8), "0a".repeat(24));
+        let id = "pgtok0123456789";
+        let secret = "s3cr3t".repeat(8);
+        let digest = "0a".repeat(24);
         for (path, expected) in [
             (format!("/{id}.{secret}"), format!("/{id}.…")),
             (format!("/set-password/{id}.{secret}/x"), format!("/set-password/{id}.…")),

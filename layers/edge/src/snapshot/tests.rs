@@ -152,10 +152,13 @@ proptest! {
     fn an_updated_snapshot_equals_a_new_one(
         edits in vec((0..5usize, option::of((select(HOSTS), 1..3u16, any::<bool>()))), 1..30),
     ) {
-        let (mut resources, mut pools, mut snapshot) = ([None; 5], Pools::default(), Snapshot::default());
+        let mut resources = [None; 5];
+        let mut pools = Pools::default();
+        let mut snapshot = Snapshot::default();
         for (position, resource) in edits {
             resources[position] = resource;
-            let (plan, mut new_pools) = (plan_of(&resources), Pools::default());
+            let plan = plan_of(&resources);
+            let mut new_pools = Pools::default();
             snapshot = apply(&plan, &mut pools, &snapshot);
             let new = apply(&plan, &mut new_pools, &Snapshot::default());
             for host in ["a.example", "x.a.example", "y.a.example", "b.example"] {

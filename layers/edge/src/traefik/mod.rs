@@ -78,7 +78,8 @@ impl Traefik {
             let names: Vec<HostName> = names.iter().filter_map(|name| name.parse().ok()).collect();
             authority.issue(&names, SystemTime::now(), LIFETIME).map_err(|e| error_text(&e))
         };
-        let (server, client) = (issue(&[REQUESTS_NAME, PASSTHROUGH_NAME])?, issue(&["traefik.internal"])?);
+        let server = issue(&[REQUESTS_NAME, PASSTHROUGH_NAME])?;
+        let client = issue(&["traefik.internal"])?;
         let key = parse_key_pair(&server.chain, &server.key_pkcs8)?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let verifier =
@@ -108,7 +109,8 @@ impl Traefik {
 
     /// Returns the address of Traefik if a connection belongs to it.
     pub(crate) fn address_for(&self, context: &EdgeContext, hello: &ClientHello) -> Option<SocketAddr> {
-        let (name, snapshot) = (hello.name.as_deref()?, context.snapshot.load());
+        let name = hello.name.as_deref()?;
+        let snapshot = context.snapshot.load();
         let is_own_challenge = hello.is_challenge && context.proofs.open.load().contains_key(name);
         let is_chosen = snapshot.middlewares_of(name).is_some() || self.has_host(&snapshot, name);
         self.link.address.filter(|_| is_chosen && !is_own_challenge)

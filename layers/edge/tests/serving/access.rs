@@ -92,7 +92,8 @@ impl Gate for TestGate {
             "link" => Some(Visit::Link(value.to_owned())),
             "guest" => Some(Visit::Guest(value.to_owned())),
             "user" => {
-                let (session, revision) = (SessionId([0; 16]), Revision::default());
+                let session = SessionId([0; 16]);
+                let revision = Revision::default();
                 Some(Visit::User(UserVisit { user: value.parse().ok()?, session, revision }))
             }
             _ => None,
@@ -276,9 +277,12 @@ pub(crate) fn basic(credentials: &str) -> String {
 #[tokio::test]
 async fn each_kind_of_client_needs_valid_credentials() {
     let (lab, target) = lab(settings()).await;
-    let (right, wrong) = (basic("ann:correct"), basic("ann:wrong"));
+    let right = basic("ann:correct");
+    let wrong = basic("ann:wrong");
     let token = |id: &str| format!("{id}.{SECRET}");
-    let (valid, expired, revoked) = (token("aaaaaaaa"), token("bbbbbbbb"), token("cccccccc"));
+    let valid = token("aaaaaaaa");
+    let expired = token("bbbbbbbb");
+    let revoked = token("cccccccc");
     let as_password = basic(&format!("git:{valid}"));
     let as_both = basic(&format!("aaaaaaaa:{SECRET}"));
     let credentials = [
@@ -314,7 +318,8 @@ async fn each_kind_of_client_needs_valid_credentials() {
     ];
     for (what, field, has_access) in credentials {
         for (kind, fields, allowed, denied) in kinds {
-            let (mut client, before) = (lab.http1(HOST).await, target.hits());
+            let mut client = lab.http1(HOST).await;
+            let before = target.hits();
             let answer = ask(&mut client, "GET", "/", &[fields, &[field]].concat()).await;
             let expected = if has_access { allowed } else { denied };
             assert_eq!(answer.status, expected, "{what}, {kind}");

@@ -45,10 +45,8 @@ async fn answers(lab: &Lab, count: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn requests_are_distributed_by_weight() {
-    let (one, two) = (
-        Target::start("one", TargetProtocol::Http1).await,
-        Target::start("two", TargetProtocol::Http1).await,
-    );
+    let one = Target::start("one", TargetProtocol::Http1).await;
+    let two = Target::start("two", TargetProtocol::Http1).await;
     let lab = lab(Balancing::RoundRobin, &[(1, 3, 0)], &[&one, &two]);
     let names = answers(&lab, 40).await;
     assert_eq!(names.iter().filter(|name| *name == "one").count(), 30, "{names:?}");
@@ -85,10 +83,8 @@ async fn the_target_with_the_fewest_active_requests_gets_the_next_one() {
 
 #[tokio::test]
 async fn backups_are_used_while_the_preferred_target_is_unhealthy_or_unreachable() {
-    let (one, two) = (
-        Target::start("one", TargetProtocol::Http1).await,
-        Target::start("two", TargetProtocol::Http1).await,
-    );
+    let one = Target::start("one", TargetProtocol::Http1).await;
+    let two = Target::start("two", TargetProtocol::Http1).await;
     let lab = lab(Balancing::RoundRobin, &[(2, 1, 1)], &[&one, &two]);
     let only = |names: Vec<String>, name: &str| assert!(names.iter().all(|n| n == name), "{names:?}");
     only(answers(&lab, 4).await, "one");
@@ -135,10 +131,8 @@ async fn the_cookie_selects_the_target_and_is_not_forwarded() {
 
 #[tokio::test]
 async fn each_address_keeps_its_target_until_that_fails() {
-    let (one, two) = (
-        Target::start("one", TargetProtocol::Http1).await,
-        Target::start("two", TargetProtocol::Http1).await,
-    );
+    let one = Target::start("one", TargetProtocol::Http1).await;
+    let two = Target::start("two", TargetProtocol::Http1).await;
     let lab = lab(Balancing::Address, &[], &[&one, &two]);
     let mut names = answers(&lab, 5).await;
     names.extend(answers(&lab, 5).await);

@@ -34,7 +34,8 @@ fn compress(lab: &mut Lab, fields: &[(&str, &str)]) {
 
 /// Returns an edge that compresses, its target, and a token that breaks the connections between them.
 async fn lab(fields: &[(&str, &str)]) -> (Lab, Target, CancellationToken) {
-    let (mut lab, target) = (Lab::start(), Target::start("a", TargetProtocol::H2c).await);
+    let mut lab = Lab::start();
+    let target = Target::start("a", TargetProtocol::H2c).await;
     let cut = lab.publish(HOST, Method::H2c, 1, &[&[(Via::Local, target.address)]]).remove(0).remove(0);
     compress(&mut lab, fields);
     (lab, target, cut)
@@ -55,7 +56,8 @@ async fn ask(
 
 /// Decodes a complete response.
 fn decode(response: &FullResponse) -> String {
-    let (mut text, body) = (String::new(), &response.body[..]);
+    let mut text = String::new();
+    let body = &response.body[..];
     match response.header("content-encoding") {
         "zstd" => {
             let mut decoder = zstd::Decoder::new(body).expect("a decoder");
@@ -120,7 +122,8 @@ async fn text_is_compressed_and_the_sent_bytes_are_logged() {
 #[tokio::test]
 async fn other_responses_keep_their_bytes() {
     let (mut lab, _target, _) = lab(&[]).await;
-    let (text, gzip) = ("a".repeat(2000), ("accept-encoding", "gzip"));
+    let text = "a".repeat(2000);
+    let gzip = ("accept-encoding", "gzip");
     let mut client = lab.http2(HOST).await;
     for (of_response, of_request, vary) in [
         (vec![TEXT], vec![], "Accept-Encoding"),
@@ -149,7 +152,8 @@ async fn a_response_that_pauses_is_flushed_and_one_that_breaks_fails() {
     for (coding, mut client) in CODINGS.into_iter().zip([lab.http1(HOST).await, lab.http2(HOST).await]) {
         let (upload, mut response) = open(&mut client, coding).await;
         assert_eq!(response.headers()["content-encoding"], coding);
-        let (mut sent, mut received) = (b"first".to_vec(), Vec::new());
+        let mut sent = b"first".to_vec();
+        let mut received = Vec::new();
         // Random data fills the output buffer of the encoder.
         for length in [1, 100_000, 20] {
             let piece: Vec<u8> = (0..length).map(|_| rand::random()).collect();

@@ -65,11 +65,13 @@ impl Session {
 /// Starts a target for HTTP/1.1 and h2c. Returns its address and the number of its open connections.
 async fn start_target() -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (address, open) = (listener.local_addr().expect("an address"), Arc::new(AtomicUsize::new(0)));
+    let address = listener.local_addr().expect("an address");
+    let open = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&open);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (open, session) = (Arc::clone(&counter), Mutex::new(Session::default()));
+            let open = Arc::clone(&counter);
+            let session = Mutex::new(Session::default());
             let service = service_fn(move |request| {
                 std::future::ready(Ok::<_, Infallible>(session.lock().expect("a lock").respond(&request)))
             });
@@ -85,7 +87,8 @@ async fn start_target() -> (SocketAddr, Arc<AtomicUsize>) {
 }
 
 async fn start_lab(method: Method) -> (Lab, Arc<AtomicUsize>) {
-    let ((address, open), mut lab) = (start_target().await, Lab::start());
+    let (address, open) = start_target().await;
+    let mut lab = Lab::start();
     lab.publish(HOST, method, 1, &[&[(Via::Local, address)]]);
     (lab, open)
 }
@@ -112,7 +115,8 @@ async fn sign_in(client: &mut Client, name: &str) {
 async fn an_authenticated_connection_serves_only_its_client_and_ends_with_it() {
     for method in [Method::Http, Method::H2c] {
         let (lab, open) = start_lab(method).await;
-        let (mut first, mut second) = (lab.http1(HOST).await, lab.http1(HOST).await);
+        let mut first = lab.http1(HOST).await;
+        let mut second = lab.http1(HOST).await;
         sign_in(&mut first, "first").await;
         assert_eq!(user(&mut second, &[("authorization", "Negotiate second")]).await, "second");
         let post = first.request("POST", "/", full("a form"));
@@ -135,13 +139,15 @@ async fn an_authenticated_connection_serves_only_its_client_and_ends_with_it() {
 #[tokio::test]
 async fn concurrent_clients_keep_their_own_connections_to_several_targets() {
     let mut lab = Lab::start();
-    let (one, two) = (start_target().await.0, start_target().await.0);
+    let one = start_target().await.0;
+    let two = start_target().await.0;
     lab.publish(HOST, Method::Http, 1, &[&[(Via::Local, one)], &[(Via::Relay(NodeId(2)), two)]]);
     // Health checks get 401 from such targets.
     for health in [TargetHealth::Unknown, TargetHealth::Unhealthy] {
         lab.edge.set_target_health([(TargetId(1), health), (TargetId(2), health)].into());
         let visit = async |number: usize| {
-            let (mut client, name) = (lab.http1(HOST).await, format!("user{number}"));
+            let mut client = lab.http1(HOST).await;
+            let name = format!("user{number}");
             sign_in(&mut client, &name).await;
             for _ in 0..5 {
                 lab.edge.prefer_local(SiteId(1));
@@ -155,7 +161,8 @@ async fn concurrent_clients_keep_their_own_connections_to_several_targets() {
 #[tokio::test]
 async fn a_client_signs_in_again_after_its_path_or_target_has_failed() {
     let mut lab = Lab::start();
-    let (one, two) = (start_target().await.0, start_target().await.0);
+    let one = start_target().await.0;
+    let two = start_target().await.0;
     let paths = [(Via::Relay(NodeId(2)), one), (Via::Relay(NodeId(3)), one)];
     let cuts = lab.publish(HOST, Method::Http, 1, &[&paths, &[(Via::Local, two)]]);
     lab.edge.set_target_health([(TargetId(2), TargetHealth::Unhealthy)].into());

@@ -194,7 +194,8 @@ fn issue(
     issuer: Option<&Issuer<'_, KeyPair>>,
     change: impl Fn(&mut CertificateParams),
 ) -> (Vec<u8>, Issuer<'static, KeyPair>) {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().expect("a key");
     params.distinguished_name.push(DnType::CommonName, name);
     change(&mut params);
     let certificate =
@@ -205,7 +206,8 @@ fn issue(
 #[tokio::test]
 async fn certificates_of_an_authority_count_while_it_is_trusted() {
     let authority = |params: &mut CertificateParams| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ((root, by_root), (_, by_other)) = (issue("root", None, authority), issue("root", None, authority));
+    let (root, by_root) = issue("root", None, authority);
+    let (_, by_other) = issue("root", None, authority);
     let (middle, by_middle) = issue("middle", Some(&by_root), authority);
     let (mut lab, _target) = lab_for_devices().await;
     access(&mut lab).devices.authorities = Arc::new(vec![Der(root)]);

@@ -24,8 +24,8 @@ const B: Via = Via::Relay(NodeId(3));
 
 #[tokio::test]
 async fn active_requests_move_to_another_relay_if_theirs_fails() {
-    let (one, two) =
-        (Target::start("a", TargetProtocol::Http1).await, Target::start("b", TargetProtocol::Http1).await);
+    let one = Target::start("a", TargetProtocol::Http1).await;
+    let two = Target::start("b", TargetProtocol::Http1).await;
     let mut lab = Lab::start();
     let cuts = lab.publish(HOST, Method::Http, 1, &[&[(A, one.address), (B, two.address)]]);
     for mut client in [lab.http1(HOST).await, lab.http2(HOST).await] {
@@ -48,8 +48,8 @@ async fn active_requests_move_to_another_relay_if_theirs_fails() {
 
 #[tokio::test]
 async fn requests_waiting_on_a_suspect_node_move_immediately() {
-    let (one, two) =
-        (Target::start("a", TargetProtocol::Http1).await, Target::start("b", TargetProtocol::Http1).await);
+    let one = Target::start("a", TargetProtocol::Http1).await;
+    let two = Target::start("b", TargetProtocol::Http1).await;
     for (via, h2c) in [(A, false), (Via::Local, false), (A, true)] {
         let protocol = if h2c { TargetProtocol::H2c } else { TargetProtocol::Http1 };
         let (third, fourth);
@@ -99,7 +99,8 @@ async fn a_large_upload_survives_a_short_loss_of_its_tunnel() {
 #[tokio::test]
 async fn requests_use_the_local_tunnel_when_it_is_available_again() {
     for protocol in [TargetProtocol::Http1, TargetProtocol::H2c] {
-        let (relayed, own) = (Target::start("a", protocol).await, Target::start("b", protocol).await);
+        let relayed = Target::start("a", protocol).await;
+        let own = Target::start("b", protocol).await;
         let method = if matches!(protocol, TargetProtocol::H2c) { Method::H2c } else { Method::Http };
         let mut lab = Lab::start();
         lab.publish(HOST, method, 1, &[&[(A, relayed.address)]]);
@@ -150,8 +151,8 @@ async fn consecutive_lost_paths_do_not_count_as_retries() {
 
 #[tokio::test]
 async fn failed_dials_are_retried_for_any_method() {
-    let (one, two) =
-        (Target::start("a", TargetProtocol::Http1).await, Target::start("b", TargetProtocol::Http1).await);
+    let one = Target::start("a", TargetProtocol::Http1).await;
+    let two = Target::start("b", TargetProtocol::Http1).await;
     let mut lab = Lab::start();
     let cuts = lab.publish(HOST, Method::Http, 1, &[&[(A, one.address), (B, two.address)]]);
     cuts[0][0].cancel();
@@ -167,8 +168,8 @@ async fn failed_dials_are_retried_for_any_method() {
 
 #[tokio::test]
 async fn a_started_put_is_repeated_and_a_post_is_not() {
-    let (one, two) =
-        (Target::start("a", TargetProtocol::Http1).await, Target::start("b", TargetProtocol::Http1).await);
+    let one = Target::start("a", TargetProtocol::Http1).await;
+    let two = Target::start("b", TargetProtocol::Http1).await;
     for (method, size, status) in [("PUT", 1000, 200), ("POST", 1000, 502), ("PUT", 1_000_000, 502)] {
         let mut lab = Lab::start();
         lab.publish(HOST, Method::Http, 1, &[&[(A, start_closing_target().await), (B, two.address)]]);

@@ -20,7 +20,8 @@ async fn start_target() -> SocketAddr {
     let serve = async |stream| {
         let mut connection =
             h2::server::Builder::new().max_concurrent_streams(2).handshake::<_, Bytes>(stream).await?;
-        let (mut open, mut has_refused) = (Vec::new(), false);
+        let mut open = Vec::new();
+        let mut has_refused = false;
         while let Some((mut request, mut respond)) = connection.accept().await.transpose()? {
             match request.uri().path() {
                 "/open" => open.push(respond.send_response(Response::new(()), false)?),
@@ -110,7 +111,8 @@ async fn a_client_can_cancel_all_its_requests_at_once() {
 
 #[tokio::test]
 async fn grpc_web_needs_no_http2() {
-    let (mut lab, target) = (Lab::start(), Target::start("a", TargetProtocol::Tls).await);
+    let mut lab = Lab::start();
+    let target = Target::start("a", TargetProtocol::Tls).await;
     lab.publish_local(HOST, Method::Https, 1, &target);
     let mut client = lab.http2(HOST).await;
     let mut request = client.request("POST", "/", full("call"));

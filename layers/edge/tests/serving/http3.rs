@@ -131,7 +131,8 @@ async fn only_completed_handshakes_count_for_the_limit_of_connections() {
     let (lab, _target, _first) = lab(Limits { connections_per_address: 2, ..Limits::default() }).await;
     // These clients never get a response, as if their address were forged.
     let relay = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
-    let (at, tls) = (relay.local_addr().expect("an address"), Arc::new(client_config(&[b"h3"])));
+    let at = relay.local_addr().expect("an address");
+    let tls = Arc::new(client_config(&[b"h3"]));
     let stalled: Vec<_> = (0..80).map(|_| dial(at, HOST, &tls)).collect();
     in_time(async {
         let mut datagram = [0; 2000];
@@ -196,14 +197,16 @@ async fn a_shutdown_waits_for_open_requests_and_accepts_no_others() {
 async fn a_name_with_the_port_tls_has_no_http_route() {
     let (mut lab, target, mut http3) = lab(Limits::default()).await;
     lab.publish_local(ports::HOST, Method::Http, 2, &target);
-    let (mut http1, mut http2) = (lab.http1(HOST).await, lab.http2(HOST).await);
+    let mut http1 = lab.http1(HOST).await;
+    let mut http2 = lab.http2(HOST).await;
     for host in [&mut http1.host, &mut http2.host, &mut http3.host] {
         *host = ports::HOST.into();
     }
     let mut of_neighbour =
         async || [http1.get("/").await, http2.get("/").await, http3.get("/").await].map(|page| page.status);
     assert_eq!(of_neighbour().await, [200; 3]);
-    let (mut older, mut streaming) = (lab.http1(ports::HOST).await, lab.http2(ports::HOST).await);
+    let mut older = lab.http1(ports::HOST).await;
+    let mut streaming = lab.http2(ports::HOST).await;
     let stream = Echo::open(&mut streaming, ("accept", "*/*")).await;
 
     let allow = vec!["192.0.2.0/24".parse().expect("a network")];

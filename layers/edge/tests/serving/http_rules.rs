@@ -33,7 +33,8 @@ async fn head_gets_the_fields_of_get_without_the_body() {
     ] {
         for mut client in [lab.http1(host).await, lab.http2(host).await] {
             let request = client.request("HEAD", path, empty());
-            let (head, get) = (client.ask(request).await, client.get(path).await);
+            let head = client.ask(request).await;
+            let get = client.get(path).await;
             assert_eq!((head.status, head.text()), (get.status, ""), "{host}{path}");
             assert_eq!(head.header("content-length"), get.body.len().to_string(), "{host}{path}");
         }
@@ -54,7 +55,8 @@ async fn responses_204_and_304_lose_their_body() {
         http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
     });
     for mut client in [lab.http1(HOST).await, lab.http2(HOST).await] {
-        let (no_content, not_modified) = (client.get("/204").await, client.get("/304").await);
+        let no_content = client.get("/204").await;
+        let not_modified = client.get("/304").await;
         assert_eq!((no_content.status.as_u16(), no_content.text()), (204, ""));
         assert_eq!(no_content.header("content-length"), "");
         assert_eq!((not_modified.status.as_u16(), not_modified.text()), (304, ""));

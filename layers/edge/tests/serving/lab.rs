@@ -95,13 +95,17 @@ impl Target {
     pub(crate) async fn start(name: &'static str, protocol: TargetProtocol) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let (hits, go) = (Arc::new(AtomicU64::new(0)), Arc::new(Notify::new()));
+        let hits = Arc::new(AtomicU64::new(0));
+        let go = Arc::new(Notify::new());
         let tls = (protocol == TargetProtocol::Tls).then(target_tls);
         let task = {
-            let (hits, go) = (Arc::clone(&hits), Arc::clone(&go));
+            let hits = Arc::clone(&hits);
+            let go = Arc::clone(&go);
             tokio::spawn(async move {
                 while let Ok((stream, _)) = listener.accept().await {
-                    let (hits, go, tls) = (Arc::clone(&hits), Arc::clone(&go), tls.clone());
+                    let hits = Arc::clone(&hits);
+                    let go = Arc::clone(&go);
+                    let tls = tls.clone();
                     let service = service_fn(move |request| {
                         hits.fetch_add(1, Relaxed);
                         respond(name, request, Arc::clone(&go))

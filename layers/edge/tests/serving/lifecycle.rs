@@ -42,8 +42,8 @@ async fn clients_are_refused_until_the_edge_runs() {
 
 #[tokio::test]
 async fn new_plans_interrupt_no_requests() {
-    let (one, two) =
-        (Target::start("a", TargetProtocol::Http1).await, Target::start("b", TargetProtocol::Http1).await);
+    let one = Target::start("a", TargetProtocol::Http1).await;
+    let two = Target::start("b", TargetProtocol::Http1).await;
     let mut lab = Lab::start();
     lab.publish(HOST, Method::Http, 1, &[&[(Via::Local, one.address)]]);
     let stop = Arc::new(AtomicBool::new(false));

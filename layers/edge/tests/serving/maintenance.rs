@@ -24,13 +24,15 @@ async fn the_clock_of_the_edge_decides_about_planned_maintenance() {
     let target = Target::start("web", TargetProtocol::Http1).await;
     let mut lab = Lab::start();
     lab.publish_local(HOST, Method::Http, 1, &target);
-    let (now, minute) = (pangolin_host::clock::now(), Duration::from_secs(60));
+    let now = pangolin_host::clock::now();
+    let minute = Duration::from_secs(60);
     for (start, end, status) in [
         (now + minute * 5, now + minute * 10, 200),
         (now - minute * 10, now - minute * 5, 200),
         (now - minute, now + minute * 10, 503),
     ] {
-        let (start, end) = (Some(Moment(start)), Some(Moment(end)));
+        let start = Some(Moment(start));
+        let end = Some(Moment(end));
         set(&mut lab, MaintenanceSpec { start, end, text: "Back soon".to_owned(), ..Default::default() });
         assert_eq!(lab.get(HOST, "/a").await.status, status);
     }

@@ -131,8 +131,8 @@ async fn protecting_a_public_resource_ends_the_requests_without_credentials() {
     let protected = lab.plan.routes.get_mut(&name(HOST)).and_then(|route| route.access.take());
     lab.apply();
     let mut client = lab.http2(HOST).await;
-    let (anonymous, mut with_pin) =
-        (Echo::open(&mut client, ("x-none", "")).await, Echo::open(&mut client, PIN).await);
+    let anonymous = Echo::open(&mut client, ("x-none", "")).await;
+    let mut with_pin = Echo::open(&mut client, PIN).await;
     let waiting = client.ask(client.request("GET", "/wait", empty()));
     let protect = async {
         wait_until("the target has the request", || target.hits() == 3).await;

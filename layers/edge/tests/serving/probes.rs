@@ -46,7 +46,8 @@ async fn visitors_count_more_than_an_unanswered_probe_but_not_more_than_a_refuse
 
 #[tokio::test]
 async fn an_error_of_a_gateway_over_http2_is_a_failure() {
-    let (mut lab, target) = (Lab::start(), Target::start("pages", TargetProtocol::H2c).await);
+    let mut lab = Lab::start();
+    let target = Target::start("pages", TargetProtocol::H2c).await;
     lab.publish_local(HOST, Method::H2c, 1, &target);
     assert_eq!(lab.get(HOST, "/").await.status, 200);
     assert!(works(&lab, false).await);

@@ -352,8 +352,8 @@ async fn plain_http_redirects_and_responds_to_pings() {
 
 #[tokio::test]
 async fn targets_take_turns_and_healthy_ones_are_preferred() {
-    let (one, two) =
-        (Target::start("t1", TargetProtocol::Http1).await, Target::start("t2", TargetProtocol::Http1).await);
+    let one = Target::start("t1", TargetProtocol::Http1).await;
+    let two = Target::start("t2", TargetProtocol::Http1).await;
     let mut lab = Lab::start();
     lab.publish(HOST, Method::Http, 1, &[&[(Via::Local, one.address)], &[(Via::Local, two.address)]]);
     let mut client = lab.http1(HOST).await;

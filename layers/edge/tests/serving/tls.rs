@@ -95,7 +95,8 @@ async fn requests_for_a_host_with_another_certificate_are_misdirected() {
 
 #[tokio::test]
 async fn sessions_resume_on_another_edge_with_the_same_ticket_keys() {
-    let (one, two) = (Lab::start(), Lab::start());
+    let one = Lab::start();
+    let two = Lab::start();
     let keys = [zeroize::Zeroizing::new([7; 32])];
     let config = Arc::new(client_config(&[b"http/1.1"]));
     for (lab, expected) in

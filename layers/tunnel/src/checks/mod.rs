@@ -97,7 +97,9 @@ impl<D: Dial> Checker<D> {
             let together = checks.len() - running.len();
             for (id, check) in checks {
                 running.entry(id).or_insert_with(|| {
-                    let (checker, slots, healths) = (self.clone(), Arc::clone(&slots), healths.clone());
+                    let checker = self.clone();
+                    let slots = Arc::clone(&slots);
+                    let healths = healths.clone();
                     let first = first_delay(together, interval(&check, TargetHealth::Unknown));
                     let own = check.clone();
                     let task = tasks.spawn(async move {
@@ -129,7 +131,9 @@ impl<D: Dial> Checker<D> {
             streak.record(result.is_ok(), thresholds);
             let verdict = streak.verdict();
             if verdict != before {
-                let (id, host, port) = (check.id, &check.hc_hostname, check.hc_port);
+                let id = check.id;
+                let host = &check.hc_hostname;
+                let port = check.hc_port;
                 let error = result.as_ref().err().map(String::as_str).unwrap_or_default();
                 tracing::info!(id, host, port, verdict = verdict.name(), error, "target");
             }

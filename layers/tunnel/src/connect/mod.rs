@@ -24,7 +24,8 @@ const ADDRESSES_MAX: usize = 16;
 /// There is no address, or all attempts have failed. A refusal is preferred, because it shows that the host is reachable.
 pub async fn tcp(addresses: impl IntoIterator<Item = SocketAddr>, limit: Duration) -> io::Result<TcpStream> {
     let mut untried = attempt_order(addresses).into_iter();
-    let (mut attempts, mut failure) = (FuturesUnordered::new(), no_address());
+    let mut attempts = FuturesUnordered::new();
+    let mut failure = no_address();
     loop {
         attempts.extend(untried.next().map(|address| timeout(limit, TcpStream::connect(address))));
         let ended = tokio::select! {

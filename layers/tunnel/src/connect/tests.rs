@@ -48,8 +48,10 @@ async fn unresponsive_listener() -> (SocketAddr, impl Sized) {
 #[tokio::test]
 async fn tcp_uses_the_first_address_that_accepts() {
     let (silent, _listener) = unresponsive_listener().await;
-    let (socket, listener) = (bound_tcp(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let (closed, open) = (socket.local_addr().unwrap(), listener.local_addr().unwrap());
+    let socket = bound_tcp();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let closed = socket.local_addr().unwrap();
+    let open = listener.local_addr().unwrap();
     for addresses in [&[open, silent][..], &[silent, open], &[closed, open], &[silent, closed, open]] {
         let stream = timeout(TIMEOUT, tcp(addresses.to_vec(), NEVER)).await.unwrap().unwrap();
         assert_eq!(stream.peer_addr().unwrap(), open);
@@ -77,7 +79,8 @@ async fn next_at(socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
 
 #[tokio::test]
 async fn udp_continues_with_the_address_that_responds() {
-    let ((_silent, silent), (target, open)) = (bound_udp().await, bound_udp().await);
+    let (_silent, silent) = bound_udp().await;
+    let (target, open) = bound_udp().await;
     // A connected socket keeps its port, and refuses datagrams of others.
     let (refusing, closed) = bound_udp().await;
     refusing.connect(silent).await.unwrap();
@@ -97,7 +100,8 @@ async fn udp_continues_with_the_address_that_responds() {
 
 #[tokio::test]
 async fn a_target_that_never_responds_gets_only_the_first_datagram_twice() {
-    let ((one, first), (two, second)) = (bound_udp().await, bound_udp().await);
+    let (one, first) = bound_udp().await;
+    let (two, second) = bound_udp().await;
     let session = TargetDatagrams::open([first, second]).unwrap();
     let steps = async {
         session.send(b"a").await.unwrap();
@@ -115,7 +119,8 @@ async fn a_target_that_never_responds_gets_only_the_first_datagram_twice() {
 
 #[tokio::test]
 async fn a_udp_session_continues_while_the_port_is_closed() {
-    let ((target, address), (_other, other)) = (bound_udp().await, bound_udp().await);
+    let (target, address) = bound_udp().await;
+    let (_other, other) = bound_udp().await;
     target.connect(other).await.unwrap();
     let session = TargetDatagrams::open([address]).unwrap();
     for _ in 0..3 {

@@ -161,8 +161,8 @@ mod tests {
             endpoints: vec!["a:1".into(), "[2001:db8::1]:1".into(), "b:1".into()],
         };
         let addresses = ClusterAddresses { nodes: vec![known], ..ClusterAddresses::default() };
-        let (planned, mut newt) =
-            (BTreeMap::from([(NodeId(1), node)]), NewtEndpoint::new([192, 0, 2, 1].into()));
+        let planned = BTreeMap::from([(NodeId(1), node)]);
+        let mut newt = NewtEndpoint::new([192, 0, 2, 1].into());
         let tunnels = format!("---+----+{}", "-".repeat(24));
         let hosts = tunnels.chars().map(|tunnel| {
             newt.tick(tunnel == '-');

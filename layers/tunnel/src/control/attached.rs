@@ -429,7 +429,8 @@ mod tests {
     #[test]
     fn sockets_of_waiting_connectors_are_closed_first() {
         let attached = AttachedSockets::new();
-        let (sites, connectors) = (attached.sites(), attached.connectors());
+        let sites = attached.sites();
+        let connectors = attached.connectors();
         let (first, mut commands) = attached.admit(SITE, HERE).unwrap();
         first.attach();
         assert!(connectors.borrow().is_empty(), "it has not registered");

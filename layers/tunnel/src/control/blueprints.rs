@@ -57,7 +57,8 @@ pub(super) struct Blueprints {
 impl Blueprints {
     pub(super) fn new() -> Self {
         let (sender, results) = mpsc::channel(1);
-        let (declared, task) = (watch::Sender::default(), JoinSet::new());
+        let declared = watch::Sender::default();
+        let task = JoinSet::new();
         Self { declared, results, unstarted: Some(sender), task, first_file: None, fetched: None }
     }
 

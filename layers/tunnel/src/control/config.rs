@@ -82,7 +82,8 @@ impl SiteConfig {
 
     /// The whole configuration, for a connector that missed a change and supports `sync`.
     pub(super) fn sync(&self) -> FromNode {
-        let (proxy_targets, health_check_targets) = (self.targets(), self.checks());
+        let proxy_targets = self.targets();
+        let health_check_targets = self.checks();
         FromNode::Sync(Sync { proxy_targets, health_check_targets, ..Sync::default() })
     }
 
@@ -171,7 +172,8 @@ impl Check {
         if target.method == Method::Udp {
             return None;
         }
-        let (path, own) = (check_path(target), target.health_request.clone().unwrap_or_default());
+        let path = check_path(target);
+        let own = target.health_request.clone().unwrap_or_default();
         // The names of the target don't apply to another host.
         let [host_header, server_name] = [&target.host_header, &target.server_name]
             .map(|name| name.as_deref().filter(|_| own.host.is_none()));

@@ -47,7 +47,8 @@ impl History {
             if earlier.len() == EARLIER_MAX {
                 earlier.remove(0);
             }
-            let (version, targets) = (old.config_version, old.targets.clone());
+            let version = old.config_version;
+            let targets = old.targets.clone();
             earlier.push(Earlier { version, targets, until: now });
         }
     }

@@ -88,7 +88,8 @@ impl Inquiries {
 
 #[test]
 fn tests_are_limited_and_lists_are_used_again() {
-    let ((sender, mut results), now) = (mpsc::channel(100), Instant::now());
+    let (sender, mut results) = mpsc::channel(100);
+    let now = Instant::now();
     assert_eq!(Inquiries::default().start(Inquiry::Containers, sender.clone(), now), None);
     assert!(matches!(results.try_recv(), Ok(InquiryResult::Unavailable(_))));
 

@@ -213,7 +213,8 @@ mod tests {
         assert_eq!(loopback([0, 0, 0]), Ipv4Addr::LOCALHOST);
         assert_eq!(loopback([255; 3]), Ipv4Addr::new(127, 255, 255, 254));
         let to = UdpSocket::bind("0.0.0.0:0").await.unwrap().local_addr().unwrap();
-        let (one, other) = (local_socket(to).await.unwrap(), local_socket(to).await.unwrap());
+        let one = local_socket(to).await.unwrap();
+        let other = local_socket(to).await.unwrap();
         let address = |socket: &UdpSocket| socket.local_addr().unwrap().ip();
         // The addresses are equal by chance once in 16 million.
         assert!(address(&one).is_loopback() && address(&one) != address(&other));

@@ -28,7 +28,8 @@ impl PlanWakers {
     /// their credentials.
     pub(super) async fn follow(&self, mut plan: watch::Receiver<Arc<TunnelPlan>>) {
         let mut former = Arc::new(TunnelPlan::default());
-        let (mut is_pending, mut rest_end) = (false, Instant::now());
+        let mut is_pending = false;
+        let mut rest_end = Instant::now();
         loop {
             tokio::select! {
                 biased;

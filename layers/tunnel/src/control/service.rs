@@ -167,9 +167,11 @@ impl ControlService {
     /// Call it within a Tokio runtime.
     #[must_use]
     pub fn new(site_control: Arc<dyn SiteControl>, token_key: [u8; 32], now: Clock) -> Self {
-        let (stop, history) = (CancellationToken::new(), Arc::new(Mutex::new(History::default())));
-        let (mut plan, updated_history, stop_history) =
-            (site_control.plan(), Arc::clone(&history), stop.clone());
+        let stop = CancellationToken::new();
+        let history = Arc::new(Mutex::new(History::default()));
+        let mut plan = site_control.plan();
+        let updated_history = Arc::clone(&history);
+        let stop_history = stop.clone();
         tokio::spawn(stop_history.run_until_cancelled_owned(async move {
             loop {
                 {
@@ -183,7 +185,8 @@ impl ControlService {
             }
         }));
         let plan_wakers = Arc::new(PlanWakers::default());
-        let (wakers, plan) = (Arc::clone(&plan_wakers), site_control.plan());
+        let wakers = Arc::clone(&plan_wakers);
+        let plan = site_control.plan();
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move { wakers.follow(plan).await }));
         Self {
             site_control,
@@ -416,7 +419,9 @@ impl ControlService {
             Ok(guard) => guard,
             Err(error) => return error_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
         };
-        let (site_control, now, stop) = (Arc::clone(&self.site_control), self.now, self.stop.clone());
+        let site_control = Arc::clone(&self.site_control);
+        let now = self.now;
+        let stop = self.stop.clone();
         let plans = (Arc::clone(&self.history), self.plan_wakers.subscribe(signed_in.site));
         self.sockets.spawn(async move {
             let Some(upgraded) = upgraded(request).await else { return };

@@ -628,7 +628,8 @@ impl Session {
     /// Stores the reported health of the site's own targets and ignores others. A restarted check reports `unknown`,
     /// which changes nothing.
     fn update_health(&mut self, site: &SiteTunnel, status: &HealthStatus) -> Vec<Action> {
-        let (before, of_cluster) = (self.health.clone(), self.of_cluster);
+        let before = self.health.clone();
+        let of_cluster = self.of_cluster;
         for target in site.targets.iter().filter(|target| is_checked(target, of_cluster)) {
             let health =
                 match status.targets.get(&target.id.to_string()).map(|reported| reported.status.as_str()) {

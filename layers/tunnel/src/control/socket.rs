@@ -141,7 +141,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         (history, plan_waker): (Arc<Mutex<History>>, watch::Receiver<()>),
         (ws, remote): (WebSocketStream<S>, IpAddr),
     ) -> Self {
-        let (plan, start) = (site_control.plan(), Instant::now());
+        let plan = site_control.plan();
+        let start = Instant::now();
         let session = Session::default();
         Self {
             site_control,

@@ -77,7 +77,8 @@ impl Tokens {
         let (content, tag) = bytes.split_at(TOKEN_LEN - 32);
         let number =
             |at: usize| content[at..at + 8].iter().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
-        let (site, expires) = (SiteId(number(1)), Timestamp(number(9)));
+        let site = SiteId(number(1));
+        let expires = Timestamp(number(9));
         let secrets = secrets(site).ok_or(TokenError::Invalid)?;
         let has_format = content[0] == FORMAT_WITH_SPARES || (content[0] == FORMAT && secrets.len() == 1);
         let is_signed_for = |secret: &Digest| {

@@ -57,7 +57,9 @@ fn only_fragments_of_udp_for_this_host_without_options_are_accepted() {
 
 #[test]
 fn an_invalid_fragment_discards_its_datagram() {
-    let (first, second, last) = ((0, 16, false), (16, 32, false), (32, 48, true));
+    let first = (0, 16, false);
+    let second = (16, 32, false);
+    let last = (32, 48, true);
     let cases: [(&str, &[Range], bool); 13] = [
         ("in order", &[first, second, last], true),
         ("in reverse order", &[last, second, first], true),
@@ -91,7 +93,8 @@ fn the_number_of_fragments_is_limited() {
 
 #[test]
 fn fragments_of_two_datagrams_with_the_same_identification_are_discarded() {
-    let (mut reassembly, now) = (Reassembly::default(), Instant::now());
+    let mut reassembly = Reassembly::default();
+    let now = Instant::now();
     let first = split(&datagram(SITE, 2000), 1280, 1).next().unwrap();
     let last = split(&datagram(SITE, 2001), 1280, 1).last().unwrap();
     assert_eq!((add(&mut reassembly, &first, now), add(&mut reassembly, &last, now)), (None, None));
@@ -100,7 +103,8 @@ fn fragments_of_two_datagrams_with_the_same_identification_are_discarded() {
 
 #[test]
 fn incomplete_datagrams_expire() {
-    let (mut reassembly, start) = (Reassembly::default(), Instant::now());
+    let mut reassembly = Reassembly::default();
+    let start = Instant::now();
     let fragments: Vec<_> = split(&datagram(SITE, 2000), 1280, 1).collect();
     add(&mut reassembly, &fragments[0], start);
     reassembly.sweep(|| start + SWEEP_INTERVAL);
@@ -113,7 +117,8 @@ fn incomplete_datagrams_expire() {
 
 #[test]
 fn sites_that_never_complete_datagrams_use_limited_memory_and_block_no_other_site() {
-    let (mut reassembly, now) = (Reassembly::default(), Instant::now());
+    let mut reassembly = Reassembly::default();
+    let now = Instant::now();
     let started: Vec<_> = split(&datagram(SITE, 2000), 1280, 1).collect();
     add(&mut reassembly, &started[0], now);
     for sender in 0..200 {
@@ -147,7 +152,8 @@ proptest! {
             prop_assert!(Ipv4Packet::new_checked(fragment).unwrap().verify_checksum());
         }
         fragments.shuffle(&mut StdRng::seed_from_u64(order));
-        let (mut reassembly, now) = (Reassembly::default(), Instant::now());
+        let mut reassembly = Reassembly::default();
+        let now = Instant::now();
         let mut arrived: Vec<_> = fragments.iter().filter_map(|it| add(&mut reassembly, it, now)).collect();
         sent.sort();
         arrived.sort();
@@ -162,7 +168,8 @@ proptest! {
     ) {
         let whole = datagram(SITE, 3 * UNIT);
         let mut reassembly = Reassembly::default();
-        let (mut covered, mut length) = ([false; 6], None);
+        let mut covered = [false; 6];
+        let mut length = None;
         for (start, count, flip) in units {
             let end = start + count;
             let is_last = (end == 4) != flip;

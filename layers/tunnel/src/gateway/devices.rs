@@ -119,7 +119,8 @@ struct Shared {
 impl Devices {
     /// Also returns the packets for the devices, and their new flows.
     pub(crate) fn new(range: Ipv4Net) -> (Self, mpsc::Receiver<BytesMut>, mpsc::UnboundedReceiver<NewFlow>) {
-        let ((out, packets), (flows, new_flows)) = (mpsc::channel(OUT_QUEUE), mpsc::unbounded_channel());
+        let (out, packets) = mpsc::channel(OUT_QUEUE);
+        let (flows, new_flows) = mpsc::unbounded_channel();
         let limiter = ConnectionLimiter::new(FLOWS_MAX, DEVICE_FLOWS_MAX);
         let settings = Settings { mtu: VPN_MTU, budget: Budget::default(), timers: DEVICE_TIMERS };
         let shared = Shared { range, by_address: RwLock::default(), out, flows, limiter, settings };

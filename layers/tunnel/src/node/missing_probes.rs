@@ -55,7 +55,8 @@ impl MissingProbes {
         now: Instant,
     ) -> Vec<SiteId> {
         let since = |at: Instant| now.saturating_duration_since(at);
-        let (mut before, mut to_open) = (std::mem::take(&mut self.0), Vec::new());
+        let mut before = std::mem::take(&mut self.0);
+        let mut to_open = Vec::new();
         for Reading { site, received, sends_probes } in readings {
             let mut entry = before.remove(&site).unwrap_or(Entry { received, ..Entry::default() });
             let added = received.saturating_sub(std::mem::replace(&mut entry.received, received));
@@ -90,8 +91,10 @@ mod tests {
     /// Returns the seconds at which the flow is opened, and whether probes count as dropped at the end. `added` contains
     /// the received bytes of each second; none if a probe has arrived.
     fn after(sends_probes: bool, added: &[Option<u64>]) -> (Vec<u64>, bool) {
-        let (start, mut missing) = (Instant::now(), MissingProbes::default());
-        let (mut received, mut opened) = (1000, Vec::new());
+        let start = Instant::now();
+        let mut missing = MissingProbes::default();
+        let mut received = 1000;
+        let mut opened = Vec::new();
         for (second, added) in (0..).zip(added) {
             received += added.unwrap_or(0);
             let reading = added.map(|_| Reading { site: SiteId(1), received, sends_probes });
@@ -103,7 +106,8 @@ mod tests {
 
     #[test]
     fn packets_without_probes_open_the_flow_and_are_reported_later() {
-        let (packets, silence) = (|seconds| vec![Some(320); seconds], |seconds| vec![Some(0); seconds]);
+        let packets = |seconds| vec![Some(320); seconds];
+        let silence = |seconds| vec![Some(0); seconds];
         let cases = [
             ("no packets", true, silence(20), vec![], false),
             ("only handshakes", true, vec![Some(2 * INITIATION_LENGTH); 20], vec![], false),

@@ -71,7 +71,8 @@ pub(super) fn change(
     let peers = |sites: &BTreeMap<SiteId, SitePeer>| -> BTreeMap<TunnelKey, Ipv4Addr> {
         sites.values().filter_map(|peer| Some((peer.key?, peer.address))).collect()
     };
-    let (current, wanted) = (peers(current), peers(wanted));
+    let current = peers(current);
+    let wanted = peers(wanted);
     let removed = |(key, address): &(&TunnelKey, &Ipv4Addr)| wanted.get(*key) != Some(*address);
     let added = |(key, address): &(&TunnelKey, &Ipv4Addr)| current.get(*key) != Some(*address);
     PeerChange {

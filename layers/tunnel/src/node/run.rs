@@ -251,7 +251,8 @@ impl TunnelLayer {
         let mut state = self.0.state.lock();
         let unprobed = if needed { state.record_counters(&readings, now) } else { Vec::new() };
         let to_open = state.missing_probes.record(unprobed, now);
-        let (to_open, are_dropped) = (state.addresses(&to_open), state.missing_probes.are_dropped());
+        let to_open = state.addresses(&to_open);
+        let are_dropped = state.missing_probes.are_dropped();
         let is_blocked = state.liveness.are_all_blocked(now) || are_dropped && state.is_network_dropped;
         self.start_connection_tests(&mut state, tests, now);
         let silent = state.liveness.silent_peers(now);
@@ -317,7 +318,8 @@ impl TunnelLayer {
 impl State {
     /// Records WireGuard's counters. Returns those of the sites without a recent probe.
     fn record_counters(&mut self, readings: &[PeerState], now: Instant) -> Vec<Reading> {
-        let (by_key, mut unprobed) = (self.sites_by_key(), Vec::new());
+        let by_key = self.sites_by_key();
+        let mut unprobed = Vec::new();
         for reading in readings {
             let Some(&site) = by_key.get(&reading.key) else { continue };
             let sends_probes =

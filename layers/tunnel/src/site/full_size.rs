@@ -66,7 +66,8 @@ mod tests {
     /// Whether full-size packets count as lost after these rounds, and the duration in seconds. Each round says which
     /// of the probes got a response.
     fn after(rounds: &[(bool, bool)]) -> (bool, u64) {
-        let (start, mut probes) = (Instant::now(), FullSize::default());
+        let start = Instant::now();
+        let mut probes = FullSize::default();
         let mut now = start;
         for (small, full) in rounds {
             let (first, second) = loop {
@@ -86,7 +87,9 @@ mod tests {
 
     #[test]
     fn full_size_is_lost_if_only_small_probes_get_a_response() {
-        let (all, small, none) = ((true, true), (true, false), (false, false));
+        let all = (true, true);
+        let small = (true, false);
+        let none = (false, false);
         let changed = [&[all][..], &[small; 20]].concat();
         let cases: [(&str, &[(bool, bool)], bool); 6] = [
             ("all arrive", &[all, all], false),

@@ -144,7 +144,8 @@ impl SiteTunnels {
             Arc::clone(&round_trips),
         );
         let accepted = Arc::new(Mutex::new(opened.accepted));
-        let (network, nodes) = (opened.network, Arc::new(nodes));
+        let network = opened.network;
+        let nodes = Arc::new(nodes);
         let last_shortage = Arc::clone(&task.last_shortage);
         let tunnels = Self {
             network,

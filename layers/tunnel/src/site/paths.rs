@@ -31,7 +31,8 @@ pub(super) struct NodeChange {
 /// Returns the nodes by ID. Each key and address can belong to only one peer. If several nodes have the same one, the
 /// first node gets it.
 pub(super) fn distinct(nodes: &[SiteNode]) -> BTreeMap<NodeId, SiteNode> {
-    let (mut keys, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+    let mut keys = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     let mut distinct = BTreeMap::new();
     for node in nodes {
         if distinct.contains_key(&node.node) || !keys.insert(node.key) || !addresses.insert(node.address) {
@@ -114,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_responding_node_gets_more_time() {
-        let (response, cookie) = (Some(HandshakeReply::Response), Some(HandshakeReply::CookieReply));
+        let response = Some(HandshakeReply::Response);
+        let cookie = Some(HandshakeReply::CookieReply);
         let cases = [
             ("no reply", None, 0, 0.0, 1000),
             ("with maximum jitter", None, 0, 1.0, 1250),
@@ -140,8 +142,10 @@ mod tests {
 
     #[test]
     fn only_differences_are_changed() {
-        let (one, two) = (node(1, 100, 1, 1), node(2, 100, 2, 2));
-        let (moved, rekeyed) = (node(1, 200, 1, 1), node(1, 100, 9, 1));
+        let one = node(1, 100, 1, 1);
+        let two = node(2, 100, 2, 2);
+        let moved = node(1, 200, 1, 1);
+        let rekeyed = node(1, 100, 9, 1);
         let none = NodeChange::default;
         let cases = [
             ("first", vec![], vec![one], NodeChange { add: vec![one], ..none() }),

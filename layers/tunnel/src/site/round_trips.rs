@@ -68,7 +68,8 @@ mod tests {
 
     /// The result after probes with these round-trip times in milliseconds.
     fn after(round_trip: &[u64]) -> Option<Duration> {
-        let (mut trips, mut now) = (RoundTrips::default(), Instant::now());
+        let mut trips = RoundTrips::default();
+        let mut now = Instant::now();
         for round_trip in round_trip {
             let sequence = trips.record_probe(now);
             now += ms(*round_trip);
@@ -89,7 +90,8 @@ mod tests {
 
     #[test]
     fn only_the_first_response_to_a_known_probe_counts() {
-        let (mut trips, now) = (RoundTrips::default(), Instant::now());
+        let mut trips = RoundTrips::default();
+        let now = Instant::now();
         trips.record_response(NODE, 0, now);
         let first = trips.record_probe(now);
         trips.record_response(NODE, first.wrapping_add(1), now + ms(5));

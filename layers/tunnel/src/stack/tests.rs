@@ -32,7 +32,8 @@ fn wire(mut from: mpsc::Receiver<BytesMut>, to: Stack, disconnected: Arc<AtomicB
 }
 
 fn pair() -> Pair {
-    let ((one, from_one), (two, from_two)) = (Stack::new(ONE, MTU), Stack::new(TWO, MTU));
+    let (one, from_one) = Stack::new(ONE, MTU);
+    let (two, from_two) = Stack::new(TWO, MTU);
     let disconnected = Arc::new(AtomicBool::new(false));
     wire(from_one.out, two.clone(), disconnected.clone());
     wire(from_two.out, one.clone(), disconnected.clone());
@@ -265,7 +266,8 @@ async fn probes_are_queued_and_pings_get_a_response() {
 
 /// Measures how long a flow needs to connect after a full queue has room again.
 async fn connect_after_a_full_queue() -> Duration {
-    let ((one, mut from_one), (two, from_two)) = (Stack::new(ONE, MTU), Stack::new(TWO, MTU));
+    let (one, mut from_one) = Stack::new(ONE, MTU);
+    let (two, from_two) = Stack::new(TWO, MTU);
     let disconnected = Arc::new(AtomicBool::new(false));
     wire(from_two.out, one.clone(), disconnected);
     two.listen(BTreeSet::from([PORT]), BTreeSet::new());

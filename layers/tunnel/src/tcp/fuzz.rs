@@ -16,7 +16,8 @@ static DATA: [u8; 1 << 16] = [0; 1 << 16];
 /// Each eight bytes describe one step. The connection must never panic, exceed the MTU, or keep its task busy.
 pub(crate) fn run(bytes: &[u8]) {
     let end = |host| SocketAddrV4::new(Ipv4Addr::new(100, 89, 0, host), 80);
-    let (key, mut now) = (FlowKey { local: end(1), remote: end(2) }, Duration::ZERO);
+    let key = FlowKey { local: end(1), remote: end(2) };
+    let mut now = Duration::ZERO;
     let mut connection =
         Connection::new(State::Listening, key, i32::MAX - 5000, &Settings::for_sites(MTU), now);
     for &[action, size, offset, acknowledged, window, left, right, pause] in bytes.as_chunks().0 {

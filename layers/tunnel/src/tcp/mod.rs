@@ -214,7 +214,8 @@ impl Connection {
     }
 
     fn receive(&mut self, segment: &TcpRepr<'_>, now: Duration) {
-        let (own, sent) = (self.own, self.sender.sent());
+        let own = self.own;
+        let sent = self.sender.sent();
         let own_offset = |number| own.offset(number, sent).filter(|offset| *offset <= sent);
         let Some(acknowledged) = segment.ack_number.and_then(own_offset) else { return };
         self.last_received = now;

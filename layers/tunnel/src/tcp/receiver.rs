@@ -93,8 +93,8 @@ impl Receiver {
         if data.is_empty() && !is_last && offset >= self.expected() {
             return;
         }
-        let (end, limit) =
-            (offset + data.len() as u64, self.end.unwrap_or(u64::MAX).min(self.buffer.end_max()));
+        let end = offset + data.len() as u64;
+        let limit = self.end.unwrap_or(u64::MAX).min(self.buffer.end_max());
         let is_ordinary = offset == self.complete && end <= limit && self.blocks.is_empty() && !is_last;
         let new = offset.max(self.complete)..end.min(limit);
         if !new.is_empty() && self.add_block(new.clone()) {

@@ -86,7 +86,8 @@ impl Recovery {
 
     pub(super) fn record_sent(&mut self, range: Range<u64>, is_repeated: bool, now: Duration) {
         self.transmissions += 1;
-        let (start, number) = (range.start, self.transmissions);
+        let start = range.start;
+        let number = self.transmissions;
         let progress = self.congestion.record_sent(range.end - start, &self.round_trip, now);
         // An application that keeps writing a few bytes must not postpone the timer.
         if self.in_flight.is_empty() {
@@ -103,7 +104,8 @@ impl Recovery {
         blocks: impl Iterator<Item = Range<u64>>,
         now: Duration,
     ) {
-        let (mut latest, open) = (None::<Transmission>, self.in_flight.len() + self.lost.len());
+        let mut latest = None::<Transmission>;
+        let open = self.in_flight.len() + self.lost.len();
         for block in blocks.chain(std::iter::once(0..offset)).filter(|block| !block.is_empty()) {
             let ends = block.start + 1..=block.end;
             for (end, sent) in self.in_flight.extract_if(ends.clone(), |_, sent| sent.start >= block.start) {

@@ -25,7 +25,8 @@ impl Default for RoundTrip {
 
 impl RoundTrip {
     pub(super) fn add(&mut self, sample: Duration, now: Duration) {
-        let (sample, period) = (sample.max(Duration::from_micros(1)), now.as_millis() / PERIOD_MS);
+        let sample = sample.max(Duration::from_micros(1));
+        let period = now.as_millis() / PERIOD_MS;
         match self.period.replace(period) {
             None => (self.smoothed, self.variation, self.minima) = (sample, sample / 2, [sample; 2]),
             Some(last) if last == period => self.minima[0] = self.minima[0].min(sample),

@@ -93,7 +93,8 @@ struct Simulation {
 
 impl Simulation {
     fn new(line: Line, seed: u64) -> Self {
-        let (random, zero) = (StdRng::seed_from_u64(seed), Duration::ZERO);
+        let random = StdRng::seed_from_u64(seed);
+        let zero = Duration::ZERO;
         let (ends, packets) = Default::default();
         Self {
             line,
@@ -146,7 +147,8 @@ impl Simulation {
     /// Returns the rate of the data that was read in this time, in Mbit/s.
     fn run(&mut self, time: Duration) -> f64 {
         let read = |ends: &[End]| ends.iter().map(|end| end.read).sum::<usize>();
-        let (until, before) = (self.now + time, read(&self.ends));
+        let until = self.now + time;
+        let before = read(&self.ends);
         while self.now < until
             && !self.ends.iter().all(|end| end.connection.has_ended() && self.now > end.reads_from)
         {
@@ -157,7 +159,8 @@ impl Simulation {
                     self.transmit(to);
                 }
             }
-            let (count, first) = (self.ends.len(), self.random.random_range(0..self.ends.len()));
+            let count = self.ends.len();
+            let first = self.random.random_range(0..self.ends.len());
             for position in (first..count).chain(0..first) {
                 self.ends[position].work(self.now);
                 if self.ends[position].connection.deadline().is_some_and(|due| due <= self.now) {
@@ -206,7 +209,8 @@ fn downloads_keep_the_queue_of_a_router_short() {
         let mut simulation = downloads(line(20.0, round_trip, 0.0), streams);
         simulation.run(SECOND * 9);
         simulation.longest_wait = Duration::ZERO;
-        let (rate, wait) = (simulation.run(SECOND * 10), simulation.longest_wait);
+        let rate = simulation.run(SECOND * 10);
+        let wait = simulation.longest_wait;
         assert!(
             rate > 18.0 && wait <= MS * wait_max,
             "{round_trip} ms, {streams} streams: {rate} Mbit/s, {wait:?}"
@@ -262,7 +266,8 @@ fn segments_are_sent_once_after_the_round_trip_has_grown() {
     simulation.run(SECOND * 3);
     simulation.line.round_trip = MS * 600;
     simulation.run(SECOND * 20);
-    let (segments, read) = (simulation.sent[0], simulation.ends[1].read / 1240);
+    let segments = simulation.sent[0];
+    let read = simulation.ends[1].read / 1240;
     assert!(read * 12 > segments * 10, "{segments} segments for {read}");
 }
 

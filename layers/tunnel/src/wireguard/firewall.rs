@@ -60,7 +60,8 @@ impl Firewall {
         }
         // Before the rules exist, so that no change is missed.
         let changes = subscribe()?;
-        let (table, rules) = (table(interface), rules(interface, own));
+        let table = table(interface);
+        let rules = rules(interface, own);
         let listing = load(&table, &rules).await?;
         Ok(Self { table, rules, listing, changes })
     }
@@ -99,7 +100,8 @@ impl Firewall {
     /// Reads all waiting notifications. Returns `WouldBlock` if none is about this table.
     fn read_changes(&self) -> io::Result<()> {
         let name = self.table.as_bytes();
-        let (mut buffer, mut is_changed) = ([0; NOTIFICATION_MAX], false);
+        let mut buffer = [0; NOTIFICATION_MAX];
+        let mut is_changed = false;
         loop {
             match nix::unistd::read(self.changes.get_ref(), &mut buffer) {
                 // A notification about a table, chain or rule contains the name of the table.

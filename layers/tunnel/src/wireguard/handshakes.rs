@@ -171,8 +171,9 @@ mod tests {
     /// if this takes more than half a minute.
     fn reconnect_all(senders: u32, accept: impl Fn(&mut Limiter, Index, Instant) -> bool) -> Option<u64> {
         let start = Instant::now();
-        let (mut limiter, mut queue, mut up) =
-            (Limiter::default(), VecDeque::new(), vec![false; senders as usize]);
+        let mut limiter = Limiter::default();
+        let mut queue = VecDeque::new();
+        let mut up = vec![false; senders as usize];
         for at in 0..30_000 {
             let now = start + Duration::from_millis(at);
             for sender in (0..senders).filter(|sender| (at + u64::from(*sender) * 7) % 1100 == 0) {
@@ -204,7 +205,8 @@ mod tests {
 
     #[test]
     fn handshakes_without_a_response_do_not_block_others() {
-        let (mut limiter, start) = (Limiter::default(), Instant::now());
+        let mut limiter = Limiter::default();
+        let start = Instant::now();
         for number in 0..20_000_u32 {
             let now = start + Duration::from_micros(u64::from(number) * 100);
             assert!(limiter.accept(number.to_le_bytes(), now));

@@ -105,7 +105,8 @@ mod tests {
         let ip = |words: &str| {
             String::from_utf8(Command::new("ip").args(words.split(' ')).output().unwrap().stdout).unwrap()
         };
-        let (address, mask) = (Ipv4Addr::new(100, 90, 0, 1), Ipv4Addr::new(255, 255, 0, 0));
+        let address = Ipv4Addr::new(100, 90, 0, 1);
+        let mask = Ipv4Addr::new(255, 255, 0, 0);
         let _device = create_interface("pgl1", address, mask, 1280).unwrap();
         for before in ["up", "down"] {
             ip(&format!("link set pgl1 {before}"));

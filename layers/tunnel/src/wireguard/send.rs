@@ -49,7 +49,8 @@ impl Sender {
         let Some((first, to)) = packets.first() else { return Ok(()) };
         let size = u16::try_from(first.len()).map_err(|_| Errno::EMSGSIZE)?;
         let slices: Vec<IoSlice<'_>> = packets.iter().map(|(packet, _)| IoSlice::new(packet)).collect();
-        let (socket, to) = (self.sockets.socket_for(*to).socket(), SockaddrStorage::from(*to));
+        let socket = self.sockets.socket_for(*to).socket();
+        let to = SockaddrStorage::from(*to);
         socket.async_io(Interest::WRITABLE, || send_segmented(socket.as_raw_fd(), &slices, size, &to)).await
     }
 
@@ -178,7 +179,8 @@ mod tests {
     fn datagrams_are_grouped_by_length_and_destination() {
         type Case = (&'static str, Vec<(usize, SocketAddr)>, Vec<usize>);
         let to = |port| SocketAddr::from(([192, 0, 2, 1], port));
-        let (one, two) = (to(1), to(2));
+        let one = to(1);
+        let two = to(2);
         let cases: [Case; 7] = [
             ("nothing", vec![], vec![]),
             ("one", vec![(100, one)], vec![1]),

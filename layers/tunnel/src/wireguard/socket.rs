@@ -261,8 +261,8 @@ mod tests {
         let addresses: Vec<_> = bound.sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
         let parameters = UdpTransportFactoryParams { addr: None, port: 0, fwmark: None };
         let (sender, mut receiver) = bound.bind(&parameters).await.unwrap();
-        let (peer, mut pool) =
-            (tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap(), PacketBufPool::new(4));
+        let peer = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let mut pool = PacketBufPool::new(4);
         for address in [addresses[1], addresses[0], addresses[1], addresses[1]] {
             peer.send_to(b"hello", address).await.unwrap();
             let mut packets = vec![receiver.recv_from(&mut pool).await.unwrap()];
@@ -289,7 +289,8 @@ mod tests {
 
     #[test]
     fn handshake_replies_are_stored_by_source() {
-        let (handshake_replies, start) = (HandshakeReplies::default(), Instant::now());
+        let handshake_replies = HandshakeReplies::default();
+        let start = Instant::now();
         let end = |port| SocketAddr::from(([192, 0, 2, 1], port));
         let mapped = SocketAddr::from((Ipv6Addr::from(0xffff_c000_0201), 7));
         assert_eq!((handshake_replies.since(end(7), start), handshake_replies.last(end(7))), (None, None));

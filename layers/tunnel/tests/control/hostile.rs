@@ -137,7 +137,8 @@ async fn forged_tokens_are_rejected() {
 #[tokio::test]
 async fn expired_tokens_are_rejected() {
     let minutes_ago = || Timestamp(now().0 - 6 * 60_000);
-    let (server, before) = (serve(FakeNode::new()).await, serve_at(FakeNode::new(), minutes_ago).await);
+    let server = serve(FakeNode::new()).await;
+    let before = serve_at(FakeNode::new(), minutes_ago).await;
     let (_, answer) = get_token(&before, HOME_LAB.1, HOME_LAB.2).await;
     let token = answer["data"]["token"].as_str().unwrap();
     assert_eq!(Newt::open(server.address, token).await.err(), Some(401));

@@ -238,7 +238,8 @@ async fn a_socket_with_a_replaced_secret_cannot_register_before_the_plan_changes
 
 #[tokio::test]
 async fn tokens_are_valid_at_all_nodes() {
-    let (first, second) = (serve(FakeNode::new()).await, serve(FakeNode::new()).await);
+    let first = serve(FakeNode::new()).await;
+    let second = serve(FakeNode::new()).await;
     let (_, answer) = get_token(&first, HOME_LAB.1, HOME_LAB.2).await;
     let token = answer["data"]["token"].as_str().unwrap();
     Newt::open(second.address, token).await.unwrap().wait_until_handled().await;

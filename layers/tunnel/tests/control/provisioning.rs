@@ -16,8 +16,8 @@ async fn a_provisioning_key_is_exchanged_for_valid_credentials() {
     let (head, answer) = post(server.address, PATH, &body).await;
     assert!(head.starts_with("http/1.1 201 "), "{head}");
     assert_eq!((answer["success"].as_bool(), answer["error"].as_bool()), (Some(true), Some(false)));
-    let (id, secret) =
-        (answer["data"]["newtId"].as_str().unwrap(), answer["data"]["secret"].as_str().unwrap());
+    let id = answer["data"]["newtId"].as_str().unwrap();
+    let secret = answer["data"]["secret"].as_str().unwrap();
     Newt::sign_in(&server, (HOME_LAB.0, id, secret)).await.wait_until_handled().await;
     assert_eq!(*server.node.provisioned.lock(), [(HOME_LAB.0, Some("Branch 1".to_owned()))]);
 }

@@ -184,7 +184,8 @@ impl Site {
             SiteTunnels::open(secret, SITE_ADDRESS, DEFAULT_MTU, &SiteBackend::InProcess).await.unwrap();
         tunnels.listen(BTreeSet::from([ECHO]), BTreeSet::from([ECHO]));
         let shutdown = CancellationToken::new();
-        let (stop, task) = (shutdown.clone(), change(task));
+        let stop = shutdown.clone();
+        let task = change(task);
         let task = tokio::spawn(async move { task.run(stop).await.unwrap() });
         let accepting = tunnels.clone();
         let origins = Arc::new(Mutex::new(BTreeSet::new()));

@@ -92,7 +92,9 @@ async fn a_site_without_probes_is_handled_like_a_newt() {
 #[tokio::test]
 async fn tunnels_recover_soon_after_a_node_restart() {
     let (node, site) = pair().await;
-    let (key, listen, id) = (node.key.clone(), node.layer.listen_address(), node.id);
+    let key = node.key.clone();
+    let listen = node.layer.listen_address();
+    let id = node.id;
     node.stop().await;
     site.wait_for(id, false, TIMEOUT).await;
     let node = Node::start_with(1, BackendChoice::InProcess, key, listen).await;
@@ -113,7 +115,8 @@ async fn a_restarted_node_contacts_sites_without_probes() {
     let mut endpoints = node.layer.endpoints();
     let endpoints = endpoints.wait_for(|endpoints| endpoints.contains_key(&site.key));
     let stored = tokio::time::timeout(TIMEOUT, endpoints).await.unwrap().unwrap().clone();
-    let (key, listen) = (node.key.clone(), node.layer.listen_address());
+    let key = node.key.clone();
+    let listen = node.layer.listen_address();
     node.stop().await;
 
     let node = Node::start_with(1, BackendChoice::InProcess, key, listen).await;
@@ -192,7 +195,8 @@ async fn invalid_datagrams_on_the_wireguard_port_are_ignored() {
 #[tokio::test]
 async fn a_site_cannot_connect_to_a_node() {
     let node = Node::start(1, BackendChoice::InProcess).await;
-    let (address, key) = (Ipv4Addr::new(100, 90, 1, 10), SecretKey::generate());
+    let address = Ipv4Addr::new(100, 90, 1, 10);
+    let key = SecretKey::generate();
     let sites = [(pangolin_core::values::SiteId(10), address, key.public())];
     node.layer.apply(revision(1), &plan(node.address, &sites)).await.unwrap();
     let mut hostile = Hostile::start(address, &key, &node).await;
@@ -247,7 +251,9 @@ async fn limited_path(node: SocketAddr, longest: usize) -> (SocketAddr, tokio::t
     let far = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = near.local_addr().unwrap();
     let task = tokio::spawn(async move {
-        let (mut there, mut back, mut site) = ([0; 2048], [0; 2048], None);
+        let mut there = [0; 2048];
+        let mut back = [0; 2048];
+        let mut site = None;
         loop {
             tokio::select! {
                 Ok((length, from)) = near.recv_from(&mut there) => {

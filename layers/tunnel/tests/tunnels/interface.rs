@@ -90,7 +90,8 @@ fn three_nodes_on_one_host_use_their_own_interfaces() {
             }
         }
         let two = nodes.remove(1);
-        let (key, listen) = (two.key.clone(), two.layer.listen_address());
+        let key = two.key.clone();
+        let listen = two.layer.listen_address();
         two.stop().await;
         for node in &nodes {
             node.echo(1000).await;
@@ -120,7 +121,8 @@ fn a_site_cannot_reach_services_of_the_node_or_other_sites() {
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
         let node = Node::start(1, BackendChoice::Tun).await;
         let site = Site::start().await;
-        let (address, key) = (Ipv4Addr::new(100, 90, 1, 10), SecretKey::generate());
+        let address = Ipv4Addr::new(100, 90, 1, 10);
+        let key = SecretKey::generate();
         let sites =
             [(SITE, SITE_ADDRESS, site.key), (pangolin_core::values::SiteId(10), address, key.public())];
         node.layer.apply(revision(1), &plan(node.address, &sites)).await.unwrap();

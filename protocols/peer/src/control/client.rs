@@ -174,7 +174,9 @@ impl ControlConnection {
         let (sender, queue) = mpsc::channel(QUEUE);
         let client = ControlClient { node, queue: sender, budget: Arc::new(Semaphore::new(BUDGET_KIB)) };
         let probes = Mutex::new(Probes { sent: VecDeque::new(), heard: Instant::now(), asked: false });
-        let (pending, urgent, next_id) = (Mutex::default(), Urgent::default(), AtomicU32::new(1));
+        let pending = Mutex::default();
+        let urgent = Urgent::default();
+        let next_id = AtomicU32::new(1);
         (client, Self { queue, pending, probes, urgent, next_id })
     }
 
@@ -259,7 +261,9 @@ async fn probe(
 ) -> String {
     let mut ticks = interval_at(next_beat(PROBE_INTERVAL).into(), PROBE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (mut last, mut ticked, mut count) = (Instant::now(), 0_u32, 0_u32);
+    let mut last = Instant::now();
+    let mut ticked = 0_u32;
+    let mut count = 0_u32;
     loop {
         ticks.tick().await;
         let now = Instant::now();
@@ -322,7 +326,8 @@ mod tests {
     fn a_failed_node_is_suspect_within_half_a_second() {
         // Milliseconds between the last probe time and the failure, and between the last message and the failure.
         for failed in 0..200_u64 {
-            let (mut asked, mut beat) = (false, 0);
+            let mut asked = false;
+            let mut beat = 0;
             let detected = loop {
                 beat += 200;
                 match step(Duration::from_millis(beat - failed), asked, Duration::ZERO, false) {

@@ -61,7 +61,8 @@ async fn write_frames<T>(
     urgent: &Urgent,
     mut prepare: impl FnMut(T) -> Option<Message>,
 ) -> String {
-    let (mut outbox, mut batch) = (Outbox::default(), BytesMut::new());
+    let mut outbox = Outbox::default();
+    let mut batch = BytesMut::new();
     loop {
         while outbox.has_room() {
             match queue.try_recv() {
@@ -106,7 +107,8 @@ async fn read_frames(
     idle: Duration,
     mut take: impl FnMut(Message) -> Result<(), String>,
 ) -> String {
-    let (mut assembler, mut buffer) = (Assembler::default(), BytesMut::new());
+    let mut assembler = Assembler::default();
+    let mut buffer = BytesMut::new();
     loop {
         buffer.reserve(READ_ROOM);
         match timeout(idle, reader.read_buf(&mut buffer)).await {

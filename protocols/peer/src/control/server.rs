@@ -78,7 +78,8 @@ fn begin(
             .try_send(Done { message, _permit: None })
             .map_err(|_| "the other node sends requests without reading the responses".to_owned());
     };
-    let (done, worker) = (done.clone(), shared.clone());
+    let done = done.clone();
+    let worker = shared.clone();
     shared.spawn(async move {
         let (status, body) = answer(&worker, from, request.tag, request.body).await;
         let message = Message { kind: Kind::Response, tag: status as u8, id, body };

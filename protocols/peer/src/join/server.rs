@@ -230,8 +230,10 @@ mod tests {
 
     #[test]
     fn five_wrong_proofs_block_an_address_for_a_while() {
-        let (wrong, now) = (WrongProofs::default(), Instant::now());
-        let (a, b) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let wrong = WrongProofs::default();
+        let now = Instant::now();
+        let a = IpAddr::from([10, 0, 0, 1]);
+        let b = IpAddr::from([10, 0, 0, 2]);
         for _ in 0..WRONG_MAX {
             assert_eq!(wrong.closed_to(a, now), None);
             wrong.count(a, now);
@@ -245,7 +247,8 @@ mod tests {
 
     #[test]
     fn addresses_of_one_ipv6_network_count_together() {
-        let (wrong, now) = (WrongProofs::default(), Instant::now());
+        let wrong = WrongProofs::default();
+        let now = Instant::now();
         for host in 0..WRONG_MAX {
             wrong.count(format!("2001:db8::{host}").parse().unwrap(), now);
         }

@@ -92,7 +92,10 @@ impl FromStr for JoinTokenText {
             return Err(if newer { TokenError::Version } else { TokenError::Shape });
         }
         let mut part = || parts.next().ok_or(TokenError::Length);
-        let (pin, id, secret, sum) = (part()?, part()?, part()?, part()?);
+        let pin = part()?;
+        let id = part()?;
+        let secret = part()?;
+        let sum = part()?;
         if parts.next().is_some() {
             return Err(TokenError::Shape);
         }

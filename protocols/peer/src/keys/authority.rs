@@ -167,7 +167,8 @@ impl AuthorityKey {
         let key = NodeKey::generate()?;
         let mut params = leaf(names)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        let (not_before, not_after) = (now - BACKDATE, now + lifetime.min(AUTHORITY_LIFETIME));
+        let not_before = now - BACKDATE;
+        let not_after = now + lifetime.min(AUTHORITY_LIFETIME);
         params.not_before = not_before.into();
         params.not_after = not_after.into();
         let certificate =

@@ -215,7 +215,8 @@ mod tests {
     /// A root, an intermediate and a server certificate, and the server's key.
     fn chain() -> ([Certificate; 3], KeyPair) {
         let [root_key, middle_key, key] = [(); 3].map(|()| KeyPair::generate().unwrap());
-        let (root, middle) = (params("root", true), params("middle", true));
+        let root = params("root", true);
+        let middle = params("middle", true);
         let certificates = [
             root.self_signed(&root_key).unwrap(),
             middle.signed_by(&middle_key, &Issuer::from_params(&root, &root_key)).unwrap(),

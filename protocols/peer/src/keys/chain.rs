@@ -217,7 +217,8 @@ mod tests {
         let authority = AuthorityKey::create("test").unwrap();
         let names = hosts(&["*.a.test", "a.test"]);
         let issue = || authority.issue(&names, SystemTime::now(), Duration::from_secs(3600)).unwrap();
-        let (one, other) = (issue(), issue());
+        let one = issue();
+        let other = issue();
         let read = check_chain(&one.chain, &one.key_pkcs8, now()).unwrap();
         assert_eq!((read.names, read.must_staple), (names.clone(), false));
         assert!(read.authority_key.is_some() && !read.serial.is_empty());

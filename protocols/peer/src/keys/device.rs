@@ -58,7 +58,8 @@ impl IssuedDevice {
         params.serial_number = Some(serial()?);
         let now = SystemTime::now();
         (params.not_before, params.not_after) = ((now - BACKDATE).into(), (now + lifetime).into());
-        let (key, issuer) = (NodeKey::generate()?, Issuer::new(issuer, NodeKey::generate()?));
+        let key = NodeKey::generate()?;
+        let issuer = Issuer::new(issuer, NodeKey::generate()?);
         let certificate =
             params.signed_by(&key, &issuer).map_err(|error| IdentityError::Sign(error.to_string()))?;
         Ok(Self { certificate: certificate.der().to_vec(), key_pkcs8: key.to_pkcs8(), name: shorten(name) })

@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn only_the_recovery_key_decrypts_an_escrow() {
-        let (mut ring, key) = (Keyring::create().unwrap(), RecoveryKey::generate().unwrap());
+        let mut ring = Keyring::create().unwrap();
+        let key = RecoveryKey::generate().unwrap();
         ring.make(2).unwrap();
         let text = ring.to_escrow(&key.public()).unwrap();
         assert!(text.lines().all(|line| line.len() <= WIDTH));

@@ -368,7 +368,8 @@ mod tests {
     #[test]
     fn content_and_data_key_belong_together() {
         let ring = Keyring::create().unwrap();
-        let (a, b) = (ring.seal(b"a", "x").unwrap(), ring.seal(b"b", "x").unwrap());
+        let a = ring.seal(b"a", "x").unwrap();
+        let b = ring.seal(b"b", "x").unwrap();
         let mixed = Sealed { content: b.content, ..a };
         assert!(ring.open(&mixed, "x").is_err());
     }
@@ -396,7 +397,8 @@ mod tests {
 
     #[test]
     fn a_key_is_accepted_only_with_the_right_fingerprint() {
-        let (mut maker, mut other) = (Keyring::create().unwrap(), Keyring::create().unwrap());
+        let mut maker = Keyring::create().unwrap();
+        let mut other = Keyring::create().unwrap();
         maker.make(2).unwrap();
         let fingerprint = maker.fingerprint(2).unwrap();
         maker.make(2).unwrap();

@@ -84,7 +84,8 @@ mod tests {
     fn the_credential_is_used_before_a_private_file() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("keyring");
-        let (stored, credential) = (Keyring::create().unwrap(), Keyring::create().unwrap());
+        let stored = Keyring::create().unwrap();
+        let credential = Keyring::create().unwrap();
         stored.store(&file).unwrap();
         assert_eq!(Keyring::load_preferred(Some(directory.path()), &file).unwrap(), stored);
         std::fs::write(directory.path().join("cluster-kek"), credential.to_bytes()).unwrap();
@@ -96,8 +97,10 @@ mod tests {
 
     #[test]
     fn additions_to_a_credential_can_be_read_only_with_it() {
-        let (state, credentials) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (file, at) = (state.path().join("keyring"), Some(credentials.path()));
+        let state = tempfile::tempdir().unwrap();
+        let credentials = tempfile::tempdir().unwrap();
+        let file = state.path().join("keyring");
+        let at = Some(credentials.path());
         let mut ring = Keyring::create().unwrap();
         std::fs::write(credentials.path().join("cluster-kek"), ring.to_bytes()).unwrap();
         ring.make(2).unwrap();

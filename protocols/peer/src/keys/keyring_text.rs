@@ -60,7 +60,9 @@ impl Keyring {
         if last.strip_suffix('\n').unwrap_or(last) != checksum(body.as_bytes()) {
             return Err(KeyringError::Checksum);
         }
-        let (mut keys, mut active, mut retired) = (BTreeMap::new(), None, BTreeSet::new());
+        let mut keys = BTreeMap::new();
+        let mut active = None;
+        let mut retired = BTreeSet::new();
         for line in body.lines().skip(1) {
             let (number, state, key) = parse_line(line).ok_or_else(|| format_error("a line is malformed"))?;
             if state == "active" && active.replace(number).is_some() {
@@ -80,7 +82,9 @@ impl Keyring {
 
 fn parse_line(line: &str) -> Option<(u32, &str, Zeroizing<[u8; 32]>)> {
     let mut words = line.split(' ');
-    let (number, state, digits) = (words.next()?, words.next()?, words.next()?);
+    let number = words.next()?;
+    let state = words.next()?;
+    let digits = words.next()?;
     let known = matches!(state, "active" | "decrypt-only" | "retired");
     let mut key = Zeroizing::new([0; 32]);
     hex::decode_to_slice(digits, key.as_mut_slice()).ok()?;

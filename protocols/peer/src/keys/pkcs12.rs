@@ -83,7 +83,8 @@ pub(super) fn write(
     let key = der(SEQUENCE, &[&algorithm, &der(OCTETS, &[&encrypted])]);
     let keys = typed(DATA, &der(OCTETS, &[&bags(SHROUDED_KEY_BAG, &key)]));
 
-    let (safe, salt) = (der(SEQUENCE, &[&certificates, &keys]), random()?);
+    let safe = der(SEQUENCE, &[&certificates, &keys]);
+    let salt = random()?;
     let mac_key = derive::<20>(Purpose::Mac, password, &salt);
     let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &*mac_key), &safe);
     let algorithm = der(SEQUENCE, &[&der(OID, &[SHA1]), &der(NULL, &[])]);

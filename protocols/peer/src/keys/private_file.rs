@@ -96,7 +96,8 @@ pub fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, PrivateFileError> {
         let what = if metadata.is_dir() { "a directory" } else { "a device, pipe or socket" };
         return Err(PrivateFileError::NotRegular { path: path.to_owned(), what });
     }
-    let (me, owner) = (rustix::process::geteuid().as_raw(), metadata.uid());
+    let me = rustix::process::geteuid().as_raw();
+    let owner = metadata.uid();
     if owner != me {
         let rightful = foreign_owner(directory_of(path)).map_err(io_error("read", path))?;
         let rightful = rightful.map_or(me, |(user, _)| user);
@@ -208,7 +209,8 @@ mod tests {
     #[test]
     fn links_directories_and_large_files_are_refused() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, link) = (directory.path().join("secret"), directory.path().join("link"));
+        let path = directory.path().join("secret");
+        let link = directory.path().join("link");
         write(&path, b"x").unwrap();
         symlink(&path, &link).unwrap();
         assert!(matches!(read(&link), Err(PrivateFileError::NotRegular { .. })));

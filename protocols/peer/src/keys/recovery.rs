@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn keyring_and_recovery_key_decrypt_the_same_content() {
-        let (ring, key) = (Keyring::create().unwrap(), RecoveryKey::generate().unwrap());
+        let ring = Keyring::create().unwrap();
+        let key = RecoveryKey::generate().unwrap();
         let locked = ring.lock(b"the state", "backup", Some(&key.public())).unwrap();
         assert_eq!(ring.open(&locked.sealed, "backup").unwrap().as_slice(), b"the state");
         let (content, back) = key.open(&locked, "backup").unwrap();
@@ -242,7 +243,8 @@ mod tests {
 
     #[test]
     fn errors_name_the_required_recovery_key() {
-        let (ring, key) = (Keyring::create().unwrap(), RecoveryKey::generate().unwrap());
+        let ring = Keyring::create().unwrap();
+        let key = RecoveryKey::generate().unwrap();
         let other = RecoveryKey::generate().unwrap();
         let locked = ring.lock(b"x", "backup", Some(&key.public())).unwrap();
         let error = other.open(&locked, "backup").unwrap_err().to_string();
@@ -279,7 +281,8 @@ mod tests {
 
         #[test]
         fn a_damaged_escrow_is_refused(at in any::<prop::sample::Index>(), bit in 0..8u8, which in any::<bool>()) {
-            let (ring, key) = (Keyring::create().unwrap(), RecoveryKey::generate().unwrap());
+            let ring = Keyring::create().unwrap();
+            let key = RecoveryKey::generate().unwrap();
             let mut locked = ring.lock(b"x", "backup", Some(&key.public())).unwrap();
             let escrow = locked.escrow.as_mut().unwrap();
             let bytes = if which { &mut escrow.encapsulated } else { &mut escrow.content };

@@ -24,7 +24,8 @@ async fn a_killed_node_is_suspect_and_open_requests_fail() {
     let lab = Lab::new();
     let mut nodes = lab.mesh(3).await;
     let c = nodes.pop().unwrap();
-    let (a, id) = (&nodes[0], c.id());
+    let a = &nodes[0];
+    let id = c.id();
     let mut stream = a.peers.open(id, Service::Relay).await.unwrap();
     stream.write_all(b"hang").await.unwrap();
     let request = tokio::spawn({
@@ -50,7 +51,8 @@ async fn a_killed_node_is_suspect_and_open_requests_fail() {
 async fn a_restarted_node_is_connected_again() {
     let lab = Lab::new();
     let identity = lab.identity(2);
-    let (a, b) = (lab.node(1).await, Node::start(identity.clone()).await);
+    let a = lab.node(1).await;
+    let b = Node::start(identity.clone()).await;
     let plan = lab.plan(&[&a, &b]);
     a.peers.set_plan(plan.clone());
     b.peers.set_plan(plan.clone());
@@ -74,7 +76,8 @@ async fn start_relay(to: SocketAddr, open: Arc<AtomicBool>) -> SocketAddr {
     tokio::spawn(async move {
         while let Ok((inbound, _)) = listener.accept().await {
             let outbound = TcpStream::connect(to).await.unwrap();
-            let (inbound, outbound) = (inbound.into_split(), outbound.into_split());
+            let inbound = inbound.into_split();
+            let outbound = outbound.into_split();
             tokio::spawn(forward(inbound.0, outbound.1, open.clone()));
             tokio::spawn(forward(outbound.0, inbound.1, open.clone()));
         }
@@ -101,7 +104,8 @@ async fn forward(
 #[tokio::test]
 async fn a_node_that_stops_responding_is_suspect_until_it_responds() {
     let lab = Lab::new();
-    let (a, b) = (lab.node(1).await, lab.node(2).await);
+    let a = lab.node(1).await;
+    let b = lab.node(2).await;
     b.peers.set_plan(lab.plan(&[&a, &b]));
     let open = Arc::new(AtomicBool::new(true));
     let mut plan = lab.plan(&[&a, &b]);
@@ -126,7 +130,8 @@ async fn a_stopped_node_closes_its_connections_and_its_port() {
     let lab = Lab::new();
     let mut nodes = lab.mesh(2).await;
     let b = nodes.pop().unwrap();
-    let (address, id) = (b.address, b.id());
+    let address = b.address;
+    let id = b.id();
     let peers = b.peers.clone();
     b.stop().await;
     TcpListener::bind(address).await.unwrap();

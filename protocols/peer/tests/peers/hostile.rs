@@ -180,7 +180,8 @@ async fn unauthenticated_connections_are_limited() {
         idle.push(TcpStream::connect(nodes[0].address).await.unwrap());
     }
     // Connections above the limit are closed immediately, the others after five seconds.
-    let (started, mut closed) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut closed = 0;
     while closed < 60 - 32 && started.elapsed() < Duration::from_secs(4) {
         closed = 0;
         for stream in &mut idle {

@@ -36,7 +36,8 @@ impl Lab {
     }
 
     pub(crate) fn identity(&self, id: u64) -> NodeIdentity {
-        let (node, key) = (NodeId(id), NodeKey::generate().unwrap());
+        let node = NodeId(id);
+        let key = NodeKey::generate().unwrap();
         let csr = key.csr_der().unwrap();
         let now = std::time::SystemTime::now();
         let certificate = self.authority.sign_node(&csr, self.cluster, node, now).unwrap();
@@ -57,7 +58,8 @@ impl Lab {
 
     pub(crate) fn plan(&self, nodes: &[&Node]) -> PeerPlan {
         let nodes = nodes.iter().map(|node| (node.id(), node.planned())).collect();
-        let (cluster, lineage) = (Some(self.cluster), self.lineage);
+        let cluster = Some(self.cluster);
+        let lineage = self.lineage;
         PeerPlan { cluster, lineage, known_until: u64::MAX, nodes, ..PeerPlan::default() }
     }
 
@@ -96,7 +98,8 @@ impl Node {
 
     pub(crate) async fn start_at(identity: NodeIdentity, address: SocketAddr) -> Self {
         let bound = BoundPeers::bind(address).await.unwrap();
-        let (address, spki) = (bound.local_addr(), identity.key.spki_digest());
+        let address = bound.local_addr();
+        let spki = identity.key.spki_digest();
         let (peers, task) = bound.start(identity, &tokio::runtime::Handle::current());
         let shutdown = CancellationToken::new();
         let task = tokio::spawn(task.run(shutdown.clone()));

@@ -57,7 +57,8 @@ async fn an_old_refusal_does_not_count_for_a_node_that_fails_later() {
 #[tokio::test]
 async fn a_node_without_a_plan_refuses_all_others() {
     let lab = Lab::new();
-    let (a, b) = (lab.node(1).await, lab.node(2).await);
+    let a = lab.node(1).await;
+    let b = lab.node(2).await;
     a.peers.set_plan(lab.plan(&[&a, &b]));
     a.wait_for_error(b.id(), "does not know the members yet").await;
     b.peers.set_plan(lab.plan(&[&a, &b]));
@@ -111,7 +112,8 @@ impl NewMemberCheck for Confirmed {
 #[tokio::test]
 async fn an_unknown_node_needs_the_confirmation_of_a_member() {
     let lab = Lab::new();
-    let (a, new) = (lab.node(1).await, lab.node(9).await);
+    let a = lab.node(1).await;
+    let new = lab.node(9).await;
     a.peers.set_plan(PeerPlan { known_until: 5, ..lab.plan(&[&a]) });
     new.peers.set_plan(lab.plan(&[&a, &new]));
     new.wait_for_error(a.id(), "is not known here yet").await;
@@ -137,7 +139,8 @@ async fn start_pair(lab: &Lab, other: Node) -> (Node, Node) {
 
 #[tokio::test]
 async fn a_foreign_authority_is_refused_in_both_directions() {
-    let (lab, other) = (Lab::new(), Lab::new());
+    let lab = Lab::new();
+    let other = Lab::new();
     let (a, b) = start_pair(&lab, other.node(2).await).await;
     a.wait_for_error(b.id(), "certificate").await;
     b.wait_for_error(a.id(), "certificate").await;
@@ -146,7 +149,8 @@ async fn a_foreign_authority_is_refused_in_both_directions() {
 #[tokio::test]
 async fn a_certificate_with_the_right_name_and_another_key_is_refused_in_both_directions() {
     let lab = Lab::new();
-    let (a, b) = (lab.node(1).await, lab.node(2).await);
+    let a = lab.node(1).await;
+    let b = lab.node(2).await;
     let mut plan = lab.plan(&[&a, &b]);
     plan.nodes.get_mut(&b.id()).unwrap().spki = a.spki;
     a.peers.set_plan(plan);
@@ -196,7 +200,8 @@ async fn a_new_lineage_disconnects_nodes_of_the_old_one() {
 async fn a_changed_address_is_used() {
     let lab = Lab::new();
     let identity = lab.identity(2);
-    let (a, old) = (lab.node(1).await, Node::start(identity.clone()).await);
+    let a = lab.node(1).await;
+    let old = Node::start(identity.clone()).await;
     let plan = lab.plan(&[&a, &old]);
     a.peers.set_plan(plan.clone());
     old.peers.set_plan(plan);

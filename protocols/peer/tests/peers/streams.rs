@@ -29,7 +29,8 @@ async fn requests_contain_the_verified_sender() {
 #[tokio::test]
 async fn a_request_to_a_new_node_waits_for_the_first_connection() {
     let lab = Lab::new();
-    let (a, b) = (lab.node(1).await, lab.node(2).await);
+    let a = lab.node(1).await;
+    let b = lab.node(2).await;
     b.peers.set_plan(lab.plan(&[&a, &b]));
     a.peers.set_plan(lab.plan(&[&a, &b]));
     assert_eq!(a.request(b.id(), "nodes").await.unwrap(), "1 to 2");
@@ -38,7 +39,8 @@ async fn a_request_to_a_new_node_waits_for_the_first_connection() {
 #[tokio::test]
 async fn errors_contain_the_reason_and_whether_the_request_was_delivered() {
     let nodes = Lab::new().mesh(2).await;
-    let (a, b) = (&nodes[0], nodes[1].id());
+    let a = &nodes[0];
+    let b = nodes[1].id();
     let refused = a.request(b, "refuse").await.unwrap_err();
     assert!(
         matches!(&refused, PeerError::Refused { message, .. } if message == "refused by the test"),
@@ -67,7 +69,8 @@ async fn errors_contain_the_reason_and_whether_the_request_was_delivered() {
 #[tokio::test]
 async fn small_messages_overtake_large_ones_on_both_lanes() {
     let nodes = Lab::new().mesh(2).await;
-    let (a, b) = (&nodes[0], nodes[1].id());
+    let a = &nodes[0];
+    let b = nodes[1].id();
     let large: Bytes = (0..MESSAGE_MAX).map(|i| (i / 3) as u8).collect::<Vec<u8>>().into();
     let (control, bulk, small) = tokio::join!(
         a.peers.request(b, Service::Raft, large.clone(), 4 * TIMEOUT),

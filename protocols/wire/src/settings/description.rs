@@ -99,8 +99,8 @@ impl Setting {
         static ALL: [OnceLock<Vec<Setting>>; Kind::ALL.len()] = [const { OnceLock::new() }; Kind::ALL.len()];
         ALL[kind as usize].get_or_init(|| {
             // In the schema for responses, `required` has all fields in their order.
-            let (schema, mut all) =
-                (kind.schema_with(SchemaSettings::draft2020_12().for_serialize()), Vec::new());
+            let schema = kind.schema_with(SchemaSettings::draft2020_12().for_serialize());
+            let mut all = Vec::new();
             Self::default().field("", &schema).add_fields(&schema, &mut all);
             all
         })
@@ -123,7 +123,8 @@ impl Setting {
     /// Describes a field of this object.
     fn field(&self, name: &str, schema: &Value) -> Self {
         let text = |keyword: &str| schema[keyword].as_str().map(str::to_owned);
-        let ((inner, is_nullable), input) = (without_null(schema), Input::of(schema));
+        let (inner, is_nullable) = without_null(schema);
+        let input = Input::of(schema);
         let option = text("x-option").unwrap_or_else(|| with_hyphens(name));
         // The option of a list is in the singular.
         let plural = if matches!(input, Input::List(_)) && name.ends_with('s') && !option.ends_with('s') {

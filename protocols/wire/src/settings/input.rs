@@ -152,7 +152,8 @@ impl Input {
                 text.parse::<bool>().map_err(|_| invalid("use true or false"))?.into()
             }
             Self::Number { range, largest } => {
-                let ((least, most), number) = (range.unwrap_or((0, *largest)), text.parse::<u64>().ok());
+                let (least, most) = range.unwrap_or((0, *largest));
+                let number = text.parse::<u64>().ok();
                 let invalid = || InvalidInput(format!("use a number from {least} to {most}"));
                 number.filter(|number| number <= largest).ok_or_else(invalid)?.into()
             }

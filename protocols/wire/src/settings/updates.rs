@@ -125,7 +125,8 @@ impl UpdateFields {
     }
 
     fn patch(&self, body: Map<String, Value>) -> Result<Value, InvalidSetting> {
-        let (mut patch, mut further) = (json!({}), Value::Null);
+        let mut patch = json!({});
+        let mut further = Value::Null;
         for (name, value) in body {
             match self.names.iter().find(|(known, _)| *known == name) {
                 Some((_, path)) => set_value(&mut patch, path, value),

@@ -53,7 +53,8 @@ pub(super) async fn query_zone(
     {
         return (zone.clone(), vec![(zone, seen(ParentAnswer::Unknown(reason), BTreeSet::new()))]);
     }
-    let (mut found, mut is_blocked) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut is_blocked = false;
     for name in [vec![zone.clone()], challenges].concat() {
         let known = known.get(&name);
         // Behind a firewall, each further query would wait for its timeout.
@@ -94,7 +95,8 @@ pub(super) async fn query_zone(
             break;
         }
     }
-    let (state, known) = (&state, &known);
+    let state = &state;
+    let known = &known;
     let checked = found.into_iter().map(|(name, seen)| async move {
         let last = known.get(&name).and_then(|known| known.token.clone());
         let token = tokens.check(state, &name, seen.addresses(), last).await;

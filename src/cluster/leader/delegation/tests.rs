@@ -8,7 +8,8 @@ fn zone() -> HostName {
 
 #[test]
 fn a_failed_query_replaces_an_answer_only_after_ten_minutes() {
-    let (start, state) = (Instant::now(), ClusterState::default());
+    let start = Instant::now();
+    let state = ClusterState::default();
     let mut watched = Watched { zones: [(zone(), Schedule::new(start))].into(), ..Watched::default() };
     let failure = || ParentAnswer::Unknown("no answer".to_owned());
     // Seconds since the start, the answer; the stored answer, its time, and the pause before the next query.
@@ -90,7 +91,8 @@ fn names_take_turns() {
 
 #[test]
 fn a_private_parent_says_nothing_about_public_nodes() {
-    let (private, public) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([192, 0, 2, 1]));
+    let private = IpAddr::from([10, 0, 0, 1]);
+    let public = IpAddr::from([192, 0, 2, 1]);
     for (server, node, is_copy) in
         [(private, public, true), (private, private, false), (public, public, false)]
     {

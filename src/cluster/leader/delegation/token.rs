@@ -107,7 +107,8 @@ async fn fetch(address: IpAddr, name: &HostName, expected: &str) -> anyhow::Resu
     if response.status().is_redirection() && is_same {
         // Authorities don't verify this certificate either.
         let config = Arc::new(tls::config_with_verifier(tls::Verifier::any_certificate())?);
-        let (server, stream) = (name.to_string().try_into()?, TcpStream::connect((address, 443)).await?);
+        let server = name.to_string().try_into()?;
+        let stream = TcpStream::connect((address, 443)).await?;
         response = get(tls::start(&config, &server, stream).await?, name, &path).await?;
     }
     ensure!(response.status().is_success(), "status {}", response.status().as_u16());

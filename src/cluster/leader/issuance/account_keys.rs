@@ -34,7 +34,8 @@ impl LeaderTasks {
     pub(super) async fn account_keys_loop(&self, keyring: &Keys, clients: &Clients) {
         let mut retries: Retries<String> = Retries::default();
         loop {
-            let (state, now) = (self.ctx.cluster.state(), self.ctx.cluster.time_of_most());
+            let state = self.ctx.cluster.state();
+            let now = self.ctx.cluster.time_of_most();
             for directory in account_keys_due(&state) {
                 let subject = directory.to_owned();
                 if retries.must_wait(&state, now, directory, &subject) {

@@ -112,10 +112,12 @@ impl LeaderTasks {
 
     /// Records which names need their own certificates, because they lead to the nodes without a delegation.
     async fn direct_names_loop(&self) {
-        let (mut states, mut answers) = (self.ctx.cluster.watch(), self.delegation.changes());
+        let mut states = self.ctx.cluster.watch();
+        let mut answers = self.delegation.changes();
         loop {
             let began = Instant::now();
-            let (state, found) = (states.borrow_and_update().clone(), answers.borrow_and_update().clone());
+            let state = states.borrow_and_update().clone();
+            let found = answers.borrow_and_update().clone();
             let change =
                 direct_names_change(&Delegations::new(&state, &found), self.ctx.cluster.time_of_most());
             let fence = Fence::Term(state.leadership().map_or(0, |leadership| leadership.term));
@@ -146,7 +148,8 @@ impl LeaderTasks {
         let mut busy: BTreeSet<Key> = BTreeSet::new();
         // Orders are planned one at a time, so that each sees the use of the rate limits by the previous one. A plan that
         // the state has refused must not block the others.
-        let (mut planning, mut refused) = (None, BTreeSet::new());
+        let mut planning = None;
+        let mut refused = BTreeSet::new();
         // No new tasks start before this time. Running ones continue.
         let mut rest_until = Instant::now();
         loop {
@@ -181,7 +184,8 @@ impl LeaderTasks {
                     }
                 }
                 for directory in accounts {
-                    let (key, state) = (Key::Account(directory.clone()), state.clone());
+                    let key = Key::Account(directory.clone());
+                    let state = state.clone();
                     if busy.insert(key.clone()) {
                         let work = async move {
                             (key, self.register_early(&state, &keyring.now(), clients, &directory).await)

@@ -29,7 +29,8 @@ pub(super) async fn wait_at_provider(
         .challenges
         .iter()
         .filter_map(|one| Some((one.name.child(CHALLENGE_LABEL).ok()?, one.value.clone())));
-    let (proofs, start): (Vec<_>, _) = (proofs.collect(), Instant::now());
+    let proofs: Vec<_> = proofs.collect();
+    let start = Instant::now();
     let publication_time = loop {
         let state = leader.ctx.cluster.state();
         let connection =
@@ -53,7 +54,8 @@ pub(super) async fn wait_at_provider(
         Ok(servers) => (servers, Vec::new()),
         Err(reason) => (Vec::new(), vec![format!("the name servers of {zone} are unknown: {reason}")]),
     };
-    let (proofs, limit) = (&Vec::from_iter(&proofs), PUBLISH_TIMEOUT.saturating_sub(start.elapsed()));
+    let proofs = &Vec::from_iter(&proofs);
+    let limit = PUBLISH_TIMEOUT.saturating_sub(start.elapsed());
     let waiting = servers
         .into_iter()
         .map(|server| async move { wait_for(server, &server.to_string(), proofs, limit).await });

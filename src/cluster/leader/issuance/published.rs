@@ -36,7 +36,8 @@ pub(super) async fn wait_until_published(
     names: &[HostName],
     order: &Order,
 ) -> Result<Vec<String>, String> {
-    let (state, answers) = (leader.ctx.cluster.state(), leader.delegation.answers().unwrap_or_default());
+    let state = leader.ctx.cluster.state();
+    let answers = leader.delegation.answers().unwrap_or_default();
     let provider =
         Delegations::new(&state, &answers).provider_for_proofs(names).map(|provider| provider.zone.clone());
     if let Some(zone) = provider.filter(|_| order.challenges.iter().any(|challenge| !challenge.is_for_edge()))

@@ -30,7 +30,8 @@ pub(super) struct FailedRegistrations(BTreeMap<Digest, (u32, Instant)>);
 /// Returns the directories of the issuers at which an account can be registered now, even if no order needs it. Keys for
 /// external account binding expire, and a wrong one should not stay hidden until the issuer is needed.
 pub(super) fn accounts_due(state: &ClusterState, clients: &Clients, now: Timestamp) -> Vec<String> {
-    let (issuance, failed) = (state.issuance(), clients.failed_registrations.lock());
+    let issuance = state.issuance();
+    let failed = clients.failed_registrations.lock();
     let is_due = |issuer: &&Issuer| {
         let directory = &issuer.directory;
         !issuance.has_account(directory)

@@ -45,7 +45,8 @@ impl LeaderTasks {
     pub(super) async fn windows_loop(&self, clients: &Clients) {
         let mut retries: Retries<CertificateVersion> = Retries::default();
         loop {
-            let (state, now) = (self.ctx.cluster.state(), self.ctx.cluster.time_of_most());
+            let state = self.ctx.cluster.state();
+            let now = self.ctx.cluster.time_of_most();
             let from_issuer = state.issuance().sources.iter().filter_map(|(id, source)| match source {
                 Source::Issuer(directory) => Some((state.certificates().get(id)?, directory)),
                 Source::Imported => None,
@@ -112,7 +113,8 @@ impl LeaderTasks {
     pub(super) async fn revocations_loop(&self, keyring: &Keys, clients: &Clients) {
         let mut retries: Retries<CertificateVersion> = Retries::default();
         loop {
-            let (state, now) = (self.ctx.cluster.state(), self.ctx.cluster.time_of_most());
+            let state = self.ctx.cluster.state();
+            let now = self.ctx.cluster.time_of_most();
             for (version, revocation) in &state.issuance().revocations {
                 let directory = &revocation.directory;
                 if retries.must_wait(&state, now, directory, version) {
@@ -178,6 +180,7 @@ impl LeaderTasks {
 }
 
 fn window(id: CertificateId, generation: u64, info: RenewalInfo) -> Window {
-    let (start, end) = (Timestamp(info.start), Timestamp(info.end));
+    let start = Timestamp(info.start);
+    let end = Timestamp(info.end);
     Window { start, end, selected: select(id, generation, start, end), explanation: info.explanation }
 }

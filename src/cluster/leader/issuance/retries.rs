@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn a_refusal_delays_one_subject_and_a_rate_limit_delays_all() {
-        let (state, now) = (ClusterState::default(), Timestamp(0));
+        let state = ClusterState::default();
+        let now = Timestamp(0);
         let mut retries = Retries::default();
         retries.failed("one", 1, &refusal(403, "unauthorized", None));
         let must_wait =

@@ -80,7 +80,8 @@ impl OrderTask<'_> {
             self.commit("the issuer no longer knows the account", change).await?;
         }
         // The current state, because the issuer might have been deleted during the step.
-        let (state, now) = (self.leader.ctx.cluster.state(), clock::now());
+        let state = self.leader.ctx.cluster.state();
+        let now = clock::now();
         let step = step_after_failure(&trouble, renewal, RetryOptions::of(&state, renewal, now), now)?;
         let OrderStep::Failed { problem, .. } = &step else {
             return Err("the failed step is not a failure".to_owned());
@@ -121,7 +122,8 @@ impl OrderTask<'_> {
 
     async fn move_order(&self, reason: &str, step: OrderStep) -> Result<(), String> {
         let (renewal, order) = self.order()?;
-        let (id, attempt) = (renewal.id, order.attempt);
+        let id = renewal.id;
+        let attempt = order.attempt;
         let change =
             |generation| CertificatesChange::OrderMoved { id, generation, attempt, step: step.clone() };
         let result = self.commit(reason, change(renewal.generation)).await;
@@ -174,7 +176,8 @@ impl OrderTask<'_> {
 
     async fn make_key(&self) -> Result<(), StepError> {
         let (renewal, _) = self.here()?;
-        let (names, keyring) = (renewal.names.clone(), self.keyring.clone());
+        let names = renewal.names.clone();
+        let keyring = self.keyring.clone();
         let make = move || {
             let request = request_certificate(&names).map_err(|error| error.to_string())?;
             let key = keyring.seal(&request.key_pkcs8, &seal::certificate(&names));

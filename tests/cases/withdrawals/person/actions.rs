@@ -68,7 +68,8 @@ pub(super) const WITHDRAWALS: [Action; 10] = [
 impl Trial {
     /// Returns whether a new browser gets a session.
     async fn sign_in(&mut self, step: usize, method: Method) -> bool {
-        let (Lab { browser, service, user, .. }, control) = (&mut self.lab, &self.control);
+        let Lab { browser, service, user, .. } = &mut self.lab;
+        let control = &self.control;
         browser.cookies.clear();
         let page = browser.open(&format!("{service}/.pangolin/account?path=/")).await;
         match (method, self.passkey.signature(&page)) {
@@ -159,7 +160,8 @@ impl Trial {
             }
             AddPasskey if self.person.has_passkey => {}
             AddPasskey => {
-                let (browser, passkey) = (&mut self.lab.browser, Passkey::new());
+                let browser = &mut self.lab.browser;
+                let passkey = Passkey::new();
                 let form = passkey.creation(&browser.open(&format!("{}/account", self.control)).await);
                 let page = browser
                     .send("POST", &format!("{}/account/passkey", self.control), &form.unwrap_or_default())

@@ -98,7 +98,8 @@ impl Trial {
             }
             None => config.with_no_client_auth(),
         };
-        let (name, stream) = (host.clone().try_into().ok()?, TcpStream::connect(node).await.ok()?);
+        let name = host.clone().try_into().ok()?;
+        let stream = TcpStream::connect(node).await.ok()?;
         let mut stream =
             BufReader::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await.ok()?);
         let head = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nx-stream: 1\r\n{field}\r\n");
@@ -191,8 +192,9 @@ async fn start() -> Trial {
     let cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let mut lab = Lab::new(&cluster, "person").await;
-    let (provider, mail, target) =
-        (IdentityProvider::start().await, MailServer::start().await, Target::replace(&lab).await);
+    let provider = IdentityProvider::start().await;
+    let mail = MailServer::start().await;
+    let target = Target::replace(&lab).await;
     let corp = json!({
         "providerId": "corp", "issuer": provider.issuer, "clientId": CLIENT, "clientSecret": SECRET, "roots": provider.roots,
         "domains": ["example.com"], "orgId": "demo",
@@ -239,7 +241,8 @@ async fn start() -> Trial {
 
 async fn follow_the_model(random_steps: usize) {
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    let (mut dice, mut trial) = (Dice(seed), start().await);
+    let mut dice = Dice(seed);
+    let mut trial = start().await;
     trial.finish_step(0).await;
     trial.sign_in_as_guest(0).await;
     // First, a person with every kind of credential is removed, and tries every way back.
@@ -256,7 +259,8 @@ async fn follow_the_model(random_steps: usize) {
         });
     }
     for (at, action) in actions.into_iter().enumerate() {
-        let (step, context) = (at + 1, format!("seed {seed}, step {}, {action:?}", at + 1));
+        let step = at + 1;
+        let context = format!("seed {seed}, step {}, {action:?}", at + 1);
         let (has_worked, should_work) = trial.act(action, step, &mut dice).await;
         assert_eq!(has_worked, should_work, "{context}\n{:#?}", trial.person);
         trial.person.settle();

@@ -24,7 +24,8 @@ impl Injector<'_> {
         let primary = self.primaries[0].host;
         let standbys: Vec<usize> = (0..self.data.hosts.len()).filter(|host| *host != primary).collect();
         // With equal data, the first standby is chosen.
-        let (unfit, others) = (standbys[0], &standbys[1..]);
+        let unfit = standbys[0];
+        let others = &standbys[1..];
         let mut queries = tokio::task::JoinSet::new();
         match fault {
             Fault::PromoteByHand => self.promote_by_hand(unfit, rng).await?,
@@ -102,7 +103,8 @@ impl Injector<'_> {
 
     /// Waits until a failover no longer needs the answer of a standby.
     async fn wait_until_excluded(&self, host: usize) -> Result<()> {
-        let (until, name) = (Instant::now() + RECOVERY_TIMEOUT, self.name(host));
+        let until = Instant::now() + RECOVERY_TIMEOUT;
+        let name = self.name(host);
         let client = self.data.bed.cluster.nodes[host].client();
         loop {
             let status: pangolin_wire::DatabaseStatus = client.get("/database/postgres").await?;

@@ -20,7 +20,8 @@ pub(super) fn read(text: &str) -> Result<Vec<Certificate>, String> {
     let entries = resolvers.values().filter_map(|resolver| resolver["Certificates"].as_array()).flatten();
     entries
         .map(|entry| {
-            let (main, others) = (&entry["domain"]["main"], entry["domain"]["sans"].as_array());
+            let main = &entry["domain"]["main"];
+            let others = entry["domain"]["sans"].as_array();
             let names = std::iter::once(main).chain(others.into_iter().flatten()).filter_map(Value::as_str);
             let pem = |field: &str| {
                 let bytes = entry[field].as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());

@@ -38,7 +38,8 @@ impl Database {
         column: &'static str,
         id: &str,
     ) -> impl Iterator<Item = &'a Row> + use<'a> {
-        let (id, number) = (id.to_owned(), id.parse::<i64>().ok());
+        let number = id.parse::<i64>().ok();
+        let id = id.to_owned();
         self.rows(table).iter().filter(move |row| match row.0.get(column) {
             Some(Value::String(text)) => !id.is_empty() && *text == id,
             Some(_) => number.is_some() && row.number(column) == number,

@@ -105,9 +105,13 @@ pub(super) fn run(session: &Session, args: &Args) -> Result<(), Failure> {
             .map(serde_json::Map::len)
             .sum()
     };
-    let (orgs, sites, resources) = (import.manifests.len(), count("sites"), count("resources"));
-    let (users, certificates) = (import.credentials.users.len(), import.credentials.certificates.len());
-    let (unpublished, folder) = (import.report.count(Section::Unpublished), args.to.display());
+    let orgs = import.manifests.len();
+    let sites = count("sites");
+    let resources = count("resources");
+    let users = import.credentials.users.len();
+    let certificates = import.credentials.certificates.len();
+    let unpublished = import.report.count(Section::Unpublished);
+    let folder = args.to.display();
     if session.is_json() {
         return print::json(&json!({
             "orgs": orgs, "sites": sites, "resources": resources, "users": users, "certificates": certificates,

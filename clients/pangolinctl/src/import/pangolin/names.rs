@@ -74,8 +74,8 @@ mod tests {
             (long.as_str(), "a".repeat(27) + "-e33c"),
             (long.as_str(), "a".repeat(27) + "-e3-2"),
         ];
-        let (mut names, mut report) =
-            (ShortNames::new("site", cases.iter().map(|case| case.0)), Report::default());
+        let mut names = ShortNames::new("site", cases.iter().map(|case| case.0));
+        let mut report = Report::default();
         for (old, expected) in &cases {
             assert_eq!(names.assign(old, &mut report).as_str(), expected);
         }

@@ -47,7 +47,8 @@ impl Import {
         let bases: Vec<HostName> = bases.filter_map(|row| host_name(row.text("baseDomain")?).ok()).collect();
         let hosts: Vec<_> = resources.iter().map(|named| (&named.host, &named.org)).collect();
         let mut domains = Domains::new(&bases, &hosts);
-        let (mut hosts, mut ports) = (BTreeSet::from_iter(&args.old_name), BTreeSet::new());
+        let mut hosts = BTreeSet::from_iter(&args.old_name);
+        let mut ports = BTreeSet::new();
         for named in &resources {
             let Named { row, org, name, host } = named;
             let subject = format!("resource {org}/{name}");

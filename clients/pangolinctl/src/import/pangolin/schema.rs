@@ -100,7 +100,8 @@ pub(super) fn check(database: &Database, report: &mut Report) -> Result<(), Fail
     if !absent.is_empty() {
         report.add(Section::Schema, "tables that this installation does not have", absent.join(", "));
     }
-    let (mut unused, mut unknown) = (Vec::new(), BTreeSet::new());
+    let mut unused = Vec::new();
+    let mut unknown = BTreeSet::new();
     for (table, rows) in database.0.iter().filter(|(_, rows)| !rows.is_empty()) {
         let columns = rows.iter().flat_map(|row| unknown_columns(table, row));
         unknown.extend(columns.map(|column| format!("{table}.{column}")));

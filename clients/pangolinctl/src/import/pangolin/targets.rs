@@ -26,8 +26,11 @@ impl Import {
         let mut rows: Vec<&Row> =
             database.find("targets", "resourceId", &resource.id("resourceId")).collect();
         rows.sort_by_key(|row| (row.flag("enabled") == Some(false), row.number("targetId")));
-        let (mut targets, mut seen, mut routes) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        let (mut is_usable, has_paths) = (false, rows.iter().any(|row| path(row).is_some()));
+        let mut targets = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut routes = BTreeSet::new();
+        let mut is_usable = false;
+        let has_paths = rows.iter().any(|row| path(row).is_some());
         for row in &rows {
             let label = format!("target {}:{}", row.id("ip"), row.id("port"));
             let is_enabled = row.flag("enabled") != Some(false);

@@ -170,7 +170,8 @@ fn host_fields_checks_and_long_lists_of_addresses_are_kept() {
         json!({ "applyRules": 1, "skipToIdpId": 3, "headers": r#"[{"name":"Host","value":"inner.lan"}]"# });
     let import =
         convert(&resource, &json!({ "resourceRules": Vec::from_iter(rules), "targetHealthCheck": checks }));
-    let (rules, target) = (wiki(&import)["rules"].to_string(), &wiki(&import)["targets"][0]);
+    let rules = wiki(&import)["rules"].to_string();
+    let target = &wiki(&import)["targets"][0];
     assert_eq!([rules.matches("deny").count(), rules.matches("192.0.2.").count()], [3, 120]);
     assert_eq!(target["host_header"], "inner.lan");
     assert_eq!(target["health_request"], json!({ "port": 9000, "status": 401 }));

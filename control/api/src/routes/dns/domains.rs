@@ -23,7 +23,8 @@ use crate::{
 
 pub(super) async fn status(call: CallTo<GetDomainStatus>) -> Reply<GetDomainStatus> {
     let DomainStatusQuery { limit, offset, search, name: wanted } = call.query()?;
-    let (state, search) = (&call.state, search.unwrap_or_default().to_lowercase());
+    let state = &call.state;
+    let search = search.unwrap_or_default().to_lowercase();
     let own = state.own_zones().filter(|_| call.principal.can_read_cluster()).map(|zone| (zone, None));
     let domains = state.domains().values().filter(|domain| call.view().can_access(&domain.org));
     let all: BTreeMap<&HostName, Option<&Domain>> =
@@ -113,7 +114,8 @@ fn render(
 pub(super) async fn records(call: CallTo<GetRecordSearch>) -> Reply<GetRecordSearch> {
     let RecordSearchQuery { domain, limit, offset, search, name: wanted } = call.query()?;
     call.check_name_access(&domain)?;
-    let (state, search) = (&call.state, search.unwrap_or_default().to_lowercase());
+    let state = &call.state;
+    let search = search.unwrap_or_default().to_lowercase();
     let nested = state.domains().values().filter(|nested| nested.name.is_within(&domain));
     let hidden: Vec<_> = nested.filter(|nested| !call.view().can_access(&nested.org)).collect();
     let found = state.record_sets().iter().filter(|((name, kind), set)| {

@@ -72,7 +72,8 @@ async fn propose(
 ) -> Result<AppliedChange, ApiFailure> {
     let mut request = call.request_id();
     loop {
-        let (zone, sets) = (zone.clone(), sets.clone());
+        let zone = zone.clone();
+        let sets = sets.clone();
         let state = call.latest().await;
         let base = state.clone();
         let batch = without_blocking(move || batch(&base, &zone, replace, sets)).await?;

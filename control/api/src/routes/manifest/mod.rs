@@ -82,7 +82,8 @@ async fn export_org(call: CallTo<GetExport>) -> Reply<GetExport> {
 }
 
 async fn export_object(call: CallTo<GetObjectExport>) -> Reply<GetObjectExport> {
-    let (GetObjectExport(org), ObjectExportQuery { kind, name }) = (call.path(), call.query()?);
+    let GetObjectExport(org) = call.path();
+    let ObjectExportQuery { kind, name } = call.query()?;
     let kinds = [Kind::Domain, Kind::RecordSet, Kind::Site, Kind::Resource];
     let known = kinds.into_iter().find(|known| known.as_str() == kind).ok_or_else(|| {
         ApiFailure::invalid(format!("invalid kind {kind:?}: use domain, record set, site or resource"))
@@ -133,7 +134,8 @@ async fn delete(call: CallTo<DeleteManifest>) -> Reply<DeleteManifest> {
     call.view().org(&org)?;
     let request =
         Request { call: &call, org, name, is_dry_run, done: if release { "released" } else { "deleted" } };
-    let (state, Request { org, name, .. }) = (request.base().await?, &request);
+    let state = request.base().await?;
+    let Request { org, name, .. } = &request;
     if request.is_repeated(&state) {
         return request.commit(Batch::default(), Vec::new()).await;
     }

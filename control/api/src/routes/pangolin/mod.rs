@@ -75,7 +75,9 @@ pub(crate) fn native_uri(uri: &Uri) -> Result<Uri, ApiFailure> {
 
 /// Replaces `page` and `pageSize` with `limit` and `offset`. A larger page than the maximum gets the maximum.
 fn native_query(query: &str) -> Result<String, ApiFailure> {
-    let (mut page, mut size, mut others) = (None, None, Vec::new());
+    let mut page = None;
+    let mut size = None;
+    let mut others = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         match pair.split_once('=') {
             Some((name @ "page", text)) => page = Some(<u64 as Parameter>::parse(name, text)?),

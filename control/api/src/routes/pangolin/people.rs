@@ -42,7 +42,8 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn list_roles(call: CallTo<GetResourceRoles>) -> Reply<GetResourceRoles> {
     let GetResourceRoles(id) = call.path();
-    let (org, named) = (&call.view().resource(id)?.org, call.state.access_of(id).sign_in.as_ref());
+    let org = &call.view().resource(id)?.org;
+    let named = call.state.access_of(id).sign_in.as_ref();
     let roles = call.state.roles().values().filter(|role| {
         role.org == *org
             && (role.administrators
@@ -68,7 +69,8 @@ async fn set_roles(call: CallTo<PostResourceRoles>) -> Reply<PostResourceRoles> 
 }
 
 async fn add_role(call: CallTo<PostResourceRoleAdd>) -> Reply<PostResourceRoleAdd> {
-    let (PostResourceRoleAdd(id), role) = (call.path(), call.body()?.role_id);
+    let PostResourceRoleAdd(id) = call.path();
+    let role = call.body()?.role_id;
     check_role(&call, id, role)?;
     let edit = |named: &mut UsersSpec| {
         named.roles.insert(role);
@@ -78,7 +80,8 @@ async fn add_role(call: CallTo<PostResourceRoleAdd>) -> Reply<PostResourceRoleAd
 }
 
 async fn remove_role(call: CallTo<PostResourceRoleRemove>) -> Reply<PostResourceRoleRemove> {
-    let (PostResourceRoleRemove(id), role) = (call.path(), call.body()?.role_id);
+    let PostResourceRoleRemove(id) = call.path();
+    let role = call.body()?.role_id;
     let edit = |named: &mut UsersSpec| match named.members {
         true => Err(conflict("all members have access: set the complete list of roles instead")),
         false => named.roles.remove(&role).then_some(()).ok_or_else(|| not_named(&format!("role {role}"))),
@@ -99,7 +102,8 @@ async fn list_users(call: CallTo<GetResourceUsers>) -> Reply<GetResourceUsers> {
 }
 
 async fn set_users(call: CallTo<PostResourceUsers>) -> Reply<PostResourceUsers> {
-    let (PostResourceUsers(id), texts) = (call.path(), call.body()?.user_ids);
+    let PostResourceUsers(id) = call.path();
+    let texts = call.body()?.user_ids;
     let users = texts.iter().map(|text| find_user(&call, id, text)).collect::<Result<BTreeSet<_>, _>>()?;
     let edit = |named: &mut UsersSpec| {
         named.users.clone_from(&users);

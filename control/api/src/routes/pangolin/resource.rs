@@ -68,7 +68,8 @@ pub(crate) fn new_resource(
     state: &ClusterState,
     org: &Slug,
 ) -> Result<ResourceChange, ApiFailure> {
-    let (mode, protocol) = (fields.take::<String>("mode")?, fields.take::<String>("protocol")?);
+    let mode = fields.take::<String>("mode")?;
+    let protocol = fields.take::<String>("protocol")?;
     let number = fields.take::<u16>("proxyPort")?;
     let mut change = ResourceChange { common: common(fields)?, ..ResourceChange::default() };
     if !fields.is_pangolin {
@@ -220,8 +221,8 @@ impl ResourceChange {
         batch: &mut Batch,
     ) -> Result<(), ApiFailure> {
         let old = state.resource_spec(id).map(|spec| TargetNames::of(&spec.shown())).unwrap_or_default();
-        let (new, has_names) =
-            (TargetNames::of(&after.shown()), TargetNames::of(&self.common.row) != TargetNames::default());
+        let new = TargetNames::of(&after.shown());
+        let has_names = TargetNames::of(&self.common.row) != TargetNames::default();
         for target in state.targets_of(id).filter(|_| has_names || old != new) {
             let (key, Some(before)) = (Key::Target(target.id), state.target_spec(target.id)) else {
                 continue;
@@ -237,7 +238,8 @@ impl ResourceChange {
 
 impl PangolinObject for ResourceSpec {
     fn describe(&self) -> Value {
-        let (page, proxy) = (&self.maintenance, self.ports.values().find_map(|port| port.proxy_protocol));
+        let page = &self.maintenance;
+        let proxy = self.ports.values().find_map(|port| port.proxy_protocol);
         let strategy = match self.balancing {
             Balancing::LeastConnections => "p2c",
             Balancing::Address if self.ports.is_empty() => "hrw",

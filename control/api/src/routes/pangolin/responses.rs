@@ -27,7 +27,8 @@ pub(crate) async fn added_fields(call: Call, endpoint: &'static str) -> impl FnO
 }
 
 fn add_fields(call: &Call, endpoint: &str, traffic: &BTreeMap<u64, Counts>, data: &mut Value) {
-    let (state, id) = (&call.state, |object: &Value, name: &str| object[name].as_u64().unwrap_or_default());
+    let state = &call.state;
+    let id = |object: &Value, name: &str| object[name].as_u64().unwrap_or_default();
     match endpoint {
         "PutOrg" | "GetOrg" | "PostOrg" | "GetOrgs" => {
             let key = |org: &Value| org["orgId"].as_str()?.parse().ok().map(Key::Org);
@@ -104,7 +105,8 @@ fn shown<T: PangolinObject>(state: &ClusterState, key: &Key) -> Value {
 
 fn resource(call: &Call, id: ResourceId) -> Option<Value> {
     let state = &call.state;
-    let (spec, raw) = (state.resource_spec(id)?, raw_port(state, id));
+    let spec = state.resource_spec(id)?;
+    let raw = raw_port(state, id);
     let mut sent = spec.shown();
     if sent.0.remove(CHOSEN_NAME) == Some(Value::Null) {
         sent.0.extend(["subdomain", "domainId"].map(|name| (name.to_owned(), Value::Null)));
@@ -158,8 +160,8 @@ fn resource(call: &Call, id: ResourceId) -> Option<Value> {
 }
 
 fn target(call: &Call, id: TargetId) -> Option<Value> {
-    let (target, mut fields) =
-        (call.state.targets().get(&id)?, shown::<TargetSpec>(&call.state, &Key::Target(id)));
+    let target = call.state.targets().get(&id)?;
+    let mut fields = shown::<TargetSpec>(&call.state, &Key::Target(id));
     (fields["priority"], fields["hcHealth"]) = (PRIORITY.into(), health(call, target).into());
     if !call.view().can_change(&Key::Resource(target.resource)) {
         fields["hcHeaders"] = Value::Null;

@@ -74,7 +74,9 @@ impl RuleList {
         let stored = spec.access.rules.iter().filter(|rule| !is_skip_rule(rule));
         let mut rules: Vec<ListedRule> = stored.filter_map(|rule| ListedRule::of(resource, rule)).collect();
         rules.sort_by_key(|rule| rule.number);
-        let (ids, sent, mut highest) = (spec.ids_of_rules(), Sent::read(&spec.sent_values), 0);
+        let ids = spec.ids_of_rules();
+        let sent = Sent::read(&spec.sent_values);
+        let mut highest = 0;
         for ListedRule { number, shown, text, .. } in &mut rules {
             shown.rule_id = ids.get(number).copied().unwrap_or(*number);
             if let Some((known, basis)) = sent.0.get(&format!("{SENT}{number}"))
@@ -109,7 +111,8 @@ impl RuleList {
         let former = id.map(|id| self.position(id)).transpose()?;
         let before = former.map(|position| self.rules.remove(position));
         let mut rule = self.changed(before.as_ref(), wanted, level)?;
-        let (priority, is_strict) = (rule.shown.priority, level < feature::FIFTH);
+        let priority = rule.shown.priority;
+        let is_strict = level < feature::FIFTH;
         if is_strict && priority == 0 && rule.number != 0 {
             return Err(unsupported("priority", "use 1 or more, or run `pangolinctl upgrade finish`"));
         }

@@ -88,7 +88,8 @@ async fn list(call: CallTo<GetResourceRules>) -> Reply<GetResourceRules> {
 }
 
 async fn update(call: CallTo<PostResourceRule>) -> Reply<PostResourceRule> {
-    let (PostResourceRule(resource, id), wanted) = (call.path(), call.body()?);
+    let PostResourceRule(resource, id) = call.path();
+    let wanted = call.body()?;
     if wanted == SetResourceRule::default() {
         return Err(ApiFailure::invalid("nothing to change: set action, match, value, priority or enabled"));
     }
@@ -119,7 +120,8 @@ async fn store(
     id: Option<u64>,
     wanted: &SetResourceRule,
 ) -> Result<ApiResponse<ResourceRule>, ApiFailure> {
-    let (level, written) = (call.state.feature_level(), AtomicU64::new(id.unwrap_or(u64::MAX)));
+    let level = call.state.feature_level();
+    let written = AtomicU64::new(id.unwrap_or(u64::MAX));
     let edit = |spec: &mut ResourceSpec| {
         let mut list = RuleList::of(resource, spec);
         written.store(list.put(id, wanted, level)?.into(), Relaxed);

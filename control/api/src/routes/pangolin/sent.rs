@@ -59,7 +59,8 @@ pub(crate) trait PangolinObject: OfKind {
 
     /// Returns the fields for a response.
     fn shown(&self) -> Row {
-        let (described, sent) = (self.describe(), Sent::read(self.clone().sent_values()));
+        let described = self.describe();
+        let sent = Sent::read(self.clone().sent_values());
         let fields = described.as_object().into_iter().flatten();
         Row(fields
             .map(|(name, own)| {
@@ -96,7 +97,8 @@ impl ObjectChange {
         }
         let mut stored = spec.clone();
         stored.prepare(key, call.state.get(key))?;
-        let (described, mut sent) = (stored.describe(), Sent::read(spec.sent_values()));
+        let described = stored.describe();
+        let mut sent = Sent::read(spec.sent_values());
         sent.0.extend(row.0.into_iter().filter(|(name, _)| described.get(name).is_some()).map(
             |(name, value)| {
                 let basis = basis(&described, &name);

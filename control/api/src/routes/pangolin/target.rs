@@ -68,7 +68,8 @@ pub(crate) fn inherit_names(state: &ClusterState, target: &mut TargetSpec) {
 
 impl PangolinObject for TargetSpec {
     fn describe(&self) -> Value {
-        let (check, request) = (json!(self.health_check), &self.health_request);
+        let check = json!(self.health_check);
+        let request = &self.health_request;
         json!({
             "ip": self.ip, "port": self.port, "method": self.method,
             "path": self.path, "pathMatchType": self.path_match_type, "rewritePath": self.rewrite_path,

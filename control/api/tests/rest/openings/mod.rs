@@ -76,7 +76,8 @@ struct Lab {
 }
 
 fn manifest(state: &ClusterState, site: SiteId, dice: &mut Dice) -> Value {
-    let (site, mut resources) = (state.name_of(&Key::Site(site)).unwrap_or_default(), BTreeMap::new());
+    let site = state.name_of(&Key::Site(site)).unwrap_or_default();
+    let mut resources = BTreeMap::new();
     for _ in 0..=dice.below(2) {
         let access = [
             json!("public"),
@@ -111,13 +112,14 @@ impl Lab {
 
     /// Returns the request line and the body for an entry of [`REQUESTS`].
     fn request(&self, (route, body): (&str, &str), chosen: &Chosen, dice: &mut Dice) -> (String, Value) {
-        let (state, (name, prefix)) =
-            (self.server.cluster.state(), route.split_once(' ').unwrap_or((route, "")));
+        let state = self.server.cluster.state();
+        let (name, prefix) = route.split_once(' ').unwrap_or((route, ""));
         let route = self.server.api.routes().find(|route| route.name == name).expect("a route");
         let prefix = if prefix.is_empty() { "" } else { "/v1" };
         let query = if name == "PutManifest" { "?deleteMany=true&adopt=true" } else { "" };
         let mut texts = [format!("{} {prefix}{}{query}", route.method, route.path), body.to_owned()];
-        let (role, revisions) = (dice.id(&state, Kind::Role), self.server.backups.revisions());
+        let role = dice.id(&state, Kind::Role);
+        let revisions = self.server.backups.revisions();
         let recent = &revisions[revisions.len().saturating_sub(*dice.pick(&[1, 4, 20]))..];
         for (words, value) in [
             (&["$TARGET"][..], r#"{"siteId": $SITE, "ip": "10.0.0.5", "port": 80}"#.to_owned()),
@@ -183,7 +185,8 @@ impl Lab {
         response.status.is_success().then(|| self.log.push(format!("{line} {body}: {warnings}")))?;
 
         let after = self.server.cluster.state();
-        let (earlier, later) = (std::mem::replace(&mut self.reached, reached(&after)), &self.reached);
+        let earlier = std::mem::replace(&mut self.reached, reached(&after));
+        let later = &self.reached;
         let gained: Vec<_> = later.iter().filter(|(visit, _)| !earlier.contains_key(visit)).collect();
         for (visit, resource) in &gained {
             let context = || format!("{visit:?} at resource {resource}, after\n{}", self.log.join("\n"));
@@ -213,7 +216,8 @@ impl Lab {
     /// A site opens only its own resources, within its permission, and nothing that an operator has closed.
     fn check_site(&mut self, before: &ClusterState, site: SiteId) -> bool {
         let after = self.server.cluster.state();
-        let (earlier, later) = (std::mem::replace(&mut self.reached, reached(&after)), &self.reached);
+        let earlier = std::mem::replace(&mut self.reached, reached(&after));
+        let later = &self.reached;
         let gained: Vec<_> = later.iter().filter(|(visit, _)| !earlier.contains_key(visit)).collect();
         for (visit, resource) in &gained {
             let context = || format!("{visit:?} at resource {resource}, after\n{}", self.log.join("\n"));
@@ -283,7 +287,8 @@ fn warns(warnings: &str, state: &ClusterState, visit: &Visit, resource: Resource
 #[tokio::test]
 async fn whatever_a_change_opens_is_named_or_has_a_warning() {
     let seed: u64 = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let (mut succeeded, mut opened) = (BTreeSet::new(), BTreeSet::new());
+    let mut succeeded = BTreeSet::new();
+    let mut opened = BTreeSet::new();
     let writers = ["site", "PutManifest", "PostUndo", "PostRestore"];
     for sequence in 0..4 * SEQUENCES {
         // Further ones run only until the rare requests have succeeded, too.
@@ -292,8 +297,8 @@ async fn whatever_a_change_opens_is_named_or_has_a_warning() {
         if sequence >= SEQUENCES && is_complete {
             break;
         }
-        let (mut lab, mut dice) =
-            (Lab::start().await, Dice(seed.wrapping_mul(SEQUENCES).wrapping_add(sequence)));
+        let mut lab = Lab::start().await;
+        let mut dice = Dice(seed.wrapping_mul(SEQUENCES).wrapping_add(sequence));
         for _ in 0..STEPS {
             let Some((route, has_opened)) = lab.step(&mut dice).await else { continue };
             lab.server.backups.record();

@@ -52,7 +52,8 @@ pub(super) struct Visit {
 pub(super) type Reached = BTreeMap<Visit, ResourceId>;
 
 pub(super) fn reached(state: &ClusterState) -> Reached {
-    let (plan, mut found) = (pangolin_core::plan(state, NodeId(1)).edge, BTreeMap::new());
+    let plan = pangolin_core::plan(state, NodeId(1)).edge;
+    let mut found = BTreeMap::new();
     let is_trusted = !state.cluster_spec().expect("a cluster").proxies.is_empty();
     for (client, (address, is_proxied)) in CLIENTS.into_iter().enumerate() {
         let peer = IpAddr::from(if is_proxied { PROXY } else { address });

@@ -55,22 +55,22 @@ impl Lab {
         let Some(outcome) = blueprint::plan(&self.server.cluster.state(), request, &PlainHashes) else {
             return false;
         };
-        let (cause, has_changes) =
-            (Cause::new(Actor::Connector(request.site), "test"), outcome.batch.changes().next().is_some());
+        let cause = Cause::new(Actor::Connector(request.site), "test");
+        let has_changes = outcome.batch.changes().next().is_some();
         self.commit(Proposal { cause, ..proposal(Body::Batch(Box::new(outcome.batch))) }).await;
         has_changes
     }
 
     /// Publishes up to two resources, or withdraws them like the leader. Returns a description.
     pub(super) async fn change_as_site(&self, site: SiteId, dice: &mut Dice) -> String {
-        let (state, source) =
-            (self.server.cluster.state(), *dice.pick(&[BlueprintSource::File, BlueprintSource::Labels]));
-        let (mut resources, mut containers) = (BTreeMap::new(), Vec::new());
+        let state = self.server.cluster.state();
+        let source = *dice.pick(&[BlueprintSource::File, BlueprintSource::Labels]);
+        let mut resources = BTreeMap::new();
+        let mut containers = Vec::new();
         for key in ["one", "two"].map(|key| format!("{key}-{}", source.as_str())).iter().take(dice.below(3)) {
-            let (host, auth) = (
-                dice.host(),
-                *dice.pick(&[("sso-enabled", "false"), ("sso-enabled", "true"), ("pincode", "654321")]),
-            );
+            let host = dice.host();
+            let auth =
+                *dice.pick(&[("sso-enabled", "false"), ("sso-enabled", "true"), ("pincode", "654321")]);
             let labels = [
                 ("name", key.as_str()),
                 ("protocol", "http"),

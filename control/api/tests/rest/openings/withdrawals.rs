@@ -103,7 +103,8 @@ impl Sides {
     }
 
     async fn send(&self) -> bool {
-        let (input, now) = (Input::Text(&self.blueprint), self.lab.server.cluster.state().time());
+        let input = Input::Text(&self.blueprint);
+        let now = self.lab.server.cluster.state().time();
         self.lab
             .declare(Request {
                 site: self.site,
@@ -127,7 +128,8 @@ impl Sides {
 
     /// Adds or removes one grant, and repeats the others, as clients do.
     async fn request(&mut self, grant: &'static str, is_added: bool, dice: &mut Dice) {
-        let (server, path) = (&self.lab.server, &self.path);
+        let server = &self.lab.server;
+        let path = &self.path;
         let shown = server.ok(&format!("GET {path}/settings"), Value::Null).await["access"].take();
         let (route, body) = match grant {
             "PIN" => ("access", json!({ "pin": is_added.then_some("123456") })),
@@ -169,7 +171,9 @@ impl Sides {
     }
 
     async fn step(&mut self, dice: &mut Dice, backup: &mut String) {
-        let (grant, before, earlier) = (dice.pick(&GRANTS).0, self.admitted(), self.said.clone());
+        let grant = dice.pick(&GRANTS).0;
+        let before = self.admitted();
+        let earlier = self.said.clone();
         let action = *dice.pick(&[
             "site",
             "site",
@@ -184,7 +188,8 @@ impl Sides {
             "restore",
         ]);
         self.lab.log.push(format!("{action} {grant}, from {before:?}"));
-        let (server, said) = (&self.lab.server, &mut self.said);
+        let server = &self.lab.server;
+        let said = &mut self.said;
         match action {
             "site" => {
                 said.declared = &said.declared ^ &[grant].into();
@@ -249,7 +254,8 @@ impl Sides {
     }
 
     async fn check(&self) {
-        let (admitted, Said { declared, added, closed, accepted, uncertain }) = (self.admitted(), &self.said);
+        let admitted = self.admitted();
+        let Said { declared, added, closed, accepted, uncertain } = &self.said;
         let problems = blueprint::refusals(&self.lab.server.cluster.state(), self.site).concat();
         let context = || {
             format!("{admitted:?} with {:?} and {problems:?}, after\n{}", self.said, self.lab.log.join("\n"))

@@ -59,7 +59,8 @@ async fn each_kind_comes_back_as_it_was_sent() {
         ),
     ] {
         let mut written = script.data(201, &format!("PUT {parent}/{kind}"), sent.clone()).await;
-        let (name, mut changes) = (format!("{kind}Id"), changes.as_array().expect("changes").iter());
+        let name = format!("{kind}Id");
+        let mut changes = changes.as_array().expect("changes").iter();
         let id = written[&name].clone();
         let path = format!("{}/{kind}/{id}", if kind == "rule" { parent } else { "" });
         let listed = async || {
@@ -81,7 +82,8 @@ async fn each_kind_comes_back_as_it_was_sent() {
 #[tokio::test]
 async fn sent_values_outlast_apply_but_hide_no_change_and_show_viewers_no_secret() {
     let script = Script::start("/v1").await;
-    let (resource, server) = (script.resource().await.replace("public-", ""), &script.server);
+    let resource = script.resource().await.replace("public-", "");
+    let server = &script.server;
     let sent = json!({ "headers": [{ "name": "X-Key", "value": "s3cr3t" }], "loadBalancingStrategy": "leasttime", "ssl": false });
     let response = script.send(200, &format!("POST {resource}"), sent.clone()).await;
     assert!(response["warnings"].to_string().contains("ssl has no effect"), "{response}");
@@ -104,7 +106,8 @@ async fn sent_values_outlast_apply_but_hide_no_change_and_show_viewers_no_secret
 #[tokio::test]
 async fn rules_can_share_a_priority_and_drop_comes_first() {
     let script = Script::start("/v1").await;
-    let (resource, mut ids) = (script.resource().await, Vec::new());
+    let resource = script.resource().await;
+    let mut ids = Vec::new();
     for (action, path, priority) in [
         ("DROP", "/*", 1),
         ("ACCEPT", "/a/*", 0),
@@ -215,7 +218,8 @@ async fn nothing_that_earlier_nodes_lack_is_stored_during_an_upgrade() {
 #[tokio::test]
 async fn a_restore_keeps_the_rules_that_a_later_one_has_moved() {
     let script = Script::start("/v1").await;
-    let (resource, server) = (script.resource().await, &script.server);
+    let resource = script.resource().await;
+    let server = &script.server;
     for body in [
         json!({ "action": "ACCEPT", "match": "IP", "value": "203.0.113.7", "priority": 0 }),
         rule("/admin/", 0),

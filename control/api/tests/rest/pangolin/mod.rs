@@ -160,7 +160,8 @@ async fn a_resource_is_public_only_without_any_method() {
 #[tokio::test]
 async fn only_members_get_access_and_only_with_sso() {
     let script = Script::start("/v1").await;
-    let (resource, server) = (script.resource().await, &script.server);
+    let resource = script.resource().await;
+    let server = &script.server;
     let staff = server.ok("PUT /org/lab/role", json!({ "name": "staff" })).await["roleId"].take();
     let ada = server.user("ada", json!({ "memberships": { "lab": [staff] } })).await.to_string();
     let stranger = server.user("bob", json!({})).await.to_string();
@@ -368,7 +369,8 @@ async fn deletions_include_the_objects_that_use_an_organisation_or_a_site() {
         create_objects(&server, "shop").await,
         create_objects(&server, "club").await,
     ];
-    let (lab, shop) = (lab.site.site.site_id, shop.site.site.site_id);
+    let lab = lab.site.site.site_id;
+    let shop = shop.site.site.site_id;
     for (path, status, sites_resources_targets) in [
         (format!("/site/{lab}"), 409, [3, 3, 3]),
         (format!("/v1/site/{lab}?deleteResources=yes"), 400, [3, 3, 3]),
@@ -393,7 +395,8 @@ async fn deletions_include_the_objects_that_use_an_organisation_or_a_site() {
 #[tokio::test]
 async fn sessions_cannot_use_pangolins_fields() {
     let script = Script::start("/v1").await;
-    let (resource, server) = (script.resource().await.replace("public-", ""), &script.server);
+    let resource = script.resource().await.replace("public-", "");
+    let server = &script.server;
     let session = server.sign_in(server.user("ada", json!({ "administrator": true })).await, 2, 16).await;
     for (prefix, status) in [("/v1", 401), ("", 400)] {
         let response =

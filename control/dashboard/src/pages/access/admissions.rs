@@ -46,7 +46,8 @@ pub(super) async fn show(ctx: &PageContext, access: &Access) -> Result<Markup, F
 async fn end(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
     let address: IpAddr = ctx.query.get("address").parse().map_err(|_| PageError::NotFound)?;
-    let (org, name) = (access.resource.org_id.clone(), access.resource.nice_id.clone());
+    let org = access.resource.org_id.clone();
+    let name = access.resource.nice_id.clone();
     Ok(access
         .form(
             format!("End the admission of {address}"),

@@ -32,7 +32,8 @@ impl Access {
         roles: RoleNames,
         convert: impl Fn(&Value) -> Value + Send + Sync + 'static,
     ) -> ChangeForm {
-        let (stored, settings) = (self.settings.rules.clone(), self.settings.clone());
+        let stored = self.settings.rules.clone();
+        let settings = self.settings.clone();
         let request = move |fields: &Value| {
             let mut fields = fields.clone();
             let accepts_order = fields.as_object_mut().and_then(|fields| fields.remove(OFFER)).is_some();
@@ -45,10 +46,14 @@ impl Access {
             Ok::<_, Failure>(request)
         };
         let shared = Arc::new((request, roles, self.settings.rules.clone()));
-        let (for_command, for_file, for_question) = (shared.clone(), shared.clone(), shared.clone());
-        let (for_effects, id) = (shared.clone(), self.resource.resource_id);
+        let for_command = shared.clone();
+        let for_file = shared.clone();
+        let for_question = shared.clone();
+        let for_effects = shared.clone();
+        let id = self.resource.resource_id;
         let unknown = if self.passes_tls() { Vec::new() } else { self.settings.unknown_conditions.clone() };
-        let (org, name) = (self.resource.org_id.clone(), self.resource.nice_id.clone());
+        let org = self.resource.org_id.clone();
+        let name = self.resource.nice_id.clone();
         let object = file::Object::resource(&org, &name);
         let mut form = self.form(title, &PostAccess(self.resource.resource_id));
         if self.passes_tls() {
@@ -83,7 +88,8 @@ impl Access {
                 _ => command,
             })
             .file(move |ctx, fields| {
-                let (object, shared) = (object.clone(), for_file.clone());
+                let object = object.clone();
+                let shared = for_file.clone();
                 async move {
                     let request = shared.0(&fields)?;
                     object.change(&ctx, |entry| edit_entry(entry, &request, &shared.1, &shared.2)).await
@@ -220,8 +226,8 @@ fn edit_entry(entry: &mut Value, request: &SetAccess, roles: &RoleNames, rules: 
 
 #[test]
 fn requests_become_options_and_entries() {
-    let (roles, rules) =
-        (RoleNames::from([(RoleId(2), "staff".to_owned())]), BTreeMap::from([(10, "deny".to_owned())]));
+    let roles = RoleNames::from([(RoleId(2), "staff".to_owned())]);
+    let rules = BTreeMap::from([(10, "deny".to_owned())]);
     for (request, before, expected_options, after) in [
         (
             json!({ "pin": "123456" }),

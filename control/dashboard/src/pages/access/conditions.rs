@@ -57,7 +57,9 @@ fn row(text: &str) -> Option<(&'static str, String)> {
 
 /// Returns the fields for the conditions of a rule.
 pub(super) fn fields(conditions: &str) -> Vec<Field> {
-    let (mut rows, mut rest, mut fields) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut rest = Vec::new();
+    let mut fields = Vec::new();
     for text in conditions.split(" and ") {
         match row(text).filter(|_| rows.len() < ROWS.1) {
             Some(row) => rows.push(row),

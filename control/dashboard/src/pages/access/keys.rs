@@ -72,8 +72,9 @@ fn create(
     words: &'static str,
     options: fn(CommandLine) -> CommandLine,
 ) -> ChangeForm {
-    let (org, name, path) =
-        (access.resource.org_id.clone(), access.resource.nice_id.clone(), access.path.clone());
+    let org = access.resource.org_id.clone();
+    let name = access.resource.nice_id.clone();
+    let path = access.path.clone();
     access
         .form(format!("Create a {noun} for {}", access.host()), &PutAccessKey(access.resource.resource_id))
         .warning(format!("Anyone who has the {noun} can open {} without signing in.", access.host()))
@@ -127,11 +128,13 @@ async fn create_token(ctx: PageContext) -> Prepared {
 }
 
 async fn revoke(ctx: PageContext) -> Prepared {
-    let (access, key) = (Access::find(&ctx).await?, ctx.get(GetAccessKey(ctx.parameter("id")?)).await?);
+    let access = Access::find(&ctx).await?;
+    let key = ctx.get(GetAccessKey(ctx.parameter("id")?)).await?;
     if key.resource_id != access.resource.resource_id {
         return Err(PageError::NotFound);
     }
-    let (kind, org) = (label(key.kind), access.resource.org_id.clone());
+    let kind = label(key.kind);
+    let org = access.resource.org_id.clone();
     Ok(access
         .form(format!("Revoke \"{}\"", key.name), &DeleteAccessKey(key.access_key_id.clone()))
         .dangerous()

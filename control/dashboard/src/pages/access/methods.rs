@@ -82,7 +82,8 @@ fn blocked_methods(access: &Access) -> Option<String> {
 
 async fn people(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
-    let (org, current) = (&access.resource.org_id, access.settings.sign_in.as_ref());
+    let org = &access.resource.org_id;
+    let current = access.settings.sign_in.as_ref();
     let roles = ctx.get(GetRoles(org.clone())).await?.roles.into_iter().filter(|role| !role.is_admin);
     let mut roles: RoleNames = roles.map(|role| (role.role_id, role.name)).collect();
     roles.extend(
@@ -177,7 +178,8 @@ async fn basic(ctx: PageContext) -> Prepared {
 
 async fn remove(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
-    let (settings, user) = (&access.settings, ctx.query.get("user"));
+    let settings = &access.settings;
+    let user = ctx.query.get("user");
     let (name, request) = match ctx.parameter::<String>("method")?.as_str() {
         "people" if settings.sign_in.is_some() => {
             ("the access of all accounts".to_owned(), json!({ "signIn": null }))
@@ -212,7 +214,8 @@ async fn remove(ctx: PageContext) -> Prepared {
 
 async fn public(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
-    let (host, settings) = (access.host(), &access.settings);
+    let host = access.host();
+    let settings = &access.settings;
     let who = if settings.device { "Anyone with a known device" } else { "Anyone on the internet" };
     let mut form = access
         .change(format!("Make {host} public"))
@@ -234,7 +237,9 @@ async fn public(ctx: PageContext) -> Prepared {
 
 async fn settings(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
-    let (host, settings, before) = (access.host(), &access.settings, json!(access.settings));
+    let host = access.host();
+    let settings = &access.settings;
+    let before = json!(access.settings);
     let rate = |name: &str, label: &str| {
         let parse = |text: &str| {
             text.parse::<std::num::NonZeroU32>().map_err(|_| "Enter a whole number above 0".to_owned())

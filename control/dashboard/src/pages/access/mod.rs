@@ -101,7 +101,8 @@ impl Access {
 
 /// Returns the share links and access tokens of a resource.
 pub(super) async fn all_keys(ctx: &PageContext, id: ResourceId) -> Result<Vec<AccessKey>, Failure> {
-    let (mut keys, mut cursor) = (Vec::new(), None);
+    let mut keys = Vec::new();
+    let mut cursor = None;
     loop {
         let page = ctx.get_with(GetAccessKeys(id), PageQuery { cursor, ..PageQuery::default() }).await?;
         keys.extend(page.access_keys);
@@ -154,7 +155,8 @@ async fn show(ctx: PageContext) -> Shown {
 }
 
 fn manager(access: &Access) -> Markup {
-    let (ResourceAccess { managed_by, restrictions, .. }, resource) = (&access.settings, &access.resource);
+    let ResourceAccess { managed_by, restrictions, .. } = &access.settings;
+    let resource = &access.resource;
     let lift = sites::blueprints::lift_path(&resource.org_id, &resource.full_domain);
     html! {
         @if let Some(manager) = managed_by {

@@ -112,7 +112,8 @@ pub(super) fn about_rules(
     if request.rules.is_empty() {
         return None;
     }
-    let (host, before) = (settings.full_domain.as_str(), &settings.rules);
+    let host = settings.full_domain.as_str();
+    let before = &settings.rules;
     let after = changed(before, &request.rules);
     let mut sentences = Vec::new();
     let blocking = |rules| blocking_rule(parsed(rules), unknown);

@@ -75,7 +75,8 @@ pub(super) fn show(access: &Access) -> Markup {
 
 /// Returns the request for the fields of a rule. `former` is its current number.
 fn request(fields: &Value, former: Option<u32>) -> Value {
-    let (action, conditions) = (fields["action"].as_str().unwrap_or_default(), conditions::text(fields));
+    let action = fields["action"].as_str().unwrap_or_default();
+    let conditions = conditions::text(fields);
     let mut rules: serde_json::Map<_, _> =
         former.map(|number| (number.to_string(), Value::Null)).into_iter().collect();
     rules.insert(fields["number"].to_string(), format!("{action} {conditions}").trim_end().into());
@@ -83,7 +84,8 @@ fn request(fields: &Value, former: Option<u32>) -> Value {
 }
 
 fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> ChangeForm {
-    let (former, used) = (current.map(|(number, _)| number), access.settings.rules.clone());
+    let former = current.map(|(number, _)| number);
+    let used = access.settings.rules.clone();
     let next = used.keys().last().map_or(NUMBER_STEP, |last| last.saturating_add(NUMBER_STEP));
     let (action, conditions) = split(current.map_or("deny", |(_, rule)| rule));
     // The API would replace a rule with the same number.
@@ -125,7 +127,8 @@ async fn add(ctx: PageContext) -> Prepared {
 
 /// Returns the resource and the rule that the path names.
 async fn find(ctx: &PageContext) -> Result<(Access, u32, String), PageError> {
-    let (access, number) = (Access::find(ctx).await?, ctx.parameter("number")?);
+    let access = Access::find(ctx).await?;
+    let number = ctx.parameter("number")?;
     let rule = access.settings.rules.get(&number).ok_or(PageError::NotFound)?.clone();
     Ok((access, number, rule))
 }
@@ -161,10 +164,12 @@ fn neighbours(rules: &BTreeMap<u32, String>, number: u32, direction: &str) -> Op
 }
 
 async fn swap(ctx: PageContext) -> Prepared {
-    let ((access, number, _), direction) = (find(&ctx).await?, ctx.parameter::<String>("direction")?);
+    let (access, number, _) = find(&ctx).await?;
+    let direction = ctx.parameter::<String>("direction")?;
     let rules = &access.settings.rules;
     let (lower, higher) = neighbours(rules, number, &direction).ok_or(PageError::NotFound)?;
-    let (first, second) = (&rules[&higher], &rules[&lower]);
+    let first = &rules[&higher];
+    let second = &rules[&lower];
     let form = access
         .change(format!("Move rule {number} {direction}"))
         .fixed(json!({ "rules": { lower.to_string(): first, higher.to_string(): second } }))

@@ -31,7 +31,8 @@ pub(super) async fn show(ctx: &PageContext) -> Result<Markup, Failure> {
     if !ctx.sees_cluster() {
         return Ok(html! {});
     }
-    let (issuers, can_change) = (ctx.get(GetIssuers).await?.issuers, ctx.can_change(None));
+    let issuers = ctx.get(GetIssuers).await?.issuers;
+    let can_change = ctx.can_change(None);
     let rows = issuers.iter().enumerate().map(|(position, issuer)| {
         let link = |verb: &str, page: &str| {
             let address = format!("{LIST}/issuers/{}/{page}", text::segment(&issuer.name));
@@ -186,9 +187,10 @@ async fn add(ctx: PageContext) -> Prepared {
 
 /// Returns the issuer in the path, its position, and the number of all issuers.
 async fn find(ctx: &PageContext) -> Result<(CertificateIssuer, usize, usize), PageError> {
-    let (name, mut issuers): (Slug, _) = (ctx.parameter("name")?, ctx.get(GetIssuers).await?.issuers);
-    let (position, count) =
-        (issuers.iter().position(|issuer| issuer.name == name).ok_or(PageError::NotFound)?, issuers.len());
+    let name: Slug = ctx.parameter("name")?;
+    let mut issuers = ctx.get(GetIssuers).await?.issuers;
+    let position = issuers.iter().position(|issuer| issuer.name == name).ok_or(PageError::NotFound)?;
+    let count = issuers.len();
     Ok((issuers.swap_remove(position), position, count))
 }
 

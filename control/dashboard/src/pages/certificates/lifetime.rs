@@ -19,7 +19,8 @@ fn position(at: Timestamp, (start, end): (Timestamp, Timestamp)) -> u128 {
 /// Draws the remaining lifetime, with a tick at the renewal. Nothing if there is no certificate yet.
 pub(super) fn bar(certificate: &Certificate, tone: Tone) -> Markup {
     let (Some(start), Some(end)) = (certificate.not_before, certificate.not_after) else { return html! {} };
-    let (span, now) = ((start.0, end.0), pangolin_host::clock::now());
+    let span = (start.0, end.0);
+    let now = pangolin_host::clock::now();
     let used = position(now, span);
     let label =
         format!("{} of {} left", text::duration(end.0.since(now)), text::duration(end.0.since(start.0)));

@@ -122,7 +122,8 @@ async fn list(ctx: PageContext) -> Shown {
         issuers::show(&ctx),
         tokio::time::timeout(PROBLEMS_TIMEOUT, ctx.problems())
     );
-    let (list, issuers) = (list?, issuers?);
+    let list = list?;
+    let issuers = issuers?;
     let problems = problems.ok().and_then(Result::ok).into_iter().flat_map(|list| &list.problems);
     let problems: Vec<Problem> = problems
         .filter(|problem| problem.kind == "certificate" || problem.subject.kind == "certificate")
@@ -167,7 +168,8 @@ async fn download_authority(ctx: PageContext) -> Shown {
 async fn show(ctx: PageContext) -> Shown {
     let id = ctx.parameter("id")?;
     let certificate = ctx.get(GetCertificate(id)).await?;
-    let (name, (tone, word)) = (label(&certificate), status(&certificate));
+    let name = label(&certificate);
+    let (tone, word) = status(&certificate);
     let summary = html! {
         (state(tone, word, None))
         @if certificate.state != CertificateStatus::Valid { " · " (with_code(&text::sentence(&certificate.reason))) }

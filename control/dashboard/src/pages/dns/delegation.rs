@@ -55,7 +55,8 @@ pub(super) async fn show(ctx: &PageContext, name: &HostName, domain: Option<&Dom
 }
 
 fn instructions(domain: &DomainStatus) -> Markup {
-    let (found, name) = (&domain.delegation, &domain.delegated_name);
+    let found = &domain.delegation;
+    let name = &domain.delegated_name;
     let provider = html! { "at the DNS provider of " b { (name) } };
     let parent = html! { "at the registrar of " b { (name) } ", or at the DNS provider of its parent zone" };
     let delegate = html! {

@@ -126,7 +126,8 @@ async fn list(ctx: PageContext) -> Shown {
 
 async fn show(ctx: PageContext) -> Shown {
     let domain = find(&ctx).await?;
-    let (path, is_zone) = (path(&domain.name), domain.zone == domain.name);
+    let path = path(&domain.name);
+    let is_zone = domain.zone == domain.name;
     let summary = html! {
         @if let Some(org) = &domain.org_id { "Domain of " (org) ", with " (text::count(domain.resources, "application", "applications")) }
         @else { "The zone of the cluster" }

@@ -28,7 +28,8 @@ pub(super) fn routes(routes: &mut Routes) {
 
 /// Shows the connection of a domain, or offers one.
 pub(super) async fn show(ctx: &PageContext, domain: &DomainStatus) -> Markup {
-    let (zone, found) = (&domain.delegated_name, &domain.delegation);
+    let zone = &domain.delegated_name;
+    let found = &domain.delegation;
     let all = if ctx.sees_cluster() { ctx.get(GetDnsProviders).await.ok() } else { None };
     let own = all
         .into_iter()
@@ -83,7 +84,8 @@ fn start_form<E: Endpoint<Query: Default>>(
     endpoint: &E,
     fields: Vec<Field>,
 ) -> ChangeForm {
-    let (name, back) = (zone.to_string(), back(ctx, zone));
+    let name = zone.to_string();
+    let back = back(ctx, zone);
     let form = ChangeForm::new(format!("{verb} the DNS provider of {zone}"), endpoint).below(&name, &back);
     form.fields(fields)
         .fields([

@@ -45,7 +45,8 @@ pub(super) async fn list(ctx: &PageContext, domain: &DomainStatus) -> Result<Mar
         ..first_page(&domain.name, None)
     };
     let list = ctx.get_with(GetRecordSearch, query).await?;
-    let (path, can_change) = (path(&domain.name), ctx.can_change(domain.org_id.as_ref()));
+    let path = path(&domain.name);
+    let can_change = ctx.can_change(domain.org_id.as_ref());
     let rows = list.record_sets.iter().map(|set| {
         let link = |verb: &str, page: &str| {
             let address =
@@ -117,7 +118,9 @@ fn record_form<E: Endpoint<Query: Default>>(
     edit: fn(&mut Value, &Value),
 ) -> ChangeForm {
     form_of(&domain.name, title, endpoint).file(move |ctx, body| {
-        let (org, name, is_zone) = (domain.org_id.clone(), domain.name.clone(), domain.zone == domain.name);
+        let org = domain.org_id.clone();
+        let name = domain.name.clone();
+        let is_zone = domain.zone == domain.name;
         async move {
             let org =
                 org.ok_or_else(|| invalid("name", "files describe only the domains of organisations"))?;
@@ -184,7 +187,8 @@ async fn add(ctx: PageContext) -> Prepared {
 
 /// Returns the domain and the record set in the path.
 async fn find_set(ctx: &PageContext) -> Result<(DomainStatus, RecordSet), PageError> {
-    let (domain, kind) = (find(ctx).await?, ctx.parameter::<String>("kind")?);
+    let domain = find(ctx).await?;
+    let kind = ctx.parameter::<String>("kind")?;
     let query = RecordSearchQuery { limit: None, ..first_page(&domain.name, Some(ctx.parameter("name")?)) };
     let sets = ctx.get_with(GetRecordSearch, query).await?.record_sets;
     Ok((domain, sets.into_iter().find(|set| set.kind == kind).ok_or(PageError::NotFound)?))

@@ -111,7 +111,8 @@ async fn stop(ctx: PageContext) -> Prepared {
         .warning("The key of the zone is deleted.")
         .notice("The zone is no longer signed")
         .action(move |sent| {
-            let (endpoint, server) = (endpoint.clone(), sent.text("server").parse().ok());
+            let endpoint = endpoint.clone();
+            let server = sent.text("server").parse().ok();
             let query = StopSigningQuery { ds_removed: sent.body["believed"].as_bool(), server };
             async move { sent.send_to(endpoint, query, &()).await.map(|()| Done::Back) }
         })

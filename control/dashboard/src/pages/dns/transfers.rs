@@ -31,7 +31,8 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 pub(super) fn secondaries(ctx: &PageContext, zone: &DomainStatus) -> Markup {
-    let (path, can_change) = (format!("{}/secondaries", path(&zone.name)), ctx.can_change(None));
+    let path = format!("{}/secondaries", path(&zone.name));
+    let can_change = ctx.can_change(None);
     let rows = zone.secondaries.iter().map(|server| {
         let remove = format!("{path}/{}/remove", text::segment(server.address));
         let remove =
@@ -82,7 +83,8 @@ async fn add_secondary(ctx: PageContext) -> Prepared {
 }
 
 async fn remove_secondary(ctx: PageContext) -> Prepared {
-    let (zone, address): (_, SocketAddr) = (find_zone(&ctx).await?, ctx.parameter("address")?);
+    let zone = find_zone(&ctx).await?;
+    let address: SocketAddr = ctx.parameter("address")?;
     if zone.secondaries.iter().all(|server| server.address != address) {
         return Err(PageError::NotFound);
     }

@@ -48,7 +48,8 @@ pub(in crate::pages) fn readable(text: &str) -> String {
         let Some(Moment(at)) = value.parse().ok().filter(|_| value.ends_with('Z')) else {
             return word.to_owned();
         };
-        let (day, clock) = (local_time::short(at, pangolin_host::clock::now()), local_time::short(at, at));
+        let day = local_time::short(at, pangolin_host::clock::now());
+        let clock = local_time::short(at, at);
         word.replace(value, &if day == clock { clock } else { format!("{day} {clock}") })
     };
     let text = without_ids(text).split(' ').map(shorten).collect::<Vec<_>>().join(" ");
@@ -91,7 +92,8 @@ fn is_request(reason: &str) -> bool {
 
 /// Says who has made a decision, or why the cluster has made it.
 pub(in crate::pages) fn cause(is_automatic: bool, actor: &str, reason: &str) -> String {
-    let (is_request, actor) = (is_request(reason), sentence::person(actor));
+    let is_request = is_request(reason);
+    let actor = sentence::person(actor);
     match (is_automatic, reason.rsplit_once(" from ")) {
         _ if reason.is_empty() => format!("by {actor}"),
         (_, Some((_, address))) if is_request => format!("by {actor} from {address}"),

@@ -200,14 +200,16 @@ pub(super) fn older_pages(
 /// Returns the event of a revision, if it is stored and the user can see it.
 async fn find(ctx: &PageContext, revision: Revision) -> Result<Option<Event>, Failure> {
     let at = |index| Some(Revision { index, ..revision }.to_string());
-    let (since, before) = (at(revision.index.saturating_sub(1)), at(revision.index.saturating_add(1)));
+    let since = at(revision.index.saturating_sub(1));
+    let before = at(revision.index.saturating_add(1));
     Ok(ctx.get_with(GetEvents, EventsQuery { since, before, ..EventsQuery::default() }).await?.events.pop())
 }
 
 async fn show(ctx: PageContext) -> Shown {
     let revision: Revision = ctx.parameter("revision")?;
     let event = find(&ctx, revision).await?.ok_or(PageError::NotFound)?;
-    let (mut causes, mut wanted) = (Vec::<Event>::new(), VecDeque::from(event.because.clone()));
+    let mut causes = Vec::<Event>::new();
+    let mut wanted = VecDeque::from(event.because.clone());
     for _ in 0..CAUSES_MAX {
         let Some(next) = wanted.pop_front().and_then(|text| text.parse().ok()) else { break };
         if causes.iter().all(|known| known.revision != Some(next))

@@ -20,7 +20,8 @@ use crate::{
 
 pub(super) async fn form(ctx: PageContext) -> Prepared {
     let revision: Revision = ctx.parameter("revision")?;
-    let (body, heading) = (json!({ "revision": revision.to_string() }), "Undo a change".to_owned());
+    let body = json!({ "revision": revision.to_string() });
+    let heading = "Undo a change".to_owned();
     let preview = ApiCall { body: body.to_string().into_bytes(), ..ApiCall::to(&PostUndoPreview, &()) };
     let (event, preview) = tokio::join!(find(&ctx, revision), ctx.call(preview));
     let event = html! { @if let Ok(Some(event)) = event { ol.log.section.thin { (entry::short(&ctx, &event, false)) } } };

@@ -19,7 +19,8 @@ use crate::{
 
 pub(super) async fn show(ctx: PageContext) -> Shown {
     let (one, all) = find(&ctx).await?;
-    let (name, id) = (one.node.name.as_str(), one.node.node_id.to_string());
+    let name = one.node.name.as_str();
+    let id = one.node.node_id.to_string();
     let (loads, problems, history) = tokio::join!(
         optional(ctx.get(GetNodeLoads)),
         problems(&ctx, |problem| problem.subject.kind == "node" && problem.subject.name == name),
@@ -46,7 +47,8 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
 }
 
 fn heading(ctx: &PageContext, one: &NodeCondition) -> Markup {
-    let (node, path) = (&one.node, path(&one.node));
+    let node = &one.node;
+    let path = path(&one.node);
     let is_active = node.admin == AdminState::Active;
     let summary = html! {
         (cells::state(one))

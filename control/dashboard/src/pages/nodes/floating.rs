@@ -110,7 +110,8 @@ async fn find(ctx: &PageContext) -> Result<FloatingAddress, PageError> {
 }
 
 async fn assign(ctx: PageContext) -> Prepared {
-    let (known, nodes) = (find(&ctx).await?, ctx.get(GetNodes).await?.nodes);
+    let known = find(&ctx).await?;
+    let nodes = ctx.get(GetNodes).await?.nodes;
     let address = known.address;
     let others =
         nodes.iter().filter(|node| node.role == NodeRole::Data && Some(node.node_id) != known.node_id);

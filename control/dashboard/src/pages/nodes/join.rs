@@ -136,11 +136,10 @@ impl JoinProgress {
     }
 
     fn steps(&self) -> Markup {
-        let (token, node) = (&self.token, self.node());
-        let (serves, votes) = (
-            node.is_some_and(|one| one.serving == Some(true) && cells::is_up(one)),
-            node.is_some_and(cells::votes),
-        );
+        let token = &self.token;
+        let node = self.node();
+        let serves = node.is_some_and(|one| one.serving == Some(true) && cells::is_up(one));
+        let votes = node.is_some_and(cells::votes);
         let has_log = serves || votes || node.and_then(|one| one.lag).is_some_and(|lag| lag <= LAG_MAX);
         let nodes = self.all.nodes.len() + usize::from(node.is_none());
         let gets_vote = votes || token.replaces.is_some() || self.all.quorum.voters < wanted_voters(nodes);

@@ -18,7 +18,8 @@ use crate::{
 };
 
 pub(super) async fn show(ctx: PageContext) -> Shown {
-    let (all, tokens) = (ctx.get(GetNodeConditions).await?, ctx.get(GetTokens).await?.tokens);
+    let all = ctx.get(GetNodeConditions).await?;
+    let tokens = ctx.get(GetTokens).await?.tokens;
     let (loads, floating, problems) = tokio::join!(
         optional(ctx.get(GetNodeLoads)),
         optional(ctx.get(GetFloatingAddresses)),
@@ -60,7 +61,9 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
 }
 
 fn summary(nodes: usize, quorum: &QuorumStatus) -> String {
-    let (voters, up, majority) = (quorum.voters, quorum.voters_up, quorum.voters / 2 + 1);
+    let voters = quorum.voters;
+    let up = quorum.voters_up;
+    let majority = quorum.voters / 2 + 1;
     let size = format!("{}, {}", text::count(nodes, "node", "nodes"), text::count(voters, "voter", "voters"));
     match nodes {
         ..=1 => "1 node. With 3 nodes, the cluster can lose one.".to_owned(),

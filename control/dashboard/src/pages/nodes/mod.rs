@@ -45,7 +45,8 @@ pub(super) async fn problems(ctx: &PageContext, belongs: impl Fn(&Problem) -> bo
 
 /// Returns the node that the path names by its name or ID, and all nodes.
 async fn find(ctx: &PageContext) -> Result<(NodeCondition, NodeConditionList), PageError> {
-    let (name, all): (String, _) = (ctx.parameter("name")?, ctx.get(GetNodeConditions).await?);
+    let name: String = ctx.parameter("name")?;
+    let all = ctx.get(GetNodeConditions).await?;
     let by_name = all.nodes.iter().find(|one| one.node.name.as_str() == name);
     let found = by_name.or_else(|| all.nodes.iter().find(|one| one.node.node_id.to_string() == name));
     Ok((found.ok_or(PageError::NotFound)?.clone(), all))
@@ -64,7 +65,8 @@ async fn parent_records(ctx: &PageContext, node: &Node) -> Result<Option<String>
     if node.role == NodeRole::Witness {
         return Ok(None);
     }
-    let (zones, settings) = (ctx.get(GetZones).await?.zones, ctx.get(GetSettings).await?);
+    let zones = ctx.get(GetZones).await?.zones;
+    let settings = ctx.get(GetSettings).await?;
     let records = Zone::records_for_node(&zones, &settings.zone, &node.name, &node.public_addresses);
     Ok(records.map(|records| records.lines().map(str::trim).collect::<Vec<_>>().join("\n")))
 }

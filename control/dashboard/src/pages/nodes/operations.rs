@@ -74,7 +74,8 @@ pub(super) async fn lead(ctx: PageContext) -> Prepared {
 
 pub(super) async fn promote(ctx: PageContext) -> Prepared {
     let (one, all) = find(&ctx).await?;
-    let (name, voters) = (one.node.name.clone(), all.quorum.voters + usize::from(!cells::votes(&one)));
+    let name = one.node.name.clone();
+    let voters = all.quorum.voters + usize::from(!cells::votes(&one));
     let mut form = form(format!("Make {name} a voter"), &one.node, &PostNodePromote(one.node.node_id))
         .consequence(format!(
             "The cluster then has {}, and changes need {} of them.",
@@ -94,7 +95,8 @@ pub(super) async fn promote(ctx: PageContext) -> Prepared {
 
 pub(super) async fn capacity(ctx: PageContext) -> Prepared {
     let (one, _) = find(&ctx).await?;
-    let (node, name) = (&one.node, one.node.name.clone());
+    let node = &one.node;
+    let name = one.node.name.clone();
     let stored = Stored::read(&ctx, Key::Node(node.node_id)).await?;
     Ok(form(format!("Capacity of {name}"), node, &stored.endpoint)
         .settings(&stored, Setting::is_main)
@@ -108,7 +110,8 @@ pub(super) async fn capacity(ctx: PageContext) -> Prepared {
 
 pub(super) async fn remove(ctx: PageContext) -> Prepared {
     let (one, all) = find(&ctx).await?;
-    let (name, records) = (one.node.name.clone(), parent_records(&ctx, &one.node).await?);
+    let name = one.node.name.clone();
+    let records = parent_records(&ctx, &one.node).await?;
     let mut form = form(format!("Remove {name}"), &one.node, &DeleteNode(one.node.node_id));
     form = consequences::add(
         form,

@@ -97,7 +97,8 @@ pub(super) async fn create(ctx: PageContext) -> Prepared {
 
 pub(super) async fn replace(ctx: PageContext) -> Prepared {
     let (one, _) = find(&ctx).await?;
-    let (name, records) = (one.node.name.clone(), parent_records(&ctx, &one.node).await?);
+    let name = one.node.name.clone();
+    let records = parent_records(&ctx, &one.node).await?;
     Ok(operations::form(format!("Replace {name}"), &one.node, &PutNodeReplacement(one.node.node_id))
         .fields([lifetime()])
         .consequence("You get a token for the new host. It can have the same name and address.")

@@ -58,8 +58,10 @@ async fn show(ctx: PageContext) -> Shown {
         Box::pin(events::recent(&ctx, "", "")),
         Box::pin(checklist::show(&ctx)),
     );
-    let (list, applications) = (list?, applications?);
-    let (total, shown) = (applications.pagination.total, &applications.resources);
+    let list = list?;
+    let applications = applications?;
+    let total = applications.pagination.total;
+    let shown = &applications.resources;
     let shown =
         if total > SHOWN { tiles::rows(&ctx, shown, false).await } else { tiles::tiles(&ctx, shown).await };
     let mut facts = headline::facts(list, &applications).into_iter();

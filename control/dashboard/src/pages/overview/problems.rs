@@ -142,7 +142,8 @@ fn sign(ctx: &PageContext, problem: &Problem) -> Markup {
 }
 
 fn group_sign(ctx: &PageContext, first: &Problem, group: &[Problem]) -> Markup {
-    let (count, is_critical) = (text::number(group.len()), first.severity == Severity::Critical);
+    let count = text::number(group.len());
+    let is_critical = first.severity == Severity::Critical;
     let summary = match first.kind.as_str() {
         "site" if is_critical => format!("{count} sites are offline, and applications depend on them"),
         "site" => format!("{count} sites are offline"),

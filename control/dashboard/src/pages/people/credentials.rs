@@ -100,7 +100,8 @@ async fn reset(ctx: PageContext) -> Prepared {
 }
 
 async fn remove(ctx: PageContext) -> Prepared {
-    let ((user, _), id) = (person::find(&ctx).await?, ctx.parameter::<String>("credential")?);
+    let (user, _) = person::find(&ctx).await?;
+    let id = ctx.parameter::<String>("credential")?;
     let credential =
         person::credentials(&user).find(|own| own.credential_id == id).ok_or(PageError::NotFound)?;
     let kind = label(credential);
@@ -133,7 +134,8 @@ async fn remove(ctx: PageContext) -> Prepared {
 
 async fn create_token(ctx: PageContext) -> Prepared {
     let (user, _) = person::find(&ctx).await?;
-    let (id, email) = (user.user_id, user.email.clone());
+    let id = user.user_id;
+    let email = user.email.clone();
     let lifetimes = [DAY, 7 * DAY, 30 * DAY, 365 * DAY];
     Ok(person::form(&user, format!("Create a personal token for {email}"), &PutUserToken(id))
         .fields([

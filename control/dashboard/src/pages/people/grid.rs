@@ -107,7 +107,8 @@ impl People {
             .map(|found| found.role)
             .filter(|role| role.org_id == *org)
             .collect();
-        let (mut users, mut cursor) = (Vec::new(), None);
+        let mut users = Vec::new();
+        let mut cursor = None;
         loop {
             let page =
                 ctx.get_with(GetOrgUsers(org.clone()), PageQuery { cursor, ..PageQuery::default() }).await?;
@@ -187,8 +188,9 @@ async fn grid(ctx: &PageContext, org: &Slug) -> Result<Markup, Failure> {
         offset: Some(first as u64),
         ..ResourcesQuery::default()
     };
-    let (found, people, mut columns) =
-        (ctx.get_with(GetResourceSummaries, query).await?, People::read(ctx, org).await?, Vec::new());
+    let found = ctx.get_with(GetResourceSummaries, query).await?;
+    let people = People::read(ctx, org).await?;
+    let mut columns = Vec::new();
     let mut ways = Vec::new();
     for application in &found.resources {
         let access = ctx.get(GetAccess(application.resource_id)).await?;
@@ -257,7 +259,8 @@ async fn grid(ctx: &PageContext, org: &Slug) -> Result<Markup, Failure> {
 
 async fn review(ctx: PageContext) -> Prepared {
     let org: Slug = ctx.parameter("org")?;
-    let (people, mut changes) = (People::read(&ctx, &org).await?, Vec::new());
+    let people = People::read(&ctx, &org).await?;
+    let mut changes = Vec::new();
     let mut form = ChangeForm::new("Save the access", &PostAccess(ResourceId::default()))
         .below("Access", format!("/access?org={org}"));
     let columns: Vec<(ResourceId, &str)> = ctx
@@ -267,13 +270,14 @@ async fn review(ctx: PageContext) -> Prepared {
         .take(COLUMNS)
         .collect();
     for (id, ticked) in columns {
-        let (resource, ticked) =
-            (ctx.get(GetResource(id)).await?, ticked.split('.').collect::<BTreeSet<_>>());
+        let resource = ctx.get(GetResource(id)).await?;
+        let ticked = ticked.split('.').collect::<BTreeSet<_>>();
         if resource.org_id != org {
             return Err(PageError::NotFound);
         }
         let before = listed(ctx.get(GetAccess(id)).await?);
-        let (mut after, mut sentences) = (before.clone().unwrap_or_default(), Vec::new());
+        let mut after = before.clone().unwrap_or_default();
+        let mut sentences = Vec::new();
         for row in people.rows() {
             let is_ticked = ctx.query.find(&format!("{id}.{}", row.key())).is_some();
             if is_ticked != ticked.contains(&*row.key()) && is_ticked != row.is_in(&after) {
@@ -297,8 +301,8 @@ async fn review(ctx: PageContext) -> Prepared {
             changes.push((id, after));
         }
     }
-    let (form, requests) =
-        (if changes.is_empty() { form.consequence("Nothing changes.") } else { form }, changes.clone());
+    let form = if changes.is_empty() { form.consequence("Nothing changes.") } else { form };
+    let requests = changes.clone();
     Ok(form
         .if_unchanged(&changes)
         .notice("Access saved")

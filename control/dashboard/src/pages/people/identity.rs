@@ -50,7 +50,8 @@ async fn show(ctx: PageContext) -> Shown {
 
 async fn requirements(ctx: &PageContext) -> Result<Markup, Failure> {
     let page = PageQuery { limit: Some(PAGE_SIZE), offset: Some(offset(ctx)), cursor: None };
-    let (list, mut rows) = (ctx.get_with(GetOrgs, page).await?, Vec::new());
+    let list = ctx.get_with(GetOrgs, page).await?;
+    let mut rows = Vec::new();
     for org in list.orgs {
         let rules = ctx.get(GetOrgSignIn(org.org_id)).await?;
         let org = &rules.org_id;

@@ -172,7 +172,8 @@ async fn add_person(form: Arc<Submission>) -> Result<Done, Failure> {
         ),
         _ => failure,
     })?;
-    let (id, path) = (user.user_id, person::path(user.user_id));
+    let id = user.user_id;
+    let path = person::path(user.user_id);
     let rest = async {
         match form.text("delivery").as_str() {
             "none" => Ok(Done::Go(path.clone())),
@@ -194,7 +195,8 @@ async fn add_person(form: Arc<Submission>) -> Result<Done, Failure> {
 
 async fn link(ctx: PageContext) -> Prepared {
     let (user, _) = person::find(&ctx).await?;
-    let (id, email) = (user.user_id, user.email.clone());
+    let id = user.user_id;
+    let email = user.email.clone();
     let form = person::form(&user, format!("Create a password link for {email}"), &PutUserLink(id))
         .fields([delivery(&ctx, None).await?])
         .consequence("The link works once, within 24 hours.");
@@ -223,7 +225,9 @@ async fn assign(ctx: PageContext) -> Prepared {
         [vec![org_id.to_string()], roles].concat()
     };
     let current = json!(user.memberships.iter().flat_map(choices).collect::<Vec<_>>());
-    let (id, email, before) = (user.user_id, user.email.clone(), Arc::new(read_memberships(&current)));
+    let id = user.user_id;
+    let email = user.email.clone();
+    let before = Arc::new(read_memberships(&current));
     let mut form = person::form(&user, format!("Roles of {email}"), &PostUser(id))
         .fields([memberships_field(&roles).value(current)])
         .consequence("The change applies within a second, also to open connections.")

@@ -33,7 +33,8 @@ fn scope_text(scope: &KeyScope) -> String {
 }
 
 async fn all_keys(ctx: &PageContext) -> Result<Vec<ApiKey>, Failure> {
-    let (mut keys, mut cursor) = (Vec::new(), None);
+    let mut keys = Vec::new();
+    let mut cursor = None;
     loop {
         let page = ctx.get_with(GetApiKeys, PageQuery { cursor, ..PageQuery::default() }).await?;
         keys.extend(page.api_keys);

@@ -91,7 +91,8 @@ fn server_form(
 }
 
 fn server_command(command: CommandLine) -> CommandLine {
-    let (host, port) = (command.value("host").as_str().unwrap_or_default(), command.value("port"));
+    let host = command.value("host").as_str().unwrap_or_default();
+    let port = command.value("port");
     let server = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
     let command =
         command.run("mail set").word(server).option("--encryption", "encryption").option("--from", "from");

@@ -84,7 +84,8 @@ async fn find(ctx: &PageContext) -> Result<Option<UserSummary>, PageError> {
 }
 
 async fn add(ctx: PageContext) -> Prepared {
-    let (org, member): (Slug, _) = (ctx.parameter("org")?, find(&ctx).await?);
+    let org: Slug = ctx.parameter("org")?;
+    let member = find(&ctx).await?;
     let mut all = ctx.get(GetRoleSummaries).await?.roles;
     all.retain(|found| found.role.org_id == org);
     let own = member.iter().flat_map(|user| &user.memberships).find(|own| own.org_id == org);
@@ -113,10 +114,8 @@ async fn add(ctx: PageContext) -> Prepared {
         .fields(has_mail.then(|| Field::check("mail", "Send the link by email")))
         .notice("Member saved")
         .command(move |command| {
-            let (email, roles) = (
-                command.value("email").clone(),
-                command.value("roleIds").as_array().cloned().unwrap_or_default(),
-            );
+            let email = command.value("email").clone();
+            let roles = command.value("roleIds").as_array().cloned().unwrap_or_default();
             let command =
                 command.run("user member add").word(email.as_str().unwrap_or_default()).with("--org", &org);
             let command = command.option("--name", "name").flag("--mail", "mail", true).flag(
@@ -142,7 +141,8 @@ async fn add(ctx: PageContext) -> Prepared {
 }
 
 async fn remove(ctx: PageContext) -> Prepared {
-    let (org, user): (Slug, _) = (ctx.parameter("org")?, find(&ctx).await?.ok_or(PageError::NotFound)?);
+    let org: Slug = ctx.parameter("org")?;
+    let user = find(&ctx).await?.ok_or(PageError::NotFound)?;
     Ok(ChangeForm::new(format!("Remove {} from {org}", user.email), &DeleteMember(org.clone(), user.user_id))
         .below("People", "/people")
         .dangerous()

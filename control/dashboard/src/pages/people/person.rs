@@ -68,7 +68,8 @@ async fn show(ctx: PageContext) -> Shown {
     let (user, _) = find(&ctx).await?;
     let account = user.account.as_ref().ok_or(PageError::NotFound)?;
     let sessions = ctx.get(GetUserSessions(user.user_id)).await?.sessions;
-    let (base, can_change) = (path(user.user_id), ctx.can_change(None));
+    let base = path(user.user_id);
+    let can_change = ctx.can_change(None);
     let link = |is_useful: bool, form: &str, verb: &str| {
         html! { @if can_change && is_useful { a href={ (base) "/" (form) } { (verb) } } }
     };

@@ -79,7 +79,8 @@ pub(super) async fn list(ctx: &PageContext) -> Result<Markup, Failure> {
 
 async fn show(ctx: PageContext) -> Shown {
     let provider = find(&ctx).await?;
-    let (base, can_change) = (path(&provider.provider_id), ctx.can_change(None));
+    let base = path(&provider.provider_id);
+    let can_change = ctx.can_change(None);
     let buttons = html! { @if can_change {
         a.button href={ (base) "/edit" } { "Edit" }
         (all_settings::link(Key::Provider(provider.provider_id.clone())))
@@ -254,7 +255,8 @@ async fn lockout(ctx: &PageContext, provider: &Slug) -> Result<Option<String>, P
 
 async fn edit(ctx: PageContext) -> Prepared {
     let provider = find(&ctx).await?;
-    let (id, before) = (provider.provider_id.clone(), json!(provider));
+    let id = provider.provider_id.clone();
+    let before = json!(provider);
     let form =
         form(&ctx, &provider, ChangeForm::new(format!("Edit {}", provider.name), &PutIdentityProvider))
             .fields(fields(&ctx, Some(&provider)).await?)
@@ -325,7 +327,8 @@ async fn add_role(ctx: PageContext) -> Prepared {
         (Some(role.role_id), format!("{}/{}: {}", role.org_id, role.name, roles::effect(summary)))
     };
     let roles = ctx.get(GetRoleSummaries).await?.roles;
-    let (id, current) = (provider.provider_id.clone(), provider.roles.clone());
+    let id = provider.provider_id.clone();
+    let current = provider.roles.clone();
     Ok(form(&ctx, &provider, ChangeForm::new(format!("Assign a role from {}", provider.name), &PutIdentityProvider))
         .fields([
             Field::text("new.claim", "Claim").value("groups").hint("Dots lead into objects, as in `realm_access.roles`.").required(),

@@ -94,7 +94,8 @@ async fn profiles(ctx: &PageContext) -> Result<Markup, Failure> {
 }
 
 async fn enable(ctx: PageContext) -> Prepared {
-    let (vpn, nodes) = (ctx.get(GetVpn).await?, ctx.get(GetNodes).await?.nodes);
+    let vpn = ctx.get(GetVpn).await?;
+    let nodes = ctx.get(GetNodes).await?.nodes;
     let gateways =
         Field::checks("nodeIds", "Gateways", nodes.iter().map(|node| (node.node_id, node.name.to_string())))
             .value(Vec::from_iter(vpn.gateways.iter().map(|gateway| gateway.node_id)))

@@ -28,7 +28,8 @@ struct Bar<'a> {
 
 /// Returns the bars up to now, and the seconds of each. The API omits periods without requests.
 fn bars(usage: &Usage, until: Option<Moment>) -> (Vec<Bar<'_>>, u64) {
-    let (from, step) = (usage.from.0, usage.step_seconds.max(1));
+    let from = usage.from.0;
+    let step = usage.step_seconds.max(1);
     let length = until
         .map_or_else(pangolin_host::clock::now, |until| until.0 - Duration::from_secs(1))
         .since(from)
@@ -73,7 +74,8 @@ fn chart(
     marks: &Markup,
     (columns, rows): (&[&str], &[Vec<String>]),
 ) -> Markup {
-    let (bottom, count) = (lines.last().map_or(HEIGHT, |(y, _)| *y), bars.len());
+    let bottom = lines.last().map_or(HEIGHT, |(y, _)| *y);
+    let count = bars.len();
     let pattern = match seconds {
         ..=3600 => "%R",
         DAY_SECONDS.. => "%-d %b",
@@ -127,7 +129,8 @@ pub(in crate::pages) fn request_chart(usage: &Usage, until: Option<Moment>) -> M
     let values: Vec<_> = bars.iter().map(|bar| outcomes(&bar.periods)).collect();
     let top = scale(values.iter().map(|[answered, refused, _]| answered + refused).max().unwrap_or(0));
     let most_failed = scale(values.iter().map(|[.., failed]| *failed).max().unwrap_or(0).max(top / 5));
-    let (up, each) = (|value| pixels(value, top, HEIGHT), || (0..).zip(values.iter().copied()));
+    let up = |value| pixels(value, top, HEIGHT);
+    let each = || (0..).zip(values.iter().copied());
     let marks = html! {
         (strokes("answered", each().map(|(bar, [answered, ..])| (bar, HEIGHT - up(answered), up(answered)))))
         (strokes("refused", each().map(|(bar, [answered, refused, _])| (bar, HEIGHT - up(answered + refused), up(refused)))))

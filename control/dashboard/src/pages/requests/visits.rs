@@ -38,10 +38,8 @@ fn who(visit: &ApplicationVisit) -> Markup {
 
 fn when(visit: &ApplicationVisit) -> String {
     let is_one_day = local_time::midnight(visit.until.0) <= visit.from.0;
-    let (from, until) = (
-        local_time::format(visit.from.0, if is_one_day { "%R" } else { "%a %R" }),
-        local_time::format(visit.until.0, "%R"),
-    );
+    let from = local_time::format(visit.from.0, if is_one_day { "%R" } else { "%a %R" });
+    let until = local_time::format(visit.until.0, "%R");
     if from == until { from } else { format!("{from} to {until}") }
 }
 
@@ -73,8 +71,9 @@ pub(in crate::pages) async fn today(ctx: &PageContext, resource: Option<Resource
 }
 
 pub(super) async fn show(ctx: PageContext) -> Shown {
-    let (resource, user, midnight) =
-        (parsed(&ctx, "resource")?, ctx.filter("q"), local_time::midnight(now()));
+    let resource = parsed(&ctx, "resource")?;
+    let user = ctx.filter("q");
+    let midnight = local_time::midnight(now());
     let (since, until, range) = match ctx.query.get("range") {
         "today" => (midnight.to_string(), None, "today"),
         "yesterday" => (
@@ -90,8 +89,8 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         VisitsQuery { resource, user: user.clone(), since: Some(since), until, ..VisitsQuery::default() };
     let (list, chart) = tokio::join!(ctx.get_with(GetVisits, query), Box::pin(traffic(&ctx, usage)));
     let list = list?;
-    let (people, applications) =
-        (ranked(&list.visits, |visit| &visit.visitor), ranked(&list.visits, |visit| &visit.resource_id));
+    let people = ranked(&list.visits, |visit| &visit.visitor);
+    let applications = ranked(&list.visits, |visit| &visit.resource_id);
     let summary = format!(
         "{} made {}{} {range}.",
         text::count(people.len(), "visitor", "visitors"),

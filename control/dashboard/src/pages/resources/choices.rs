@@ -107,7 +107,8 @@ pub(super) async fn chosen_site(ctx: &PageContext, value: &serde_json::Value) ->
 
 /// Returns the field `fullDomain`. None: there is no domain.
 pub(super) async fn host_field(ctx: &PageContext, orgs: &[Slug]) -> Result<Option<Field>, Failure> {
-    let (mut domains, mut has_more) = (Vec::new(), orgs.len() > ORGS_MAX);
+    let mut domains = Vec::new();
+    let mut has_more = orgs.len() > ORGS_MAX;
     for org in orgs.iter().take(ORGS_MAX) {
         let list = ctx
             .get_with(GetDomains(org.clone()), PageQuery { limit: Some(4), ..PageQuery::default() })
@@ -142,7 +143,8 @@ fn full_host(text: &str, only: Option<&HostName>) -> Result<HostName, String> {
 
 #[test]
 fn names_are_completed() {
-    let (lab, domain) = ("lab".parse().ok(), "lab.test".parse().ok());
+    let lab = "lab".parse().ok();
+    let domain = "lab.test".parse().ok();
     let host = |text, only| full_host(text, only).ok().map(String::from);
     for (found, expected) in [
         (site_name("Home Office", lab.as_ref()).ok(), Some("lab/home-office")),

@@ -53,14 +53,15 @@ impl Edited {
         endpoint: &E,
         edit: impl Fn(&mut Value, &Value) + Send + Sync + 'static,
     ) -> ChangeForm {
-        let (object, edit) =
-            (Object::resource(&self.resource.org_id, &self.resource.nice_id), Arc::new(edit));
+        let object = Object::resource(&self.resource.org_id, &self.resource.nice_id);
+        let edit = Arc::new(edit);
         ChangeForm::new(title, endpoint)
             .below("Applications", "/resources")
             .below(self.resource.full_domain.as_str(), path(&self.resource))
             .introduction(manager_note(&self.spec))
             .file(move |ctx, body| {
-                let (object, edit) = (object.clone(), edit.clone());
+                let object = object.clone();
+                let edit = edit.clone();
                 async move { object.change(&ctx, |entry| edit(entry, &body)).await }
             })
     }

@@ -32,7 +32,9 @@ pub(super) async fn containers(ctx: &PageContext, orgs: &[Slug]) -> Markup {
 
 async fn containers_of(ctx: &PageContext, site: &Site, orgs: &[Slug]) -> Markup {
     let ports = ctx.get(GetSiteContainers(site.site_id)).await.map(|list| list.ports).unwrap_or_default();
-    let (id, mut links, mut others) = (site.site_id.to_string(), Vec::new(), Vec::new());
+    let id = site.site_id.to_string();
+    let mut links = Vec::new();
+    let mut others = Vec::new();
     for port in &ports {
         let label = format!("{}, port {}", port.container, port.port);
         let Some(address) = &port.address else {

@@ -82,7 +82,8 @@ pub(super) async fn form(ctx: PageContext) -> Prepared {
             .value(known.map(minute))
             .parsed(move |text| read_time(text, known))
     };
-    let (host, endpoint) = (&edited.resource.full_domain, PostMaintenance(edited.resource.resource_id));
+    let host = &edited.resource.full_domain;
+    let endpoint = PostMaintenance(edited.resource.resource_id);
     Ok(edited
         .form(format!("Maintenance of {host}"), &endpoint, |entry, body| {
             entry["maintenance"] = file::renamed(&request(|name| &body[name]));

@@ -106,7 +106,8 @@ fn read(text: &str) -> Result<(String, PutManifest), String> {
 }
 
 async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
-    let (ctx, mut values) = (&submission.ctx, submission.body.clone());
+    let ctx = &submission.ctx;
+    let mut values = submission.body.clone();
     if !ctx.can_change_anything() {
         return Err(failure(Code::Forbidden, "only administrators can apply a file"));
     }
@@ -170,7 +171,8 @@ pub(super) fn links(org: &Slug, name: &Slug) -> Markup {
 
 /// Deletes a manifest with its objects. With `release`, the objects are kept.
 pub(super) async fn end(ctx: PageContext, release: bool) -> Prepared {
-    let (org, name): (Slug, Slug) = (ctx.parameter("org")?, ctx.parameter("name")?);
+    let org: Slug = ctx.parameter("org")?;
+    let name: Slug = ctx.parameter("name")?;
     let endpoint = DeleteManifest(org.clone(), name.clone());
     let query = move |dry_run| DeleteManifestQuery { dry_run, release: Some(release) };
     let (verb, words, notice) = match release {

@@ -139,7 +139,8 @@ pub(crate) fn heading(ctx: &PageContext, resource: &Resource) -> Markup {
 }
 
 fn heading_with(ctx: &PageContext, resource: &Resource, summary: &Markup, buttons: &Markup) -> Markup {
-    let (host, base) = (resource.full_domain.as_str(), path(resource));
+    let host = resource.full_domain.as_str();
+    let base = path(resource);
     let buttons = html! {
         @if has_page(resource) { a.button.primary href={ "https://" (host) (ctx.port) "/" } rel="noreferrer" { "Open" } }
         (buttons)

@@ -21,9 +21,12 @@ use crate::{
 
 pub(super) async fn rename(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
-    let (resource, org) = (&edited.resource, &edited.resource.org_id);
-    let (host, object) = (&resource.full_domain, Object::resource(org, &resource.nice_id));
-    let (in_action, in_command) = (org.clone(), edited.clone());
+    let resource = &edited.resource;
+    let org = &edited.resource.org_id;
+    let host = &resource.full_domain;
+    let object = Object::resource(org, &resource.nice_id);
+    let in_action = org.clone();
+    let in_command = edited.clone();
     Ok(edited
         .form(format!("Rename {host}"), &PostResourceRename(resource.resource_id), |_, _| {})
         .fields([
@@ -67,7 +70,8 @@ pub(super) async fn move_target(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
     let (id, position) = selected(&ctx, &edited)?;
     let (target, tag) = ctx.get_tagged(GetTarget(id)).await?;
-    let (address, site) = (Address::from(&target), ctx.get(GetSite(target.site_id)).await?);
+    let address = Address::from(&target);
+    let site = ctx.get(GetSite(target.site_id)).await?;
     let field = site_field(&ctx, std::slice::from_ref(&site.org_id)).await?.ok_or(PageError::NotFound)?;
     Ok(edited
         .form(format!("Move the target {address}"), &PostTargetSettings(id), move |entry, body| {

@@ -26,11 +26,13 @@ const RANGES: [(&str, &str); 4] =
 
 pub(super) async fn show(ctx: PageContext) -> Shown {
     let resource = find(&ctx).await?;
-    let (id, base) = (resource.resource_id, path(&resource));
+    let id = resource.resource_id;
+    let base = path(&resource);
     if ctx.path() == format!("/resources/id/{id}") {
         return Err(PageError::redirect(&base));
     }
-    let (spec, object) = (spec_of(&ctx, id).await?.0, id.to_string());
+    let spec = spec_of(&ctx, id).await?.0;
+    let object = id.to_string();
     let since = ctx.filter("since").or_else(|| Some("86400".to_owned()));
     let objects = [("resource", object.clone())]
         .into_iter()
@@ -59,8 +61,8 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     let link = |form: &str, name: &str| html! { @if can_change { a href={ (base) "/" (form) } { (name) } } };
     let switch = if resource.enabled { button("disable", "Turn off") } else { button("enable", "Turn on") };
     let buttons = html! { (button("access/links/new", "Share")) (button("maintenance", "Maintenance")) span #live-switch { (switch) } };
-    let (route, is_down) =
-        (section("Request path", "", route(&ctx, &resource, &summary).await?), summary.state == "fails");
+    let route = section("Request path", "", route(&ctx, &resource, &summary).await?);
+    let is_down = summary.state == "fails";
     let charts = usage.map_or_else(
         || overview::missing_part("traffic"),
         |usage| {

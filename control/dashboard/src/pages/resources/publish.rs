@@ -44,7 +44,8 @@ fn missing(what: &str, list: &str) -> Markup {
 /// Publishes a web application or a port. With `?setup=1`, the first run continues afterwards.
 pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
     let (orgs, first) = orgs_with_first(&ctx).await?;
-    let (host, site) = (host_field(&ctx, &orgs).await?, site_field(&ctx, &orgs).await?);
+    let host = host_field(&ctx, &orgs).await?;
+    let site = site_field(&ctx, &orgs).await?;
     let containers = inquiries::containers(&ctx, &orgs).await;
     let label = ctx.filter("name").and_then(|name| Slug::from_title(&name));
     let is_setup = ctx.filter("setup").is_some() || ctx.path().starts_with("/setup");
@@ -115,7 +116,8 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
 }
 
 async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Failure> {
-    let (body, host) = (&submission.body, submission.text("fullDomain"));
+    let body = &submission.body;
+    let host = submission.text("fullDomain");
     let publication = Publication::read(body)?;
     let to = &publication.to;
     if to.host.eq_ignore_ascii_case(&host) {

@@ -22,8 +22,8 @@ pub(super) async fn route(
     resource: &Resource,
     summary: &ResourceSummary,
 ) -> Result<Markup, Failure> {
-    let (access, targets) =
-        (ctx.get(GetAccess(resource.resource_id)).await?, ctx.get(GetTargets(resource.resource_id)).await?);
+    let access = ctx.get(GetAccess(resource.resource_id)).await?;
+    let targets = ctx.get(GetTargets(resource.resource_id)).await?;
     let has_key = has_valid_key(&all_keys(ctx, resource.resource_id).await?);
     Ok(html! {
         ol.route #live-route {
@@ -164,9 +164,10 @@ fn targets_step(
     summary: &ResourceSummary,
     targets: &[Target],
 ) -> Markup {
-    let (base, can_change) = (path(resource), ctx.can_change(Some(&resource.org_id)));
-    let (available, enabled) =
-        (summary.available_targets, targets.iter().filter(|target| target.enabled).count());
+    let base = path(resource);
+    let can_change = ctx.can_change(Some(&resource.org_id));
+    let available = summary.available_targets;
+    let enabled = targets.iter().filter(|target| target.enabled).count();
     let (tone, heading) = match (targets.len(), available) {
         (0, _) if !resource.redirects.is_empty() => (Tone::Good, "Requests are only redirected".to_owned()),
         (0, _) => (Tone::Bad, "There is no target".to_owned()),
@@ -182,8 +183,8 @@ fn targets_step(
         ),
     };
     let row = |target: &Target| {
-        let (address, site) =
-            (Address::from(target), summary.sites.iter().find(|site| site.site_id == target.site_id));
+        let address = Address::from(target);
+        let site = summary.sites.iter().find(|site| site.site_id == target.site_id);
         let link = |form: &str, name: &str| {
             html! {
                 a href={ (base) "/targets/" (target.target_id) "/" (form) } { (name) span.hidden { " " (address) } }

@@ -26,7 +26,8 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
 /// Enables or disables a resource.
 pub(super) async fn switch(ctx: PageContext, enabled: bool) -> Prepared {
     let edited = Edited::find(&ctx).await?;
-    let (host, ports) = (&edited.resource.full_domain, edited.resource.ports.join(", "));
+    let host = &edited.resource.full_domain;
+    let ports = edited.resource.ports.join(", ");
     let (verb, notice) =
         if enabled { ("Turn on", "Application turned on") } else { ("Turn off", "Application turned off") };
     let form = edited.form(format!("{verb} {host}"), &PostResource(edited.resource.resource_id), file::merge);
@@ -55,7 +56,8 @@ pub(super) async fn switch(ctx: PageContext, enabled: bool) -> Prepared {
 
 pub(super) async fn remove(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
-    let (host, targets) = (&edited.resource.full_domain, edited.resource.target_ids.len());
+    let host = &edited.resource.full_domain;
+    let targets = edited.resource.target_ids.len();
     Ok(edited
         .form(format!("Remove {host}"), &DeleteResource(edited.resource.resource_id), |entry, _| {
             *entry = Value::Null

@@ -84,7 +84,8 @@ fn file_entry(site: &Value, body: &Value, before: &Value) -> Value {
 
 pub(super) async fn add(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
-    let (id, host) = (edited.resource.resource_id, &edited.resource.full_domain);
+    let id = edited.resource.resource_id;
+    let host = &edited.resource.full_domain;
     let site = site_field(&ctx, std::slice::from_ref(&edited.resource.org_id)).await?;
     let form = edited
         .form("Add a target", &PutTarget(id), |entry, body| {
@@ -134,7 +135,8 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
     let edited = Edited::find(&ctx).await?;
     let (id, position) = selected(&ctx, &edited)?;
     let stored = Stored::read(&ctx, Key::Target(id)).await?;
-    let (in_file, in_action) = (stored.values.clone(), stored.values.clone());
+    let in_file = stored.values.clone();
+    let in_action = stored.values.clone();
     let address = Address::from(&ctx.get(GetTarget(id)).await?);
     Ok(edited
         .form(format!("Edit the target {address}"), &stored.endpoint, move |entry, body| {

@@ -75,7 +75,8 @@ pub(in crate::pages) async fn tiles(ctx: &PageContext, resources: &[ResourceSumm
     resources.sort_by_key(|resource| resource.resource_id);
     html! { ul.apps {
         @for resource in &resources {
-            @let ((tone, word), uptime) = (condition(resource), uptimes.get(&resource.resource_id));
+            @let (tone, word) = condition(resource);
+            @let uptime = uptimes.get(&resource.resource_id);
             @let length = resource.since.map(|since| format!(" for {}", text::duration(pangolin_host::clock::now().since(since.0))));
             li.app.down[tone == Tone::Bad].idle[tone == Tone::Off] data-key=(resource.resource_id) {
                 (icon(resource))
@@ -101,8 +102,8 @@ pub(in crate::pages) async fn rows(
 ) -> Markup {
     let uptimes = uptime::read(ctx, resources.iter().map(|resource| resource.resource_id).collect()).await;
     let row = |resource: &ResourceSummary| {
-        let (ResourceSummary { org_id, name, full_domain, sites, .. }, uptime) =
-            (resource, uptimes.get(&resource.resource_id));
+        let ResourceSummary { org_id, name, full_domain, sites, .. } = resource;
+        let uptime = uptimes.get(&resource.resource_id);
         let notes = [
             port_address(resource)
                 .or_else(|| (name != full_domain.as_str()).then(|| full_domain.to_string())),

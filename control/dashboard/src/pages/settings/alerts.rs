@@ -59,8 +59,8 @@ pub(super) async fn list(ctx: PageContext) -> Shown {
 }
 
 async fn find(ctx: &PageContext) -> Result<AlertChannel, PageError> {
-    let (name, channels): (Slug, _) =
-        (ctx.parameter("channel")?, ctx.get(GetAlertChannels).await?.alert_channels);
+    let name: Slug = ctx.parameter("channel")?;
+    let channels = ctx.get(GetAlertChannels).await?.alert_channels;
     channels.into_iter().find(|channel| channel.channel_id == name).ok_or(PageError::NotFound)
 }
 
@@ -99,10 +99,8 @@ fn channel_form(
             .notice("Channel added. Send a test alert to try it.")
             .action(|submission| async move {
                 // The API would replace a channel with this name.
-                let (name, channels) = (
-                    submission.text("channelId"),
-                    submission.ctx.get(GetAlertChannels).await?.alert_channels,
-                );
+                let name = submission.text("channelId");
+                let channels = submission.ctx.get(GetAlertChannels).await?.alert_channels;
                 if channels.iter().any(|channel| channel.channel_id.as_str() == name) {
                     return Err(invalid(
                         "channelId",

@@ -29,8 +29,10 @@ use crate::{
 
 const PATH: &str = "/settings/cluster";
 pub(super) async fn show(ctx: PageContext) -> Shown {
-    let (settings, autopilot) = (ctx.get(GetSettings).await?, ctx.get(GetAutopilot).await?);
-    let (proxies, keyring) = (ctx.get(GetProxies).await?.proxies, ctx.get(GetKeyring).await?);
+    let settings = ctx.get(GetSettings).await?;
+    let autopilot = ctx.get(GetAutopilot).await?;
+    let proxies = ctx.get(GetProxies).await?.proxies;
+    let keyring = ctx.get(GetKeyring).await?;
     let code = |text: String| html! { span.code { (text) } };
     let nearest = if ctx.get(GetNearestNode).await?.enabled { "on" } else { "off" };
     let aliases = ctx.get(GetControlAliases).await?.aliases;
@@ -161,7 +163,8 @@ pub(super) fn add_alias() -> ChangeForm {
 }
 
 pub(super) async fn remove_alias(ctx: PageContext) -> Prepared {
-    let (aliases, name) = (ctx.get(GetControlAliases).await?.aliases, ctx.query.get("name"));
+    let aliases = ctx.get(GetControlAliases).await?.aliases;
+    let name = ctx.query.get("name");
     let alias = aliases.iter().find(|alias| alias.as_str() == name).ok_or(PageError::NotFound)?;
     Ok(form(format!("Remove the alias {alias}"), &PostControlAliases)
         .fixed(json!({ "remove": [alias] }))
@@ -197,7 +200,8 @@ pub(super) fn trust_proxy() -> ChangeForm {
 }
 
 pub(super) async fn remove_proxy(ctx: PageContext) -> Prepared {
-    let (proxies, network) = (ctx.get(GetProxies).await?.proxies, ctx.query.get("network"));
+    let proxies = ctx.get(GetProxies).await?.proxies;
+    let network = ctx.query.get("network");
     let proxy =
         proxies.iter().find(|proxy| proxy.network.to_string() == network).ok_or(PageError::NotFound)?;
     let effect = match proxy.source {

@@ -53,7 +53,8 @@ fn is_preview(ctx: &PageContext) -> bool {
 
 async fn list_effects(submission: Arc<Submission>, path: &'static str) -> Result<Done, Failure> {
     let ControlHostEffects { effects, .. } = submission.send().await?;
-    let (ctx, body) = (&submission.ctx, &submission.body);
+    let ctx = &submission.ctx;
+    let body = &submission.body;
     let (heading, next) = if is_preview(ctx) {
         let anyway = if body["skipDnsCheck"] == true || body["force"] == true { "1" } else { "" };
         (

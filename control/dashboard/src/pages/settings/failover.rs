@@ -58,7 +58,8 @@ pub(super) fn members(ctx: &PageContext, status: &DatabaseStatus) -> Markup {
 
 pub(super) async fn switchover(ctx: PageContext) -> Prepared {
     let kind = Kind::named(&ctx.parameter::<String>("database")?).ok_or(PageError::NotFound)?;
-    let (name, status) = (ctx.parameter::<String>("node")?, ctx.get(GetDatabase(kind)).await?);
+    let name = ctx.parameter::<String>("node")?;
+    let status = ctx.get(GetDatabase(kind)).await?;
     let member = status.members.iter().find(|member| member.node == name).ok_or(PageError::NotFound)?;
     Ok(ChangeForm::new(format!("Switch {kind} over to {name}"), &PostDatabaseSwitchover(kind))
         .below("Settings", "/settings")

@@ -98,7 +98,8 @@ async fn find(ctx: &PageContext) -> Result<Org, PageError> {
 
 pub(super) async fn show(ctx: PageContext) -> Shown {
     let org = find(&ctx).await?;
-    let (limits, path) = (ctx.get(GetOrgLimits(org.org_id.clone())).await?, path(&org.org_id));
+    let limits = ctx.get(GetOrgLimits(org.org_id.clone())).await?;
+    let path = path(&org.org_id);
     let summary = html! { "Short name " span.code { (org.org_id) } ", created " (time(org.created_at)) };
     let buttons = html! {
         @if ctx.can_change(None) {

@@ -51,7 +51,8 @@ async fn stored(ctx: &PageContext, kind: ServiceKind) -> Result<Option<ServiceCo
 }
 
 pub(super) async fn show(ctx: PageContext, kind: ServiceKind) -> Shown {
-    let (connections, path) = (connections(&ctx, kind).await?, path(kind));
+    let connections = connections(&ctx, kind).await?;
+    let path = path(kind);
     let retention = if kind == Postgres { Some(ctx.get(GetRequestRetention).await?) } else { None };
     let database = ctx.get(GetDatabase(if kind == Postgres { Kind::Postgres } else { Kind::Valkey })).await?;
     let buttons = html! {

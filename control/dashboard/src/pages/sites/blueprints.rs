@@ -52,7 +52,8 @@ pub(super) async fn restrictions(ctx: &PageContext, site: &Site) -> Markup {
 }
 
 async fn lift(ctx: PageContext) -> Prepared {
-    let (org, host): (Slug, HostName) = (ctx.parameter("org")?, ctx.parameter("host")?);
+    let org: Slug = ctx.parameter("org")?;
+    let host: HostName = ctx.parameter("host")?;
     let all = ctx.get_with(GetRestrictions(org.clone()), PageQuery::default()).await?.hosts;
     let found = all.into_iter().find(|one| one.full_domain == host);
     let (name, back) = match found.as_ref().and_then(|found| found.resource_id) {

@@ -56,7 +56,8 @@ fn with_file(
 ) -> ChangeForm {
     let object = Object::site(&site.org_id, &site.nice_id);
     form.file(move |ctx, body| {
-        let (object, fields) = (object.clone(), fields(body));
+        let object = object.clone();
+        let fields = fields(body);
         async move {
             let fields = fields?;
             object.change(&ctx, |entry| file::merge(entry, &fields)).await

@@ -66,10 +66,8 @@ pub(crate) async fn add(ctx: PageContext) -> Prepared {
             command.run("site create").option("--nice-id", "niceId").option("--org", "orgId").argument("name")
         })
         .file(|ctx, body| async move {
-            let (org, name) = (
-                body["orgId"].as_str().unwrap_or_default().parse(),
-                body["name"].as_str().unwrap_or_default(),
-            );
+            let org = body["orgId"].as_str().unwrap_or_default().parse();
+            let name = body["name"].as_str().unwrap_or_default();
             let short =
                 body["niceId"].as_str().map_or_else(|| Slug::from_title(name), |short| short.parse().ok());
             let (Ok(org), Some(short)) = (org, short) else {

@@ -89,8 +89,9 @@ pub(super) fn with_invitation(
 /// Returns nothing for a repeated request, whose response has no secret.
 pub(super) fn with_secret(created: &CreatedSite, is_open: bool) -> Markup {
     let Some(secret) = &created.secret else { return html! {} };
-    let (id, secret, endpoint) =
-        (shell_word(&created.site.newt_id), shell_word(secret), shell_word(&created.endpoint));
+    let id = shell_word(&created.site.newt_id);
+    let secret = shell_word(secret);
+    let endpoint = shell_word(&created.endpoint);
     let (newt_trust, option, note) = trust(created.internal_certificate);
     let file = format!("{}.secret", created.site.nice_id);
     html! {
@@ -115,7 +116,8 @@ pub(super) fn with_secret(created: &CreatedSite, is_open: bool) -> Markup {
 }
 
 pub(super) fn with_provisioning_key(created: &CreatedProvisioningKey, key: &str) -> Markup {
-    let (key, endpoint) = (shell_word(key), shell_word(&created.endpoint));
+    let key = shell_word(key);
+    let endpoint = shell_word(&created.endpoint);
     let (newt_trust, option, note) = trust(created.internal_certificate);
     html! {
         (choice(

@@ -163,7 +163,8 @@ pub(super) fn current_outage(status: &SiteSummary) -> Option<&SiteOutage> {
 
 /// Returns the class of the cell in which a site meets a node, and its meaning.
 pub(super) fn stop(status: &SiteSummary, node: &TunnelNode) -> (&'static str, &'static str) {
-    let (site, id) = (&status.site, node.node_id);
+    let site = &status.site;
+    let id = node.node_id;
     let reaches = |node| status.tunnels.iter().any(|tunnel| tunnel.node_id == node);
     let has_standbys = site.connector.as_ref().is_some_and(|connector| connector.multi_homed);
     let mut planned = site.home.iter().chain(site.standbys.first());
@@ -234,7 +235,8 @@ pub(super) fn history(status: &SiteSummary) -> Markup {
 
 fn tones(created: Timestamp, outages: &[SiteOutage], now: Timestamp) -> Vec<Tone> {
     let tone = |age: u32| {
-        let (start, end) = (now - BEAT * (age + 1), now - BEAT * age);
+        let start = now - BEAT * (age + 1);
+        let end = now - BEAT * age;
         let is_within =
             |outage: &SiteOutage| outage.since.0 <= end && outage.until.is_none_or(|until| until.0 > start);
         if outages.iter().any(is_within) {
@@ -265,7 +267,9 @@ mod tests {
     fn the_last_bars_show_the_outages_since_the_site_was_created() {
         let now = Timestamp(1_000_000_000);
         let ago = |minutes: u64| now - Duration::from_secs(minutes * 60);
-        let (none, good, bad) = (Tone::Waiting, Tone::Good, Tone::Bad);
+        let none = Tone::Waiting;
+        let good = Tone::Good;
+        let bad = Tone::Bad;
         // (age of the site, start and end of an outage; all in minutes before now)
         for (age, outage, expected) in [
             (2000, None, [good, good, good]),

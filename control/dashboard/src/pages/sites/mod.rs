@@ -48,9 +48,11 @@ const STATES: [(&str, &str, Tone); 5] = [
 ];
 
 async fn list(ctx: PageContext) -> Shown {
-    let (search_text, state) = (ctx.filter("q"), ctx.filter("state"));
+    let search_text = ctx.filter("q");
+    let state = ctx.filter("state");
     let is_filtered = search_text.is_some() || state.is_some();
-    let (limit, offset) = (Some(PAGE_SIZE), Some(offset(&ctx)));
+    let limit = Some(PAGE_SIZE);
+    let offset = Some(offset(&ctx));
     let org = ctx.filter("org").and_then(|org| org.parse().ok());
     let query = SitesQuery { search: search_text, state, org, site: None, limit, offset };
     let (list, rates) = tokio::join!(ctx.get_with(GetSiteSummaries, query), map::request_rates(&ctx));

@@ -32,8 +32,10 @@ async fn show(ctx: PageContext) -> Shown {
         return Err(PageError::redirect(&path(&ctx.get(GetSite(id)).await?)));
     }
     let (status, nodes) = find(&ctx).await?;
-    let (site, here) = (&status.site, path(&status.site));
-    let (id, id_text) = (site.site_id, site.site_id.to_string());
+    let site = &status.site;
+    let here = path(&status.site);
+    let id = site.site_id;
+    let id_text = site.site_id.to_string();
     let page = PageQuery { limit: Some(PAGE_SIZE), offset: Some(offset(&ctx)), cursor: None };
     let (targets, paths, problems, traffic, history) = tokio::join!(
         ctx.get_with(GetSiteTargets(id), page),
@@ -42,7 +44,8 @@ async fn show(ctx: PageContext) -> Shown {
         Box::pin(overview::traffic(&ctx, UsageQuery { site: Some(id), ..UsageQuery::default() })),
         Box::pin(events::recent(&ctx, "site", &id_text)),
     );
-    let (targets, restrictions) = (targets?, blueprints::restrictions(&ctx, site).await);
+    let targets = targets?;
+    let restrictions = blueprints::restrictions(&ctx, site).await;
     let connectors = connectors::overview(&ctx, site).await?;
     let problems = problems.into_iter().flat_map(|list| &list.problems);
     let is_own =

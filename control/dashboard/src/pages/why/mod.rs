@@ -52,7 +52,8 @@ async fn show(ctx: PageContext) -> Shown {
         explanation => explanation?,
     };
     let Explanation { about, facts, verdict, problems, partial, .. } = explanation;
-    let (about, verdict) = (readable(&about), verdict.unwrap_or_default());
+    let about = readable(&about);
+    let verdict = verdict.unwrap_or_default();
     let (state, reason) = split_verdict(&verdict);
     let heading = match about.strip_prefix("host ") {
         Some(host) => format!("{host} {state}"),

@@ -147,8 +147,8 @@ impl Counters {
                     Count { attempts: 0, expires: now }
                 });
             let new = self.tally(now, key, entry.interval_ms).receive(node, entry);
-            let (sum, later) =
-                (before.attempts.saturating_add(new.min(entry.attempts)), before.expires.max(now + left));
+            let sum = before.attempts.saturating_add(new.min(entry.attempts));
+            let later = before.expires.max(now + left);
             let after = match entry.interval_ms {
                 _ if complete.is_some() => {
                     Count { attempts: before.attempts.max(entry.attempts), expires: later }
@@ -184,8 +184,10 @@ mod tests {
     #[test]
     fn three_nodes_allow_the_attempts_of_one() {
         for rule in RULES {
-            let (counter, mut now) = (Counters::counter(rule, 1), Instant::now());
-            let (mut nodes, mut single) = ([(); 3].map(|()| Counters::default()), Counters::default());
+            let counter = Counters::counter(rule, 1);
+            let mut now = Instant::now();
+            let mut nodes = [(); 3].map(|()| Counters::default());
+            let mut single = Counters::default();
             let mut checked = [0, 0];
             for second in 0..3000 {
                 now += Duration::from_secs(1);
@@ -207,8 +209,10 @@ mod tests {
     #[test]
     fn lost_repeated_and_late_messages_count_each_failure_once() {
         for rule in RULES {
-            let (counter, now) = (Counters::counter(rule, 1), Instant::now());
-            let (mut sender, mut receiver) = (Counters::default(), Counters::default());
+            let counter = Counters::counter(rule, 1);
+            let now = Instant::now();
+            let mut sender = Counters::default();
+            let mut receiver = Counters::default();
             fail(&mut receiver, now, counter);
             let messages = [(); 4].map(|()| {
                 fail(&mut sender, now, counter);
@@ -231,7 +235,8 @@ mod tests {
 
     #[test]
     fn an_attempt_is_not_sent_before_it_has_failed() {
-        let (mut counters, now) = (Counters::default(), Instant::now());
+        let mut counters = Counters::default();
+        let now = Instant::now();
         counters.add(now, Counters::counter(RULES[0], 1));
         assert_eq!(entries(&counters, now), []);
     }

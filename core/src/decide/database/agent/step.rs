@@ -49,7 +49,8 @@ impl Agent {
     #[must_use]
     pub fn step(&self, now: Timestamp) -> Step {
         let current = self.record.as_ref().filter(|record| record.has_server(self.node));
-        let (data, timeline) = (self.data(), self.timeline.accepted.or(self.saved.timeline));
+        let data = self.data();
+        let timeline = self.timeline.accepted.or(self.saved.timeline);
         let saved =
             Saved { node: self.node, record: self.record.clone(), data, timeline, ..self.saved.clone() };
         let save = |saved| Step::Save(Box::new(saved));
@@ -147,7 +148,8 @@ impl Agent {
 /// unknown: the epoch is no ancestor, or a forced failover might have used the number of a timeline again.
 #[must_use]
 pub fn last_common_position(record: &Database, data: u64) -> Option<u64> {
-    let (mut epoch, mut common) = (record.epoch, u64::MAX);
+    let mut epoch = record.epoch;
+    let mut common = u64::MAX;
     while epoch > data {
         let start = record.history.iter().find(|start| start.epoch == epoch).filter(|it| !it.is_forced)?;
         (epoch, common) = (start.parent.min(epoch - 1), common.min(start.position));

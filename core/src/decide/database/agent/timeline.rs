@@ -23,8 +23,8 @@ impl Agent {
             self.timeline = Evidence::default();
             return false;
         };
-        let (is_new, is_writable) =
-            (Some(timeline) > self.saved.timeline, matches!(self.server, Server::Primary { .. }));
+        let is_new = Some(timeline) > self.saved.timeline;
+        let is_writable = matches!(self.server, Server::Primary { .. });
         // No promotion removes anything from the data of the primary, and no other node might have all of it.
         if stored.primary == self.node {
             let accepted = (is_new && is_writable && self.lease.is_some()).then_some(timeline);

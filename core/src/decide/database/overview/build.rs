@@ -93,7 +93,8 @@ impl DatabaseStatus {
 }
 
 fn summary(kind: Kind, record: &Database, obstacle: Option<&str>, has_reports: bool) -> String {
-    let (primary, epoch) = (record.name(record.primary), record.epoch);
+    let primary = record.name(record.primary);
+    let epoch = record.epoch;
     let mut text = match (record.phase, obstacle) {
         (Phase::Serving, _) if !has_reports => {
             format!("The last known primary of {kind} is {primary} (epoch {epoch}).")
@@ -132,7 +133,8 @@ fn member(kind: Kind, record: &Database, reports: Option<&Reports>, node: NodeId
         true => DatabaseRole::Standby,
         false => DatabaseRole::Ports,
     };
-    let (report, is_standby) = (reports.and_then(|all| all.get(&node)), role == DatabaseRole::Standby);
+    let report = reports.and_then(|all| all.get(&node));
+    let is_standby = role == DatabaseRole::Standby;
     let replication = reports.and_then(|all| all.get(&record.primary)?.replication.as_ref());
     let is_blocked = kind == Kind::Postgres
         && record.durability == Durability::Require

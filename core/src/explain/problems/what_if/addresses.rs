@@ -96,7 +96,8 @@ impl<'a> Resolver<'a> {
 
     /// Returns what visitors need to connect to a port of a name. `None` is the port for HTTPS.
     pub(super) fn needs(&mut self, host: &HostName, port: Option<PortKind>) -> Vec<Need> {
-        let (mut needs, mut name) = (Vec::new(), host);
+        let mut needs = Vec::new();
+        let mut name = host;
         for _ in 0..ALIASES_MAX {
             let Some(zone) = self.zone_of(name) else { break };
             self.used.insert(zone);
@@ -168,7 +169,8 @@ impl<'a> Resolver<'a> {
     }
 
     fn node_named(&self, name: &HostName) -> Option<&'a Node> {
-        let (state, (label, zone)) = (&self.situation.state, name.as_str().split_once('.')?);
+        let state = &self.situation.state;
+        let (label, zone) = name.as_str().split_once('.')?;
         state.own_zones().find(|own| own.as_str() == zone)?;
         state.nodes().values().find(|node| node.spec.name.as_str() == label)
     }
@@ -246,7 +248,8 @@ impl<'a> Resolver<'a> {
             self.running.iter().any(|node| node.id == *id)
                 && port.is_none_or(|port| !self.closed.contains(&(port, *id)))
         };
-        let (mut holders, mut possible) = (Nodes::new(), Nodes::new());
+        let mut holders = Nodes::new();
+        let mut possible = Nodes::new();
         for view in self.situation.floating().filter(|view| addresses.contains(&view.address)) {
             if !self.situation.state.is_floating_paused(view.known) {
                 holders.extend(view.known.holder.filter(accepts));
@@ -356,8 +359,9 @@ impl<'a> Resolver<'a> {
         // Not every resolver has IPv6.
         let has_v4 = servers.values().flatten().any(IpAddr::is_ipv4);
         // Resolvers get the addresses of `nested` servers from other zones of the cluster, which must work, too.
-        let (mut direct, mut nested, mut other_zones) =
-            (Servers::default(), Servers::default(), BTreeSet::new());
+        let mut direct = Servers::default();
+        let mut nested = Servers::default();
+        let mut other_zones = BTreeSet::new();
         let mut is_ours = false;
         for (name, addresses) in servers {
             let addresses = || addresses.iter().copied().filter(|address| address.is_ipv4() || !has_v4);
@@ -395,7 +399,8 @@ impl<'a> Resolver<'a> {
 
 /// Returns the needs for IPv4, and the additional ones for IPv6. Visitors who have both use the family that works.
 fn of_families(mut of_family: impl FnMut(bool) -> Vec<Need>) -> Vec<Need> {
-    let (mut needs, mut v6) = (of_family(false), of_family(true));
+    let mut needs = of_family(false);
+    let mut v6 = of_family(true);
     v6.retain(|need| !needs.contains(need));
     let is_ipv6_only = !needs.is_empty();
     needs.extend(v6.into_iter().map(|need| Need { is_ipv6_only, ..need }));

@@ -136,7 +136,8 @@ impl<'a> Dependencies<'a> {
         let is_data =
             |id: &NodeId| state.nodes().get(id).is_some_and(|node| node.spec.role == NodeRole::Data);
         let data: Nodes = running.iter().copied().filter(is_data).collect();
-        let (mut resolver, mut paths) = (Resolver::new(situation, &data), Paths::new(situation, &data));
+        let mut resolver = Resolver::new(situation, &data);
+        let mut paths = Paths::new(situation, &data);
         let mut found = Self {
             situation,
             running,
@@ -164,7 +165,8 @@ impl<'a> Dependencies<'a> {
     }
 
     fn add_resource(&mut self, resource: &'a Resource, resolver: &mut Resolver<'_>, paths: &mut Paths<'_>) {
-        let (state, host) = (&self.situation.state, &resource.host);
+        let state = &self.situation.state;
+        let host = &resource.host;
         let routes = paths.routes(resource);
         let redirects = state.resource_spec(resource.id).is_some_and(|spec| !spec.redirects.is_empty());
         if !redirects && routes.iter().all(|route| route.need.is_none()) {
@@ -185,8 +187,8 @@ impl<'a> Dependencies<'a> {
             }
         }
         if state.vpn().offsets.contains_key(&resource.id) {
-            let (gateways, is_private) =
-                (super::vpn::working_gateways(self.situation), state.is_private(resource.id));
+            let gateways = super::vpn::working_gateways(self.situation);
+            let is_private = state.is_private(resource.id);
             let affected = Affected { name: host.clone(), part: (!is_private).then(|| "VPN".to_owned()) };
             self.add(&affected, [Need::new(Cause::Gateway, gateways)]);
             // The gateways answer for its name, so it does not depend on public DNS.
@@ -265,7 +267,8 @@ impl<'a> Dependencies<'a> {
         let voters = &self.situation.voters;
         let left = voters.intersection(&self.running).filter(|id| is_removal || !lost.contains(id)).count();
         (left <= voters.len() / 2).then(|| {
-            let (all, majority) = (voters.len(), voters.len() / 2 + 1);
+            let all = voters.len();
+            let majority = voters.len() / 2 + 1;
             Risk::new(
                 format!("{left} of {all} voters remain, and changes need {majority}"),
                 self.quorum_remedy(lost.len()),
@@ -303,8 +306,8 @@ impl<'a> Dependencies<'a> {
             moves_tunnels: self.running.difference(lost).count() >= self.nodes_for_moves(),
             has_control_host: true,
         };
-        let (mut outages, broken) =
-            (Outages::new(), self.needs.iter().filter(|(need, _)| need.nodes.is_subset(lost)));
+        let mut outages = Outages::new();
+        let broken = self.needs.iter().filter(|(need, _)| need.nodes.is_subset(lost));
         // Tunnels come last, because a connector needs the control host to find another node.
         let (tunnels, others): (Vec<_>, Vec<_>) =
             broken.partition(|(need, _)| matches!(need.cause, Cause::SingleTunnel { .. }));

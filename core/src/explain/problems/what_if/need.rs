@@ -77,7 +77,8 @@ impl Need {
     }
 
     pub(super) fn risk(&self, situation: &Situation, recovers: bool) -> Risk {
-        let (state, nodes) = (&situation.state, situation.names_of(self.nodes.iter().copied()));
+        let state = &situation.state;
+        let nodes = situation.names_of(self.nodes.iter().copied());
         let site_name = |id: &SiteId| {
             state
                 .sites()

@@ -80,7 +80,8 @@ impl<'a> Paths<'a> {
 
     /// Returns the nodes through which a target works. `None`: it fails.
     fn need(&mut self, target: &Target) -> Option<Need> {
-        let (Situation { state, seen, now, .. }, site) = (self.situation, target.site);
+        let Situation { state, seen, now, .. } = self.situation;
+        let site = target.site;
         let nodes_where = |condition: &dyn Fn(NodeId, &Report) -> bool| -> Nodes {
             let nodes =
                 self.nodes.iter().filter(|(id, report)| report.is_some_and(|report| condition(**id, report)));

@@ -30,7 +30,8 @@ impl Dependencies<'_> {
     #[must_use]
     pub fn tolerance(&self) -> Tolerance {
         let voters = &self.situation.voters;
-        let (up, majority) = (voters.intersection(&self.running).count(), voters.len() / 2 + 1);
+        let up = voters.intersection(&self.running).count();
+        let majority = voters.len() / 2 + 1;
         let until_changes_stop = (up + 1).saturating_sub(majority);
         let weakest = self.needs.keys().filter_map(|need| Some((self.failures_to_break(need)?, need))).min();
         let (failures, limit) = match weakest {

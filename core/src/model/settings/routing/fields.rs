@@ -90,7 +90,8 @@ impl HeaderField {
     /// # Errors
     /// The name or value is invalid, or the field is reserved for the edge.
     pub fn new(name: &str, value: &str) -> Result<Self, Refusal> {
-        let (name, value) = (name.trim().to_ascii_lowercase(), value.trim_matches([' ', '\t']));
+        let name = name.trim().to_ascii_lowercase();
+        let value = value.trim_matches([' ', '\t']);
         let shown: String = name.chars().take(NAME_MAX).collect();
         let invalid = |reason: &str| Refusal::Invalid(format!("invalid header field {shown:?}: {reason}"));
         let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);

@@ -217,7 +217,8 @@ pub(crate) fn check_settings(settings: &AccessSettings, level: FeatureLevel) -> 
     limited("rules of the resource", rules.len(), ACCESS_RULES_MAX)?;
     limited("users with Basic credentials of the resource", basic.len(), BASIC_USERS_MAX)?;
     limited("origins of the resource", origins.len(), ORIGINS_MAX)?;
-    let (mut priorities, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut priorities = Vec::new();
+    let mut seen = BTreeSet::new();
     for rule in rules {
         if rule.len() > ACCESS_RULE_MAX {
             let begin: String = rule.chars().take(40).collect();

@@ -199,7 +199,8 @@ impl ClusterState {
         }
         let name = self.title("name", name)?;
         let id = UserId(self.number(id.map(|id| id.0), |s| &s.users, UserId, |n| Object::User(UserId(n)))?);
-        let (memberships, created_at) = (imbl::OrdMap::new(), self.time);
+        let memberships = imbl::OrdMap::new();
+        let created_at = self.time;
         let user = User { id, email, name, administrator, memberships, created_at };
         self.index.add_user(&user);
         self.users.insert(id, user);
@@ -366,7 +367,8 @@ impl ClusterState {
         let size =
             self.settings.as_ref().map_or(0, |s| 1u64 << (32 - u32::from(s.tunnel_network.prefix_len())));
         // The first 256 addresses are for nodes, and the last one is the broadcast address.
-        let (first, last) = (SITE_FIRST, u32::try_from(size.saturating_sub(2)).unwrap_or(u32::MAX));
+        let first = SITE_FIRST;
+        let last = u32::try_from(size.saturating_sub(2)).unwrap_or(u32::MAX);
         self.free_address(first, last, taken)
             .ok_or(Refusal::Limit { what: "sites".into(), limit: u64::from(last.saturating_sub(first)) + 1 })
     }

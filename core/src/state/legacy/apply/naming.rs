@@ -69,7 +69,8 @@ impl ClusterState {
         for (zone, key) in zone_keys {
             dns.zone_keys.entry(zone).or_insert(key);
         }
-        let (known, signed) = (&dns.transfer_keys, &dns.zone_keys);
+        let known = &dns.transfer_keys;
+        let signed = &dns.zone_keys;
         retain(&mut secondaries, |(zone, _), key| !signed.contains_key(zone) && known.contains_key(key));
         dns.secondaries = secondaries;
         self.issuance.issuers = issuers;

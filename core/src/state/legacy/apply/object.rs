@@ -34,7 +34,8 @@ impl ClusterState {
             }
             Object::Resource(id) => {
                 let ports: Vec<_> = self.traffic.ports_of(*id).collect();
-                let (balancing, policy) = (self.traffic.balancing(*id), self.dns.policy(*id));
+                let balancing = self.traffic.balancing(*id);
+                let policy = self.dns.policy(*id);
                 let settings = (self.resources.get(id)?, balancing, policy, ports);
                 let redirects: Vec<_> = self.routing.redirects_of(*id).collect();
                 let access = self.accesses.settings.get(id);

@@ -310,7 +310,8 @@ impl Catalog {
     }
 
     fn check_people(&self) -> Result<(), Refusal> {
-        let (mut names, mut emails) = (Unique::new(), Unique::new());
+        let mut names = Unique::new();
+        let mut emails = Unique::new();
         for role in self.roles.values() {
             self.need_org(&role.org)?;
             names.take((&role.org, &role.name), &role.name, Object::Role(role.id))?;
@@ -359,7 +360,8 @@ impl Catalog {
     }
 
     fn check_published(&self, state: &ClusterState) -> Result<(), Refusal> {
-        let (mut hosts, mut nice) = (Unique::new(), Unique::new());
+        let mut hosts = Unique::new();
+        let mut nice = Unique::new();
         if let Some(settings) = &state.settings {
             hosts.take(settings.control_host.clone(), &settings.control_host, Object::Cluster)?;
             for node in state.nodes.values() {
@@ -378,7 +380,9 @@ impl Catalog {
             hosts.take(resource.host.clone(), &resource.host, this.clone())?;
             nice.take((&resource.org, &resource.nice_id), &resource.nice_id, this)?;
         }
-        let (mut nice, mut connectors, mut addresses) = (Unique::new(), Unique::new(), Unique::new());
+        let mut nice = Unique::new();
+        let mut connectors = Unique::new();
+        let mut addresses = Unique::new();
         for site in self.sites.values() {
             self.need_org(&site.org)?;
             let this = Object::Site(site.id);

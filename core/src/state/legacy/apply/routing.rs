@@ -116,7 +116,8 @@ impl ClusterState {
 
     /// Removes the settings of targets and resources that no longer exist.
     pub(crate) fn tidy_routing(&mut self) {
-        let (targets, resources) = (&self.targets, &self.resources);
+        let targets = &self.targets;
+        let resources = &self.resources;
         retain(&mut self.routing.targets, |target, _| targets.contains_key(target));
         retain(&mut self.routing.headers, |resource, _| resources.contains_key(resource));
         retain(&mut self.routing.redirects, |(resource, _), _| resources.contains_key(resource));

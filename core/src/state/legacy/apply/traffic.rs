@@ -130,7 +130,9 @@ impl ClusterState {
 
     /// Removes the settings of resources and targets that no longer exist.
     pub(crate) fn tidy_traffic(&mut self) {
-        let (resources, targets, sites) = (&self.resources, &self.targets, &self.sites);
+        let resources = &self.resources;
+        let targets = &self.targets;
+        let sites = &self.sites;
         retain(&mut self.traffic.balancing, |resource, _| resources.contains_key(resource));
         retain(&mut self.traffic.shares, |target, _| targets.contains_key(target));
         retain(&mut self.traffic.ports, |(resource, _), _| resources.contains_key(resource));

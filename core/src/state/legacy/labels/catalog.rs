@@ -22,7 +22,8 @@ impl Changes<'_> {
         if !self.has_labels() {
             return;
         }
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         self.records(|state| &state.domains);
         self.records(|state| &state.resources);
         self.records(|state| &state.targets);

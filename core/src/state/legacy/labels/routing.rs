@@ -11,9 +11,12 @@ use crate::{
 impl Changes<'_> {
     /// Settings of a target or resource that is removed are removed with it, which is not reported separately.
     pub(crate) fn routing(&mut self) {
-        let (before, after) = (&self.before.routing, &self.after.routing);
+        let before = &self.before.routing;
+        let after = &self.after.routing;
         for change in differences(&before.targets, &after.targets) {
-            let (id, old, new) = (*change.key, before.target(*change.key), after.target(*change.key));
+            let id = *change.key;
+            let old = before.target(*change.key);
+            let new = after.target(*change.key);
             let edits = Edits::default()
                 .optional("path", &old.path, &new.path)
                 .optional("rewritten to", &old.rewrite, &new.rewrite)
@@ -25,7 +28,8 @@ impl Changes<'_> {
         let state = self.after;
         let resource = |id| state.resources.get(&id).map(|resource| resource.subject(state));
         for change in differences(&before.headers, &after.headers) {
-            let (old, new) = (before.headers(*change.key), after.headers(*change.key));
+            let old = before.headers(*change.key);
+            let new = after.headers(*change.key);
             // Values can be secret.
             let names = |fields: &Vec<HeaderField>| {
                 fields.iter().map(|field| field.name.as_str()).collect::<Vec<_>>().join(", ")

@@ -10,11 +10,13 @@ impl Changes<'_> {
         if !self.has_labels() {
             return;
         }
-        let (before, after) = (self.before, self.after);
+        let before = self.before;
+        let after = self.after;
         for change in differences(&before.tenancy, &after.tenancy) {
             // The limits of a removed organisation are removed with it, which is not reported separately.
             let Some(org) = after.orgs.get(change.key) else { continue };
-            let (old, new) = (before.limits_of(change.key), after.limits_of(change.key));
+            let old = before.limits_of(change.key);
+            let new = after.limits_of(change.key);
             let range = |limits: &Limits| format!("{}-{}", limits.first_port, limits.last_port);
             let edits = Edits::default()
                 .text("most objects", &old.objects, &new.objects)

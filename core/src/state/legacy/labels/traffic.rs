@@ -11,7 +11,8 @@ use crate::{
 impl Changes<'_> {
     /// Settings of a resource or target are only reported while it exists.
     pub(crate) fn traffic(&mut self) {
-        let (before, after) = (&self.before.traffic, &self.after.traffic);
+        let before = &self.before.traffic;
+        let after = &self.after.traffic;
         if before == after {
             return;
         }
@@ -23,7 +24,9 @@ impl Changes<'_> {
             self.edited(resource(id), edits);
         }
         for change in differences(&before.shares, &after.shares) {
-            let (id, old, new) = (*change.key, before.share(*change.key), after.share(*change.key));
+            let id = *change.key;
+            let old = before.share(*change.key);
+            let new = after.share(*change.key);
             let edits = Edits::default().text("weight", &old.weight, &new.weight).text(
                 "priority",
                 &old.priority,

@@ -50,7 +50,8 @@ impl Restriction {
 
     fn convert_rules(&self, new: &mut RestrictionSpec, rules: &[String]) {
         let is_doubtful = |rule: &String| self.is_own_rule(rule) && has_action(rule, &["allow", "pass"]);
-        let (texts, mut of_site) = (without_numbers(rules), Vec::new());
+        let texts = without_numbers(rules);
+        let mut of_site = Vec::new();
         let certain = rules.iter().position(is_doubtful).unwrap_or(rules.len());
         for (position, (rule, text)) in rules.iter().zip(texts.clone()).enumerate() {
             if position < certain && self.is_own_rule(rule) {

@@ -120,7 +120,8 @@ impl ClusterState {
                 (None, _) if old.is_some() => handed_over(&new),
                 // The settings that a restore brings back can be those of the site.
                 (old, found) => found.unwrap_or_else(|| {
-                    let (mut restriction, mut without) = (before.infer_restriction(*id, &new), new.clone());
+                    let mut restriction = before.infer_restriction(*id, &new);
+                    let mut without = new.clone();
                     // In doubt, a `deny` rule that returns is an operator's.
                     let returns = |rule: &String| old.is_some_and(|old| !old.access.rules.contains(rule));
                     without.access.rules.retain(|rule| rule_action(rule) != "deny" || !returns(rule));
@@ -182,7 +183,8 @@ impl ClusterState {
 
 /// Returns the restrictions of a resource that an operator hands to a site: all of its protection.
 fn handed_over(spec: &ResourceSpec) -> Restriction {
-    let (mut open, mut restriction) = (spec.unrestricted(), Restriction::default());
+    let mut open = spec.unrestricted();
+    let mut restriction = Restriction::default();
     // A resource for a port has no methods, but that is no decision about its name.
     if !spec.ports.is_empty() && spec.access == AccessSpec::default() {
         open.access = AccessSpec::default();

@@ -140,7 +140,8 @@ impl Restriction {
             cluster_requests_per_minute: cluster_rate,
             ..
         } = new;
-        let (was, is) = (methods(old), methods(new));
+        let was = methods(old);
+        let is = methods(new);
         if (old.public, &old.sign_in, &was) != (*public, sign_in, &is) {
             limit.copy_methods(&if *public { AccessSpec::public() } else { new.clone() });
             let is_own =

@@ -48,7 +48,8 @@ impl Restriction {
 
     /// Returns the operator's own methods, and those of the site as far as the operator has left them.
     fn methods(&self, state: &ClusterState, declared: &ResourceSpec, limit: &ResourceSpec) -> AccessSpec {
-        let (wanted, allowed) = (&declared.access, &limit.access);
+        let wanted = &declared.access;
+        let allowed = &limit.access;
         if allowed.public {
             return wanted.clone();
         }

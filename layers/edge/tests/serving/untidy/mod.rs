@@ -70,7 +70,8 @@ fn is_page(response: &str) -> bool {
 }
 
 async fn delivers(peer: SocketAddr, request: &[u8]) -> bool {
-    let (mut stream, mut response) = (TcpStream::connect(peer).await.expect("connected"), Vec::new());
+    let mut stream = TcpStream::connect(peer).await.expect("connected");
+    let mut response = Vec::new();
     stream.write_all(request).await.expect("written");
     let _ = in_time(stream.read_to_end(&mut response)).await;
     is_page(&String::from_utf8_lossy(&response))
@@ -79,7 +80,8 @@ async fn delivers(peer: SocketAddr, request: &[u8]) -> bool {
 /// With `--nocapture`, this prints what each proxy delivers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_edge_delivers_what_other_proxies_do_unless_there_is_a_reason() {
-    let ((lab, target), mut wrong) = (start(false, false).await, Vec::new());
+    let (lab, target) = start(false, false).await;
+    let mut wrong = Vec::new();
     let peers = peers::start(target).await;
     for peer in &peers {
         in_time(async {
@@ -92,8 +94,8 @@ async fn the_edge_delivers_what_other_proxies_do_unless_there_is_a_reason() {
     assert!(cases().count() >= 60);
     for (number, case) in cases().enumerate() {
         let usual = format!("> GET /{number}/page HTTP/1.1|HOST|");
-        let (request, mut others) =
-            (bytes(if case.starts_with('>') { case } else { &usual }, "page"), Vec::new());
+        let request = bytes(if case.starts_with('>') { case } else { &usual }, "page");
+        let mut others = Vec::new();
         for peer in &peers {
             others.extend(delivers(peer.address, &request).await.then_some(peer.program));
         }
@@ -106,15 +108,15 @@ async fn the_edge_delivers_what_other_proxies_do_unless_there_is_a_reason() {
 
 #[tokio::test]
 async fn the_results_are_the_same_over_http2_from_a_tls_target_and_for_health_checks() {
-    let ((lab, _), (_, plain)) = (start(true, false).await, start(false, false).await);
+    let (lab, _) = start(true, false).await;
+    let (_, plain) = start(false, false).await;
     for (number, case) in cases().enumerate().filter(|(_, case)| case.starts_with('<')) {
-        let (mut client, path) = (lab.http2(HOST).await, format!("/{number}/page"));
+        let mut client = lab.http2(HOST).await;
+        let path = format!("/{number}/page");
         let response = client.try_ask(client.request("GET", &path, empty())).await;
         assert_eq!(response.is_ok_and(|response| response.body == "page"), !case.contains(" ! "), "{case}");
-        let (stream, request) = (
-            TcpStream::connect(plain).await.expect("connected"),
-            http::Request::get(path).body(Default::default()),
-        );
+        let stream = TcpStream::connect(plain).await.expect("connected");
+        let request = http::Request::get(path).body(Default::default());
         let checked = pangolin_http::send_for_head(Box::new(stream), request.expect("a request"), None).await;
         assert!(case.contains(" ! ") || checked.expect(case).status == 200, "{case}");
     }
@@ -142,11 +144,12 @@ async fn no_response_reaches_another_request() {
     let (lab, _) = start(false, true).await;
     let all: Vec<_> = cases().enumerate().filter(|(_, case)| case.starts_with('<')).collect();
     let visit = async |seed: u64| {
-        let (mut random, mut client) = (StdRng::seed_from_u64(seed), lab.http2(HOST).await);
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut client = lab.http2(HOST).await;
         for round in 0..250 {
             let (number, case) = all.choose(&mut random).filter(|_| round % 2 == 0).unwrap_or(&all[0]);
-            let (page, more) =
-                (format!("{seed}{round:03}"), ["", "", "", "/twice"].choose(&mut random).expect("one"));
+            let page = format!("{seed}{round:03}");
+            let more = ["", "", "", "/twice"].choose(&mut random).expect("one");
             match client.try_ask(client.request("GET", &format!("/{number}/{page}{more}"), empty())).await {
                 Ok(response) if response.status == 200 => assert!(
                     response.text().starts_with(&page) || case.starts_with("< page"),

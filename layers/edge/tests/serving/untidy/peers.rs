@@ -46,8 +46,8 @@ pub(super) async fn start(target: SocketAddr) -> Vec<Peer> {
                 .replace("PORT", &address.port().to_string())
                 .replace("TARGET", &target.to_string())
         };
-        let (folder, (program, words)) =
-            (tempfile::tempdir().expect("a folder"), line.split_once(' ').expect("words"));
+        let folder = tempfile::tempdir().expect("a folder");
+        let (program, words) = line.split_once(' ').expect("words");
         fs::write(folder.path().join("config.yml"), fill(config)).expect("written");
         let mut command = Command::new(program);
         command

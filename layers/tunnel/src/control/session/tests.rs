@@ -91,7 +91,8 @@ impl World {
 
     /// Changes the targets and stores the earlier ones.
     fn change(&mut self, change: impl FnOnce(&mut Vec<TunnelTarget>)) {
-        let (now, site) = (self.now, self.site());
+        let now = self.now;
+        let site = self.site();
         let earlier = Earlier { version: site.config_version, targets: site.targets.clone(), until: now };
         change(&mut site.targets);
         site.config_version += 1;
@@ -267,7 +268,8 @@ fn measured_latencies_and_the_tunnel_node_are_published() {
 
 #[test]
 fn changed_latencies_of_a_multi_homed_connector_are_published() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.site().multi_homed = true;
     let results = |pairs: &[(u64, f64)]| -> Vec<PingResult> {
         let result = |(id, ms): &(u64, f64)| PingResult { exit_node_id: *id, latency_ms: *ms, error: None };
@@ -303,7 +305,8 @@ fn changed_latencies_of_a_multi_homed_connector_are_published() {
 
 #[test]
 fn the_tunnel_node_is_published_only_for_single_homed_connectors() {
-    let (world, mut session) = (world(), Session::default());
+    let world = world();
+    let mut session = Session::default();
     world.on(&mut session, full(KEY, "c1"));
     let actions = world.on(&mut session, Event::MoveTo(NodeId(2)));
     let attachment = Attachment { end: Some(NodeId(2)), ..Attachment::default() };
@@ -317,7 +320,8 @@ const CONNECT_1: &str = r#"connect 192.0.2.1:51820 chain="" v6"#;
 
 #[test]
 fn a_new_newt_gets_its_home_and_a_tunnel() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.site().key = None;
     assert_eq!(world.short(&mut session, ping(0)), ["pong v5"]);
     assert_eq!(world.short(&mut session, request_nodes()), ["exitNodes v5"]);
@@ -338,7 +342,8 @@ fn a_new_newt_gets_its_home_and_a_tunnel() {
 
 #[test]
 fn a_new_key_gets_one_connect_after_its_commit() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.site().key = None;
     world.on(&mut session, request_nodes());
     assert_eq!(world.short(&mut session, reconnect(NEW_KEY, "c1")), [r#"commit 2 "1.13.0" multi=false"#]);
@@ -353,7 +358,8 @@ fn a_new_key_gets_one_connect_after_its_commit() {
 
 #[test]
 fn only_one_node_is_offered_without_regions() {
-    let (world, mut session) = (world(), Session::default());
+    let world = world();
+    let mut session = Session::default();
     let actions = world.on(&mut session, request_nodes());
     let [Action::Send(FromNode::ExitNodes(nodes), 5)] = actions.as_slice() else { panic!("{actions:?}") };
     assert_eq!(nodes.chain_id, "c0");
@@ -363,7 +369,8 @@ fn only_one_node_is_offered_without_regions() {
 
 #[test]
 fn connect_contains_the_whole_configuration() {
-    let (world, mut session) = (world(), Session::default());
+    let world = world();
+    let mut session = Session::default();
     let actions = world.on(&mut session, full(KEY, "c1"));
     let Some(Action::Send(FromNode::Connect(connect), 5)) = actions.first() else { panic!("{actions:?}") };
     assert_eq!(connect.public_key, key_text(node(1).key));
@@ -377,7 +384,8 @@ fn connect_contains_the_whole_configuration() {
 
 #[test]
 fn an_unchanged_registration_gets_a_connect_before_the_commit() {
-    let (world, mut session) = (world(), Session::default());
+    let world = world();
+    let mut session = Session::default();
     let connect = r#"connect 192.0.2.1:51820 chain="c1" v5"#;
     let commit = r#"commit 1 "1.13.0" multi=false"#;
     assert_eq!(world.short(&mut session, full(KEY, "c1")), [connect, commit]);
@@ -405,7 +413,8 @@ fn a_reconnecting_newt_keeps_its_live_tunnel() {
         Case { what: "it has requested the nodes", has_tunnel: false, asked: true, expected: &[COMMIT] },
     ];
     for case in cases {
-        let (mut world, mut session) = (world(), Session::default());
+        let mut world = world();
+        let mut session = Session::default();
         world.has_tunnel = case.has_tunnel;
         if case.asked {
             world.on(&mut session, request_nodes());
@@ -417,7 +426,8 @@ fn a_reconnecting_newt_keeps_its_live_tunnel() {
 
 #[test]
 fn a_new_key_is_committed_before_the_tunnel_is_rebuilt() {
-    let (world, mut session) = (world(), Session::default());
+    let world = world();
+    let mut session = Session::default();
     assert_eq!(world.short(&mut session, reconnect(NEW_KEY, "c1")), [r#"commit 2 "1.13.0" multi=false"#]);
     assert_eq!(
         world.short(&mut session, Event::Committed(Ok(()))),
@@ -427,7 +437,8 @@ fn a_new_key_is_committed_before_the_tunnel_is_rebuilt() {
 
 #[test]
 fn only_pangolin_connector_gets_a_refusal() {
-    let (world, mut session) = (world(), Session::default());
+    let world = world();
+    let mut session = Session::default();
     world.on(&mut session, full(NEW_KEY, "c1"));
     assert!(world.short(&mut session, Event::Committed(Err("no quorum".into()))).is_empty());
     let mut session = Session::default();
@@ -539,7 +550,8 @@ fn a_newt_gets_a_tunnel_later_without_repeating_its_request() {
         },
     ];
     for Case { what, begin, steps } in cases {
-        let (mut world, mut session) = (world(), Session::default());
+        let mut world = world();
+        let mut session = Session::default();
         begin(&mut world, &mut session);
         for (number, (event, expected)) in steps.into_iter().enumerate() {
             assert_eq!(world.short(&mut session, event), expected, "{what}, step {number}");
@@ -549,7 +561,8 @@ fn a_newt_gets_a_tunnel_later_without_repeating_its_request() {
 
 #[test]
 fn without_nodes_a_connector_gets_no_response() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.nodes.clear();
     assert!(world.on(&mut session, request_nodes()).is_empty());
     assert_eq!(world.short(&mut session, full(KEY, "c1")), [r#"commit 1 "1.13.0" multi=false"#]);
@@ -558,7 +571,8 @@ fn without_nodes_a_connector_gets_no_response() {
 #[test]
 fn a_newt_that_lost_its_tunnel_rebuilds_it_once_in_any_message_order() {
     for asks_first in [true, false] {
-        let (mut world, mut session) = (world(), Session::default());
+        let mut world = world();
+        let mut session = Session::default();
         world.has_tunnel = false;
         world.on(&mut session, full(KEY, "c1"));
         world.on(&mut session, Event::Committed(Ok(())));
@@ -577,7 +591,8 @@ fn a_newt_that_lost_its_tunnel_rebuilds_it_once_in_any_message_order() {
 
 #[test]
 fn a_newt_that_lost_its_tunnel_gets_one_without_a_request() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.has_tunnel = false;
     assert_eq!(world.short(&mut session, lost_tunnel(KEY, "c1")), [r#"commit 1 "" multi=false"#]);
     world.on(&mut session, Event::Committed(Ok(())));
@@ -587,7 +602,8 @@ fn a_newt_that_lost_its_tunnel_gets_one_without_a_request() {
 
 #[test]
 fn a_second_connector_waits_until_the_first_one_stops() {
-    let (mut world, mut second) = (world(), Session::default());
+    let mut world = world();
+    let mut second = Session::default();
     world.site().multi_homed = true;
     world.active_key = Some(KEY);
     let seen = |port, active| ConnectorSeen { address: ([192, 0, 2, 7], port).into(), active };
@@ -618,7 +634,8 @@ fn a_second_connector_waits_until_the_first_one_stops() {
 #[test]
 fn a_replaced_connector_takes_over_when_the_other_one_stops() {
     for registration in [multi_homed_connector(KEY, "c1"), full(KEY, "c1")] {
-        let (mut world, mut session) = (world(), Session::default());
+        let mut world = world();
+        let mut session = Session::default();
         world.site().multi_homed = matches!(&registration, Event::Received(FromConnector::Register(register), _) if register.multi_homed);
         world.on(&mut session, registration);
         world.on(&mut session, Event::Committed(Ok(())));
@@ -681,7 +698,8 @@ fn a_reconnecting_newt_gets_missed_changes() {
     ];
     for Case { what, newt, version, expected } in cases {
         for ping_first in [true, false] {
-            let (mut world, mut session) = (world(), Session::default());
+            let mut world = world();
+            let mut session = Session::default();
             world.site().config_version = 4;
             world.change(|targets| {
                 let health_check = None;
@@ -702,7 +720,8 @@ fn a_reconnecting_newt_gets_missed_changes() {
 
 #[test]
 fn a_newer_configuration_is_kept_until_the_node_has_it() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.on(&mut session, ping(6));
     world.on(&mut session, reconnect(KEY, "c1"));
     world.change(|targets| targets.push(target(8, 40_002, "10.0.0.6")));
@@ -715,7 +734,8 @@ fn a_newer_configuration_is_kept_until_the_node_has_it() {
 #[test]
 fn a_newt_without_version_reports_gets_a_new_tunnel_only_after_a_change() {
     for (changed, later, expected) in [(false, 0, None), (true, 0, Some(1)), (true, 100, None)] {
-        let (mut world, mut session) = (world(), Session::default());
+        let mut world = world();
+        let mut session = Session::default();
         if changed {
             world.site().config_version = 4;
             world.change(|targets| targets.push(target(8, 40_002, "10.0.0.6")));
@@ -732,7 +752,8 @@ fn a_newt_without_version_reports_gets_a_new_tunnel_only_after_a_change() {
 
 #[test]
 fn the_oldest_newts_get_changes_in_addition_to_a_connect() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.site().config_version = 4;
     world.change(|targets| targets.push(target(8, 40_002, "10.0.0.6")));
     let sent = world.short(&mut session, bare(KEY));
@@ -743,7 +764,8 @@ fn the_oldest_newts_get_changes_in_addition_to_a_connect() {
 
 #[test]
 fn a_missing_program_version_keeps_the_previous_one() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.on(&mut session, reconnect(KEY, "c1"));
     world.on(&mut session, Event::Committed(Ok(())));
     world.has_tunnel = false;
@@ -752,7 +774,8 @@ fn a_missing_program_version_keeps_the_previous_one() {
 
 #[test]
 fn a_ping_sent_before_an_update_arrived_needs_no_sync() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.on(&mut session, full(KEY, "c1"));
     world.site().config_version = 6;
     world.site().targets.push(target(8, 40_002, "10.0.0.6"));
@@ -765,7 +788,8 @@ fn only_pangolin_connector_gets_a_sync_instead_of_a_new_tunnel() {
     for (registration, expected) in
         [(reconnect_with_version("1.17.0"), TUNNEL), (cluster_connector(KEY, "c1"), SYNC)]
     {
-        let (world, mut session) = (world(), Session::default());
+        let world = world();
+        let mut session = Session::default();
         world.on(&mut session, registration);
         assert_eq!(world.short(&mut session, ping(-1)), ["pong v5", expected]);
     }
@@ -773,10 +797,11 @@ fn only_pangolin_connector_gets_a_sync_instead_of_a_new_tunnel() {
 
 #[test]
 fn only_pangolin_connector_runs_tcp_checks() {
-    let (mut world, status) = (world(), |id: &str| {
+    let mut world = world();
+    let status = |id: &str| {
         let unhealthy = TargetStatus { status: "unhealthy".to_owned(), ..TargetStatus::default() };
         received(FromConnector::HealthStatus(HealthStatus { targets: [(id.to_owned(), unhealthy)].into() }))
-    });
+    };
     let by_connection = HealthCheck { path: None, interval: 10, timeout: 3, unhealthy_threshold: 2 };
     world.site().targets = vec![
         TunnelTarget { health_check: Some(by_connection), ..target(7, 40_001, "10.0.0.5") },
@@ -842,7 +867,8 @@ fn only_changed_targets_and_checks_are_sent() {
         },
     ];
     for case in cases {
-        let (mut world, mut session) = (world(), Session::default());
+        let mut world = world();
+        let mut session = Session::default();
         world.on(&mut session, full(KEY, "c1"));
         (case.change)(&mut world.site().targets);
         world.site().config_version = 6;
@@ -900,7 +926,8 @@ fn a_newt_moves_to_its_new_home() {
     ];
     for case in cases {
         for reconnected in [false, true] {
-            let (mut world, mut session) = (world(), Session::default());
+            let mut world = world();
+            let mut session = Session::default();
             world.on(&mut session, if reconnected { reconnect(KEY, "c1") } else { full(KEY, "c1") });
             (case.change)(&mut world);
             assert_eq!(world.short(&mut session, Event::PlanChanged), case.expected, "{}", case.what);
@@ -915,7 +942,8 @@ fn a_newt_moves_to_its_new_home() {
 
 #[test]
 fn an_early_move_is_not_undone_by_the_plan() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.on(&mut session, full(KEY, "c1"));
     let moved = [r#"connect 192.0.2.2:51820 chain="" v5"#];
     assert_eq!(world.short(&mut session, Event::MoveTo(NodeId(2))), moved);
@@ -932,7 +960,8 @@ fn an_early_move_is_not_undone_by_the_plan() {
 
 #[test]
 fn a_multi_homed_connector_gets_the_node_list_and_its_changes() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.site().multi_homed = true;
     let actions = world.on(&mut session, multi_homed_connector(KEY, "c1"));
     let Some(Action::Send(FromNode::Connect(connect), 5)) = actions.first() else { panic!("{actions:?}") };
@@ -954,7 +983,8 @@ fn a_multi_homed_connector_gets_the_node_list_and_its_changes() {
 
 #[test]
 fn only_health_of_the_sites_own_checked_targets_is_accepted() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.site().targets.push(TunnelTarget { health_check: None, ..target(8, 40_002, "a") });
     let status = |pairs: &[(&str, &str)]| {
         let targets = pairs
@@ -975,7 +1005,8 @@ fn only_health_of_the_sites_own_checked_targets_is_accepted() {
 
 #[test]
 fn connectors_of_a_deleted_site_are_terminated() {
-    let (mut world, mut session) = (world(), Session::default());
+    let mut world = world();
+    let mut session = Session::default();
     world.on(&mut session, full(KEY, "c1"));
     world.site = None;
     let expected = ["terminate v1", "close: the site was deleted or disabled"];
@@ -985,7 +1016,8 @@ fn connectors_of_a_deleted_site_are_terminated() {
 
 #[test]
 fn the_socket_closes_after_a_shutdown_or_an_invalid_registration() {
-    let (world, mut session) = (world(), Session::default());
+    let world = world();
+    let mut session = Session::default();
     let leaving = world.short(&mut session, received(FromConnector::Disconnecting(Nothing {})));
     assert_eq!(leaving, ["leave", "close: the connector is shutting down"]);
     let bad_key = Register { public_key: "AAAA".into(), ..Register::default() };
@@ -1000,7 +1032,8 @@ fn the_socket_closes_after_a_shutdown_or_an_invalid_registration() {
 fn a_long_version_is_truncated_between_characters() {
     assert_eq!(truncate("1.13.0", 64), "1.13.0");
     assert_eq!(truncate("ääää", 5), "ää");
-    let (world, mut session) = (world(), Session::default());
+    let world = world();
+    let mut session = Session::default();
     let register = Register { newt_version: "v".repeat(1000), ..registration(NEW_KEY, "c1") };
     let actions = world.on(&mut session, received(FromConnector::Register(register)));
     let [Action::Commit { version, .. }] = actions.as_slice() else { panic!("{actions:?}") };

@@ -133,7 +133,8 @@ mod tests {
     #[tokio::test]
     async fn a_session_exchanges_datagrams_until_it_is_idle() {
         let bind = async || Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-        let (port, visitor) = (bind().await, bind().await);
+        let port = bind().await;
+        let visitor = bind().await;
         let from = visitor.local_addr().unwrap();
         let sessions = Sessions::new();
         let session = sessions.input(&port, 7, from, b"one").expect("a new session");

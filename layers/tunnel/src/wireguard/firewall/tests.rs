@@ -160,7 +160,8 @@ async fn the_firewall_accepts_only_requested_packets() {
     listener.set_nonblocking(true).unwrap();
     let here = SocketAddrV4::new(SITE, 5000);
     let at = |address: io::Result<SocketAddr>| SocketAddrV4::new(OWN, address.unwrap().port());
-    let (tcp, other) = (at(listener.local_addr()), at(socket.local_addr()));
+    let tcp = at(listener.local_addr());
+    let other = at(socket.local_addr());
     let neighbour = Ipv4Addr::new(100, 90, 1, 10);
 
     site.send(syn(tcp)).await;
@@ -202,8 +203,8 @@ async fn only_udp_can_have_fragments_and_no_packet_can_have_options() {
         return;
     }
     let mut site = Site::new();
-    let (probes, other) =
-        (UdpSocket::bind((OWN, PROBE_PORT)).unwrap(), UdpSocket::bind((OWN, 5353)).unwrap());
+    let probes = UdpSocket::bind((OWN, PROBE_PORT)).unwrap();
+    let other = UdpSocket::bind((OWN, 5353)).unwrap();
     let to = |port| udp(SocketAddrV4::new(SITE, 5000), SocketAddrV4::new(OWN, port), b"8 bytes.");
     // Four times "no operation".
     let options = [1; 4];

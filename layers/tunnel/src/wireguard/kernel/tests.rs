@@ -309,7 +309,8 @@ impl WireguardInterfaceApi for BlockingApi {
 
 async fn blocking_device(name: &str, deadline: Duration) -> (KernelDevice, Calls, Arc<AtomicBool>) {
     let blocking_device = BlockingApi::default();
-    let (calls, blocked) = (blocking_device.calls.clone(), blocking_device.blocked.clone());
+    let calls = blocking_device.calls.clone();
+    let blocked = blocking_device.blocked.clone();
     (KernelDevice::with_api(name, deadline, |_| Ok(blocking_device)).await.unwrap(), calls, blocked)
 }
 

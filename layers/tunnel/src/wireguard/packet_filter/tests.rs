@@ -121,7 +121,8 @@ fn only_requested_packets_are_allowed() {
 fn a_port_is_open_while_its_flow_exists() {
     let filter = PacketFilter::new(OWN);
     assert!(!filter.allows(&udp(OPEN)));
-    let (flow, neighbour) = (filter.open(OPEN), filter.open(OPEN + 1));
+    let flow = filter.open(OPEN);
+    let neighbour = filter.open(OPEN + 1);
     assert!(filter.allows(&udp(OPEN)) && filter.allows(&udp(OPEN + 1)) && !filter.allows(&udp(OPEN + 2)));
     drop(flow);
     assert!(!filter.allows(&udp(OPEN)) && filter.allows(&udp(OPEN + 1)));
@@ -157,7 +158,8 @@ fn a_reassembled_datagram_passes_the_same_rules() {
         assert!(passed == Vec::from_iter(expected.then_some(whole)), "{name}");
     }
     // The first fragment names the open port, and another one tries to replace it.
-    let (harmless, hostile) = (to(OWN, OPEN), to(OWN, 53));
+    let harmless = to(OWN, OPEN);
+    let hostile = to(OWN, 53);
     let fragments = split(&harmless, 1280, 2).take(1).chain(split(&hostile, 1280, 2));
     assert_eq!(fragments.filter_map(|fragment| filter.pass(Packet::from_bytes(fragment))).count(), 0);
     assert_eq!(filter.incomplete_datagrams(), 1);

@@ -126,7 +126,8 @@ fn new_frame(packet: &[u8], index: usize) -> PendingFrame {
 /// Whether the packet in `new` can be added to the frame.
 fn can_append(frame: &PendingFrame, new: &PendingFrame, batch: &[Packet]) -> bool {
     let (Some(first), Some(next)) = (frame.packets.first(), new.packets.first()) else { return false };
-    let (first, next) = (&batch[*first][..], &batch[*next][..]);
+    let first = &batch[*first][..];
+    let next = &batch[*next][..];
     !frame.closed
         && new.valid_checksums
         && (1..=frame.size).contains(&new.size)

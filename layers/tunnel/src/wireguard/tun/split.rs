@@ -53,7 +53,8 @@ fn split_segments(bytes: &[u8], size: usize, mut packet: impl FnMut(&[u8], &[u8]
     let headers = &mut headers[..template.len()];
     let number =
         |at: usize| u32::from_be_bytes([template[at], template[at + 1], template[at + 2], template[at + 3]]);
-    let (sequence, ident) = (number(ip + 4), u16::from_be_bytes([template[4], template[5]]));
+    let sequence = number(ip + 4);
+    let ident = u16::from_be_bytes([template[4], template[5]]);
     let last = payload.len().div_ceil(size).saturating_sub(1);
     for (index, piece) in payload.chunks(size).enumerate() {
         headers.copy_from_slice(template);

@@ -24,7 +24,8 @@ fn load_firewall() -> bool {
 }
 
 async fn connect(multi_homed: bool) -> (Node, Site) {
-    let (node, mut site) = (Node::start(1, BackendChoice::Tun).await, Site::start().await);
+    let node = Node::start(1, BackendChoice::Tun).await;
+    let mut site = Site::start().await;
     site.multi_homed = multi_homed;
     node.admit(1, &site).await;
     site.connect_to(&[&node]);

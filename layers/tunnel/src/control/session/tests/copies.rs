@@ -25,7 +25,8 @@ fn key_in_use(actions: &[Action]) -> Option<bool> {
 
 #[test]
 fn a_copy_gets_another_key_and_waits() {
-    let (mut world, mut copy) = (with_original(), Session::default());
+    let mut world = with_original();
+    let mut copy = Session::default();
     assert_eq!(key_in_use(&world.on(&mut copy, start(KEY))), Some(false), "it might have been restarted");
     world.connectors.clear();
     assert!(world.short(&mut copy, Event::RetryRegistration).is_empty(), "the tunnels are still alive");
@@ -37,7 +38,8 @@ fn a_copy_gets_another_key_and_waits() {
 
 #[test]
 fn a_restart_waits_only_for_the_tunnels_of_an_open_socket() {
-    let (mut world, mut session) = (with_original(), Session::default());
+    let mut world = with_original();
+    let mut session = Session::default();
     world.on(&mut session, start(KEY));
     world.has_tunnel = false;
     assert!(world.short(&mut session, Event::RetryRegistration).contains(&TUNNEL.to_owned()));
@@ -57,7 +59,8 @@ fn a_connector_with_tunnels_does_not_wait_for_its_old_socket() {
 
 #[test]
 fn a_copy_with_one_tunnel_is_not_moved() {
-    let (mut world, mut copy) = (with_original(), Session::default());
+    let mut world = with_original();
+    let mut copy = Session::default();
     world.site().multi_homed = false;
     let register = Register { of_cluster: true, without_tunnels: true, ..registration(KEY, "c1") };
     world.on(&mut copy, received(FromConnector::Register(register)));
@@ -66,7 +69,8 @@ fn a_copy_with_one_tunnel_is_not_moved() {
 
 #[test]
 fn a_connector_that_has_yielded_lets_the_other_one_open_its_tunnels() {
-    let (mut world, mut copy) = (with_original(), Session::default());
+    let mut world = with_original();
+    let mut copy = Session::default();
     world.on(&mut copy, multi_homed_connector(KEY, "c1"));
     let actions = world.on(&mut copy, Event::Yield);
     assert_eq!((brief(&actions[0]).as_str(), key_in_use(&actions)), ("terminate v5", Some(true)));

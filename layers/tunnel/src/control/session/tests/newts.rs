@@ -97,7 +97,8 @@ impl Model {
 
     /// Opens a control socket at a node.
     fn connect(&mut self, world: &World) -> Session {
-        let (mut session, started) = (Session::default(), !self.ports.is_empty());
+        let mut session = Session::default();
+        let started = !self.ports.is_empty();
         if self.newt != Newt::NoVersion {
             self.receive(world.on(&mut session, ping(self.config_version)));
         }
@@ -189,8 +190,8 @@ const NEWTS: [Newt; 3] = [Newt::NoVersion, Newt::IgnoresSync, Newt::AppliesSync]
 
 #[test]
 fn targets_accept_connections_after_a_missed_change() {
-    let (disconnect, reconnect) =
-        (Step::Socket { knows_history: true }, Step::Socket { knows_history: true });
+    let disconnect = Step::Socket { knows_history: true };
+    let reconnect = Step::Socket { knows_history: true };
     for newt in NEWTS {
         for from_source in [false, true] {
             let add = Step::Add { ipv6: false };
