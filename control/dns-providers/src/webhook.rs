@@ -234,7 +234,7 @@ impl Webhook {
     }
 }
 
-/// Creates the missing values of a set, and then deletes the obsolete ones. The others are never touched.
+/// Creates the missing values of a set, and then deletes the obsolete ones. The others stay, unless the TTL changes.
 async fn change_values(
     http: &mut Transport,
     change: &SetChange,
@@ -244,7 +244,18 @@ async fn change_values(
 ) -> Result<()> {
     // Some programs can't list a set whose values have different TTLs. Another one lists the TTL 0 for sets with several values.
     let is_ttl_unknown = old.ttl == 0 && old.targets != new.targets;
-    let old = if is_ttl_unknown { Endpoint { ttl: new.ttl, ..old } } else { old };
+    let mut old = if is_ttl_unknown { Endpoint { ttl: new.ttl, ..old } } else { old };
+    // The provider might not accept new values with the old TTL.
+    let with_new_ttl = Endpoint { targets: old.targets.clone(), ..new.clone() };
+    if change.kind != RecordKind::Txt && with_new_ttl != old {
+        let former = std::mem::replace(&mut old, with_new_ttl);
+        if abilities == WebhookChanges::ValuesAndSets {
+            Changes::update(former, old.clone()).send(http).await?;
+        } else {
+            Changes::delete(former).send(http).await?;
+            Changes::create(old.clone()).send(http).await?;
+        }
+    }
     let single = |value: &String| Endpoint { targets: [value.clone()].into(), ..old.clone() };
     for value in new.targets.difference(&old.targets) {
         Changes::create(single(value)).send(http).await?;
@@ -255,15 +266,7 @@ async fn change_values(
     for value in old.targets.difference(&new.targets) {
         Changes::delete(single(value)).send(http).await?;
     }
-    let changed = Endpoint { targets: new.targets.clone(), ..old };
-    if changed == new || change.kind == RecordKind::Txt {
-        Ok(())
-    } else if abilities == WebhookChanges::ValuesAndSets {
-        Changes::update(changed, new).send(http).await
-    } else {
-        Changes::delete(changed).send(http).await?;
-        Changes::create(new).send(http).await
-    }
+    Ok(())
 }
 
 /// Updates a whole set. New addresses get their own request, in case the program deletes the old values first.

@@ -7,7 +7,7 @@ use futures_util::future::{BoxFuture, join_all};
 use pangolin_api::ApiFailure;
 use pangolin_core::{
     HostName, NodeId,
-    decide::dns_provider::{ProviderError, ProviderRecords, Trial},
+    decide::dns_provider::{ProviderError, ProviderRecords, SCRATCH_LABEL, Trial},
     model::{DnsProviderSpec, record::RecordKind},
     state::Connection,
 };
@@ -15,7 +15,7 @@ use pangolin_dns_providers::{ProviderClient, TRIAL_TIMEOUT, try_provider};
 use pangolin_peer::{Handler, Service};
 use pangolin_wire::Code;
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{backend::ApiBackend, keyring::require_keys, services::data_nodes};
 use crate::cluster::leader::{LeaderTasks, dns_providers::open_token};
@@ -174,23 +174,24 @@ impl ApiBackend {
         Ok((found, warnings))
     }
 
-    /// Lets the leader try the provider, because it counts the requests of the account.
+    /// Lets the leader try the provider, because it counts the requests of the account. If the leader is older or fails, this node does
+    /// it, which also removes the records of an interrupted trial.
     pub(super) async fn try_on_leader(&self, connection: Connection<'_>) -> Trial {
         let leader = self.ctx.cluster.status().leader;
-        let Some(leader) = leader.filter(|node| *node != self.ctx.node && !self.ctx.is_witness(*node)) else {
-            return run_trial(self.leader_tasks.clone(), connection.zone.clone(), connection.spec.clone())
-                .await;
-        };
-        let limit = TRIAL_TIMEOUT + PEER_MARGIN;
-        let reply = self.ctx.peers.request(leader, Service::DnsTrial, peer_request(connection), limit).await;
-        let trial = reply.map_err(|error| error.to_string());
-        let trial = trial.and_then(|body| serde_json::from_slice(&body).map_err(|error| error.to_string()));
-        trial.unwrap_or_else(|reason| {
-            let leader = connection.state.node_name(leader);
-            Trial::skipped(format!(
-                "the leader {leader} has an older version, or does not respond ({reason})"
-            ))
-        })
+        if let Some(leader) = leader.filter(|node| *node != self.ctx.node && !self.ctx.is_witness(*node)) {
+            let start = Instant::now();
+            let limit = TRIAL_TIMEOUT + PEER_MARGIN;
+            let reply =
+                self.ctx.peers.request(leader, Service::DnsTrial, peer_request(connection), limit).await;
+            if let Some(trial) = reply.ok().and_then(|body| serde_json::from_slice(&body).ok()) {
+                return trial;
+            }
+            if start.elapsed() >= TRIAL_TIMEOUT {
+                let leftover = connection.zone.child(SCRATCH_LABEL).ok();
+                return Trial { leftover, ..Trial::skipped("the leader has not finished it".to_owned()) };
+            }
+        }
+        run_trial(self.leader_tasks.clone(), connection.zone.clone(), connection.spec.clone()).await
     }
 
     /// Writes the wanted values a last time, and deletes the marker.

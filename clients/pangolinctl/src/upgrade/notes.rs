@@ -2,8 +2,8 @@
 
 use pangolin_core::{model::access::private_range_warning, values::feature};
 use pangolin_wire::{
-    ClusterStatus, Org, Site, UpgradeNotes, VpnStatus,
-    endpoints::{GetOrgs, GetSites, GetStatus, GetUpgradeNotes, GetVpn},
+    ClusterStatus, DnsProviderList, Org, Site, UpgradeNotes, VpnStatus,
+    endpoints::{GetDnsProviders, GetOrgs, GetSites, GetStatus, GetUpgradeNotes, GetVpn},
 };
 
 use crate::{failure::Failure, names, session::Session, site_blueprints::resources_of_sites};
@@ -11,7 +11,26 @@ use crate::{failure::Failure, names, session::Session, site_blueprints::resource
 pub(super) async fn read(session: &Session) -> Result<Vec<String>, Failure> {
     let mut notes = of_cluster(session).await?;
     notes.extend(vpn_addresses(session).await);
+    notes.extend(webhooks(session).await.unwrap_or_default());
     Ok(notes)
+}
+
+/// The result of a webhook's trial can only be stored from feature level 6.
+async fn webhooks(session: &Session) -> Option<Vec<String>> {
+    let list: DnsProviderList = session.parse(&session.call(GetDnsProviders).await.ok()?).ok()?;
+    let status: ClusterStatus = session.parse(&session.call(GetStatus).await.ok()?).ok()?;
+    let untried = list
+        .providers
+        .iter()
+        .filter(|one| one.provider == "webhook" && status.feature_level < feature::SIXTH);
+    let notes = untried.map(|one| {
+        format!(
+            "after `upgrade finish`, run `pangolinctl dns provider resume {}`. Until then, some webhook programs empty its records \
+             for a moment at each drain",
+            one.zone
+        )
+    });
+    Some(notes.collect())
 }
 
 /// Nodes before version 0.6 send the public addresses of VPN devices to applications, and don't know that this changes.

@@ -6,7 +6,7 @@ use pangolin_core::{
     Body, ClusterState, HostName, RequestId,
     decide::{
         delegation::Delegations,
-        dns_provider::{Foreign, ProviderRecords, SCRATCH_LABEL},
+        dns_provider::{Foreign, ProviderRecords, SCRATCH_LABEL, TrialResult},
     },
     model::{
         DnsProviderSpec, Key, Settings as _,
@@ -192,7 +192,11 @@ async fn start(
     };
     if is_dry_run {
         let message = format!("changes at the DNS provider of {zone}");
-        return Ok(ApiResponse::new(state.revision(), message, describe(spec)).with_warnings(warnings));
+        let mut preview = describe(spec);
+        preview
+            .changes
+            .insert(0, format!("try the provider with temporary records at the name {SCRATCH_LABEL}"));
+        return Ok(ApiResponse::new(state.revision(), message, preview).with_warnings(warnings));
     }
     let trial = call.app.node.try_dns_provider(known).await;
     if let Some(reason) = known.trial_refusal(&trial) {
@@ -220,7 +224,9 @@ async fn start(
     })?;
     let limit = if spec.provider.is_atomic() { WRITE_TIMEOUT } else { STEPWISE_WRITE_TIMEOUT };
     warnings.extend(wait_for_write(call, zone, deadline.min(Instant::now() + limit)).await);
-    let message = format!("the cluster keeps the records of {zone} at {}", spec.provider);
+    let passed =
+        if matches!(trial.result, TrialResult::Works(_)) { ", which has passed the trial" } else { "" };
+    let message = format!("the cluster keeps the records of {zone} at {}{passed}", spec.provider);
     Ok(ApiResponse::new(changed.revision, message, changes).with_warnings(warnings))
 }
 
@@ -228,9 +234,6 @@ fn describe_start(started: Connection<'_>, found: &ProviderRecords, marker: &Hos
     let comparison = started.compare(found);
     let mut changes = comparison.describe();
     changes.push(format!("write {marker} TXT, which stops any other cluster that uses these records"));
-    changes.push(format!(
-        "before all that, try the provider with temporary records at the name {SCRATCH_LABEL}"
-    ));
     let gaps = started.gaps(&comparison.changes).iter().map(ToString::to_string).collect();
     DnsProviderChanges { changes, gaps }
 }

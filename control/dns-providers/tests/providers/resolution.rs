@@ -194,6 +194,18 @@ async fn a_wildcard_that_a_program_has_not_created_is_not_hidden() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_program_that_stores_one_address_is_not_asked_for_more_again_and_again() {
+    let lab = Lab::new(start_program(Program::OneValue).await);
+    lab.connect(LAB, &[], true).await;
+    lab.wait(60).await;
+    let writes = lab.server.count("POST /records");
+    lab.wait(600).await;
+    assert_eq!((lab.server.count("POST /records"), lab.count(LAB, NODES[0])), (writes, 2));
+    lab.mark(0, NodeHealth::Down);
+    lab.until("the failover", || lab.count(LAB, NODES[1]) == 2).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_alias_stays_until_a_write_has_succeeded() {
     for program in [Program::NeedsLongTtl, Program::HidesErrors] {
         let lab = Lab::new(start_program(program).await);

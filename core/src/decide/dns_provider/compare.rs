@@ -7,7 +7,7 @@ use std::{
 
 use super::{ProviderRecords, ProviderSet, RecordUpdate, SetChange, wanted::with_wildcard};
 use crate::{
-    model::{dns_provider::ProviderProgress, record::RecordKind},
+    model::{WebhookChanges, dns_provider::ProviderProgress, record::RecordKind},
     state::Connection,
     values::{HostName, Timestamp, cut, shortened, without_layout_controls},
 };
@@ -266,6 +266,14 @@ impl Connection<'_> {
         after.values.extend(
             of_set.filter(|(_, ended)| is_wanted && ended.is_none()).map(|((.., value), _)| value.clone()),
         );
+        // Such a program would not add the values, but might empty the set at each attempt.
+        let only_adds = !before.values.is_empty()
+            && before.values.is_subset(&after.values)
+            && before.values != after.values;
+        if self.spec.webhook_changes == Some(WebhookChanges::Neither) && kind != RecordKind::Txt && only_adds
+        {
+            return None;
+        }
         // A provider can raise the TTL, so it is only set once.
         let is_adopted =
             self.is_new() && kind != RecordKind::Txt && !before.values.is_empty() && before != after;

@@ -112,7 +112,9 @@ impl Connection<'_> {
             None if self.can_store_trial() => {
                 "was not tried, so a failover might fail, or leave names without an address"
             }
-            Some(WebhookChanges::Neither) => "could not fail over in its last trial",
+            Some(WebhookChanges::Neither) => {
+                "could not fail over in its last trial, so check the records when a node fails"
+            }
             _ => return None,
         };
         Some(format!("the webhook of {} {finding}", self.zone))

@@ -156,7 +156,10 @@ pub fn failover_note(situation: &Situation) -> Option<String> {
     let delegations = Delegations::new(&situation.state, &answers);
     let direct = delegations.zones().filter(|zone| {
         delegations.uses_addresses(zone)
-            && !situation.state.provider_above(zone).is_some_and(|one| one.has_failover())
+            && !situation
+                .state
+                .provider_above(zone)
+                .is_some_and(|one| one.has_failover() || one.webhook_warning().is_some())
     });
     let zones: Vec<String> = direct.take(ZONES_NAMED).map(ToString::to_string).collect();
     // With a floating address, the problem of the zone names the records to enter.
