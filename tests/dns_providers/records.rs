@@ -163,8 +163,8 @@ async fn answers_from_before_a_move_cause_no_problem() {
     sleep(Duration::from_secs(70)).await;
     lab.cluster.join(1).await.expect("joined");
     lab.expect(10, &[0, 1]).await;
-    let preview = ctl_ok(&lab.cluster, "what-if n1 -o json");
-    assert!(!preview.contains("lead only to"), "{preview}");
+    let is_current = || !ctl_ok(&lab.cluster, "what-if n1 -o json").contains("lead only to");
+    within(5, "what-if knows the new address", is_current).await;
     for line in ["node promote n2", "leader transfer --to n2"] {
         within(60, line, || ctl(&lab.cluster, line).success).await;
     }

@@ -124,16 +124,19 @@ async fn whenever_the_leader_dies_the_next_one_finishes_the_order_once() {
     if skipped() {
         return;
     }
-    kill_in_each_step(&mut Lab::start(3, Behaviour::default()).await).await;
+    kill_in_each_step(&mut Lab::start(3, Behaviour::default()).await, true).await;
 }
 
-pub(super) async fn kill_in_each_step(lab: &mut Lab) {
+/// `nodes_serve_proofs`: a node that hangs stops the order. It does not if a DNS provider serves them.
+pub(super) async fn kill_in_each_step(lab: &mut Lab, nodes_serve_proofs: bool) {
     let mut generation =
         lab.zone_certificate().await.and_then(|certificate| certificate.generation).unwrap_or(0);
     let mut slowest = Duration::ZERO;
     let mut requests = 0;
     let slowdown = Slowdown::watch();
-    for (earlier, point) in KillPoint::all().enumerate() {
+    let points =
+        KillPoint::all().filter(|point| nodes_serve_proofs || !matches!(point, KillPoint::Published));
+    for (earlier, point) in points.enumerate() {
         let (leader, frozen) = start_order(lab, point, &mut requests).await;
         lab.cluster.nodes[leader].kill();
         let died = Instant::now();

@@ -57,7 +57,7 @@ async fn a_proof_below_the_zone_hides_no_name_and_the_next_leader_removes_it() {
 async fn whenever_the_leader_dies_the_next_one_finishes_the_order_at_the_provider() {
     let Some((mut lab, knot)) = start("").await else { return };
     let empty_answer = watch_name(knot.address, "x.apps.demo.test");
-    kill_in_each_step(&mut lab).await;
+    kill_in_each_step(&mut lab, false).await;
     within(60, "no proof remains", || knot.records("_acme-challenge").is_empty()).await;
     assert!(!empty_answer.is_finished());
 }
