@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeSet,
     io::{Read as _, Write as _},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{SocketAddr, TcpStream},
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
@@ -24,7 +24,7 @@ const TABLE: &str = include_str!("../docs/metrics.md");
 async fn cluster() -> (Cluster, SocketAddr) {
     let addresses = ports::own_addresses(1);
     let ports = Ports::free(&addresses).expect("ports");
-    let at = TcpListener::bind((addresses[0], 0)).and_then(|bound| bound.local_addr()).expect("a free port");
+    let at = ports::free_address(addresses[0]).expect("a free port");
     let options = Options { addresses, ports, ..Options::for_test().expect("options") };
     let mut cluster = Cluster::prepare(options).expect("configuration files");
     let token = cluster.dir().join("metrics.token");

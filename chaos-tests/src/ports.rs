@@ -2,8 +2,9 @@
 //! same ports.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
-    sync::atomic::{AtomicU8, AtomicU16, Ordering},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    sync::atomic::{AtomicU8, AtomicU16, AtomicU32, Ordering},
+    time::Duration,
 };
 
 use anyhow::{Result, bail};
@@ -84,6 +85,30 @@ impl Ports {
     }
 }
 
+/// Returns this address with a TCP port for a program that will listen there. Each call in a process returns another port.
+///
+/// A port from `bind` with port 0 is not suitable: once it is closed, the kernel can give it to the next call or to an
+/// outgoing connection. These ports are below that range, and below those of [`Ports::free`].
+///
+/// # Errors
+/// All ports of the range are in use.
+pub fn free_address(ip: IpAddr) -> Result<SocketAddr> {
+    const FIRST: u32 = 10_000;
+    const COUNT: u32 = 2_000;
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    // The first port depends on the process, so that parallel tests rarely try the same ports.
+    let start = std::process::id() % COUNT * 37;
+    for _ in 0..COUNT {
+        let step = TRIED.fetch_add(1, Ordering::Relaxed) % COUNT;
+        let address = SocketAddr::new(ip, u16::try_from(FIRST + (start + step) % COUNT)?);
+        // A test with `bind` would leave the port open in processes that other threads are just starting.
+        if TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_err() {
+            return Ok(address);
+        }
+    }
+    bail!("there is no free port on {ip}")
+}
+
 /// Returns the addresses of the demo: 127.0.0.11 and up.
 #[must_use]
 pub fn demo_addresses(nodes: u8) -> Vec<IpAddr> {
@@ -103,7 +128,7 @@ pub fn own_addresses(nodes: u8) -> Vec<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
 
     use super::*;
 
@@ -133,6 +158,16 @@ mod tests {
         let one = own_addresses(3);
         let two = own_addresses(3);
         assert!(one.iter().all(|a| a.is_loopback() && !two.contains(a)));
+    }
+
+    #[test]
+    fn a_free_address_is_neither_in_use_nor_returned_twice() {
+        let ip = own_addresses(1)[0];
+        let first = free_address(ip).expect("a port");
+        let next_port = if first.port() == 11_999 { 10_000 } else { first.port() + 1 };
+        let _in_use = TcpListener::bind((ip, next_port)).expect("bound");
+        let second = free_address(ip).expect("a port");
+        assert!(![first.port(), next_port].contains(&second.port()), "{second}");
     }
 
     #[test]

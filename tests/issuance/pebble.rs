@@ -1,14 +1,14 @@
 //! Runs Pebble in strict mode.
 
 use std::{
-    net::{SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::Command,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use pangolin_chaos::process::Process;
+use pangolin_chaos::{ports::free_address, process::Process};
 use serde_json::json;
 
 /// Time limit for the start.
@@ -66,8 +66,9 @@ pub(crate) struct Pebble {
     pub(crate) management: SocketAddr,
     dns: SocketAddr,
     behaviour: Behaviour,
-    dir: tempfile::TempDir,
+    /// Before `dir`, because it prints its log from there when a test fails.
     process: Option<Process>,
+    dir: tempfile::TempDir,
 }
 
 /// Returns the path of the program; none if it is not installed.
@@ -76,16 +77,12 @@ pub(crate) fn program() -> Option<PathBuf> {
     std::env::split_paths(&path).map(|dir| dir.join("pebble")).find(|file| file.is_file())
 }
 
-fn free_port() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port")
-}
-
 impl Pebble {
     pub(crate) fn start(dns: SocketAddr, behaviour: Behaviour) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let identity = Arc::new(Identity::create());
-        let acme = free_port();
-        let management = free_port();
+        let acme = free_address(Ipv4Addr::LOCALHOST.into()).expect("a port");
+        let management = free_address(Ipv4Addr::LOCALHOST.into()).expect("a port");
         let mut pebble = Self { identity, acme, management, dns, behaviour, dir, process: None };
         pebble.write_config();
         pebble.run();
@@ -130,11 +127,12 @@ impl Pebble {
             command.env("PEBBLE_WFE_NONCEREJECT", percent.to_string());
         }
         command.env("PEBBLE_AUTHZREUSE", self.behaviour.authorization_reuse.to_string());
-        self.process = Some(Process::spawn("pebble", command, &self.log()).expect("started"));
+        let process = Process::spawn("pebble", command, &self.log()).expect("started");
+        let process = self.process.insert(process);
         let end = Instant::now() + TIMEOUT;
         while std::net::TcpStream::connect(self.acme).is_err() {
-            let tail = self.process.as_ref().map(|process| process.tail()).unwrap_or_default();
-            assert!(Instant::now() < end, "it does not listen: {tail}");
+            let is_starting = process.exit_status().is_none() && Instant::now() < end;
+            assert!(is_starting, "it does not listen: {}", process.tail());
             std::thread::sleep(Duration::from_millis(20));
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{
     fs::Permissions,
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     os::unix::{fs::PermissionsExt, process::CommandExt},
     path::{Path, PathBuf},
     process::Command,
@@ -11,6 +11,7 @@ use std::{
 
 use nix::unistd::{User, chown, geteuid};
 use pangolin_chaos::{
+    ports::free_address,
     process::{Process, run},
     server::find_program as program,
 };
@@ -24,7 +25,7 @@ const PASSWORD: &str = "not a secret at all";
 const POSTGRES_USER: &str = "postgres";
 
 pub(super) fn free_port() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port")
+    free_address(Ipv4Addr::LOCALHOST.into()).expect("a port")
 }
 
 pub(super) fn wait_until_listening(at: SocketAddr, process: &mut Process) {

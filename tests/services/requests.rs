@@ -1,7 +1,5 @@
 //! Requests and usage in Postgres, also during an outage and after a restart.
 
-use std::net::TcpListener;
-
 use pangolin_wire::{RequestPage, Usage};
 use serde_json::json;
 
@@ -63,7 +61,7 @@ async fn requests_reach_postgres_once_and_outlast_a_restart() {
     assert_eq!(usage("since=86400").await.total.requests, 3, "what the node and Postgres have counts once");
 
     assert!(cluster.nodes[0].terminate(TIMEOUT).expect("it stops").success());
-    let metrics = TcpListener::bind((at.ip(), 0)).and_then(|bound| bound.local_addr()).expect("a free port");
+    let metrics = pangolin_chaos::ports::free_address(at.ip()).expect("a free port");
     let config = std::fs::read_to_string(cluster.nodes[0].config()).expect("read");
     let config = format!("{config}\n[metrics]\nlisten = [\"{metrics}\"]\nper_resource = true\n");
     std::fs::write(cluster.nodes[0].config(), config).expect("written");

@@ -2,7 +2,7 @@
 
 use std::{
     io::IsTerminal,
-    net::{Ipv4Addr, TcpListener},
+    net::Ipv4Addr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -139,7 +139,7 @@ fn keep_dns_queries_local(cluster: &Cluster) -> Result<()> {
 
 /// Starts a server on a free port, and connects the cluster to it.
 async fn start_server(kind: ServiceKind, cluster: &Cluster) -> Result<Server> {
-    let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+    let address = crate::ports::free_address(Ipv4Addr::LOCALHOST.into())?;
     let server = Server::create(kind, address, Host::default()).await?;
     server.connect(cluster).await?;
     server.wait_until_used(cluster, START_TIMEOUT).await?;

@@ -402,7 +402,8 @@ mod tests {
 
     #[tokio::test]
     async fn open_ports_return_the_nonce_and_closed_ones_an_error() {
-        let bind = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a port");
+        let address = pangolin_chaos::ports::own_addresses(1)[0];
+        let bind = pangolin_chaos::ports::free_address(address).expect("a port");
         let probes: Vec<Probe> = [Transport::Tcp, Transport::Udp]
             .map(|transport| Probe { what: "x".into(), transport, address: bind })
             .into();
