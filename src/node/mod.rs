@@ -542,7 +542,7 @@ async fn start_layers(
     let journal = core.backend.journal.clone();
     let geo = dns.clone();
     let locate = Box::new(move |client, query: PlaceQuery| {
-        let (country, asn) = geo.locate(client, (query.country, query.asn));
+        let (country, asn) = geo.locate(client, query);
         ClientPlace { country, asn }
     });
     let contact = core.config.state_dir.join("contact");
@@ -584,9 +584,11 @@ async fn start_layers(
     let checks = SessionChecks::new(core.ctx.clone(), keyring.clone(), bus.clone());
     tasks.spawn_traffic("sessions", checks.run(core.stopping.clone(), shutdown.clone()));
     tasks.spawn_traffic("bus", core.backend.bus.get_or_init(|| bus).clone().run(shutdown.clone()));
-    let sources = (edge.requests(), control.clone());
     let postgres = core.backend.connections.postgres();
-    tasks.spawn_traffic("requests", core.backend.traffic.clone().run(sources, postgres, shutdown.clone()));
+    tasks.spawn_traffic(
+        "requests",
+        core.backend.traffic.clone().run(edge.requests(), control.clone(), postgres, shutdown.clone()),
+    );
     let results = CheckResults::default();
     core.backend.targets.serve(edge.clone(), results.clone());
     let relay = RelayHandler { direct: direct.clone(), cluster: core.ctx.cluster.clone() };

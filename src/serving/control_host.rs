@@ -125,7 +125,7 @@ fn states_from(api: Api) -> ReadStates {
 fn for_pages(api: Api, accounts: Arc<AccountPages>) -> CallApi {
     Box::new(move |request, session, peer| {
         let credentials = match session {
-            Some((user, id)) if accounts.is_confirmed((user, id)) => Credentials::ConfirmedSession(user, id),
+            Some((user, id)) if accounts.is_confirmed(user, id) => Credentials::ConfirmedSession(user, id),
             Some((user, id)) => Credentials::Session(user, id),
             None => Credentials::Bearer,
         };

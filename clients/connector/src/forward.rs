@@ -96,7 +96,7 @@ impl Flows {
             let _permit = permit;
             let forwarded = match kind {
                 FlowKind::Tcp(stream) => {
-                    Box::pin(forward_stream(stream, port, &target, (&reasons, &stop))).await
+                    Box::pin(forward_stream(stream, port, &target, &reasons, &stop)).await
                 }
                 FlowKind::Udp(flow) => {
                     let forwarded = stop.run_until_cancelled(Box::pin(forward_datagrams(&flow, &target)));
@@ -120,7 +120,8 @@ async fn forward_stream(
     mut stream: TunnelStream,
     port: u16,
     target: &Target,
-    (reasons, stop): (&Reasons, &CancellationToken),
+    reasons: &Reasons,
+    stop: &CancellationToken,
 ) -> io::Result<()> {
     let connecting = async { connect::tcp(resolve(&target.host, target.port).await?, CONNECT_TIMEOUT).await };
     let connecting = timeout(CONNECT_TIMEOUT, connecting);

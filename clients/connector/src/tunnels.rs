@@ -96,7 +96,7 @@ impl Tunnels {
             let flows = Flows::new(tunnels.clone(), stop.clone());
             let ended = tokio::select! {
                 ended = &mut task => Some(ended),
-                () = self.keep_tunnels(&tunnels, &flows, (address, connects)) => None,
+                () = self.keep_tunnels(&tunnels, &flows, address, connects) => None,
             };
             stop.cancel();
             flows.end().await;
@@ -116,12 +116,7 @@ impl Tunnels {
     }
 
     /// Keeps the tunnels for one site address, until it changes.
-    async fn keep_tunnels(
-        &mut self,
-        tunnels: &SiteTunnels,
-        flows: &Flows,
-        (address, connects): (Ipv4Addr, u64),
-    ) {
+    async fn keep_tunnels(&mut self, tunnels: &SiteTunnels, flows: &Flows, address: Ipv4Addr, connects: u64) {
         let mut paths = tunnels.paths();
         let mut alive = BTreeMap::new();
         let mut paths_changed = false;

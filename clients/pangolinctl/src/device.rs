@@ -114,7 +114,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 async fn add(session: &Session, args: &Add) -> Result<(), Failure> {
     let path = args.file.clone().unwrap_or_else(|| file_name(&args.user, &args.name));
     let CreatedDevice { device, password, .. } =
-        secret::with_new_file(&path, "--file", async |file| save(session, args, (file, &path)).await).await?;
+        secret::with_new_file(&path, "--file", async |file| save(session, args, file, &path).await).await?;
     if session.is_json() {
         let mut data = crate::session::json(&device)?;
         (data["file"], data["password"]) = (path.display().to_string().into(), password.into());
@@ -131,11 +131,7 @@ async fn add(session: &Session, args: &Add) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn save(
-    session: &Session,
-    args: &Add,
-    (mut file, path): (File, &Path),
-) -> Result<CreatedDevice, Failure> {
+async fn save(session: &Session, args: &Add, mut file: File, path: &Path) -> Result<CreatedDevice, Failure> {
     let user = names::user(session, &args.user).await?;
     let request =
         CreateDevice { name: args.name.clone(), lifetime_seconds: args.lifetime.map(|time| time.as_secs()) };

@@ -10,18 +10,19 @@ pub(crate) fn pangolind(verb: &str, rest: &Rest) -> Result<(), Failure> {
     let hint =
         "Install the package on this host. The program must be in the directory of pangolinctl or in PATH.";
     let shown = if ["init", "join", "recover"].contains(&verb) { "pangolinctl" } else { "pangolind" };
-    replace_process(("pangolind", shown), [verb.into()].into_iter().chain(rest.args.iter().cloned()), hint)
+    replace_process("pangolind", shown, [verb.into()].into_iter().chain(rest.args.iter().cloned()), hint)
 }
 
 /// Replaces this process with `pangolin-chaos ARGS`. Returns only if it can't be started.
 pub(crate) fn chaos(rest: &Rest) -> Result<(), Failure> {
     let hint = "Install the package pangolin-chaos, or copy `pangolin-chaos` of the same build into the directory of pangolinctl.";
-    replace_process(("pangolin-chaos", "pangolin-chaos"), rest.args.iter().cloned(), hint)
+    replace_process("pangolin-chaos", "pangolin-chaos", rest.args.iter().cloned(), hint)
 }
 
 /// The program calls itself `shown` in its help.
 fn replace_process(
-    (name, shown): (&str, &str),
+    name: &str,
+    shown: &str,
     arguments: impl Iterator<Item = OsString>,
     hint: &str,
 ) -> Result<(), Failure> {

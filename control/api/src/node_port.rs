@@ -8,6 +8,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
+use pangolin_core::model::rules::PlaceQuery;
 use pangolin_core::{
     Cause, ClusterState, InvitationText, NodeId, RequestId, ResourceId, Revision, SiteId, Slug, Timestamp,
     UserId,
@@ -277,7 +278,7 @@ pub trait NodePort: Send + Sync + 'static {
 
     /// Returns the country (ISO 3166-1) and the autonomous system of an address. None if this node has no database for
     /// a wanted value (country, autonomous system).
-    fn location(&self, _address: IpAddr, _wanted: (bool, bool)) -> Option<(Option<String>, Option<u32>)> {
+    fn location(&self, _address: IpAddr, _wanted: PlaceQuery) -> Option<(Option<String>, Option<u32>)> {
         None
     }
 

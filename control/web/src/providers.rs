@@ -50,7 +50,8 @@ impl Providers {
         &self,
         state: &ClusterState,
         keyring: &Keyring,
-        (id, provider): (&Slug, &ProviderSpec),
+        id: &Slug,
+        provider: &ProviderSpec,
     ) -> Result<Arc<OidcClient>, String> {
         let secret = provider.client_secret.as_ref();
         let secret = secret.map(|secret| seal::open_text(keyring, &secret.0, &seal::identity_provider(id)));

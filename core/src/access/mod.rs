@@ -23,6 +23,7 @@ pub use review::{blocking_rule, ipv6_warning, rule_warnings, rules_to_review};
 
 use crate::{
     access::device::DeviceProblem,
+    model::rules::PlaceQuery,
     model::{
         access::{ISOLATED_GRACE, VpnAccess},
         rules::{Action, PathError, Rule, Values},
@@ -109,10 +110,8 @@ impl AccessPolicy {
 
     /// Returns whether rules depend on the country of the client, and whether they depend on its autonomous system.
     #[must_use]
-    pub fn uses_location(&self) -> (bool, bool) {
-        self.all_rules()
-            .map(Rule::uses_location)
-            .fold((false, false), |all, one| (all.0 || one.0, all.1 || one.1))
+    pub fn uses_location(&self) -> PlaceQuery {
+        self.all_rules().map(Rule::uses_location).fold(PlaceQuery::default(), PlaceQuery::union)
     }
 
     /// Returns whether rules depend on the path.

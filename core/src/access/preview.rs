@@ -14,6 +14,7 @@ use super::{
     vpn::NetworkFacts,
 };
 use crate::{
+    model::rules::PlaceQuery,
     model::{
         record::Resource,
         request_log::{LoggedCredentials, LoggedRequest, Visitor},
@@ -181,9 +182,9 @@ impl<'a> Replay<'a> {
 
     /// Returns whether the country of a client is needed, and whether its autonomous system is.
     #[must_use]
-    pub fn uses_location(&self) -> (bool, bool) {
+    pub fn uses_location(&self) -> PlaceQuery {
         let [before, after] = self.policies.each_ref().map(AccessPolicy::uses_location);
-        (before.0 || after.0, before.1 || after.1)
+        before.union(after)
     }
 
     /// Adds a request to the resource. It is left out if it had no access check.

@@ -22,10 +22,10 @@ pub(super) fn find(
     request: &RequestFacts<'_>,
 ) -> Result<Option<(Action, Reason)>, PathError> {
     let mut path = policy.uses_path().then(|| RequestPath::read(request.path)).transpose()?;
-    let mut found = find_in(&policy.rules, (policy, request), &mut path)?
+    let mut found = find_in(&policy.rules, policy, request, &mut path)?
         .map(|Match { priority, action, ambiguous }| (action, Reason::Rule { priority, ambiguous }));
     for (list, rules) in policy.rule_limits.iter().enumerate() {
-        if let Some(Match { priority, action, .. }) = find_in(rules, (policy, request), &mut path)?
+        if let Some(Match { priority, action, .. }) = find_in(rules, policy, request, &mut path)?
             && action < found.map_or(Action::Pass, |(known, _)| known)
         {
             found = Some((action, Reason::RuleLimit { list, priority }));
@@ -36,7 +36,8 @@ pub(super) fn find(
 
 fn find_in(
     rules: &[Rule],
-    (policy, request): (&AccessPolicy, &RequestFacts<'_>),
+    policy: &AccessPolicy,
+    request: &RequestFacts<'_>,
     path: &mut Option<RequestPath>,
 ) -> Result<Option<Match>, PathError> {
     let mut rules: Vec<(&Rule, Action)> =
@@ -47,7 +48,7 @@ fn find_in(
         let mut result = if rule.is_unclear { MatchResult::Maybe } else { MatchResult::Yes };
         for condition in &rule.conditions {
             if result != MatchResult::No {
-                result = result.min(matches(condition, action, (policy, request), path.as_mut())?);
+                result = result.min(matches(condition, action, policy, request, path.as_mut())?);
             }
         }
         if result == MatchResult::No {
@@ -78,7 +79,8 @@ fn find_in(
 pub(crate) fn matches(
     Condition { not, values }: &Condition,
     action: Action,
-    (policy, request): (&AccessPolicy, &RequestFacts<'_>),
+    policy: &AccessPolicy,
+    request: &RequestFacts<'_>,
     path: Option<&mut RequestPath>,
 ) -> Result<MatchResult, PathError> {
     let client = request.client.to_canonical();

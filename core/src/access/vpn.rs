@@ -197,7 +197,7 @@ impl ClusterState {
 
     /// Returns until when a session has access to a resource.
     #[must_use]
-    pub fn access_end(&self, (user, session): (UserId, SessionId), resource: &Resource) -> Option<Timestamp> {
+    pub fn access_end(&self, user: UserId, session: SessionId, resource: &Resource) -> Option<Timestamp> {
         let session = self.accounts().sessions.get(&(user, session))?;
         let has_factors = session.factors >= 2 || !needs_second_factor(self, resource);
         (has_factors && has_access(self, self.users().get(&user)?, resource))
@@ -247,6 +247,6 @@ impl ClusterState {
         seconds: u32,
     ) -> Option<Timestamp> {
         let end = admission.until.min(admission.created + Duration::from_secs(seconds.into()));
-        Some(end.min(self.access_end((user, admission.session), resource)?))
+        Some(end.min(self.access_end(user, admission.session, resource)?))
     }
 }

@@ -14,7 +14,8 @@ use crate::{
 /// service. `None`: the name is not in the VPN for this person.
 pub fn gateway_answer(
     state: &ClusterState,
-    (own, responds): (usize, impl Fn(NodeId) -> bool),
+    own: usize,
+    responds: impl Fn(NodeId) -> bool,
     profile: &VpnProfile,
     name: &HostName,
 ) -> Option<Ipv4Addr> {

@@ -160,12 +160,19 @@ pub(crate) struct Changes<'a> {
     found: Changed,
 }
 
+/// The states in which the two versions of a record exist.
+#[derive(Clone, Copy)]
+pub(crate) struct States<'a> {
+    before: &'a ClusterState,
+    after: &'a ClusterState,
+}
+
 /// A record that can be the subject of a change.
 pub(crate) trait Record: Clone + PartialEq {
     fn subject(&self, state: &ClusterState) -> Subject;
 
     /// Returns the values that differ.
-    fn edits(&self, _after: &Self, _states: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, _after: &Self, _states: States<'_>) -> Edits {
         Edits::default()
     }
 
@@ -254,7 +261,7 @@ impl Changes<'_> {
                     self.found.push(|| Change { subject: record.subject(before), what: ChangeKind::Gone });
                 }
                 DiffItem::Update { old: (_, old), new: (_, new) } => {
-                    let edited = old.edits(new, (before, after)).into_change();
+                    let edited = old.edits(new, States { before, after }).into_change();
                     for what in old.transitions(new, after).into_iter().chain(edited) {
                         self.found.push(|| Change { subject: new.subject(after), what });
                     }
@@ -431,7 +438,7 @@ impl Record for Node {
         Subject { object: Object::Node(self.id), name: self.spec.name.to_string(), org: None }
     }
 
-    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, _: States<'_>) -> Edits {
         let old = &self.spec;
         let new = &after.spec;
         let addresses = |addresses: &Vec<std::net::IpAddr>| {
@@ -477,7 +484,7 @@ impl Record for Org {
         Subject { object: Object::Org(self.id.clone()), name: self.name.clone(), org: Some(self.id.clone()) }
     }
 
-    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, _: States<'_>) -> Edits {
         Edits::default().text("name", &self.name, &after.name)
     }
 }
@@ -487,7 +494,7 @@ impl Record for User {
         Subject { object: Object::User(self.id), name: self.email.clone(), org: None }
     }
 
-    fn edits(&self, after: &Self, (before_state, after_state): (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, States { before: before_state, after: after_state }: States<'_>) -> Edits {
         let memberships = |user: &Self, state: &ClusterState| {
             let memberships = user.memberships.iter().map(|(org, roles)| {
                 let roles = roles.iter().filter_map(|id| state.roles.get(id)).map(|role| role.name.as_str());
@@ -510,7 +517,7 @@ impl Record for Role {
         Subject { object: Object::Role(self.id), name, org: Some(self.org.clone()) }
     }
 
-    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, _: States<'_>) -> Edits {
         Edits::default().text("name", &self.name, &after.name)
     }
 }
@@ -524,7 +531,7 @@ impl Record for ApiKey {
         Subject { object: Object::ApiKey(self.id.clone()), name: self.name.clone(), org }
     }
 
-    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, _: States<'_>) -> Edits {
         Edits::default().text("name", &self.name, &after.name)
     }
 }
@@ -536,7 +543,7 @@ impl Record for Site {
     }
 
     /// Ignores `config_version`, because it follows from other changes.
-    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, _: States<'_>) -> Edits {
         Edits::default()
             .text("name", &self.name, &after.name)
             .flag("enabled", self.enabled, after.enabled)
@@ -552,7 +559,7 @@ impl Record for Domain {
         Subject { object: Object::Domain(self.id), name: self.name.to_string(), org }
     }
 
-    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, _: States<'_>) -> Edits {
         Edits::default().text("name", &self.name, &after.name)
     }
 }
@@ -563,7 +570,7 @@ impl Record for Resource {
         Subject { object: Object::Resource(self.id), name: self.host.to_string(), org }
     }
 
-    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, _: States<'_>) -> Edits {
         Edits::default().text("name", &self.name, &after.name).text("host", &self.host, &after.host).flag(
             "enabled",
             self.enabled,
@@ -607,7 +614,7 @@ impl Record for Target {
         Subject { object: Object::Target(self.id), name, org }
     }
 
-    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, _: States<'_>) -> Edits {
         let check = |check: &Option<HealthCheck>| {
             let Some(check) = check else { return "none".to_owned() };
             let path = check.path.as_deref().unwrap_or("a connection");

@@ -314,7 +314,7 @@ impl ClusterState {
             && let (Some(name), Some(rates)) =
                 (names.first(), self.issuance.issuer(&order.directory).map(|it| it.rates))
         {
-            give_back(&mut self.issuance.spent, &rates, &order.directory, (id, name));
+            give_back(&mut self.issuance.spent, &rates, &order.directory, id, name);
         }
         if let Some(until) = hold_until {
             retain(&mut self.issuance.held, |_, hold| hold.until > now);

@@ -60,7 +60,7 @@ pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
 /// # Errors
 /// [`Refusal::Forbidden`] or [`Refusal::Limit`] if the actor has no permission, or an organisation exceeds a limit.
 pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Command) -> Result<(), Refusal> {
-    check_counting((before, after), command, before.feature_level() >= feature::FOURTH)
+    check_counting(before, after, command, before.feature_level() >= feature::FOURTH)
 }
 
 /// Checks the sizes of objects before a proposal, as long as the feature level is too low for `apply` to count them.
@@ -72,11 +72,12 @@ pub fn check_sizes(state: &ClusterState, body: &Body, actor: &Actor) -> Result<(
         return Ok(());
     }
     let Ok(after) = state.after(body.clone(), actor.clone()) else { return Ok(()) };
-    check_counting((state, &after), &state.unproposed(body.clone(), actor.clone()), true)
+    check_counting(state, &after, &state.unproposed(body.clone(), actor.clone()), true)
 }
 
 fn check_counting(
-    (before, after): (&ClusterState, &ClusterState),
+    before: &ClusterState,
+    after: &ClusterState,
     command: &Command,
     with_sizes: bool,
 ) -> Result<(), Refusal> {
@@ -85,14 +86,14 @@ fn check_counting(
         return Ok(());
     }
     let of_actor = match before.feature_level() >= feature::THIRD {
-        true => self::actors::check((before, after), command)?,
+        true => self::actors::check(before, after, command)?,
         false => org_of_key(before, command)?,
     };
     let Some(org) = org_of_newcomer(before, command).or(of_actor) else { return Ok(()) };
     check_claims(before, &org, &command.body)?;
     if let Body::Batch(batch) = &command.body {
         let keys = batch.changes().map(|operation| &operation.key);
-        self::claims::check((before, after), &org, keys).map_err(Refusal::Batch)?;
+        self::claims::check(before, after, &org, keys).map_err(Refusal::Batch)?;
         if before.feature_level() >= feature::SIXTH {
             before.check_first_rights(after, &org)?;
         }

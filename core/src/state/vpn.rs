@@ -77,7 +77,7 @@ impl ClusterState {
                 profile.ok_or(AccountRefusal::NoCredential)?.unlocked_by = Some(*session);
             }
             VpnChange::Admitted(user, session, resource, client) => {
-                self.admit_network((*user, *session), *resource, *client)?
+                self.admit_network(*user, *session, *resource, *client)?
             }
             VpnChange::AdmissionEnded(resource, client) => {
                 let ended = (*resource, admitted_network(*client));
@@ -156,7 +156,8 @@ impl ClusterState {
     /// Nodes check the rights of the user with each request, so this does not.
     fn admit_network(
         &mut self,
-        (user, session): (UserId, SessionId),
+        user: UserId,
+        session: SessionId,
         resource: ResourceId,
         client: IpAddr,
     ) -> Result<(), Refusal> {

@@ -315,13 +315,11 @@ fn after_a_recovery_an_agent_keeps_its_server_with_a_new_node() {
         assert_eq!(tracker.decide(&record, &hosts, now, now), None, "the agent might report later");
         let report = following().remove(&N2).expect("a report");
         let request = Request { kind: Kind::Postgres, key, port: 7421, is_forwarded: false, report };
-        tracker
-            .exchange((Some(&record), &hosts), (new, request.clone()), now)
-            .expect_err("no record without it");
+        tracker.exchange(Some(&record), &hosts, new, request.clone(), now).expect_err("no record without it");
         let (record, _) = tracker.decide(&record, &hosts, now, now).expect("a decision");
         assert!(record.has_server(new) && !record.members.contains_key(&former));
         assert_eq!(record.primary == new, former == N1);
-        let reply = tracker.exchange((Some(&record), &hosts), (new, request), now).expect("a reply");
+        let reply = tracker.exchange(Some(&record), &hosts, new, request, now).expect("a reply");
         assert!(!reply.has_lease && tracker.decide(&record, &hosts, now, now).is_none());
     }
 }

@@ -121,9 +121,11 @@ impl Leader {
     pub(crate) fn exchange(&mut self, node: NodeId, report: Report, time: u64) -> Option<Reply> {
         let key = Digest([node.0 as u8; 32]);
         let request = Request { kind: self.kind, key, port: 7421, is_forwarded: false, report };
-        let known = (self.record.as_ref(), &self.hosts);
-        self.answers(time)
-            .then(|| self.tracker.exchange(known, (node, request), self.clock).expect("a member"))
+        self.answers(time).then(|| {
+            self.tracker
+                .exchange(self.record.as_ref(), &self.hosts, node, request, self.clock)
+                .expect("a member")
+        })
     }
 
     /// Proposes the result of an operation, unless it is refused.

@@ -219,7 +219,9 @@ fn compare(required: &Delegation, found: &Delegation) -> Vec<String> {
 /// The `floating` addresses replace those of the nodes in their family.
 pub async fn check_zone(
     zone: &ZonePlan,
-    (zones, resting, floating): (&[ZonePlan], &[IpAddr], &[IpAddr]),
+    zones: &[ZonePlan],
+    resting: &[IpAddr],
+    floating: &[IpAddr],
     alias: Option<&Alias>,
     parents: Result<Vec<SocketAddr>, String>,
     listening: impl Fn(IpAddr) -> SocketAddr,
@@ -230,7 +232,7 @@ pub async fn check_zone(
         checked.enter.push("; or instead, only for the name itself:".to_owned());
         checked.enter.extend(alias.lines(&zone.apex));
     }
-    let nodes = addresses::Nodes::of(zone, zones, &required, (resting, floating));
+    let nodes = addresses::Nodes::of(zone, zones, &required, resting, floating);
     let mut is_alias = false;
     let mut is_delegated = false;
     let mut wrong_addresses = Vec::new();

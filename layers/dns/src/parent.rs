@@ -42,7 +42,8 @@ pub(crate) enum Reply {
 /// from `known` counts only if none of the queried servers still gives the known one.
 pub async fn query_parent(
     resolvers: &Resolvers,
-    (zone, name): (&HostName, &HostName),
+    zone: &HostName,
+    name: &HostName,
     known: Option<&ParentAnswer>,
     own: OwnAddresses<'_>,
 ) -> ParentAnswer {
@@ -79,7 +80,8 @@ pub async fn follow_answer(
 /// if the name is delegated to the cluster: then they have the cluster's own records, and not those of the parent.
 pub async fn query_resolvers(
     resolvers: &Resolvers,
-    (zone, name): (&HostName, &HostName),
+    zone: &HostName,
+    name: &HostName,
     own: OwnAddresses<'_>,
 ) -> Option<(ParentAnswer, BTreeSet<IpAddr>)> {
     let mut first = None;

@@ -14,6 +14,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use pangolin_core::model::rules::PlaceQuery;
 use pangolin_core::{HostName, Revision, model::record::Sealed, plan::DnsPlan};
 use pangolin_host::connections::ConnectionLimiter;
 use parking_lot::Mutex;
@@ -204,15 +205,11 @@ impl DnsServer {
     /// Returns the country of a client, as a code in capitals, and the number of its autonomous system. A value is
     /// `None` if it is not wanted or unknown: no database has the address, or its record has no such value.
     #[must_use]
-    pub fn locate(
-        &self,
-        client: IpAddr,
-        (wants_country, wants_asn): (bool, bool),
-    ) -> (Option<String>, Option<u32>) {
+    pub fn locate(&self, client: IpAddr, wanted: PlaceQuery) -> (Option<String>, Option<u32>) {
         let policy = self.shared.policy.load();
         (
-            wants_country.then(|| geo::country(&policy.regions, client)).flatten(),
-            wants_asn.then(|| geo::asn(&policy.regions, client)).flatten(),
+            wanted.country.then(|| geo::country(&policy.regions, client)).flatten(),
+            wanted.asn.then(|| geo::asn(&policy.regions, client)).flatten(),
         )
     }
 

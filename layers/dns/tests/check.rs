@@ -55,7 +55,7 @@ fn checked(parent: &OurServer, alias: bool) -> Checked {
         challenge: host("_acme-challenge.shop.test.demo.test"),
     });
     let checking =
-        check_zone(&zones[1], (&zones, &[], &[]), alias.as_ref(), Ok(vec![parent.address()]), |ip| {
+        check_zone(&zones[1], &zones, &[], &[], alias.as_ref(), Ok(vec![parent.address()]), |ip| {
             SocketAddr::new(ip, ours.address().port())
         });
     Runtime::new().expect("a runtime").block_on(checking)
@@ -175,7 +175,7 @@ fn each_kind_of_answer_of_a_parent_is_recognised() {
     let own = |name: &HostName| {
         name.is_within(&host("demo.test")).then(|| BTreeSet::from([IpAddr::from([192, 0, 2, 1])]))
     };
-    let ask = |name: &str| runtime.block_on(query_parent(&resolvers, (&host(name), &host(name)), None, &own));
+    let ask = |name: &str| runtime.block_on(query_parent(&resolvers, &host(name), &host(name), None, &own));
     for (name, expected) in cases {
         assert_eq!(ask(name), expected, "{name}");
     }

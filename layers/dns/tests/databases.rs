@@ -7,6 +7,7 @@ use std::{
     process::Command,
 };
 
+use pangolin_core::model::rules::PlaceQuery;
 use pangolin_dns::{DnsConfig, DnsServer, GeoDatabase, GeoFiles};
 use serde_json::{Value, json};
 
@@ -21,9 +22,9 @@ fn locate(files: &GeoFiles, client: &str) -> String {
     let config = DnsConfig { listen, udp_threads: 1, regions: files.databases(), ..DnsConfig::default() };
     let (server, _task) = DnsServer::bind(config).expect("a free address");
     let client = client.parse().expect("an address");
-    let (country, asn) = server.locate(client, (true, true));
-    assert_eq!(server.locate(client, (false, true)), (None, asn));
-    assert_eq!(server.locate(client, (true, false)), (country.clone(), None));
+    let (country, asn) = server.locate(client, PlaceQuery { country: true, asn: true });
+    assert_eq!(server.locate(client, PlaceQuery { country: false, asn: true }), (None, asn));
+    assert_eq!(server.locate(client, PlaceQuery { country: true, asn: false }), (country.clone(), None));
     format!("{} {}", country.as_deref().unwrap_or("?"), asn.map_or("?".to_owned(), |asn| asn.to_string()))
 }
 

@@ -220,8 +220,16 @@ impl ClientConnection {
             *traced = (!is_control).then(|| {
                 // The route of a withheld name has no resource.
                 let resource = route.map(|route| route.resource).filter(|id| *id != ResourceId::default());
-                let subject = (resource, resource.is_none_or(|id| snapshot.is_logged(id)));
-                Arc::new(Trace::of_request(&self.context, (number, &request), (&host.name, client), subject))
+                let is_logged = resource.is_none_or(|id| snapshot.is_logged(id));
+                Arc::new(Trace::of_request(
+                    &self.context,
+                    number,
+                    &request,
+                    &host.name,
+                    client,
+                    resource,
+                    is_logged,
+                ))
             });
             self.check_name(&snapshot, host, request.headers())?;
             match traced.as_ref() {
@@ -262,11 +270,12 @@ impl ClientConnection {
         if is_direct && host.name != *self.name && !snapshot.certificates.shared_by(&self.name, &host.name) {
             return Err(page::MISDIRECTED);
         }
-        let connection = (self.origin, &*self.name);
         let checked = match snapshot.tls(&host.name) {
             // Only a connection with this server name reaches the port, which checks the client's network.
             Some(_) => Err(page::MISDIRECTED),
-            None => traefik::check_request((&self.context, snapshot), connection, &host.name, headers),
+            None => {
+                traefik::check_request(&self.context, snapshot, self.origin, &self.name, &host.name, headers)
+            }
         };
         if let Err(page) = checked {
             // The connection might be older than the port or the middlewares. A new one uses them.
@@ -324,7 +333,7 @@ impl ClientConnection {
             return Ok(self.page(&page, host, request.method(), id));
         }
         let automatic = maintenance.filter(|spec| spec.automatic);
-        let open = self.context.open.add((claims, Arc::clone(trace)), &self.activity, request.version());
+        let open = self.context.open.add(claims, Arc::clone(trace), &self.activity, request.version());
         let fields = forwarded.map(|client| ClientFields::new(SocketAddr::new(client, 0)));
         let client = proxy::ClientInfo {
             fields: fields.as_ref().unwrap_or(&self.fields),
@@ -369,7 +378,7 @@ impl ClientConnection {
         self.keep_devices_on_tcp(route, response);
         route.response_fields.apply(response.headers_mut());
         if let Some(negotiation) = negotiation {
-            negotiation.apply(response, (&self.context.compressors, source), trace);
+            negotiation.apply(response, &self.context.compressors, source, trace);
         }
     }
 

@@ -53,7 +53,7 @@ use crate::{
         OpenPorts,
         foreign::{self, ForeignPorts},
     },
-    probe::{ProbeHistory, ProbeResult, probe_pool},
+    probe::{ProbeHistory, ProbeRequest, ProbeResult, probe_pool},
     proofs::{Proof, Proofs},
     request_log::RequestQueue,
     resolver::Resolver,
@@ -281,7 +281,7 @@ impl Edge {
         let mut ports = self.0.open_ports.lock();
         let port_states = ports.update_states(plan);
         let former = self.0.context.snapshot.load_full();
-        let snapshot = Snapshot::build(revision, plan, (&pools, port_states), loaded.index(), &former);
+        let snapshot = Snapshot::build(revision, plan, &pools, port_states, loaded.index(), &former);
         self.0.context.snapshot.store(Arc::new(snapshot));
         ports.reconcile(&self.0.context);
         problems
@@ -365,7 +365,7 @@ impl Edge {
     pub async fn probe_target(
         &self,
         target: TargetId,
-        request: (&str, &str),
+        request: ProbeRequest<'_>,
         history: ProbeHistory,
     ) -> ProbeResult {
         let Some(pool) = self.0.pools.lock().get(target).cloned() else { return ProbeResult::Unknown };

@@ -5,6 +5,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
+pub use pangolin_core::model::rules::PlaceQuery;
 use pangolin_core::{
     HostName, ResourceId, Revision, Timestamp, UserId,
     access::{
@@ -158,15 +159,6 @@ pub enum PasswordCheck {
     Wait(Duration),
     /// The node has too many passwords to check at the moment.
     Busy,
-}
-
-/// Which location data the rules need.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PlaceQuery {
-    /// The country.
-    pub country: bool,
-    /// The autonomous system.
-    pub asn: bool,
 }
 
 /// Location of a client. None: the databases of this node don't contain the value.

@@ -100,7 +100,7 @@ pub use page::{Page, PageInfo, PageKind, RenderPage};
 pub use pangolin_host::connections::client_network;
 pub use pool::TargetProblem;
 pub use ports::owner::PortOwner;
-pub use probe::{ProbeHistory, ProbeResult};
+pub use probe::{ProbeHistory, ProbeRequest, ProbeResult};
 pub use proofs::Proof;
 pub use recent::RecentMap;
 pub use request_body::{BodyError, RequestBody};

@@ -336,7 +336,8 @@ impl TargetPool {
         connector: &Connector,
         protocol: Protocol,
         exclude: &[NodeId],
-        (reuse, claim): (Reuse, Option<&Claim>),
+        reuse: Reuse,
+        claim: Option<&Claim>,
         active_request: &ActiveRequest,
     ) -> Result<Lease, AcquireError> {
         let is_usual = claim.is_none() && protocol == Protocol::Http1;
@@ -346,7 +347,7 @@ impl TargetPool {
                 self.lease(Sender::Http1(idle.sender), idle.upstream, true)
             }
             // Boxed, so that the future of each request does not grow for these cases.
-            idle => Box::pin(self.wait_for_lease(connector, protocol, exclude, (reuse, claim), idle)).await?,
+            idle => Box::pin(self.wait_for_lease(connector, protocol, exclude, reuse, claim, idle)).await?,
         };
         if protocol == Protocol::Http1 {
             *lease.upstream.active_request.lock() = Some(active_request.clone());
@@ -360,7 +361,8 @@ impl TargetPool {
         connector: &Connector,
         protocol: Protocol,
         exclude: &[NodeId],
-        (reuse, claim): (Reuse, Option<&Claim>),
+        reuse: Reuse,
+        claim: Option<&Claim>,
         idle: Option<IdleConnection>,
     ) -> Result<Lease, AcquireError> {
         if let Some(claim) = claim

@@ -57,6 +57,15 @@ enum Failure {
     Unanswered(String),
 }
 
+/// The page that a probe requests.
+#[derive(Clone, Copy, Debug)]
+pub struct ProbeRequest<'a> {
+    /// The value of `Host`.
+    pub host: &'a str,
+    /// The path.
+    pub path: &'a str,
+}
+
 /// What else is known about a target.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProbeHistory {
@@ -111,7 +120,7 @@ impl Drop for Waiting {
 pub(crate) async fn probe_pool(
     connector: &Connector,
     pool: &TargetPool,
-    request: (&str, &str),
+    request: ProbeRequest<'_>,
     ProbeHistory { has_failed, serves_elsewhere }: ProbeHistory,
 ) -> ProbeResult {
     let began = Instant::now();
@@ -167,7 +176,7 @@ pub(crate) async fn probe_pool(
 async fn probe(
     connector: &Connector,
     target: &RouteTarget,
-    request: (&str, &str),
+    request: ProbeRequest<'_>,
 ) -> Result<Greeting, Failure> {
     let usual = Greeting::of(target.method);
     let greet = |greeting| greet(connector, target, greeting, request);
@@ -197,7 +206,7 @@ async fn probe(
 async fn judge_page(
     connector: &Connector,
     target: &RouteTarget,
-    (host, path): (&str, &str),
+    ProbeRequest { host, path }: ProbeRequest<'_>,
 ) -> Option<String> {
     let scheme = if target.method == Method::Https { "https" } else { "http" };
     let request = http::Request::head(format!("{scheme}://{host}{path}"))
@@ -225,7 +234,7 @@ async fn greet(
     connector: &Connector,
     target: &RouteTarget,
     greeting: Greeting,
-    request: (&str, &str),
+    request: ProbeRequest<'_>,
 ) -> Result<Greeting, Failure> {
     let protocol = if greeting == Greeting::Http2 { Protocol::Http2 } else { Protocol::Http1 };
     let Dialed { mut io, via } = match connector.open(target, protocol, &[]).await {
@@ -278,7 +287,7 @@ impl Greeting {
         }
     }
 
-    fn bytes(self, (host, path): (&str, &str)) -> Vec<u8> {
+    fn bytes(self, ProbeRequest { host, path }: ProbeRequest<'_>) -> Vec<u8> {
         let (method, fields) = match self {
             Self::Nothing => return Vec::new(),
             Self::Http2 => return HTTP2_PREFACE.to_vec(),
@@ -360,7 +369,7 @@ mod tests {
     proptest! {
         #[test]
         fn settings_add_no_lines_to_the_request(host in "(?s).{0,20}", path in "(?s)/?.{0,20}") {
-            prop_assert_eq!(Greeting::Page.bytes((&host, &path)).iter().filter(|byte| **byte == b'\n').count(), 5);
+            prop_assert_eq!(Greeting::Page.bytes(ProbeRequest { host: &host, path: &path }).iter().filter(|byte| **byte == b'\n').count(), 5);
         }
     }
 }

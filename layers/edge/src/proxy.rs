@@ -115,9 +115,10 @@ pub(crate) async fn forward(
         let next = match acquire(
             context,
             pool,
-            protocol,
-            (&mut retries, outgoing.reuse(), claim.as_ref()),
-            (index, route),
+            WantedConnection { protocol, reuse: outgoing.reuse(), claim: claim.as_ref() },
+            &mut retries,
+            index,
+            route,
             &active_request,
         )
         .await
@@ -125,7 +126,7 @@ pub(crate) async fn forward(
             Err(failure) => failure,
             Ok(mut lease) => {
                 client.open.trace.reached(lease.upstream.via);
-                match exchange(context, &mut lease, &mut outgoing, (protocol, route.changes(index))).await {
+                match exchange(context, &mut lease, &mut outgoing, protocol, route.changes(index)).await {
                     Exchange::Answered(mut response) => {
                         if let Some(changes) = route.changes(index) {
                             changes.restore_prefix(response.headers_mut(), &client.host.value);
@@ -135,7 +136,7 @@ pub(crate) async fn forward(
                             lease.close_after_response();
                         }
                         let progress = Arc::clone(&outgoing.progress);
-                        let mut response = finish(context, (response, progress), lease, upgrade, client)?;
+                        let mut response = finish(context, response, progress, lease, upgrade, client)?;
                         if let Some(cookie) = new_cookie {
                             response.headers_mut().append(header::SET_COOKIE, cookie);
                         }
@@ -224,18 +225,26 @@ fn fresh_cookie() -> (u64, Option<HeaderValue>) {
     (number, sticky::set_cookie_value(number))
 }
 
+/// Which connection to a target a request can use.
+struct WantedConnection<'a> {
+    protocol: Protocol,
+    reuse: Reuse,
+    claim: Option<&'a Claim>,
+}
+
 /// Returns a connection to a target, or how to continue without one.
 async fn acquire(
     context: &Arc<EdgeContext>,
     pool: &Arc<TargetPool>,
-    protocol: Protocol,
-    (retries, reuse, claim): (&mut RetryState, Reuse, Option<&Claim>),
-    (index, route): (usize, &Route),
+    WantedConnection { protocol, reuse, claim }: WantedConnection<'_>,
+    retries: &mut RetryState,
+    index: usize,
+    route: &Route,
     active_request: &ActiveRequest,
 ) -> Result<Lease, (RetryAction, FailedRequest)> {
     let reuse = if retries.new_only { Reuse::None } else { reuse };
     let error = match pool
-        .acquire(&context.connector, protocol, &retries.exclude, (reuse, claim), active_request)
+        .acquire(&context.connector, protocol, &retries.exclude, reuse, claim, active_request)
         .await
     {
         Ok(lease) => return Ok(lease),
@@ -323,7 +332,8 @@ async fn exchange(
     context: &EdgeContext,
     lease: &mut Lease,
     outgoing: &mut OutgoingRequest<'_>,
-    (protocol, changes): (Protocol, Option<&RequestChanges>),
+    protocol: Protocol,
+    changes: Option<&RequestChanges>,
 ) -> Exchange {
     if protocol == Protocol::Http2 {
         outgoing.keep_body();
@@ -408,7 +418,8 @@ async fn exchange(
 /// Converts the target's response to the response for the client.
 fn finish(
     context: &Arc<EdgeContext>,
-    (mut response, progress): (Response<()>, Arc<Progress>),
+    mut response: Response<()>,
+    progress: Arc<Progress>,
     lease: Lease,
     upgrade: Option<OnUpgrade>,
     client: &ClientInfo<'_>,
@@ -424,7 +435,7 @@ fn finish(
             ));
         }
         (true, Some(upgrade)) => {
-            upgrade::join(context, (upgrade, lease), Arc::clone(client.open), Arc::clone(client.permit));
+            upgrade::join(context, upgrade, lease, Arc::clone(client.open), Arc::clone(client.permit));
             EdgeBody::empty()
         }
         (false, _) => EdgeBody::proxied(lease, progress),

@@ -104,7 +104,7 @@ pub(crate) async fn serve_transport(
     };
     match outcome {
         HandshakeOutcome::Decrypted { stream, was_asked } => {
-            Box::pin(serve_http(context, stream, (peer, permit), origin, was_asked)).await;
+            Box::pin(serve_http(context, stream, peer, permit, origin, was_asked)).await;
         }
         HandshakeOutcome::Traefik { stream, address } => {
             // Requests on these connections come back from Traefik, so the shutdown waits for them there.
@@ -130,7 +130,8 @@ pub(crate) async fn serve_transport(
 pub(crate) async fn serve_http(
     context: Arc<EdgeContext>,
     stream: Box<ClientTls>,
-    (peer, permit): (SocketAddr, Permit),
+    peer: SocketAddr,
+    permit: Permit,
     origin: Origin,
     was_asked: bool,
 ) {

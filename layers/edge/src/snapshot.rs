@@ -279,7 +279,8 @@ impl Snapshot {
     pub(crate) fn build(
         revision: Revision,
         plan: &EdgePlan,
-        (pools, states): (&Pools, &PortStates),
+        pools: &Pools,
+        states: &PortStates,
         certificates: Certificates,
         former: &Self,
     ) -> Self {

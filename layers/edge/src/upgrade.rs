@@ -17,7 +17,8 @@ use crate::{
 /// Connects both sides after the upgrade. The client's permit and the target's connection stay in use until the end.
 pub(crate) fn join(
     context: &Arc<EdgeContext>,
-    (client, lease): (OnUpgrade, Lease),
+    client: OnUpgrade,
+    lease: Lease,
     open: Arc<OpenRequest>,
     permit: Arc<Permit>,
 ) {

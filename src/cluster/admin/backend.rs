@@ -259,7 +259,8 @@ impl NodePort for ApiBackend {
     fn try_targets(&self, resource: ResourceId) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let Some(probes) = self.probes.get() else { return true };
-            let (have_ended, fails) = probes.try_targets(resource).await;
+            let crate::watching::problems::targets::Tried { have_ended, fails } =
+                probes.try_targets(resource).await;
             // The answer must not say "works" because the report of this node is late.
             let arrival = async {
                 let affects = |problem: &ClusterProblem| {
@@ -495,7 +496,11 @@ impl NodePort for ApiBackend {
         self.journal.note(JournalEvent::ApiWrite(write));
     }
 
-    fn location(&self, address: IpAddr, wanted: (bool, bool)) -> Option<(Option<String>, Option<u32>)> {
+    fn location(
+        &self,
+        address: IpAddr,
+        wanted: pangolin_core::model::rules::PlaceQuery,
+    ) -> Option<(Option<String>, Option<u32>)> {
         self.zones.location(address, wanted)
     }
 

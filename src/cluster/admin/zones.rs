@@ -9,6 +9,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, DnsPort, NewKey, ZoneRecords};
+use pangolin_core::model::rules::PlaceQuery;
 use pangolin_core::{
     ClusterState, HostName, RequestId,
     decide::{
@@ -78,7 +79,7 @@ impl Zones {
     pub(crate) fn location(
         &self,
         address: IpAddr,
-        wanted: (bool, bool),
+        wanted: PlaceQuery,
     ) -> Option<(Option<String>, Option<u32>)> {
         Some(self.server.get()?.locate(address, wanted))
     }
@@ -223,7 +224,9 @@ impl DnsPort for Zones {
             let parents = self.parents(&zone, parent).await;
             let checked = check_zone(
                 plan,
-                (&zones, &resting, &state.published_floating()),
+                &zones,
+                &resting,
+                &state.published_floating(),
                 alias.as_ref(),
                 parents,
                 |ip| self.listening(&state, ip),

@@ -308,8 +308,17 @@ impl LeaderTasks {
                 self.ctx.findings.delegations.send_replace(reported(&watched.answers));
                 self.delegation.answers.send_replace(watched.answers.clone());
             }
-            for zone in watched.start(STARTS_MAX.min(RUNNING_MAX.saturating_sub(running.len())), now) {
-                running.push(query_zone(&resolvers, &tokens, state.clone(), watched.answers.clone(), zone));
+            for (zone, challenges) in
+                watched.start(STARTS_MAX.min(RUNNING_MAX.saturating_sub(running.len())), now)
+            {
+                running.push(query_zone(
+                    &resolvers,
+                    &tokens,
+                    state.clone(),
+                    watched.answers.clone(),
+                    zone,
+                    challenges,
+                ));
             }
             drop(state);
             let mut tick = std::pin::pin!(self.ctx.peers.beat(TICK));

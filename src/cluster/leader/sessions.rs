@@ -70,7 +70,8 @@ enum Step {
 /// Returns the step for a token. `until` is the end of its session. `is_used` says whether it was used after the last check.
 fn step(
     now: Timestamp,
-    (checked, until): (Timestamp, Option<Timestamp>),
+    checked: Timestamp,
+    until: Option<Timestamp>,
     interval: Duration,
     is_used: impl FnOnce() -> bool,
 ) -> Option<Step> {
@@ -175,7 +176,7 @@ impl SessionChecks {
             let until = state.accounts().sessions.get(&session).map(|open| open.until);
             let is_later = |last: SessionUse| last.at.0 > token.checked || last.open_connections > 0;
             let is_used = || self.bus.session_use(session.0, session.1).is_some_and(is_later);
-            if let Some(step) = step(now, (token.checked, until), interval(&group.provider), is_used) {
+            if let Some(step) = step(now, token.checked, until, interval(&group.provider), is_used) {
                 schedule.paused.insert(session, began + interval(&group.provider).min(FAILURE_PAUSE));
                 group.sessions.push(Due { session, subject: at.subject.clone(), token: token.clone(), step });
             }
@@ -186,7 +187,7 @@ impl SessionChecks {
 
     /// Sends the requests of a group, and commits the results. Returns `id`.
     async fn run_group(&self, id: Slug, Group { provider, sessions, has_probe }: Group) -> Slug {
-        let results = join_all(sessions.iter().map(|due| self.answer((&id, &provider), due))).await;
+        let results = join_all(sessions.iter().map(|due| self.answer(&id, &provider, due))).await;
         // Providers need not be contacted for other steps, so those say nothing about them.
         let checks = || {
             sessions.iter().zip(&results).filter(|(due, _)| due.step == Step::Check).map(|(_, result)| result)
@@ -220,11 +221,7 @@ impl SessionChecks {
     }
 
     /// Returns whether a session continues. An error says nothing about the user.
-    async fn answer(
-        &self,
-        (id, provider): (&Slug, &ProviderSpec),
-        due: &Due,
-    ) -> Result<ProviderAnswer, String> {
+    async fn answer(&self, id: &Slug, provider: &ProviderSpec, due: &Due) -> Result<ProviderAnswer, String> {
         if due.step == Step::Delete {
             return Ok(ProviderAnswer::Refused);
         }
@@ -294,7 +291,7 @@ mod tests {
             (60, None, false, Some(Step::Delete)),
         ] {
             let found =
-                step(minutes(now), (minutes(0), until.map(minutes)), Duration::from_secs(900), || is_used);
+                step(minutes(now), minutes(0), until.map(minutes), Duration::from_secs(900), || is_used);
             assert_eq!(found, expected, "{now} {until:?} {is_used}");
         }
     }

@@ -87,7 +87,7 @@ impl JoinService for JoinHandler {
                 JoinRequest::Check { probes, nonce, name, peer_address, key } => {
                     let refusal = self.refusal(token, &name, peer_address, key);
                     let known = self.backend.ctx.cluster.state().tokens().get(&token).cloned();
-                    let response = self.check(&probes, &nonce, remote, (key, known), refusal).await?;
+                    let response = self.check(&probes, &nonce, remote, key, known, refusal).await?;
                     self.record(token, name, remote, &probes, &response);
                     response
                 }
@@ -106,7 +106,8 @@ impl JoinHandler {
         probes: &[check::Probe],
         nonce: &str,
         remote: SocketAddr,
-        (key, token): (Option<Digest>, Option<JoinToken>),
+        key: Option<Digest>,
+        token: Option<JoinToken>,
         refusal: Option<String>,
     ) -> Result<JoinResponse, Declined> {
         if probes.len() > check::PROBES_MAX || nonce.len() > check::NONCE_MAX || nonce.is_empty() {

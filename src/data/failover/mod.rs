@@ -144,8 +144,8 @@ impl Databases {
                 let kind = request.kind;
                 let reply = trackers.with(leader.term(), kind, |tracker| {
                     let state = cluster.state();
-                    let known = (state.databases().get(&kind), &database::hosts(&state));
-                    tracker.exchange(known, (from, *request), clock::steady())
+                    let record = state.databases().get(&kind);
+                    tracker.exchange(record, &database::hosts(&state), from, *request, clock::steady())
                 });
                 trackers.wake.notify_one();
                 let reply = reply.ok_or("the leader is changing")?;
@@ -166,9 +166,7 @@ impl Databases {
                 match operate(record, &operation, &context) {
                     Err(reason) => Ok(LeaderResponse::Refused(reason)),
                     Ok(after) if after.as_ref() == record => Ok(LeaderResponse::Done(state.revision())),
-                    Ok(after) => {
-                        commit(&leader, kind, (record, after), cause).await.map(LeaderResponse::Done)
-                    }
+                    Ok(after) => commit(&leader, kind, record, after, cause).await.map(LeaderResponse::Done),
                 }
             }
         }
@@ -224,7 +222,7 @@ impl Databases {
         let changes = pangolin_core::model::database::describe(kind, Some(&before), Some(&after)).join("; ");
         info!(database = %kind, changes, reason, "deciding");
         let cause = Cause::new(Actor::Leader(self.ctx.node), reason);
-        commit(&leader, kind, (Some(&before), Some(after)), cause).await.map(drop)
+        commit(&leader, kind, Some(&before), Some(after), cause).await.map(drop)
     }
 }
 
@@ -239,7 +237,8 @@ fn reason_of(response: LeaderResponse) -> String {
 async fn commit(
     leader: &Leader<'_>,
     kind: Kind,
-    (before, after): (Option<&Database>, Option<Database>),
+    before: Option<&Database>,
+    after: Option<Database>,
     cause: Cause,
 ) -> Result<Revision, String> {
     let change = DatabaseChange { kind, before: before.map(|record| record.version), after };

@@ -166,7 +166,7 @@ pub(super) async fn publish(
         ];
         let has_content = has_sent || contents.iter().any(Option::is_some);
         for (publisher, content) in publishers.iter_mut().zip(contents) {
-            let Some(input) = content.zip(allowed.clone()) else {
+            let Some((content, allowed)) = content.zip(allowed.clone()) else {
                 publisher.last = None;
                 publisher.missing.clear();
                 // By then, the connector has reported each source that it has.
@@ -180,7 +180,7 @@ pub(super) async fn publish(
                 }
                 continue;
             };
-            if let Some(result) = Box::pin(publisher.update(input)).await
+            if let Some(result) = Box::pin(publisher.update(content, allowed)).await
                 && results.send(result).await.is_err()
             {
                 return;
@@ -222,7 +222,7 @@ impl Publisher {
     }
 
     /// Applies the input if anything has changed or is due. Returns the result if it is new to the connector.
-    async fn update(&mut self, (content, allowed): (Content, BlueprintSpec)) -> Option<BlueprintResult> {
+    async fn update(&mut self, content: Content, allowed: BlueprintSpec) -> Option<BlueprintResult> {
         let grace = Duration::from_secs(allowed.grace_seconds.into());
         let gone = self.missing.iter().filter(|(_, since)| since.elapsed() >= grace);
         let gone: BTreeSet<Slug> = gone.map(|(name, _)| name.clone()).collect();

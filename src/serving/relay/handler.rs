@@ -92,7 +92,7 @@ impl DatagramRelayHandler {
         let connect = async {
             let id = check_target(&self.ctx.cluster, &header, true).await?;
             let path = self.direct.datagrams(header.site, header.port).await?;
-            Ok(Session::new(&self.ctx, &self.direct, path, (header.site, id), from))
+            Ok(Session::new(&self.ctx, &self.direct, path, header.site, id, from))
         };
         let target = match connect.await {
             Ok(target) => target,

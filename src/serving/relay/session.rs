@@ -41,7 +41,8 @@ impl Session {
         ctx: &NodeContext,
         direct: &DirectDialer,
         path: Path,
-        (site, target): (SiteId, TargetId),
+        site: SiteId,
+        target: TargetId,
         peer: NodeId,
     ) -> Self {
         Self {

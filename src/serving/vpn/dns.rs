@@ -96,7 +96,7 @@ impl DeviceDns {
                     self.ctx.peers.is_suspect(node)
                 }
             };
-            query.host().and_then(|name| gateway_answer(&state, (self.index, responds), profile, &name))
+            query.host().and_then(|name| gateway_answer(&state, self.index, responds, profile, &name))
         };
         if private.is_some() && query.is_for_address() {
             return query.reply(private);

@@ -14,7 +14,7 @@ use pangolin_core::{
     ClusterState, NodeId, Object, Report, ResourceId, TargetId, Timestamp,
     model::{Watch, observation::TargetFailure, problems::ProblemKind},
 };
-use pangolin_edge::{Edge, ProbeHistory, ProbeResult, TargetCondition};
+use pangolin_edge::{Edge, ProbeHistory, ProbeRequest, ProbeResult, TargetCondition};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -48,6 +48,22 @@ const REPORT_DELAY: Duration = Duration::from_millis(400);
 
 /// A node, and the start of its process.
 type NodeRun = (NodeId, Timestamp);
+
+/// How often the settings let nodes probe a target, in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Probing {
+    Never,
+    AfterFailures,
+    Regularly,
+}
+
+/// The result of probes on request.
+pub struct Tried {
+    /// Whether all probes have ended.
+    pub have_ended: bool,
+    /// Whether a target fails.
+    pub fails: bool,
+}
 
 /// The last probe of a target.
 struct LastProbe {
@@ -96,16 +112,16 @@ impl TargetProbes {
     }
 
     /// Ends the probes of a failing target when the operator stops watching it. `watched` has the settings of the last call.
-    fn forget_unwatched_targets(&self, watched: &mut BTreeMap<TargetId, (bool, bool)>) {
+    fn forget_unwatched_targets(&self, watched: &mut BTreeMap<TargetId, Probing>) {
         let state = self.ctx.cluster.state();
         let is_on = state.cluster_spec().is_some_and(|spec| spec.watch_targets);
         let settings = |id| {
-            Some((
-                id,
-                state
-                    .target_spec(id)
-                    .map(|spec| (spec.watch != Watch::Never, is_on || spec.watch == Watch::Always))?,
-            ))
+            let probing = match state.target_spec(id)?.watch {
+                Watch::Never => Probing::Never,
+                Watch::Auto if !is_on => Probing::AfterFailures,
+                Watch::Auto | Watch::Always => Probing::Regularly,
+            };
+            Some((id, probing))
         };
         let current: BTreeMap<_, _> = self.edge.failed_targets().into_keys().filter_map(settings).collect();
         for (id, before) in std::mem::replace(watched, current) {
@@ -219,9 +235,8 @@ impl TargetProbes {
         }
     }
 
-    /// Probes the targets of a resource now, and waits until the leader can know the results. Returns whether all probes
-    /// have ended, and whether a target fails.
-    pub async fn try_targets(self: &Arc<Self>, resource: ResourceId) -> (bool, bool) {
+    /// Probes the targets of a resource now, and waits until the leader can know the results.
+    pub async fn try_targets(self: &Arc<Self>, resource: ResourceId) -> Tried {
         let state = self.ctx.cluster.state();
         let targets: Vec<TargetId> =
             state.targets_of(resource).map(|target| target.id).take(TRIED_MAX).collect();
@@ -236,7 +251,7 @@ impl TargetProbes {
         if failing() != before {
             sleep(REPORT_DELAY).await;
         }
-        (have_ended, failing().contains(&true))
+        Tried { have_ended, fails: failing().contains(&true) }
     }
 
     /// Starts a probe unless one is running. Returns a channel that closes at its end. None: too many are running.
@@ -278,7 +293,11 @@ impl TargetProbes {
         };
         let serves_elsewhere = has_failed && self.ctx.cluster.state().nodes().keys().any(serves);
         let attempt = |has_failed| {
-            self.edge.probe_target(id, (&host, &path), ProbeHistory { has_failed, serves_elsewhere })
+            self.edge.probe_target(
+                id,
+                ProbeRequest { host: &host, path: &path },
+                ProbeHistory { has_failed, serves_elsewhere },
+            )
         };
         let start = Instant::now();
         let mut result = attempt(has_failed).await;

@@ -1,5 +1,6 @@
 //! Warnings about access rules that nodes can't evaluate, because their databases lack countries or AS numbers.
 
+use pangolin_core::model::rules::PlaceQuery;
 use pangolin_core::{
     ClusterState, HostName, Observations, Timestamp,
     model::{
@@ -50,11 +51,11 @@ fn data_nodes<'a>(state: &ClusterState, seen: &'a Observations, now: Timestamp) 
     nodes.collect()
 }
 
-/// `resources` contains whether the rules of each resource use countries, and whether they use AS numbers.
-fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(&HostName, (bool, bool))]) -> Vec<String> {
+/// `resources` contains what the rules of each resource use.
+fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(&HostName, PlaceQuery)]) -> Vec<String> {
     let mut warnings = Vec::new();
     for (condition, content, is_asn) in [("country", "countries", false), ("asn", "AS numbers", true)] {
-        let select = |(country, asn): (bool, bool)| if is_asn { asn } else { country };
+        let select = |PlaceQuery { country, asn }| if is_asn { asn } else { country };
         let hosts: Vec<_> =
             resources.iter().filter(|(_, uses)| select(*uses)).map(|(host, _)| host).collect();
         if hosts.is_empty() {
@@ -66,8 +67,9 @@ fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(&HostName, (bool, bool))]
             rules.push_str(&format!(" and {} more", hosts.len() - NAMED_MAX));
         }
         let names = |able: Option<bool>| {
-            let is_able =
-                |databases: &LocationDatabases| select((databases.has_countries, databases.has_asns));
+            let is_able = |databases: &LocationDatabases| {
+                select(PlaceQuery { country: databases.has_countries, asn: databases.has_asns })
+            };
             let found = nodes.iter().filter(|(_, databases)| databases.map(is_able) == able);
             let names: Vec<&str> = found.map(|(name, _)| name.as_str()).collect();
             (!names.is_empty()).then(|| names.join(", "))
@@ -92,15 +94,15 @@ fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(&HostName, (bool, bool))]
 mod tests {
     use super::*;
 
-    const NOTHING: (bool, bool) = (false, false);
-    const COUNTRY: (bool, bool) = (true, false);
-    const ASN: (bool, bool) = (false, true);
-    const BOTH: (bool, bool) = (true, true);
+    const NOTHING: PlaceQuery = PlaceQuery { country: false, asn: false };
+    const COUNTRY: PlaceQuery = PlaceQuery { country: true, asn: false };
+    const ASN: PlaceQuery = PlaceQuery { country: false, asn: true };
+    const BOTH: PlaceQuery = PlaceQuery { country: true, asn: true };
 
     #[test]
     fn warnings_name_the_nodes_that_lack_what_the_rules_use() {
         // The databases of n1, n2 and so on; what the rules of r1, r2 and so on use; the start of each warning.
-        type Case = (&'static [Option<(bool, bool)>], &'static [(bool, bool)], &'static [&'static str]);
+        type Case = (&'static [Option<PlaceQuery>], &'static [PlaceQuery], &'static [&'static str]);
         let cases: [Case; 7] = [
             (&[Some(NOTHING), None], &[NOTHING], &[]),
             (&[Some(BOTH), Some(COUNTRY)], &[COUNTRY], &[]),
@@ -123,8 +125,11 @@ mod tests {
             ),
         ];
         for (databases, uses, expected) in cases {
-            let report =
-                |(has_countries, has_asns)| LocationDatabases { has_countries, has_asns, problems: vec![] };
+            let report = |PlaceQuery { country: has_countries, asn: has_asns }| LocationDatabases {
+                has_countries,
+                has_asns,
+                problems: vec![],
+            };
             let reports: Vec<_> = databases.iter().map(|content| content.map(report)).collect();
             let nodes: Vec<_> =
                 reports.iter().zip(1..).map(|(of, n)| (format!("n{n}"), of.as_ref())).collect();

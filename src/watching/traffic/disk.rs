@@ -42,8 +42,10 @@ pub(super) struct Disk {
     pub(super) written: Mutex<u64>,
     /// The versions of the usage by minute and by hour that are stored.
     versions: Mutex<[u64; 2]>,
-    /// Why the last writes of requests, and of usage and outages, have failed.
-    errors: Mutex<[Option<String>; 2]>,
+    /// Why the last write of requests has failed.
+    request_error: Mutex<Option<String>>,
+    /// The same for usage and outages.
+    period_error: Mutex<Option<String>>,
     pub(super) batch_is_ready: Notify,
 }
 
@@ -51,17 +53,27 @@ impl Disk {
     pub(super) fn new(dir: PathBuf) -> Self {
         let requests = HourFiles::open(dir.join("requests"));
         let visits = HourFiles::open(dir.join("visits"));
-        let (periods, written, versions, errors, batch_is_ready) = Default::default();
-        Self { dir, requests, visits, periods, written, versions, errors, batch_is_ready }
+        Self {
+            dir,
+            requests,
+            visits,
+            periods: Default::default(),
+            written: Default::default(),
+            versions: Mutex::default(),
+            request_error: Mutex::default(),
+            period_error: Mutex::default(),
+            batch_is_ready: Notify::new(),
+        }
     }
 
     pub(super) fn error(&self) -> Option<String> {
-        self.errors.lock().iter().flatten().next().cloned()
+        let request_error = self.request_error.lock().clone();
+        request_error.or_else(|| self.period_error.lock().clone())
     }
 
-    fn note(&self, part: usize, result: Result<(), StorageError>) {
+    fn note(last_error: &Mutex<Option<String>>, result: Result<(), StorageError>) {
         let error = result.err().map(|error| error.to_string());
-        match (std::mem::replace(&mut self.errors.lock()[part], error.clone()), error) {
+        match (std::mem::replace(&mut *last_error.lock(), error.clone()), error) {
             (None, Some(error)) => {
                 warn!(error, "can't store the history; this node keeps the newest part in memory")
             }
@@ -89,9 +101,9 @@ impl Traffic {
     pub(super) async fn save(&self, is_complete: bool) {
         let this = self.0.clone();
         let saving = spawn_blocking(move || {
-            this.disk.note(0, this.save_requests());
+            Disk::note(&this.disk.request_error, this.save_requests());
             if is_complete {
-                this.disk.note(1, this.save_periods());
+                Disk::note(&this.disk.period_error, this.save_periods());
             }
         });
         if let Err(error) = saving.await {

@@ -127,7 +127,8 @@ impl Traffic {
     /// None. Failures are tried again.
     pub async fn run(
         self,
-        (queue, control): (Arc<RequestQueue>, Arc<ControlService>),
+        queue: Arc<RequestQueue>,
+        control: Arc<ControlService>,
         mut clients: watch::Receiver<Option<Postgres>>,
         shutdown: CancellationToken,
     ) -> Result<(), Infallible> {

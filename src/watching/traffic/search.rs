@@ -146,7 +146,7 @@ impl Shared {
                 skipped = skipped.max(Some(request.at));
                 return;
             }
-            let wanted = Some(replay.uses_location()).filter(|wanted| *wanted != (false, false));
+            let wanted = Some(replay.uses_location()).filter(|wanted| wanted.country || wanted.asn);
             let (country, asn) =
                 wanted.and_then(|wanted| self.zones.location(request.client, wanted)).unwrap_or_default();
             replay.add(request, Location { country: country.as_deref(), asn });

@@ -107,8 +107,9 @@ impl Writer {
         let stored = self.usage_version;
         let (rows, version) = spawn_blocking(move || {
             let (changed, version) = traffic.0.hours.lock().changed_after(stored);
-            let run = (traffic.0.ctx.node, traffic.0.started);
-            let rows = changed.iter().map(|(hour, key, counts)| usage_row(run, *hour, *key, counts));
+            let rows = changed.iter().map(|(hour, key, counts)| {
+                usage_row(traffic.0.ctx.node, traffic.0.started, *hour, *key, counts)
+            });
             (rows.collect::<Vec<_>>(), version)
         })
         .await?;

@@ -37,13 +37,19 @@ pub(super) struct CheckResult {
     age: Duration,
 }
 
+/// The last check of a target. Later ones are greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct LastResult {
+    at: Timestamp,
+    has_passed: bool,
+}
+
 /// What is known about a target with its current settings. Only `passed_at` is on the wall clock.
 struct Entry {
     spec: Arc<TargetSpec>,
     /// The last revision that this node has seen without the settings, and when it found them. Earlier results don't count.
     since: (Revision, Timestamp),
-    /// The last result, and whether it has passed.
-    result: Option<(Timestamp, bool)>,
+    result: Option<LastResult>,
     passed_at: Option<Timestamp>,
     /// The earliest time of this node's next probe.
     not_before: Timestamp,
@@ -55,7 +61,7 @@ struct Entry {
 
 impl Entry {
     fn has_passed_within(&self, time: Duration, now: Timestamp) -> bool {
-        self.result.is_some_and(|(at, has_passed)| has_passed && now.since(at) < time)
+        self.result.is_some_and(|LastResult { at, has_passed }| has_passed && now.since(at) < time)
     }
 
     /// `is_on`: the cluster watches targets. `is_watcher`: this node does it.
@@ -72,12 +78,15 @@ impl Entry {
             Watch::Auto if self.is_requested => is_web || is_untried,
             Watch::Auto => is_on && is_watcher && self.is_new && is_untried,
         };
-        let has_waited = |(at, has_passed)| now.since(at) >= if has_passed { INTERVAL } else { RETRY };
+        let has_waited =
+            |LastResult { at, has_passed }| now.since(at) >= if has_passed { INTERVAL } else { RETRY };
         is_wanted && now >= self.not_before && self.result.is_none_or(has_waited)
     }
 
     fn set(&mut self, result: &CheckResult, now: Timestamp) {
-        self.result = self.result.max(Some((now - result.age, result.passed_at.is_some())));
+        self.result = self
+            .result
+            .max(Some(LastResult { at: now - result.age, has_passed: result.passed_at.is_some() }));
         // After a wrong date, the previous time can be in the future.
         self.passed_at = self.passed_at.filter(|at| *at <= clock::now() + LIFETIME).max(result.passed_at);
         self.is_requested = false;
@@ -204,7 +213,7 @@ impl TargetChecks {
         for (target, entry) in
             entries.iter_mut().filter(|(_, entry)| !entry.has_passed_within(RENEW_AFTER, now))
         {
-            let known = entry.result.map_or(entry.since.1, |(at, _)| at);
+            let known = entry.result.map_or(entry.since.1, |result| result.at);
             if let Some(age) = age(target.1, &entry.spec).filter(|age| now - *age > known) {
                 let result = CheckResult { target: *target, passed_at: Some(clock::now() - age), age };
                 entry.set(&result, now);
@@ -226,7 +235,11 @@ impl TargetChecks {
         let now = clock::steady();
         let passed = table.entries.iter().filter(|(_, entry)| entry.has_passed_within(LIFETIME, now));
         let results = passed.filter_map(|(target, entry)| {
-            Some(CheckResult { target: *target, passed_at: entry.passed_at, age: now.since(entry.result?.0) })
+            Some(CheckResult {
+                target: *target,
+                passed_at: entry.passed_at,
+                age: now.since(entry.result?.at),
+            })
         });
         (table.revision, results.collect())
     }
@@ -278,7 +291,8 @@ fn only_wanted_probes_are_due() {
                 ..TargetSpec::new(ResourceId(1), Default::default(), String::new(), 80)
             }),
             since: Default::default(),
-            result: result.map(|(age, has_passed)| (now - Duration::from_secs(age), has_passed)),
+            result: result
+                .map(|(age, has_passed)| LastResult { at: now - Duration::from_secs(age), has_passed }),
             passed_at: None,
             not_before: now,
             is_new: facts.contains("new"),

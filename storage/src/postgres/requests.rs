@@ -159,7 +159,8 @@ impl Postgres {
     /// Runs one statement that changes the traffic of this cluster. Returns the number of rows.
     pub(super) async fn change_traffic(
         &self,
-        (what, own): (&'static str, &Head),
+        what: &'static str,
+        own: &Head,
         statement: &str,
         parameter: Parameter<'_>,
     ) -> Result<u64, StorageError> {
@@ -180,9 +181,7 @@ impl Postgres {
     /// # Errors
     /// The database can't be reached, or does not belong to this cluster. Either all rows were added, or none.
     pub async fn add_requests(&self, own: &Head, rows: &[String]) -> Result<(), StorageError> {
-        self.change_traffic(("add requests", own), &table().insert(), (&rows, Type::TEXT_ARRAY))
-            .await
-            .map(drop)
+        self.change_traffic("add requests", own, &table().insert(), (&rows, Type::TEXT_ARRAY)).await.map(drop)
     }
 
     /// Returns the newest requests that pass a filter, newest first, and the time of the oldest request in the table.
@@ -249,7 +248,7 @@ impl Postgres {
              SELECT ctid FROM pangolin.request WHERE at < $1::timestamptz ORDER BY at LIMIT {DELETE_MAX}))"
         );
         let before = before.to_string();
-        Ok(self.change_traffic(("delete old requests", own), &statement, (&before, Type::TEXT)).await?
+        Ok(self.change_traffic("delete old requests", own, &statement, (&before, Type::TEXT)).await?
             == DELETE_MAX)
     }
 }

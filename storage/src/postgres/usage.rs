@@ -67,7 +67,8 @@ pub(super) fn table() -> Table {
 /// Returns a row for [`Postgres::set_usage`].
 #[must_use]
 pub fn usage_row(
-    (node, started): (NodeId, Timestamp),
+    node: NodeId,
+    started: Timestamp,
     hour: Timestamp,
     key: UsageKey,
     counts: &Counts,
@@ -128,7 +129,7 @@ impl Postgres {
     /// # Errors
     /// The database can't be reached, or does not belong to this cluster.
     pub async fn set_usage(&self, own: &Head, rows: &[String]) -> Result<(), StorageError> {
-        self.change_traffic(("write the usage", own), &table().upsert(), (&rows, Type::TEXT_ARRAY))
+        self.change_traffic("write the usage", own, &table().upsert(), (&rows, Type::TEXT_ARRAY))
             .await
             .map(drop)
     }
@@ -186,7 +187,7 @@ impl Postgres {
              SELECT ctid FROM pangolin.usage WHERE hour < $1::timestamptz ORDER BY hour LIMIT {DELETE_MAX}))"
         );
         let before = before.to_string();
-        Ok(self.change_traffic(("delete old usage", own), &statement, (&before, Type::TEXT)).await?
+        Ok(self.change_traffic("delete old usage", own, &statement, (&before, Type::TEXT)).await?
             == DELETE_MAX)
     }
 }

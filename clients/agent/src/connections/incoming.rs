@@ -68,7 +68,7 @@ async fn handle(host: Arc<Host>, stream: TcpStream) -> anyhow::Result<()> {
         timeout(HANDSHAKE_TIMEOUT, skip_startup(&mut stream)).await??;
         server.write_all(&startup(&postgres::user()?, from, route)).await?;
     }
-    forward(&host, (stream, server), |routes| routes.epoch == epoch && routes.members.contains(&from)).await;
+    forward(&host, stream, server, |routes| routes.epoch == epoch && routes.members.contains(&from)).await;
     Ok(())
 }
 

@@ -105,7 +105,8 @@ pub(crate) async fn read_line<T: DeserializeOwned>(
 /// Forwards data in both directions, until both sides have closed, or `is_valid` returns false.
 async fn forward(
     host: &Host,
-    (mut one, mut other): (impl Stream, impl Stream),
+    mut one: impl Stream,
+    mut other: impl Stream,
     is_valid: impl Fn(&Routes) -> bool,
 ) {
     let mut routes = host.routes.subscribe();

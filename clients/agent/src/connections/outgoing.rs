@@ -56,7 +56,7 @@ pub(super) async fn connect(
         };
         match opened {
             Ok(server) => {
-                forward(&host, (client, server), is_valid).await;
+                forward(&host, client, server, is_valid).await;
                 return Ok(());
             }
             Err(_) if is_client && members.is_empty() => bail!("the database is not adopted"),

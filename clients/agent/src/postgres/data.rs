@@ -110,7 +110,8 @@ fn give(directory: &Path, config: &PostgresConfig) -> anyhow::Result<()> {
 /// the error.
 async fn run(
     config: &PostgresConfig,
-    (program, arguments): (&str, &[&std::ffi::OsStr]),
+    program: &str,
+    arguments: &[&std::ffi::OsStr],
     mut read: impl FnMut(&str) -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
     let path = config.bin_dir.join(program);
@@ -155,7 +156,7 @@ pub(super) async fn copy(host: &Host, config: &PostgresConfig) -> anyhow::Result
     ];
     let arguments: Vec<_> =
         options.iter().map(AsRef::as_ref).chain(["--pgdata".as_ref(), new.as_os_str()]).collect();
-    let copied = run(config, ("pg_basebackup", &arguments), |line| {
+    let copied = run(config, "pg_basebackup", &arguments, |line| {
         let Some((done, total)) = progress(line) else { return Ok(false) };
         // A full disk might also stop the node.
         let free = files::space(&new).0;
@@ -194,7 +195,7 @@ pub(super) async fn rewind(host: &Host, config: &PostgresConfig, record: &Databa
     let work = work_dir(config);
     let source = format!("{} dbname=postgres", settings::connection(&host.config, REWIND_PORT));
     let saved = with_suffix(&config.data_dir, &format!(".wal-{}", files::time_in_name()));
-    block_in_place(|| save_log(&work.join("pg_wal"), &saved, (common, end)))?;
+    block_in_place(|| save_log(&work.join("pg_wal"), &saved, common, end))?;
     info!(directory = %saved.display(), "saved the log of the changes that the primary does not have");
     let arguments = [
         "--no-ensure-shutdown".as_ref(),
@@ -204,7 +205,7 @@ pub(super) async fn rewind(host: &Host, config: &PostgresConfig, record: &Databa
         work.as_os_str(),
     ];
     let mut is_rewound = true;
-    let rewound = run(config, ("pg_rewind", &arguments), |line| {
+    let rewound = run(config, "pg_rewind", &arguments, |line| {
         is_rewound &= !line.ends_with("no rewind required");
         Ok(false)
     });
@@ -221,7 +222,7 @@ pub(super) async fn rewind(host: &Host, config: &PostgresConfig, record: &Databa
 }
 
 /// Copies the segments of the log that contain a range of positions.
-fn save_log(log: &Path, to: &Path, (from, end): (u64, u64)) -> anyhow::Result<()> {
+fn save_log(log: &Path, to: &Path, from: u64, end: u64) -> anyhow::Result<()> {
     fs::DirBuilder::new()
         .mode(0o700)
         .create(to)

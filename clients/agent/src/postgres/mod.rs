@@ -64,8 +64,8 @@ pub(crate) struct Postgres {
     /// With the system identifier.
     connection: Option<(LocalPostgres, String)>,
     was_primary: bool,
-    /// The main process at the last observation of a standby, and whether it was told to promote.
-    standby: Option<(Process, bool)>,
+    /// The main process at the last observation of a standby.
+    standby: Option<Standby>,
     /// The main process of a server that refuses connections, since when, and what its files contain.
     closed: Option<(Process, Timestamp, Option<Server>)>,
     /// The checkpoint before a switchover, and its start.
@@ -100,6 +100,13 @@ pub(crate) async fn checkpoint(config: PostgresConfig) -> anyhow::Result<()> {
 /// Returns a value of a result. It is empty for `NULL`, or if there is no such row.
 fn value(rows: &[Row], row: usize, column: usize) -> &str {
     rows.get(row).and_then(|row| row.get(column)).map_or("", String::as_str)
+}
+
+/// The main process of a standby.
+struct Standby {
+    postmaster: Process,
+    /// Whether the file that promotes it has been created.
+    is_promoting: bool,
 }
 
 impl Postgres {
@@ -171,8 +178,9 @@ impl Postgres {
     }
 
     fn note_standby(&mut self) {
-        if !self.standby.is_some_and(|(process, _)| process.is_alive()) {
-            self.standby = processes::postmaster(&self.config.data_dir).map(|process| (process, false));
+        if !self.standby.as_ref().is_some_and(|standby| standby.postmaster.is_alive()) {
+            self.standby = processes::postmaster(&self.config.data_dir)
+                .map(|postmaster| Standby { postmaster, is_promoting: false });
         }
     }
 
@@ -262,12 +270,12 @@ impl Driver for Postgres {
         self.configure(NO_STANDBY).await?;
         self.confirmation = Confirmation::default();
         // As `pg_ctl promote` does, but only for the process that was observed. A later one deletes the file.
-        let (postmaster, is_told) =
+        let Standby { postmaster, is_promoting } =
             self.standby.as_mut().context("the main process of Postgres was not found")?;
-        if !*is_told {
+        if !*is_promoting {
             std::fs::File::create(self.config.data_dir.join("promote"))
                 .context("cannot create the file promote")?;
-            *is_told = true;
+            *is_promoting = true;
         }
         postmaster.signal(Signal::USR1);
         sleep(processes::POLL).await;

@@ -95,8 +95,9 @@ impl Control {
         let last = lines.filter_map(|line| record(&String::from_utf8_lossy(&line))).last();
         // It reports the end of the log as an error.
         ensure!(child.wait()?.code().is_some(), "pg_waldump was killed");
-        let sizes = (self.get("WAL block size").parse()?, self.get("Bytes per WAL segment").parse()?);
-        Ok(last.map_or(start, |(at, length)| end_of_record(at, length, sizes)))
+        let page = self.get("WAL block size").parse()?;
+        let segment = self.get("Bytes per WAL segment").parse()?;
+        Ok(last.map_or(start, |(at, length)| end_of_record(at, length, page, segment)))
     }
 }
 
@@ -108,7 +109,7 @@ fn record(line: &str) -> Option<(u64, u64)> {
 }
 
 /// Returns the position after a record, which continues behind the header of each further page.
-fn end_of_record(mut at: u64, mut length: u64, (page, segment): (u64, u64)) -> u64 {
+fn end_of_record(mut at: u64, mut length: u64, page: u64, segment: u64) -> u64 {
     while length > page - at % page {
         length -= page - at % page;
         at = (at / page + 1) * page;
@@ -128,7 +129,7 @@ mod tests {
         for (at, length, end) in
             [(40, 150, 192), (8184, 8, 8192), (8184, 9, 8224), (16376, 16, 16432), (8184, 8200, 16448)]
         {
-            assert_eq!(end_of_record(at, length, (8192, 16384)), end, "{at} {length}");
+            assert_eq!(end_of_record(at, length, 8192, 16384), end, "{at} {length}");
         }
     }
 }

@@ -122,7 +122,8 @@ impl Database<'_> {
     pub(super) async fn adopt(
         self,
         primary: Option<NodeId>,
-        (connect, valkey_password): (bool, Option<String>),
+        connect: bool,
+        valkey_password: Option<String>,
         yes: bool,
     ) -> Result<(), Failure> {
         let session = self.session;

@@ -154,7 +154,7 @@ async fn run(database: Database<'_>, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Adopt { primary, no_connect, password_file, yes } => {
             let password = password_file.as_deref().map(crate::secret::read_file).transpose()?;
-            database.adopt(database.node(primary).await?, (!no_connect, password), yes).await
+            database.adopt(database.node(primary).await?, !no_connect, password, yes).await
         }
         Verb::Switchover { to } => database.switchover(database.node(to).await?).await,
         Verb::Failover { to, accept_data_loss, yes } => {

@@ -139,7 +139,7 @@ fn steps(
     let current = Current { host: wanted.host, targets, open_ports: &open_ports, site_name: &site_name };
     let mut ports = wanted.ports.into_iter().flat_map(super::ports::Ports::kinds);
     let site = site.map(|site| site.site_id);
-    wanted.to.addresses().map(|to| current.step(ports.next(), (site, to), wanted.on_conflict)).collect()
+    wanted.to.addresses().map(|to| current.step(ports.next(), site, to, wanted.on_conflict)).collect()
 }
 
 /// Returns the site without `--site`: the only one, or that of all targets of the name.

@@ -41,7 +41,8 @@ impl Current<'_> {
     pub(super) fn step(
         &self,
         port: Option<PortKind>,
-        (site, to): (Option<SiteId>, Address),
+        site: Option<SiteId>,
+        to: Address,
         on_conflict: OnConflict,
     ) -> Result<Step, Failure> {
         let mut public_port = port.and_then(PortKind::number);
@@ -161,7 +162,8 @@ mod tests {
         let port = (to != WEB).then_some(PortKind::Tcp(2222));
         match current.step(
             port,
-            (Some(SiteId(2)), Address::with_any_method(to).expect("an address")),
+            Some(SiteId(2)),
+            Address::with_any_method(to).expect("an address"),
             on_conflict,
         ) {
             Ok(Step { existing: None, public_port, .. }) => format!("create for {public_port:?}"),

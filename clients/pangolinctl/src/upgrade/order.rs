@@ -17,16 +17,11 @@ pub(super) fn remaining_nodes(status: &ClusterStatus) -> Vec<NodeId> {
         Some(upgrade) => upgrade.nodes.iter().find(|node| node.node_id == id).map(|node| node.step),
     };
     let leads = |id: NodeId| status.leader.as_ref().is_some_and(|leader| leader.node_id == id);
-    let mut remaining: Vec<(bool, bool, NodeId)> = status
-        .nodes
-        .iter()
-        .filter_map(|node| match step(node.id)? {
-            UpgradeStep::Done => None,
-            step => Some((step != UpgradeStep::UnderWay, leads(node.id), node.id)),
-        })
-        .collect();
-    remaining.sort_unstable();
-    remaining.into_iter().map(|(_, _, id)| id).collect()
+    let nodes = status.nodes.iter().map(|node| node.id);
+    let mut remaining: Vec<NodeId> =
+        nodes.filter(|id| step(*id).is_some_and(|step| step != UpgradeStep::Done)).collect();
+    remaining.sort_by_key(|id| (step(*id) != Some(UpgradeStep::UnderWay), leads(*id), *id));
+    remaining
 }
 
 /// Why `next` must not be taken out of service now.

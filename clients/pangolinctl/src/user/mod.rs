@@ -136,7 +136,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 &session.send(PutUser, &CreateUser { email, name, administrator, settings: None }).await?,
             )
         }
-        Verb::Invite { email, name, roles, mail } => invite(session, (email, name), roles, mail).await,
+        Verb::Invite { email, name, roles, mail } => invite(session, email, name, roles, mail).await,
         Verb::Sessions { user } => {
             let id = names::user(session, &user).await?;
             session.show(&session.call(GetUserSessions(id)).await?, |list: UserSessionList| {
@@ -244,7 +244,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 
 async fn invite(
     session: &Session,
-    (email, name): (String, Option<String>),
+    email: String,
+    name: Option<String>,
     roles: Vec<String>,
     mail: bool,
 ) -> Result<(), Failure> {

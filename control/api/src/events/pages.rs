@@ -27,7 +27,8 @@ impl EventRequest {
     /// Checks the filters of a query.
     pub(crate) fn new(
         query: &EventsQuery,
-        (since, before): (Option<Revision>, Option<Revision>),
+        since: Option<Revision>,
+        before: Option<Revision>,
         limit: usize,
     ) -> Result<Self, ApiFailure> {
         let EventsQuery { kind, object, author, from, until, node, .. } = query.clone();

@@ -200,7 +200,7 @@ pub(super) async fn prepare(
     let resource = call.view().resource(id)?;
     let stored = &call.state.access_of(id).rules;
     check(&wanted)?;
-    access_rules::prepare(&mut wanted.rules, (stored, keeps_other_rules), call.state.feature_level())?;
+    access_rules::prepare(&mut wanted.rules, stored, keeps_other_rules, call.state.feature_level())?;
     let shared = wanted.pin.iter_mut().chain(&mut wanted.password).flatten();
     let secrets: Vec<&mut String> = shared.chain(wanted.basic.values_mut().flatten()).collect();
     for secret in secrets {

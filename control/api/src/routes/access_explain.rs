@@ -2,6 +2,7 @@
 
 use std::{net::IpAddr, time::Duration};
 
+use pangolin_core::model::rules::PlaceQuery;
 use pangolin_core::{
     ClusterState, ResourceId, Timestamp,
     access::{
@@ -139,7 +140,7 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         _ if vpn == Some(true) && !call.state.vpn().is_enabled => {
             by_address(client_address, false, "the VPN is off".to_owned())
         }
-        Some(kind) => port_explanation(&call.state, (id, kind), &policy, &request),
+        Some(kind) => port_explanation(&call.state, id, kind, &policy, &request),
         None => explanation(&policy, &request),
     };
     if let Some(user) = user.filter(|_| port.is_none_or(|kind| call.state.port_spec(id, kind).is_none())) {
@@ -155,7 +156,8 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
 /// Explains a connection to a port. Only the address of the client, its admission and a VPN profile count there.
 fn port_explanation(
     state: &ClusterState,
-    (id, kind): (ResourceId, PortKind),
+    id: ResourceId,
+    kind: PortKind,
     policy: &AccessPolicy,
     request: &RequestFacts<'_>,
 ) -> AccessExplanation {
@@ -263,7 +265,8 @@ fn explanation(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessExpla
         Access::Unsure => (AccessDecision::Unsure, "gets an error because the node can't decide"),
     };
     let rule = policy.rule(found.reason);
-    let (uses_country, uses_asn) = rule.map(Rule::uses_location).unwrap_or_default();
+    let PlaceQuery { country: uses_country, asn: uses_asn } =
+        rule.map(Rule::uses_location).unwrap_or_default();
     let rule = rule.map(Rule::to_string);
     let reason = match (&rule, found.reason) {
         (Some(rule), Reason::Rule { ambiguous: false, .. }) => format!("rule {rule}"),

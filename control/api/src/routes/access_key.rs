@@ -76,7 +76,7 @@ async fn create(call: CallTo<PutAccessKey>) -> Reply<PutAccessKey> {
     let resource = view.resource(resource)?;
     // A repeated request with the same credentials gets the same response.
     let key = (stored.secret == digest).then_some(text);
-    let url = key.as_ref().and_then(|key| address(&changed.state, resource, (kind, key)));
+    let url = key.as_ref().and_then(|key| address(&changed.state, resource, kind, key));
     let message =
         credentials::message(&format!("{} {id} for {} created", label(kind), resource.host), key.as_ref());
     let response = CreatedAccessKey { access_key: render((&id, stored)), key, url };
@@ -87,7 +87,8 @@ async fn create(call: CallTo<PutAccessKey>) -> Reply<PutAccessKey> {
 fn address(
     state: &ClusterState,
     resource: &record::Resource,
-    (kind, key): (AccessKeyKind, &str),
+    kind: AccessKeyKind,
+    key: &str,
 ) -> Option<String> {
     let path = match kind {
         AccessKeyKind::Link => format!("link/{key}"),

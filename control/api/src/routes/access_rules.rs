@@ -20,7 +20,8 @@ type RuleChanges = BTreeMap<u32, Option<String>>;
 /// `keeps_others` says whether those that are not named remain.
 pub(super) fn prepare(
     changes: &mut RuleChanges,
-    (stored, keeps_others): (&[String], bool),
+    stored: &[String],
+    keeps_others: bool,
     level: FeatureLevel,
 ) -> Result<(), ApiFailure> {
     let kept = stored.iter().filter(|rule| keeps_others && !is_named(changes, rule)).count();

@@ -76,7 +76,7 @@ async fn create(call: CallTo<PutDevice>) -> Reply<PutDevice> {
         )
         .hint("Revoke it, and add it again. To find its id, run `pangolinctl device list`."));
     };
-    let device = render(&changed.state, (&key, stored));
+    let device = render(&changed.state, &key, stored);
     let message = format!("device {} of {} added", device.device_id, device.email);
     let response =
         CreatedDevice { device, pkcs12: BASE64_STANDARD.encode(issued.pkcs12), password: issued.password };
@@ -93,8 +93,12 @@ async fn list(call: CallTo<GetDevices>) -> Reply<GetDevices> {
         })
     });
     let query = PageQuery { limit, offset, cursor };
-    let (devices, pagination) =
-        page_by_key(query, found, |(key, _)| device_id(key), |one| render(&call.state, one))?;
+    let (devices, pagination) = page_by_key(
+        query,
+        found,
+        |(key, _)| device_id(key),
+        |(key, device)| render(&call.state, key, device),
+    )?;
     Ok(ApiResponse::new(call.state.revision(), "devices", DeviceList { devices, pagination }))
 }
 
@@ -102,7 +106,8 @@ async fn list_of_user(call: CallTo<GetUserDevices>) -> Reply<GetUserDevices> {
     let GetUserDevices(id) = call.path();
     let message = format!("devices of {}", call.view().user(id)?.email);
     let own = call.state.devices_of(id);
-    let (devices, pagination) = call.list(own, |(key, _)| device_id(key), |one| render(&call.state, one))?;
+    let (devices, pagination) =
+        call.list(own, |(key, _)| device_id(key), |(key, device)| render(&call.state, key, device))?;
     Ok(ApiResponse::new(call.state.revision(), message, DeviceList { devices, pagination }))
 }
 
@@ -121,7 +126,7 @@ pub(super) fn missing(id: &str) -> ApiFailure {
         .hint("To list them, run `pangolinctl device list`.")
 }
 
-fn render(state: &ClusterState, (key, device): (&Digest, &access::Device)) -> Device {
+fn render(state: &ClusterState, key: &Digest, device: &access::Device) -> Device {
     Device {
         device_id: device_id(key),
         user_id: device.user,

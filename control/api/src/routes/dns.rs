@@ -100,7 +100,8 @@ impl Call {
     /// Changes a record set. `change` gets one without values if it does not exist, and deletes it by removing all.
     async fn change_records(
         &self,
-        (name, kind): (&DnsName, RecordKind),
+        name: &DnsName,
+        kind: RecordKind,
         change: impl Fn(&mut record::RecordSet) -> Result<(), ApiFailure> + Sync,
     ) -> Result<AppliedChange, ApiFailure> {
         let key = Key::RecordSet(name.clone(), kind);
@@ -153,7 +154,7 @@ async fn add_record(call: CallTo<PutRecord>) -> Reply<PutRecord> {
         set.ttl = ttl.unwrap_or(set.ttl);
         Ok(())
     };
-    let changed = call.change_records((&name, kind), change).await?;
+    let changed = call.change_records(&name, kind, change).await?;
     let set = changed.state.record_sets().get(&(name.clone(), kind));
     let set = set.map(|set| render_set(&name, kind, set));
     Ok(ApiResponse::new(changed.revision, format!("{kind} record of {name} added"), set)
@@ -183,7 +184,7 @@ async fn replace_records(call: CallTo<PostRecord>) -> Reply<PostRecord> {
         set.ttl = ttl.unwrap_or(set.ttl);
         Ok(())
     };
-    let changed = call.change_records((&name, kind), change).await?;
+    let changed = call.change_records(&name, kind, change).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("{kind} records of {name} replaced"))
         .with_warnings(warnings))
 }
@@ -206,7 +207,7 @@ async fn remove_record(call: CallTo<PostRecordRemove>) -> Reply<PostRecordRemove
             _ => Ok(()),
         }
     };
-    let changed = call.change_records((&name, kind), change).await?;
+    let changed = call.change_records(&name, kind, change).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("{kind} record of {name} deleted")))
 }
 

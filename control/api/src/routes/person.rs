@@ -234,7 +234,7 @@ async fn remove_credential(call: CallTo<DeleteUserCredential>) -> Reply<DeleteUs
             );
         }
     };
-    let warnings = removal_warnings(&call, &changed, (user, email), &kind);
+    let warnings = removal_warnings(&call, &changed, user, email, &kind);
     Ok(ApiResponse::without_data(changed.revision, message).with_warnings(warnings))
 }
 
@@ -242,7 +242,8 @@ async fn remove_credential(call: CallTo<DeleteUserCredential>) -> Reply<DeleteUs
 fn removal_warnings(
     call: &Call,
     changed: &AppliedChange,
-    (user, email): (UserId, &str),
+    user: UserId,
+    email: &str,
     kind: &str,
 ) -> Vec<String> {
     let state = &changed.state;

@@ -83,7 +83,7 @@ async fn list(call: CallTo<GetRequests>) -> Reply<GetRequests> {
             if let Some(id) = query.resource {
                 call.view().resource(id)?;
             }
-            follow(&call, (&filter, limit), positions(after)?, Duration::from_secs(wait)).await?
+            follow(&call, &filter, limit, positions(after)?, Duration::from_secs(wait)).await?
         }
         (None, 0) => newest(&call, &filter, limit).await,
         (_, wait) => {
@@ -97,7 +97,8 @@ async fn list(call: CallTo<GetRequests>) -> Reply<GetRequests> {
 /// Returns new requests, or waits for the next ones up to `wait`.
 async fn follow(
     call: &Call,
-    (filter, limit): (&RequestFilter, usize),
+    filter: &RequestFilter,
+    limit: usize,
     mut positions: Positions,
     wait: Duration,
 ) -> Result<RequestPage, ApiFailure> {

@@ -85,7 +85,7 @@ async fn open(call: CallTo<PutPort>) -> Reply<PutPort> {
     let kind = kind(&wanted.port)?;
     let is_private = wanted.private;
     let rules = wanted.spec(kind);
-    let changed = change_port(&call, id, (kind, Some(is_private)), |_| Ok(Some(rules.clone()))).await?;
+    let changed = change_port(&call, id, kind, Some(is_private), |_| Ok(Some(rules.clone()))).await?;
     let resource = call.view_of(&changed).resource(id)?;
     let port = render(&changed.state, resource, kind, &rules);
     let response = ApiResponse::new(changed.revision, opened_message(resource, kind, is_private), port);
@@ -118,7 +118,8 @@ fn closed_warnings(call: &Call, id: ResourceId, kind: PortKind) -> Vec<String> {
 async fn change_port(
     call: &Call,
     id: ResourceId,
-    (kind, is_private): (PortKind, Option<bool>),
+    kind: PortKind,
+    is_private: Option<bool>,
     change: impl Fn(Result<PortSpec, ApiFailure>) -> Result<Option<PortSpec>, ApiFailure> + Sync,
 ) -> Result<AppliedChange, ApiFailure> {
     let change = |resource: &mut ResourceSpec| {
@@ -175,7 +176,7 @@ async fn update(call: CallTo<PostPort>) -> Reply<PostPort> {
         }
         Ok(Some(after))
     };
-    let changed = change_port(&call, id, (kind, None), change).await?;
+    let changed = change_port(&call, id, kind, None, change).await?;
     let resource = call.view_of(&changed).resource(id)?;
     let rules = changed
         .state
@@ -208,7 +209,7 @@ async fn close(call: CallTo<PostPortClose>) -> Reply<PostPortClose> {
     let PostPortClose(id) = call.path();
     let ClosePort { port } = call.body()?;
     let kind = kind(&port)?;
-    let changed = change_port(&call, id, (kind, None), |before| before.map(|_| None)).await?;
+    let changed = change_port(&call, id, kind, None, |before| before.map(|_| None)).await?;
     Ok(ApiResponse::without_data(changed.revision, format!("port {kind} of resource {id} closed")))
 }
 

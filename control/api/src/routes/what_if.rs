@@ -138,7 +138,7 @@ fn all_losses(state: &ClusterState, dependencies: &Dependencies<'_>) -> (Vec<Los
 
 fn render(situation: &Situation, loss: Option<Loss>) -> WhatIf {
     let dependencies = Dependencies::of(situation);
-    let ((losses, loss_count), limits) = match loss {
+    let ((losses, loss_count), (outages_max, names_max)) = match loss {
         Some(loss) => ((vec![loss], 1), ONE_LOSS_MAX),
         None => (all_losses(&situation.state, &dependencies), ALL_LOSSES_MAX),
     };
@@ -146,7 +146,10 @@ fn render(situation: &Situation, loss: Option<Loss>) -> WhatIf {
     WhatIf {
         failure_tolerance: tolerance.nodes,
         limit: render_risk(tolerance.limit),
-        losses: losses.iter().map(|loss| render_loss(situation, &dependencies, loss, limits)).collect(),
+        losses: losses
+            .iter()
+            .map(|loss| render_loss(situation, &dependencies, loss, outages_max, names_max))
+            .collect(),
         loss_count,
         failing: dependencies.failing.iter().take(LIST_MAX).cloned().map(render_name).collect(),
         failing_count: dependencies.failing.len(),
@@ -159,7 +162,8 @@ fn render_loss(
     situation: &Situation,
     dependencies: &Dependencies<'_>,
     loss: &Loss,
-    (outages_max, names_max): (usize, usize),
+    outages_max: usize,
+    names_max: usize,
 ) -> LossForecast {
     let (kind, name) = match loss {
         Loss::Node(id) => ("node", situation.name_of(*id)),

@@ -199,7 +199,7 @@ async fn events(call: CallTo<GetEvents>) -> Reply<GetEvents> {
     }
     let observers = node.map(|node| observers(&call, &node)).transpose()?;
     let after = after.map(|after| positions(&after)).transpose()?;
-    let request = EventRequest::new(&query, (since, before), limit)?;
+    let request = EventRequest::new(&query, since, before, limit)?;
     let (state, mut page) = wait_for_events(&call, request, Duration::from_secs(wait)).await?;
     if let Some(observers) = observers {
         let page = &mut page;

@@ -14,7 +14,7 @@ const PASSKEY: &str = "_passkey";
 /// Returns whether the session can make every change.
 pub(super) fn is_recent(ctx: &PageContext) -> bool {
     ctx.caller.session.as_ref().is_some_and(|session| session.recent_until.0 > pangolin_host::clock::now())
-        || ctx.dashboard.accounts.is_confirmed(ctx.session)
+        || ctx.dashboard.accounts.is_confirmed(ctx.session.0, ctx.session.1)
 }
 
 /// Checks the factor in a form, if it has one.
@@ -29,7 +29,13 @@ pub(super) async fn check(ctx: &PageContext, values: &Values) -> Result<(), Stri
     let authority = format!("{}{}", ctx.dashboard.control_host(), ctx.port);
     ctx.dashboard
         .accounts
-        .confirm_session(ctx.session, Form::read(fields.as_bytes()), authority, ctx.peer.ip())
+        .confirm_session(
+            ctx.session.0,
+            ctx.session.1,
+            Form::read(fields.as_bytes()),
+            authority,
+            ctx.peer.ip(),
+        )
         .await
 }
 

@@ -75,7 +75,7 @@ pub(crate) struct Submission {
     /// Only the first call has the condition, because it changes the object.
     tag: Mutex<Option<String>>,
     /// The revisions and the warnings of all calls.
-    results: Mutex<(Vec<Revision>, Vec<String>)>,
+    results: Mutex<Results>,
 }
 
 impl Submission {
@@ -124,8 +124,8 @@ impl Submission {
         let if_match = self.tag.lock().take();
         let reply = self.ctx.call(ApiCall { id: Some(self.id), if_match, ..call }).await?;
         let mut results = self.results.lock();
-        results.0.extend(reply.revision());
-        results.1.extend(reply.warnings());
+        results.revisions.extend(reply.revision());
+        results.warnings.extend(reply.warnings());
         reply.data()
     }
 }
@@ -198,10 +198,18 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
         }
         Err(failure) => {
             // Errors without an ID come from the page, for example if a repeated request has returned no secret.
-            attempt.is_partly_saved = !submission.results.lock().0.is_empty() && failure.request_id.is_some();
+            attempt.is_partly_saved =
+                !submission.results.lock().revisions.is_empty() && failure.request_id.is_some();
             Ok(form.show_failure(ctx, attempt, failure))
         }
     }
+}
+
+/// What the requests of one submission have returned.
+#[derive(Default)]
+struct Results {
+    revisions: Vec<Revision>,
+    warnings: Vec<String>,
 }
 
 impl ChangeForm {
@@ -332,12 +340,7 @@ impl ChangeForm {
         format!("curl --request {} --header @authorization.txt {url}{body}", self.declaration.method)
     }
 
-    fn finish(
-        &self,
-        done: Done,
-        before: Revision,
-        (revisions, warnings): (Vec<Revision>, Vec<String>),
-    ) -> Shown {
+    fn finish(&self, done: Done, before: Revision, Results { revisions, warnings }: Results) -> Shown {
         let notes = html! { @for warning in &warnings { p.note.warn { (with_code(&text::sentence(&text::without_commands(warning)))) } } };
         let next = match done {
             Done::Back => self.back().to_owned(),

@@ -303,10 +303,10 @@ impl OidcClient {
         &self,
         text: &str,
         max_age: Duration,
-        read: impl Fn(&str, &DecodingKey, (&str, &str)) -> Result<T, String>,
+        read: impl Fn(&str, &DecodingKey, &str, &str) -> Result<T, String>,
     ) -> Result<T, OidcError> {
         let with = |known: Arc<Known>| {
-            read(text, &token::key(text, &known.keys)?, (&known.metadata.issuer, &self.settings.client_id))
+            read(text, &token::key(text, &known.keys)?, &known.metadata.issuer, &self.settings.client_id)
         };
         if let Ok(verified) = with(self.known().await?) {
             return Ok(verified);
@@ -324,8 +324,9 @@ impl OidcClient {
         let known = self.known().await?;
         let access_token = tokens.access_token().secret();
         let mut failure = None;
-        let expected = (known.metadata.issuer.as_str(), self.settings.client_id.as_str());
-        if let Some(granted) = token::access_token(access_token, &known.keys, expected) {
+        if let Some(granted) =
+            token::access_token(access_token, &known.keys, &known.metadata.issuer, &self.settings.client_id)
+        {
             claims.add_keycloak_roles(granted);
         }
         let userinfo = known.metadata.userinfo_endpoint.as_ref();

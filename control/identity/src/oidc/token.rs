@@ -42,7 +42,8 @@ pub(super) fn key(token: &str, keys: &JwkSet) -> Result<DecodingKey, String> {
 fn verified(
     token: &str,
     key: &DecodingKey,
-    (issuer, client_id): (&str, &str),
+    issuer: &str,
+    client_id: &str,
     required: &[&str],
 ) -> Result<Map<String, Value>, String> {
     // The key determines the algorithms, not the token.
@@ -56,11 +57,16 @@ fn verified(
 }
 
 /// Verifies an ID token (OpenID Connect Core §3.1.3.7), except for the nonce.
-pub(super) fn id_token(token: &str, key: &DecodingKey, expected: (&str, &str)) -> Result<Claims, String> {
-    let claims = verified(token, key, expected, &["exp", "iss", "aud", "sub"])?;
+pub(super) fn id_token(
+    token: &str,
+    key: &DecodingKey,
+    issuer: &str,
+    client_id: &str,
+) -> Result<Claims, String> {
+    let claims = verified(token, key, issuer, client_id, &["exp", "iss", "aud", "sub"])?;
     let is_for_several = claims.get("aud").and_then(Value::as_array).is_some_and(|all| all.len() > 1);
     match claims.get("azp") {
-        Some(party) if party != expected.1 => Err("it was issued to another client".to_owned()),
+        Some(party) if party != client_id => Err("it was issued to another client".to_owned()),
         None if is_for_several => Err("it does not say to which client it was issued".to_owned()),
         _ => Claims::new(claims),
     }
@@ -70,7 +76,8 @@ pub(super) fn id_token(token: &str, key: &DecodingKey, expected: (&str, &str)) -
 pub(super) fn access_token(
     token: &str,
     keys: &JwkSet,
-    (issuer, client_id): (&str, &str),
+    issuer: &str,
+    client_id: &str,
 ) -> Option<Map<String, Value>> {
     let key = key(token, keys).ok()?;
     let mut validation = Validation::new_for_family(key.family());
@@ -81,8 +88,13 @@ pub(super) fn access_token(
 }
 
 /// Verifies a logout token.
-pub(super) fn logout(token: &str, key: &DecodingKey, expected: (&str, &str)) -> Result<Logout, String> {
-    let claims = verified(token, key, expected, &["iss", "aud"])?;
+pub(super) fn logout(
+    token: &str,
+    key: &DecodingKey,
+    issuer: &str,
+    client_id: &str,
+) -> Result<Logout, String> {
+    let claims = verified(token, key, issuer, client_id, &["iss", "aud"])?;
     let is_logout = claims.get("events").and_then(|events| events.get(LOGOUT)).is_some_and(Value::is_object);
     // An ID token with the same claims must not end a session.
     if !is_logout || claims.contains_key("nonce") {
@@ -136,7 +148,7 @@ mod tests {
         }
 
         fn read(&self, token: &str) -> Result<String, String> {
-            let claims = id_token(token, &key(token, &self.keys)?, (ISSUER, CLIENT))?;
+            let claims = id_token(token, &key(token, &self.keys)?, ISSUER, CLIENT)?;
             Ok(claims.subject().to_owned())
         }
     }
@@ -225,7 +237,7 @@ mod tests {
             [(&provider, CLIENT, true), (&provider, "x", false), (&other, CLIENT, false)]
         {
             let token = signer.sign(Some("a"), &claims(json!({ "aud": "account", "azp": party })));
-            assert_eq!(access_token(&token, &provider.keys, (ISSUER, CLIENT)).is_some(), is_valid, "{party}");
+            assert_eq!(access_token(&token, &provider.keys, ISSUER, CLIENT).is_some(), is_valid, "{party}");
         }
     }
 
@@ -255,7 +267,7 @@ mod tests {
             object.extend(changes.as_object().expect("an object").clone());
             object.retain(|_, value| !value.is_null());
             let token = provider.sign(Some("a"), &all);
-            let read = logout(&token, &key(&token, &provider.keys).expect("a key"), (ISSUER, CLIENT));
+            let read = logout(&token, &key(&token, &provider.keys).expect("a key"), ISSUER, CLIENT);
             let expected = expected.map(|(subject, session)| Logout {
                 subject: subject.map(str::to_owned),
                 session: session.map(str::to_owned),

@@ -111,6 +111,15 @@ fn authenticator_data<'a>(bytes: &'a [u8], host: &str) -> Result<AuthenticatorDa
     Ok(AuthenticatorData { counter: u32::from_be_bytes(*counter), credential: credential.flatten() })
 }
 
+/// The public key of a passkey.
+#[derive(Clone, Copy, Debug)]
+pub struct PublicKey<'a> {
+    /// The number of its algorithm in COSE.
+    pub algorithm: i32,
+    /// The key in the encoding of this algorithm.
+    pub bytes: &'a [u8],
+}
+
 /// Checks a new passkey. Returns it, and the challenge that it answers. The key from the browser is used only if that in
 /// the authenticator data can't be read, because extensions of browsers don't always send it.
 ///
@@ -119,14 +128,14 @@ fn authenticator_data<'a>(bytes: &'a [u8], host: &str) -> Result<AuthenticatorDa
 pub fn register(
     client_data: &[u8],
     data: &[u8],
-    from_browser: (i32, &[u8]),
+    from_browser: PublicKey<'_>,
     expected: Expected<'_>,
 ) -> Result<(NewPasskey, String), String> {
     let challenge = challenge(client_data, "webauthn.create", expected)?;
     let AuthenticatorData { counter, credential } = authenticator_data(data, expected.host)?;
     let (id, key) = credential.unwrap_or_default();
     let (number, public_key) =
-        cose::read_key(key).unwrap_or_else(|| (from_browser.0, from_browser.1.to_vec()));
+        cose::read_key(key).unwrap_or_else(|| (from_browser.algorithm, from_browser.bytes.to_vec()));
     if id.is_empty() || id.len() > CREDENTIAL_MAX || public_key.is_empty() || public_key.len() > KEY_MAX {
         return Err("the browser sent no passkey".to_owned());
     }
@@ -144,7 +153,7 @@ pub fn verify(
     client_data: &[u8],
     data: &[u8],
     signature: &[u8],
-    (number, public_key): (i32, &[u8]),
+    PublicKey { algorithm: number, bytes: public_key }: PublicKey<'_>,
     expected: Expected<'_>,
 ) -> Result<(String, u32), String> {
     let challenge = challenge(client_data, "webauthn.get", expected)?;
@@ -197,21 +206,27 @@ mod tests {
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &random).expect("a key");
         let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, pkcs8.as_ref()).expect("a key");
         let public: PublicKeyX509Der<'_> = pair.public_key().as_der().expect("a public key");
-        let key = (-7, public.as_ref());
+        let key = PublicKey { algorithm: -7, bytes: public.as_ref() };
 
         let created = client_data("webauthn.create", EXPECTED.origin);
         let new =
             register(&created, &data(EXPECTED.host, 0x45, 0, Some(b"id")), key, EXPECTED).expect("a passkey");
         assert_eq!((new.0.id.as_slice(), new.1.as_str()), (&b"id"[..], "Y2hhbGxlbmdl"));
         assert!(
-            register(&created, &data(EXPECTED.host, 0x45, 0, Some(b"id")), (-7, b"key"), EXPECTED).is_err()
+            register(
+                &created,
+                &data(EXPECTED.host, 0x45, 0, Some(b"id")),
+                PublicKey { algorithm: -7, bytes: b"key" },
+                EXPECTED
+            )
+            .is_err()
         );
         for (flags, credential, algorithm) in
             [(0x41, Some(&b"id"[..]), -7), (0x45, None, -7), (0x45, Some(b""), -7), (0x45, Some(b"id"), -47)]
         {
             let data = data(EXPECTED.host, flags, 0, credential);
             assert!(
-                register(&created, &data, (algorithm, key.1), EXPECTED).is_err(),
+                register(&created, &data, PublicKey { algorithm, ..key }, EXPECTED).is_err(),
                 "{flags} {credential:?} {algorithm}"
             );
         }
@@ -242,10 +257,14 @@ mod tests {
         let whole = data(EXPECTED.host, 0x45, 0, Some(b"id"));
         let client = client_data("webauthn.create", EXPECTED.origin);
         for length in 0..whole.len() - 3 {
-            assert!(register(&client, &whole[..length], (-7, b"key"), EXPECTED).is_err(), "{length}");
+            assert!(
+                register(&client, &whole[..length], PublicKey { algorithm: -7, bytes: b"key" }, EXPECTED)
+                    .is_err(),
+                "{length}"
+            );
         }
         for client in [&b""[..], b"{}", b"[]", b"\xff"] {
-            assert!(register(client, &whole, (-7, b"key"), EXPECTED).is_err());
+            assert!(register(client, &whole, PublicKey { algorithm: -7, bytes: b"key" }, EXPECTED).is_err());
         }
     }
 }

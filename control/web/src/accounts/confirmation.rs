@@ -40,8 +40,8 @@ impl AccountPages {
     }
 
     /// Returns whether a session was confirmed recently.
-    pub fn is_confirmed(&self, session: (UserId, SessionId)) -> bool {
-        self.confirmations.lock().get(&session).is_some_and(|until| *until > clock::now())
+    pub fn is_confirmed(&self, user: UserId, session: SessionId) -> bool {
+        self.confirmations.lock().get(&(user, session)).is_some_and(|until| *until > clock::now())
     }
 
     /// Checks the field `code` of a form, or the signature of a passkey.
@@ -50,7 +50,8 @@ impl AccountPages {
     /// A sentence for the user.
     pub async fn confirm_session(
         &self,
-        (user, session): (UserId, SessionId),
+        user: UserId,
+        session: SessionId,
         form: Form,
         authority: String,
         peer: IpAddr,
@@ -67,7 +68,7 @@ impl AccountPages {
             signed.ok_or("This passkey was not accepted. Try again.")?
         };
         let body = Body::People(Box::new(PeopleChange::FactorUsed(user, session, factor)));
-        self.commit_proved((user, proved), "confirmed a session", None, body).await.map_err(|failure| {
+        self.commit_proved(user, proved, "confirmed a session", None, body).await.map_err(|failure| {
             match failure {
                 ChangeFailure::Refused(refusal) => sentence(&refusal),
                 ChangeFailure::Unavailable => "The cluster has no leader. Try again.".to_owned(),

@@ -94,11 +94,7 @@ impl AccountPages {
         let user = known.map(|user| user.id).or_else(|| state.user_with_email(&email).map(|user| user.id));
         let Some(user) = user else { return self.ask_password(request, None, None) };
         let dashboard = Destination::dashboard(&state, if known.is_none() { FIRST_RUN } else { HOME });
-        self.after_password(
-            request,
-            (user, revision),
-            dashboard.filter(|_| has_rights(&state, user)).as_ref(),
-        )
-        .await
+        self.after_password(request, user, revision, dashboard.filter(|_| has_rights(&state, user)).as_ref())
+            .await
     }
 }

@@ -222,13 +222,14 @@ impl AccountPages {
         reason: &str,
         body: Body,
     ) -> Result<Revision, ChangeFailure> {
-        self.commit_proved((login.user.id, request.seen), reason, Some(new_request()), body).await
+        self.commit_proved(login.user.id, request.seen, reason, Some(new_request()), body).await
     }
 
     /// Commits a command that relies on what a user has proved at a revision.
     async fn commit_proved(
         &self,
-        (user, proved): (UserId, Revision),
+        user: UserId,
+        proved: Revision,
         reason: &str,
         request: Option<RequestId>,
         body: Body,

@@ -99,7 +99,8 @@ impl AccountPages {
         let state = self.cluster.state();
         let Some(host) = control_host(&state) else { return Err(Failure::Unavailable) };
         let expected = Expected { host: host.as_str(), origin: &request.address("") };
-        let key = (request.form.get("algorithm").parse().unwrap_or_default(), &*bytes(request, "key"));
+        let algorithm = request.form.get("algorithm").parse().unwrap_or_default();
+        let key = passkey::PublicKey { algorithm, bytes: &bytes(request, "key") };
         let new = passkey::register(&bytes(request, "client"), &bytes(request, "data"), key, expected);
         let (new, challenge) =
             new.map_err(|reason| Failure::Text(format!("The passkey was not added: {reason}.")))?;
@@ -153,7 +154,7 @@ impl AccountPages {
             &bytes(request, "client"),
             &bytes(request, "data"),
             &bytes(request, "signature"),
-            (known.algorithm, &known.public_key),
+            passkey::PublicKey { algorithm: known.algorithm, bytes: &known.public_key },
             expected,
         );
         let (challenge, signatures) = match verified {

@@ -102,7 +102,7 @@ impl AccountPages {
                 "Sign in with another one.",
             );
         };
-        let client = match self.providers.client(&self.cluster.state(), &self.keys.now(), (&id, &provider)) {
+        let client = match self.providers.client(&self.cluster.state(), &self.keys.now(), &id, &provider) {
             Ok(client) => client,
             Err(reason) => {
                 self.providers.warn(&id, "an identity provider can't be used", &reason);
@@ -110,15 +110,16 @@ impl AccountPages {
             }
         };
         match start {
-            Some(_) => self.go_to_provider(request, (&id, &provider), &client).await,
-            None => self.return_from_provider(request, (&id, &provider), &client).await,
+            Some(_) => self.go_to_provider(request, &id, &provider, &client).await,
+            None => self.return_from_provider(request, &id, &provider, &client).await,
         }
     }
 
     async fn go_to_provider(
         &self,
         request: &PageRequest,
-        (id, provider): (&Slug, &ProviderSpec),
+        id: &Slug,
+        provider: &ProviderSpec,
         client: &OidcClient,
     ) -> Response<String> {
         let link = match (request.form.get("link"), self.user_who_can_link(request)) {
@@ -180,7 +181,8 @@ impl AccountPages {
     async fn return_from_provider(
         &self,
         request: &PageRequest,
-        (id, provider): (&Slug, &ProviderSpec),
+        id: &Slug,
+        provider: &ProviderSpec,
         client: &OidcClient,
     ) -> Response<String> {
         let (browser, _) = request.browser();
@@ -215,7 +217,7 @@ impl AccountPages {
             to.path.clone_from(&request.long_path);
         }
         let response =
-            self.finish_at_provider(request, (id, provider), (client, &begun.attempt), begun.purpose()).await;
+            self.finish_at_provider(request, id, provider, client, &begun.attempt, begun.purpose()).await;
         with_cookies(response, long_path::set_cookies("", 0).filter(|_| has_cookies))
     }
 }

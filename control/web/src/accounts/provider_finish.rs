@@ -87,8 +87,10 @@ impl AccountPages {
     pub(super) async fn finish_at_provider(
         &self,
         request: &PageRequest,
-        (id, provider): (&Slug, &ProviderSpec),
-        (client, attempt): (&OidcClient, &Attempt),
+        id: &Slug,
+        provider: &ProviderSpec,
+        client: &OidcClient,
+        attempt: &Attempt,
         purpose: Purpose<'_>,
     ) -> Response<String> {
         let refuse = |topic: &str, user: &str, reason: &str, text: &str| {
@@ -130,10 +132,10 @@ impl AccountPages {
         };
         let confirmed = match purpose {
             Purpose::SignIn(_) => self.confirm(confirmation, answer.refresh_token.as_deref()).await,
-            Purpose::Link(user, proved) => self.link(confirmation, (user, proved)).await,
+            Purpose::Link(user, proved) => self.link(confirmation, user, proved).await,
         };
-        let session = match confirmed {
-            Ok(session) => session,
+        let (user, session) = match confirmed {
+            Ok(opened) => opened,
             Err(ChangeFailure::Refused(refusal)) => {
                 let problem =
                     providers::address(provider, claims).err().map(|problem| format!("; {problem}"));
@@ -153,7 +155,7 @@ impl AccountPages {
         }
         let second_factor =
             (provider.second_factor || claims.has_second_factor()).then_some(SecondFactor::Provider);
-        self.after_first_factor(request, session, second_factor, destination).await
+        self.after_first_factor(request, user, session, second_factor, destination).await
     }
 
     /// Finds or creates the user. Returns the user, and the ID of the session that can be opened.
@@ -189,11 +191,14 @@ impl AccountPages {
     async fn link(
         &self,
         confirmation: Confirmation,
-        proof: (UserId, Revision),
+        user: UserId,
+        proved: Revision,
     ) -> Result<(UserId, SessionId), ChangeFailure> {
         let id = confirmation.id;
         let reason = format!("linked an account at {}", confirmation.provider);
-        let change = PeopleChange::Confirmed { confirmation, refresh_token: None, link_to: Some(proof.0) };
-        self.commit_proved(proof, &reason, None, Body::People(Box::new(change))).await.map(|_| (proof.0, id))
+        let change = PeopleChange::Confirmed { confirmation, refresh_token: None, link_to: Some(user) };
+        self.commit_proved(user, proved, &reason, None, Body::People(Box::new(change)))
+            .await
+            .map(|_| (user, id))
     }
 }

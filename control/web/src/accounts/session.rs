@@ -75,7 +75,7 @@ impl NewSession {
     }
 
     /// Returns the login cookie, after the session was stored at a revision.
-    pub(super) fn cookie(&self, (user, session): (UserId, SessionId), revision: Revision) -> String {
+    pub(super) fn cookie(&self, user: UserId, session: SessionId, revision: Revision) -> String {
         login_cookie(&UserVisit { user, session, revision }, &self.secret)
     }
 }
@@ -110,7 +110,7 @@ impl AccountPages {
                 Body::Account(Box::new(AccountChange::SessionOpened { user, id, session, second_factor }));
             // Without a request ID: the ID of the session makes it safe to repeat this. The cluster remembers a limited number
             // of requests, and those of operators must not be displaced.
-            result = self.commit_proved((user, proved), "signed in", None, body).await;
+            result = self.commit_proved(user, proved, "signed in", None, body).await;
             if !matches!(result, Err(ChangeFailure::Unavailable)) {
                 break;
             }
@@ -142,7 +142,7 @@ impl AccountPages {
         if request.path.starts_with(super::SET_PASSWORD) && destination.is_none() {
             next = super::APPLICATIONS.to_owned();
         }
-        Ok(see_other(&request.address(&next), Some(&new.cookie((user, id), revision))))
+        Ok(see_other(&request.address(&next), Some(&new.cookie(user, id, revision))))
     }
 
     /// Sends a signed-in user to the service, if they have access.

@@ -122,7 +122,7 @@ impl AccountPages {
         if state.has_password(login.user.id) {
             let credentials = state.accounts().credentials.get(&login.user.id);
             let current = request.form.get("current");
-            let checked = self.check_password((&login.user.email, request.peer), credentials, current).await;
+            let checked = self.check_password(&login.user.email, request.peer, credentials, current).await;
             checked.map_err(Failure::Text)?;
         } else if state.feature_level() < feature::THIRD {
             return Err(Failure::text("Ask an administrator for a link with which you set a password."));
@@ -209,7 +209,7 @@ impl AccountPages {
         let digests: BTreeSet<_> =
             codes.iter().map(|code| principal::digest(&recovery::write(*code))).collect();
         let factor = Some((Totp { secret, last_step }, digests));
-        let cookie = match self.replace_authenticator(request, (login, &current), factor).await {
+        let cookie = match self.replace_authenticator(request, login, &current, factor).await {
             Ok(cookie) => cookie,
             Err(failure) => return self.show_after(request, login, ready(Err(failure))).await,
         };
@@ -234,7 +234,7 @@ impl AccountPages {
                 self.second_factor(&state, user, request).map_err(Failure::Text)?;
             }
             let current = state.accounts().sessions.get(&(user, login.id)).ok_or(Failure::Unavailable)?;
-            self.replace_authenticator(request, (login, current), None).await
+            self.replace_authenticator(request, login, current, None).await
         };
         match removed.await {
             Ok(cookie) => see_other(&request.address(ACCOUNT), Some(&cookie)),
@@ -246,7 +246,8 @@ impl AccountPages {
     async fn replace_authenticator(
         &self,
         request: &PageRequest,
-        (login, current): (&Login, &Session),
+        login: &Login,
+        current: &Session,
         factor: Option<(Totp, BTreeSet<Digest>)>,
     ) -> Result<String, Failure> {
         let user = login.user.id;
@@ -255,7 +256,7 @@ impl AccountPages {
         let change =
             AccountChange::SecondFactorSet { user, factor, session: Some((login.id, new.session.clone())) };
         let revision = self.change_own(request, login, reason, Body::Account(Box::new(change))).await?;
-        Ok(new.cookie((user, login.id), revision))
+        Ok(new.cookie(user, login.id, revision))
     }
 }
 

@@ -141,7 +141,8 @@ impl AccountPages {
     /// Checks a password.
     pub(super) async fn check_password(
         &self,
-        (email, client): (&str, IpAddr),
+        email: &str,
+        client: IpAddr,
         credentials: Option<&Credentials>,
         password: &str,
     ) -> Result<(), String> {
@@ -171,12 +172,12 @@ impl AccountPages {
         let known = state.user_with_email(email);
         let known = known.and_then(|user| Some((user.id, state.accounts().credentials.get(&user.id)?)));
         let credentials = known.map(|(_, credentials)| credentials);
-        if let Err(error) = self.check_password((email, request.peer), credentials, password).await {
+        if let Err(error) = self.check_password(email, request.peer, credentials, password).await {
             return self.ask_password(request, destination.as_ref(), Some(&error));
         }
         match known {
             Some((user, _)) => {
-                self.after_password(request, (user, state.revision()), destination.as_ref()).await
+                self.after_password(request, user, state.revision(), destination.as_ref()).await
             }
             None => self.ask_password(request, destination.as_ref(), None),
         }
@@ -186,7 +187,8 @@ impl AccountPages {
     pub(super) async fn after_password(
         &self,
         request: &PageRequest,
-        (user, revision): (UserId, Revision),
+        user: UserId,
+        revision: Revision,
         destination: Option<&Destination>,
     ) -> Response<String> {
         self.after_proof(request, UserVisit { user, session: new_id(), revision }, None, destination).await
@@ -196,7 +198,8 @@ impl AccountPages {
     pub(super) async fn after_first_factor(
         &self,
         request: &PageRequest,
-        (user, session): (UserId, SessionId),
+        user: UserId,
+        session: SessionId,
         second_factor: Option<SecondFactor>,
         destination: Option<&Destination>,
     ) -> Response<String> {

@@ -41,7 +41,8 @@ impl NodeGate {
         &self,
         visitor: &Visitor<'_>,
         request: &Request<Bytes>,
-        (email, path): (&str, &str),
+        email: &str,
+        path: &str,
     ) -> Response<String> {
         let state = self.cluster.state();
         if state.identity().mail.is_none() {
@@ -50,7 +51,7 @@ impl NodeGate {
         }
         if let Err(wait) = self.passwords.count_mail(Protected::GuestCodes(visitor.resource), visitor.source)
         {
-            return wait_page(visitor, (email, path), wait);
+            return wait_page(visitor, email, path, wait);
         }
         let (browser, cookie) = browser(request.headers());
         if includes_guest(visitor.access.guests.iter(), email) && !self.is_suspended(email) {
@@ -72,7 +73,7 @@ impl NodeGate {
                 }
             });
         }
-        with_cookies(code_page(visitor, StatusCode::OK, (email, path), None), cookie)
+        with_cookies(code_page(visitor, StatusCode::OK, email, path, None), cookie)
     }
 
     /// Checks the code that a guest has entered.
@@ -80,7 +81,8 @@ impl NodeGate {
         &self,
         visitor: &Visitor<'_>,
         request: &Request<Bytes>,
-        (email, path): (&str, &str),
+        email: &str,
+        path: &str,
         code: &str,
     ) -> Response<String> {
         let code: String = code.chars().filter(char::is_ascii_digit).collect();
@@ -94,9 +96,9 @@ impl NodeGate {
             Ok(Some(_)) => {}
             Ok(None) => {
                 let error = "Wrong code, or it has expired. Use the latest one, in the browser that has asked for it.";
-                return code_page(visitor, StatusCode::UNAUTHORIZED, (email, path), Some(error));
+                return code_page(visitor, StatusCode::UNAUTHORIZED, email, path, Some(error));
             }
-            Err(wait) => return wait_page(visitor, (email, path), wait),
+            Err(wait) => return wait_page(visitor, email, path, wait),
         }
         self.passwords.allow_another_mail(Protected::GuestCodes(visitor.resource), visitor.source);
         self.records.signed_in(email, visitor.source, &format!("with a code for {}", visitor.host));
@@ -117,16 +119,17 @@ impl NodeGate {
 fn code_page(
     visitor: &Visitor<'_>,
     status: StatusCode,
-    (email, path): (&str, &str),
+    email: &str,
+    path: &str,
     error: Option<&str>,
 ) -> Response<String> {
     let host = visitor.host.as_str();
     html(status, GuestCode { host, action: SIGN_IN_PATH, path, email, error }.page())
 }
 
-fn wait_page(visitor: &Visitor<'_>, form: (&str, &str), wait: Duration) -> Response<String> {
+fn wait_page(visitor: &Visitor<'_>, email: &str, path: &str, wait: Duration) -> Response<String> {
     let text = wait_text(wait);
-    retry_after(code_page(visitor, StatusCode::TOO_MANY_REQUESTS, form, Some(&text)), wait)
+    retry_after(code_page(visitor, StatusCode::TOO_MANY_REQUESTS, email, path, Some(&text)), wait)
 }
 
 #[cfg(test)]

@@ -99,8 +99,8 @@ impl NodeGate {
         if let Some(email) = form.find("email").filter(|_| !visitor.access.guests.is_empty()) {
             let email: String = email.trim().to_lowercase().chars().take(EMAIL_MAX).collect();
             return match form.find("code") {
-                Some(code) => self.check_code(visitor, request, (&email, path), code),
-                None => self.send_code(visitor, request, (&email, path)),
+                Some(code) => self.check_code(visitor, request, &email, path, code),
+                None => self.send_code(visitor, request, &email, path),
             };
         }
         let settings = &visitor.access.settings;

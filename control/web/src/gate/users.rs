@@ -73,7 +73,7 @@ pub(crate) fn session(state: &ClusterState, resource: ResourceId, visit: &UserVi
     let Some(org) = state.resources().get(&resource).map(|resource| &resource.org) else {
         return SessionState::Ended;
     };
-    open(state, user, org, (session.factors, session_end(state, session, org)))
+    open(state, user, org, session.factors, session_end(state, session, org))
 }
 
 /// Returns the state of a VPN profile for a service.
@@ -84,7 +84,8 @@ pub(super) fn profile(state: &ClusterState, resource: ResourceId, id: &str) -> O
         state,
         state.users().get(&profile.user)?,
         org,
-        (profile.factors, state.profile_end(profile, org)),
+        profile.factors,
+        state.profile_end(profile, org),
     ))
 }
 
@@ -103,14 +104,14 @@ pub(super) fn personal_token(
             .is_some_and(|resource| state.counts_in(token.user, &resource.org));
     match state.users().get(&token.user).zip(state.resources().get(&resource)).filter(|_| is_valid) {
         Some((user, resource)) => {
-            open(state, user, &resource.org, (token.factors, token.until.unwrap_or(Timestamp(u64::MAX))))
+            open(state, user, &resource.org, token.factors, token.until.unwrap_or(Timestamp(u64::MAX)))
         }
         None => SessionState::Ended,
     }
 }
 
 /// Describes a user for the services of an organisation.
-fn open(state: &ClusterState, user: &User, org: &Slug, (factors, until): (u8, Timestamp)) -> SessionState {
+fn open(state: &ClusterState, user: &User, org: &Slug, factors: u8, until: Timestamp) -> SessionState {
     let names = user.memberships.get(org).into_iter().flatten().filter_map(|role| state.roles().get(role));
     SessionState::Open(Arc::new(SignedInUser {
         id: Some(user.id),

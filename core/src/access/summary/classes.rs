@@ -162,8 +162,8 @@ impl Divider<'_> {
             let mut result = MatchResult::Yes;
             for condition in rule.conditions.iter().filter(|condition| condition.values.kind() == kind) {
                 needed += steps(&condition.values);
-                result = result
-                    .min(matches(condition, rule.action?, (self.policy, &request), path.as_mut()).ok()?);
+                result =
+                    result.min(matches(condition, rule.action?, self.policy, &request, path.as_mut()).ok()?);
             }
             results.push(result);
         }

@@ -115,18 +115,14 @@ pub fn check(kind: Kind, hosts: &Hosts, reports: &Reports, primary: Option<NodeI
     for (standby, _, facts) in servers.iter().filter(|(other, ..)| other != node) {
         checked.standbys.push(*standby);
         checked.replaced.extend(facts.contents.clone().map(|contents| (*standby, contents)));
-        checked.findings.extend(compare(kind, (&name(node), first), (&name(standby), facts)));
+        checked.findings.extend(compare(kind, &name(node), first, &name(standby), facts));
     }
     checked
 }
 
 /// Returns why a server can't be a standby of the primary. Both come with the names of their nodes.
 #[must_use]
-pub fn compare(
-    kind: Kind,
-    (primary, first): (&str, &Facts),
-    (name, facts): (&str, &Facts),
-) -> Option<Finding> {
+pub fn compare(kind: Kind, primary: &str, first: &Facts, name: &str, facts: &Facts) -> Option<Finding> {
     let major = |facts: &Facts| facts.version.split('.').next().map(str::to_owned);
     // The primary might have a locale under a name that no list contains.
     let lacks =

@@ -319,7 +319,7 @@ fn rebuilt_member(record: &Database, node: NodeId, context: &Context<'_>) -> Res
     let primary = context.reports.get(&record.primary).and_then(|report| report.facts.as_ref());
     let unfit = primary
         .zip(report.facts.as_ref())
-        .and_then(|(first, facts)| compare(kind, (&record.name(record.primary), first), (&name, facts)));
+        .and_then(|(first, facts)| compare(kind, &record.name(record.primary), first, &name, facts));
     if let Some(finding) = unfit {
         return Err(format!("{}. {}", finding.text, finding.remedy));
     }

@@ -67,8 +67,10 @@ impl Progress {
     /// does not look like lost standbys.
     pub(super) fn synchronous(
         &self,
-        (record, primary): (&Database, &Replication),
-        (hosts, reports): (&Hosts, &Reports),
+        record: &Database,
+        primary: &Replication,
+        hosts: &Hosts,
+        reports: &Reports,
         at: Timestamp,
     ) -> BTreeSet<NodeId> {
         let is_fit = |node: &NodeId| {
@@ -144,8 +146,10 @@ pub(super) fn reassign(
 
 /// Returns the members for the current nodes and agents. A new host gets a standby only if its server fits, and has no data.
 pub(super) fn members(
-    (kind, record): (Kind, &Database),
-    (hosts, reports): (&Hosts, &Reports),
+    kind: Kind,
+    record: &Database,
+    hosts: &Hosts,
+    reports: &Reports,
     contacts: &BTreeMap<NodeId, Contact>,
 ) -> BTreeMap<NodeId, Member> {
     let mut members = record.members.clone();
@@ -155,7 +159,7 @@ pub(super) fn members(
     for (node, report) in reports.iter().filter(|(node, _)| hosts.contains_key(node)) {
         let Some(contact) = contacts.get(node).cloned() else { continue };
         let is_empty = report.facts.as_ref().zip(first).is_some_and(|(facts, first)| {
-            facts.contents.is_none() && compare(kind, ("", first), ("", facts)).is_none()
+            facts.contents.is_none() && compare(kind, "", first, "", facts).is_none()
         }) && report.all_findings().all(|finding| !finding.is_blocking);
         let has_server =
             *node == record.primary || (report.server.is_some() && (record.has_server(*node) || is_empty));

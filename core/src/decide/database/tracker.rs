@@ -91,8 +91,10 @@ impl Tracker {
     /// The agent does not belong to the cluster.
     pub fn exchange(
         &mut self,
-        (record, hosts): (Option<&Database>, &Hosts),
-        (sender, request): (NodeId, Request),
+        record: Option<&Database>,
+        hosts: &Hosts,
+        sender: NodeId,
+        request: Request,
         now: Timestamp,
     ) -> Result<Reply, String> {
         let Request { key, port, is_forwarded, mut report, .. } = request;
@@ -149,12 +151,12 @@ impl Tracker {
         let reports = self.reports(now);
         let decided = match record.phase {
             Phase::Detaching { to, is_forced } => self
-                .choose(record, &reports, (to, is_forced), (waited, now))
-                .map(|(chosen, cause)| chosen_record(record, chosen, cause, clock)),
+                .choose(record, &reports, to, is_forced, waited, now)
+                .map(|((chosen, is_forced), cause)| chosen_record(record, chosen, is_forced, cause, clock)),
             _ => self.follow_primary(record, &reports, waited, now),
         };
         let members = || {
-            let members = standbys::members((self.kind, record), (hosts, &reports), &self.contacts(now));
+            let members = standbys::members(self.kind, record, hosts, &reports, &self.contacts(now));
             (members != record.members).then(|| {
                 (Database { members, ..record.next() }, "the hosts with an agent have changed".to_owned())
             })
@@ -235,8 +237,10 @@ impl Tracker {
         &self,
         record: &Database,
         reports: &Reports,
-        (to, is_forced): (Option<NodeId>, bool),
-        (waited, now): (Duration, Timestamp),
+        to: Option<NodeId>,
+        is_forced: bool,
+        waited: Duration,
+        now: Timestamp,
     ) -> Option<((Detached, bool), String)> {
         let is_fenced = reports.get(&record.primary).is_some_and(|it| it.claims.fenced == Some(record.epoch));
         let has_expired =
@@ -289,7 +293,7 @@ impl Tracker {
     ) -> Option<Decided> {
         let (replication, at) =
             self.replication(record).filter(|(_, at)| now.since(*at) < REPORT_LIFETIME)?;
-        let wanted = self.progress.synchronous((record, replication), (hosts, reports), at);
+        let wanted = self.progress.synchronous(record, replication, hosts, reports, at);
         if wanted != record.synchronous {
             let reason = match &record.synchronous - &wanted {
                 lost if lost.is_empty() => format!("{} can follow the primary", record.names(&wanted)),
@@ -307,7 +311,8 @@ impl Tracker {
 /// Returns the record of the next epoch.
 fn chosen_record(
     record: &Database,
-    (chosen, is_forced): (Detached, bool),
+    chosen: Detached,
+    is_forced: bool,
     cause: String,
     at: Timestamp,
 ) -> Decided {

@@ -195,9 +195,15 @@ pub(super) fn decide(
     leadership: Leadership,
     now: Timestamp,
 ) -> Vec<Command> {
-    let mut holders: BTreeMap<IpAddr, (NodeId, bool)> = state
+    struct Holder {
+        node: NodeId,
+        is_published: bool,
+    }
+    let mut holders: BTreeMap<IpAddr, Holder> = state
         .floating_addresses()
-        .filter_map(|(address, known)| Some((address, (known.holder?, known.tested.is_none()))))
+        .filter_map(|(address, known)| {
+            Some((address, Holder { node: known.holder?, is_published: known.tested.is_none() }))
+        })
         .collect();
     let mut commands = Vec::new();
     for view in FloatingView::all(state, seen, now).filter(|view| !state.is_floating_paused(view.known)) {
@@ -206,17 +212,17 @@ pub(super) fn decide(
         let counts = |address: &IpAddr, is_published: bool| {
             address.is_ipv4() == view.address.is_ipv4() && (is_published || *address == view.address)
         };
-        for (_, (node, _)) in
-            holders.iter().filter(|(address, (_, is_published))| counts(address, *is_published))
-        {
-            *load.entry(*node).or_default() += 1;
+        for (_, holder) in holders.iter().filter(|(address, holder)| counts(address, holder.is_published)) {
+            *load.entry(holder.node).or_default() += 1;
         }
         let Some((step, reason)) = view.next_step(&load) else { continue };
         match step {
             FloatingStep::Assigned { node, .. } => {
-                _ = holders.insert(view.address, (node, view.known.tested.is_none()))
+                _ = holders.insert(view.address, Holder { node, is_published: view.known.tested.is_none() })
             }
-            FloatingStep::Published => _ = holders.entry(view.address).and_modify(|holder| holder.1 = true),
+            FloatingStep::Published => {
+                _ = holders.entry(view.address).and_modify(|holder| holder.is_published = true)
+            }
             _ => {}
         }
         commands.push(Command {

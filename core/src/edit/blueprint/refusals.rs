@@ -18,9 +18,11 @@ const OVERRULED: &str = ": a restriction of an operator overrules ";
 
 /// Replaces the stored warnings of a source.
 pub(super) fn store(
-    (state, site): (&ClusterState, &mut SiteSpec),
+    state: &ClusterState,
+    site: &mut SiteSpec,
     source: BlueprintSource,
-    (refusals, skipped): (&[String], &[String]),
+    refusals: &[String],
+    skipped: &[String],
     waiting_for: BTreeSet<HostName>,
 ) {
     let texts = refusals.iter().chain(skipped).take(WARNINGS_MAX);

@@ -30,7 +30,7 @@ pub fn export(state: &ClusterState, org: &Slug, manifest: Option<&Slug>) -> Opti
     }
     let names: BTreeSet<&Slug> = objects.iter().filter_map(|(_, spec)| manifest_of(spec)).collect();
     let name = names.first().copied().filter(|_| names.len() == 1).unwrap_or(org);
-    document(state, &inventory, (org, name), objects)
+    document(state, &inventory, org, name, objects)
 }
 
 /// Returns the smallest document that can create or change one object, and whether the object belongs to a manifest.
@@ -47,7 +47,7 @@ pub fn export_object(state: &ClusterState, org: &Slug, kind: Kind, name: &str) -
     let object = inventory.objects.iter().copied().find(|(key, _)| key.kind() == kind && is_wanted(key));
     if let Some(manifest) = object.and_then(|(_, spec)| manifest_of(spec)) {
         return Some((
-            document(state, &inventory, (org, manifest), inventory.members(manifest).collect())?,
+            document(state, &inventory, org, manifest, inventory.members(manifest).collect())?,
             true,
         ));
     }
@@ -56,13 +56,14 @@ pub fn export_object(state: &ClusterState, org: &Slug, kind: Kind, name: &str) -
     let mut names =
         numbers.filter_map(|number| Slug::from_title(&format!("{} {number} {name}", kind.as_str())));
     let unused = names.find(|name| inventory.members(name).next().is_none())?;
-    Some((document(state, &inventory, (org, &unused), Vec::from_iter(object))?, false))
+    Some((document(state, &inventory, org, &unused, Vec::from_iter(object))?, false))
 }
 
 fn document(
     state: &ClusterState,
     inventory: &Inventory<'_>,
-    (org, name): (&Slug, &Slug),
+    org: &Slug,
+    name: &Slug,
     objects: Vec<(&Key, &Spec)>,
 ) -> Option<Value> {
     let mut document = json!({ "version": VERSION, "manifest": name, "org": org });

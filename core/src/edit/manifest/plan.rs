@@ -95,7 +95,7 @@ pub fn plan(
         None => planner.delete_missing()?,
     }
     let involved = planner.inventory.involved(&manifest.name, &planner.joining);
-    finish(state, (org, principal), planner.batch, &involved, &planner.paths)
+    finish(state, org, principal, planner.batch, &involved, &planner.paths)
 }
 
 /// Returns the changes that remove all objects from a manifest, and keep them.
@@ -108,7 +108,7 @@ pub fn release(state: &ClusterState, org: &Slug, name: &Slug, principal: &Princi
     for (key, spec) in inventory.members(name) {
         batch.put(state, key.clone(), &released(spec)?);
     }
-    finish(state, (org, principal), batch, &inventory.involved(name, &BTreeSet::new()), &BTreeMap::new())
+    finish(state, org, principal, batch, &inventory.involved(name, &BTreeSet::new()), &BTreeMap::new())
 }
 
 fn released(spec: &Spec) -> Result<Spec> {
@@ -117,7 +117,8 @@ fn released(spec: &Spec) -> Result<Spec> {
 
 fn finish(
     state: &ClusterState,
-    (org, principal): (&Slug, &Principal),
+    org: &Slug,
+    principal: &Principal,
     mut batch: Batch,
     involved: &BTreeSet<Key>,
     paths: &BTreeMap<Key, String>,

@@ -124,7 +124,8 @@ pub(crate) fn give_back(
     spent: &mut Spent,
     rates: &Rates,
     directory: &str,
-    (id, name): (CertificateId, &HostName),
+    id: CertificateId,
+    name: &HostName,
 ) {
     let mut domains = std::iter::successors(Some(name.clone()), HostName::parent).map(Bucket::Zone);
     let domain = domains.find(|bucket| spent.contains_key(&(directory.to_owned(), bucket.clone())));

@@ -85,6 +85,23 @@ impl Values {
     }
 }
 
+/// Which location data rules need.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PlaceQuery {
+    /// The country.
+    pub country: bool,
+    /// The autonomous system.
+    pub asn: bool,
+}
+
+impl PlaceQuery {
+    /// Returns what either query needs.
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        Self { country: self.country || other.country, asn: self.asn || other.asn }
+    }
+}
+
 impl Rule {
     /// Returns whether the rule is in use, and has a condition of this kind.
     pub(crate) fn uses(&self, is_kind: impl Fn(&Values) -> bool) -> bool {
@@ -97,11 +114,11 @@ impl Rule {
 
     /// Returns whether it depends on the country of the client, and whether it depends on its autonomous system.
     #[must_use]
-    pub fn uses_location(&self) -> (bool, bool) {
-        (
-            self.uses(|values| matches!(values, Values::Countries(_))),
-            self.uses(|values| matches!(values, Values::AsNumbers(_))),
-        )
+    pub fn uses_location(&self) -> PlaceQuery {
+        PlaceQuery {
+            country: self.uses(|values| matches!(values, Values::Countries(_))),
+            asn: self.uses(|values| matches!(values, Values::AsNumbers(_))),
+        }
     }
 
     /// Returns the rule without its number, for example `deny country not DE,AT and path /admin/*`.

@@ -1,6 +1,6 @@
 //! Changes of capacities, regions, spare connectors and provisioning keys.
 
-use super::{Changes, Edits, Record, dns::differences};
+use super::{Changes, Edits, Record, States, dns::differences};
 use crate::{
     model::{
         Object,
@@ -65,7 +65,7 @@ impl Record for ProvisioningKey {
         Subject { object, name: self.name.clone(), org: Some(self.org.clone()) }
     }
 
-    fn edits(&self, after: &Self, _: (&ClusterState, &ClusterState)) -> Edits {
+    fn edits(&self, after: &Self, _: States<'_>) -> Edits {
         Edits::default().text("used", &self.used, &after.used)
     }
 }

@@ -201,7 +201,8 @@ impl ClusterState {
     fn short_name(
         &self,
         kind: &str,
-        (given, name): (Option<&Slug>, &str),
+        given: Option<&Slug>,
+        name: &str,
         holder: impl Fn(&Slug) -> Option<Object>,
     ) -> Result<Slug, (&'static str, Fault)> {
         let by = given.and_then(&holder).as_ref().and_then(Key::of);
@@ -217,7 +218,7 @@ impl ClusterState {
         allocator: &mut Allocator,
     ) -> Written {
         let holder = |name: &Slug| self.index.site_called(&spec.org_id, name).map(Object::Site);
-        let nice_id = self.short_name("site", (spec.nice_id.as_ref(), &spec.name), holder)?;
+        let nice_id = self.short_name("site", spec.nice_id.as_ref(), &spec.name, holder)?;
         unique(
             "connectorId",
             &spec.connector_id,
@@ -265,7 +266,7 @@ impl ClusterState {
         let host = spec.full_domain.clone();
         unique("fullDomain", &host, self.index.resource_at(&host).map(Key::Resource))?;
         let holder = |name: &Slug| self.index.resource_called(&spec.org_id, name).map(Object::Resource);
-        let nice_id = self.short_name("resource", (spec.nice_id.as_ref(), &spec.name), holder)?;
+        let nice_id = self.short_name("resource", spec.nice_id.as_ref(), &spec.name, holder)?;
         let org = spec.org_id.clone();
         let name = spec.name.clone();
         let domain = spec.domain_id;

@@ -18,7 +18,8 @@ use crate::{
 
 /// Checks that the actor can cause a command. Returns the organisation whose limits apply, if there is one.
 pub(super) fn check(
-    (before, after): (&ClusterState, &ClusterState),
+    before: &ClusterState,
+    after: &ClusterState,
     command: &Command,
 ) -> Result<Option<Slug>, Refusal> {
     let actor = &command.cause.actor;
@@ -26,7 +27,7 @@ pub(super) fn check(
     match actor {
         Actor::User(user) if before.is_suspended(*user) => return Err(AccountRefusal::Suspended.into()),
         Actor::User(user) if account_of(before, body) == Some(*user) => return Ok(None),
-        Actor::User(user) if changes_own_name((before, after), body, *user) => return Ok(None),
+        Actor::User(user) if changes_own_name(before, after, body, *user) => return Ok(None),
         Actor::User(_) | Actor::ApiKey(_) => {}
         _ => return Ok(None),
     }
@@ -41,7 +42,7 @@ pub(super) fn check(
     let rights = Rights::of(before, actor).for_changes();
     // A restore creates no keys, but can bring back those that an earlier one has removed.
     if !(rights.cluster.is_some() && matches!(body, Body::Batch(batch) if batch.restores.is_some())) {
-        check_new_keys((before, after), before.person_of(actor), &rights)?;
+        check_new_keys(before, after, before.person_of(actor), &rights)?;
     }
     if rights.cluster.is_some() {
         return Ok(None);
@@ -77,7 +78,8 @@ pub(super) fn check(
 /// A key must not outlast the person who has created it. Only the cluster's administrators without an account can choose
 /// the owner.
 fn check_new_keys(
-    (before, after): (&ClusterState, &ClusterState),
+    before: &ClusterState,
+    after: &ClusterState,
     creator: Option<UserId>,
     rights: &Rights,
 ) -> Result<(), Refusal> {
@@ -100,7 +102,7 @@ fn check_new_keys(
 }
 
 /// Returns whether a command changes the display name of `user`, and nothing else.
-fn changes_own_name((before, after): (&ClusterState, &ClusterState), body: &Body, user: UserId) -> bool {
+fn changes_own_name(before: &ClusterState, after: &ClusterState, body: &Body, user: UserId) -> bool {
     let key = Key::User(user);
     let (Body::Batch(batch), Some(old), Some(new)) =
         (body, before.get::<UserSpec>(&key), after.get::<UserSpec>(&key))

@@ -12,7 +12,8 @@ use crate::{
 /// Checks the changes of these objects between two states. Changes that only follow from them, such as the removal of a
 /// deleted role from users, are not checked.
 pub(super) fn check<'a>(
-    (before, after): (&ClusterState, &ClusterState),
+    before: &ClusterState,
+    after: &ClusterState,
     org: &Slug,
     keys: impl Iterator<Item = &'a Key>,
 ) -> Result<(), Box<BatchRefusal>> {

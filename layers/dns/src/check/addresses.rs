@@ -43,7 +43,8 @@ impl<'a> Nodes<'a> {
         zone: &'a ZonePlan,
         zones: &'a [ZonePlan],
         required: &'a Delegation,
-        (resting, floating): (&'a [IpAddr], &'a [IpAddr]),
+        resting: &'a [IpAddr],
+        floating: &'a [IpAddr],
     ) -> Self {
         let servers = required.servers.iter().map(|server| (server, addresses_at(zones, server)));
         let addresses: BTreeMap<_, _> = servers.filter(|(_, addresses)| !addresses.is_empty()).collect();

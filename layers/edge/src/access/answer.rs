@@ -72,7 +72,8 @@ impl Refused {
         self,
         gate: &dyn Gate,
         visitor: &Visitor<'_>,
-        (client, shows_dialog): (ClientKind, bool),
+        client: ClientKind,
+        shows_dialog: bool,
     ) -> Response<EdgeBody> {
         let Self { status, code, grpc, retry_after, device } = self;
         let mut response = match client {

@@ -88,7 +88,8 @@ impl Proof {
     /// Looks up the credentials in the current state of the node.
     pub(super) fn current(
         gate: &dyn Gate,
-        (claims, control): (&Claims, &AccessControl),
+        claims: &Claims,
+        control: &AccessControl,
         visit: Option<Visit>,
     ) -> Self {
         let resource = claims.resource;
@@ -114,21 +115,22 @@ impl Proof {
     /// The same, but waits for a session, a share link or a device that another node might have just created.
     pub(super) async fn latest(
         gate: &dyn Gate,
-        request: (&Claims, &AccessControl),
+        claims: &Claims,
+        control: &AccessControl,
         visit: Option<Visit>,
     ) -> Self {
-        let proof = Self::current(gate, request, visit);
+        let proof = Self::current(gate, claims, control, visit);
         let session = match (&proof.visit, &proof.session) {
             (Some(Visit::User(visit)), Some(SessionState::NotHereYet)) => Some(visit),
             _ => None,
         };
         let is_new_device = proof.device == Some(ClientDevice::Refused(DeviceProblem::Unknown))
-            && request.0.chain.as_deref().is_some_and(ClientChain::can_wait);
+            && claims.chain.as_deref().is_some_and(ClientChain::can_wait);
         if session.is_none() && proof.link != Some(Pass::Unknown) && !is_new_device {
             return proof;
         }
         gate.catch_up(session).await;
-        Self::current(gate, request, proof.visit)
+        Self::current(gate, claims, control, proof.visit)
     }
 
     /// Returns the users of the personal token, the session and the VPN profile.
@@ -141,7 +143,8 @@ impl Proof {
     pub(super) fn into_user(
         self,
         email: String,
-        (by_token, by_profile): (bool, bool),
+        by_token: bool,
+        by_profile: bool,
     ) -> (Option<UserVisit>, Arc<SignedInUser>) {
         let preferred = self.personal_token.filter(|_| by_token).or(self.profile.filter(|_| by_profile));
         match (self.visit, self.session, preferred) {
@@ -242,9 +245,11 @@ impl Claims {
     /// Returns the input of the access check.
     pub(super) fn facts<'a>(
         &'a self,
-        (gate, control): (&dyn Gate, &AccessControl),
+        gate: &dyn Gate,
+        control: &AccessControl,
         host: &'a HostName,
-        (proof, place): (&'a Proof, &'a ClientPlace),
+        proof: &'a Proof,
+        place: &'a ClientPlace,
         now: Timestamp,
     ) -> RequestFacts<'a> {
         let is_unchanged =

@@ -64,12 +64,13 @@ impl ClusterRates {
     pub(crate) fn count(
         &self,
         now: impl FnOnce() -> Instant,
-        client: (ResourceId, IpAddr),
+        resource: ResourceId,
+        client: IpAddr,
         most: u32,
     ) -> Option<Duration> {
         let mut table = self.0.lock();
         let now = now();
-        let groups = table.clients.entry(client);
+        let groups = table.clients.entry((resource, client));
         groups.retain(|group| group.expires > now);
         if groups.iter().map(|group| u64::from(group.requests)).sum::<u64>() >= most.into() {
             return groups.iter().map(|group| group.expires - now).min();
@@ -159,7 +160,7 @@ mod tests {
                     nodes[to].merge(now, NodeId(from as u64), &uses, Duration::ZERO);
                 }
             }
-            if nodes[(node_at(ms) % 3) as usize].count(|| now, CLIENT, LIMIT).is_none() {
+            if nodes[(node_at(ms) % 3) as usize].count(|| now, CLIENT.0, CLIENT.1, LIMIT).is_none() {
                 admitted.push(ms);
             }
         }

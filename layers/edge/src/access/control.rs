@@ -52,8 +52,7 @@ impl AccessControl {
                 None
             }
         };
-        let (country, asn) = policy.as_ref().map(AccessPolicy::uses_location).unwrap_or_default();
-        let place = PlaceQuery { country, asn };
+        let place = policy.as_ref().map(AccessPolicy::uses_location).unwrap_or_default();
         let uses_device = policy.as_ref().is_some_and(AccessPolicy::uses_device);
         let devices = uses_device.then(|| DeviceControl::new(&planned.devices.authorities));
         Arc::new(Self {

@@ -76,9 +76,15 @@ pub(crate) struct ClientChain {
     chain: Vec<CertificateDer<'static>>,
     /// The first one. It expires with the first of its issuers.
     pub(super) certificate: ClientCertificate,
-    /// The authorities with which it was last verified, and the result.
-    verified: Mutex<Option<(Arc<Vec<Der>>, bool)>>,
+    verified: Mutex<Option<Verified>>,
     has_waited: AtomicBool,
+}
+
+/// The last verification of a chain.
+#[derive(Debug)]
+struct Verified {
+    authorities: Arc<Vec<Der>>,
+    is_trusted: bool,
 }
 
 impl ClientChain {
@@ -99,13 +105,13 @@ impl ClientChain {
             return false;
         };
         let mut verified = self.verified.lock();
-        if let Some((authorities, is_trusted)) = &*verified
+        if let Some(Verified { authorities, is_trusted }) = &*verified
             && Arc::ptr_eq(authorities, &control.authorities)
         {
             return *is_trusted;
         }
         let is_trusted = verifier.verify_client_cert(own, issuers, UnixTime::now()).is_ok();
-        *verified = Some((Arc::clone(&control.authorities), is_trusted));
+        *verified = Some(Verified { authorities: Arc::clone(&control.authorities), is_trusted });
         is_trusted
     }
 

@@ -118,13 +118,12 @@ pub(crate) async fn admit(
         info.trace.refused("invalid host", None);
         return AccessOutcome::Respond(page::refusal(refusal.status(), &refusal.to_string()));
     };
-    let (mut claims, basic) = read_claims((&*context.gate, control), &mut head, info).await;
+    let (mut claims, basic) = read_claims(&*context.gate, control, &mut head, info).await;
     claims.token = claims.token.take().or_else(|| in_query.map(|text| control.token(&text)));
     let visitor = claims.visitor(control, &host, info.request_id.to_str().unwrap_or_default());
     let is_own = is_own_path(claims.path.path());
     let client = if is_own { ClientKind::Page } else { claims.kind };
-    let (decision, reason) =
-        check((context, info.trace), control, (&visitor, &claims, is_own), (&mut head, basic)).await;
+    let (decision, reason) = check(context, info.trace, control, &visitor, &claims, &mut head, basic).await;
     if matches!(decision, Decision::Refused(_) | Decision::TooLong) {
         info.trace.refused(&reason.to_string(), rule_of(reason));
     }
@@ -144,7 +143,7 @@ pub(crate) async fn admit(
             AccessOutcome::Respond(page::refusal(StatusCode::URI_TOO_LONG, &text))
         }
         Decision::Own(visit) => {
-            let response = Box::pin(answer_own(context, (&visitor, visit), head, body)).await;
+            let response = Box::pin(answer_own(context, &visitor, visit, head, body)).await;
             if let Some(reason) = own_refusal(response.status()) {
                 info.trace.refused(reason, None);
             }
@@ -175,7 +174,7 @@ pub(crate) async fn admit(
             {
                 return AccessOutcome::Respond(answer::service_worker());
             }
-            let mut response = refused.response(&*context.gate, &visitor, (client, shows_dialog));
+            let mut response = refused.response(&*context.gate, &visitor, client, shows_dialog);
             if let Some(policy) = control.policy.as_ref().filter(|_| client == ClientKind::Fetch) {
                 answer::allow_origin(policy, &head.headers, response.headers_mut());
             }
@@ -214,7 +213,8 @@ fn is_own_path(path: &str) -> bool {
 /// Removes tokens from a request, and gives it the path that rules check. Also returns its Basic credentials, unless
 /// they are a token.
 async fn read_claims(
-    (gate, control): (&dyn Gate, &AccessControl),
+    gate: &dyn Gate,
+    control: &AccessControl,
     head: &mut Parts,
     info: RequestInfo<'_>,
 ) -> (Claims, Option<BasicCredentials>) {
@@ -245,11 +245,15 @@ async fn read_claims(
 }
 
 async fn check(
-    (context, trace): (&EdgeContext, &Trace),
+    context: &EdgeContext,
+    trace: &Trace,
     control: &AccessControl,
-    (visitor, claims, is_own): (&Visitor<'_>, &Claims, bool),
-    (head, basic): (&mut Parts, Option<BasicCredentials>),
+    visitor: &Visitor<'_>,
+    claims: &Claims,
+    head: &mut Parts,
+    basic: Option<BasicCredentials>,
 ) -> (Decision, Reason) {
+    let is_own = is_own_path(claims.path.path());
     let refuse = |refused, why| (Decision::Refused(refused), Reason::Because(why));
     let gate = &*context.gate;
     let settings = &control.planned.settings;
@@ -259,8 +263,7 @@ async fn check(
         return refuse(Refused::too_many(wait), "too many requests");
     }
     if let Some(most) = control.planned.cluster_requests_per_minute
-        && let Some(wait) =
-            context.cluster_rates.count(Instant::now, (visitor.resource, visitor.source), most)
+        && let Some(wait) = context.cluster_rates.count(Instant::now, visitor.resource, visitor.source, most)
     {
         return refuse(Refused::too_many(wait), "too many requests in the cluster");
     }
@@ -269,12 +272,12 @@ async fn check(
         return refuse(Refused::INVALID, why);
     }
     let now = now();
-    let proof = Proof::latest(gate, (claims, control), claims.visit(gate, visitor, now)).await;
+    let proof = Proof::latest(gate, claims, control, claims.visit(gate, visitor, now)).await;
     if let Some(user) = proof.users().next() {
         trace.set_user(&user.email);
     }
     let place = claims.place(gate, control);
-    let mut facts = claims.facts((gate, control), visitor.host, (&proof, &place), now);
+    let mut facts = claims.facts(gate, control, visitor.host, &proof, &place, now);
     if is_own {
         // People can sign in even if a rule denies methods other than GET.
         (facts.method, facts.method_override, facts.kind) =
@@ -346,9 +349,10 @@ async fn check(
         Some(refused) => Decision::Refused(refused),
         None if result.access == Access::Preflight => Decision::Preflight,
         None => {
-            let accepted = (policy.accepts_personal_token(&facts), policy.accepts_profile(&facts));
+            let by_token = policy.accepts_personal_token(&facts);
+            let by_profile = policy.accepts_profile(&facts);
             let user = match result.access {
-                Access::Allow(Some(email)) => Some(proof.into_user(email, accepted)),
+                Access::Allow(Some(email)) => Some(proof.into_user(email, by_token, by_profile)),
                 _ => None,
             };
             let session = user.as_ref().and_then(|(session, _)| session.as_ref());
@@ -366,7 +370,8 @@ async fn check(
 /// Reads the whole request and passes it to the gate.
 async fn answer_own(
     context: &EdgeContext,
-    (visitor, visit): (&Visitor<'_>, Option<Visit>),
+    visitor: &Visitor<'_>,
+    visit: Option<Visit>,
     head: Parts,
     body: RequestBody,
 ) -> Response<EdgeBody> {

@@ -103,7 +103,8 @@ pub(crate) struct OpenRequests {
 impl OpenRequests {
     pub(crate) fn add(
         &self,
-        (claims, trace): (Claims, Arc<Trace>),
+        claims: Claims,
+        trace: Arc<Trace>,
         connection: &Arc<Activity>,
         version: Version,
     ) -> Arc<OpenRequest> {
@@ -244,9 +245,9 @@ impl Round<'_> {
         claims.method_override.as_ref().map_err(|why| Reason::Because(why))?;
         let host: HostName = claims.host.name.parse().map_err(|_| Reason::Because("invalid host"))?;
         let visit = claims.visit(self.gate, &claims.visitor(control, &host, ""), self.now);
-        let proof = Proof::current(self.gate, (claims, control), visit);
+        let proof = Proof::current(self.gate, claims, control, visit);
         let place = claims.place(self.gate, control);
-        let facts = claims.facts((self.gate, control), &host, (&proof, &place), self.now);
+        let facts = claims.facts(self.gate, control, &host, &proof, &place, self.now);
         let result = check_access(policy, &facts);
         if !matches!(result.access, Access::Allow(_)) {
             return Err(result.reason);
@@ -289,6 +290,6 @@ impl Round<'_> {
         let before = std::mem::replace(&mut last.version, self.version);
         before.oldest_key == self.version.oldest_key
             && (before.revision == self.version.revision
-                || Proof::current(self.gate, (claims, &last.control), last.proof.visit.clone()) == last.proof)
+                || Proof::current(self.gate, claims, &last.control, last.proof.visit.clone()) == last.proof)
     }
 }

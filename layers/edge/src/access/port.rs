@@ -95,8 +95,7 @@ impl PortClient {
         if permit.is_err() && vpn.is_none() && matches!(port.kind, PortKind::Udp(_)) {
             return None;
         }
-        let trace =
-            Box::new(Trace::of_port(context, (port.route.resource, &port.host, port.kind), peer.ip()));
+        let trace = Box::new(Trace::of_port(context, port.route.resource, &port.host, port.kind, peer.ip()));
         state.iter().filter_map(SessionState::user).for_each(|user| trace.set_user(&user.email));
         let permit =
             permit.inspect_err(|reason| trace.refused(&reason.to_string(), rule_of(*reason))).ok()?;

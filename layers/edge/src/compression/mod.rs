@@ -63,7 +63,8 @@ impl Negotiation {
     pub(crate) fn apply(
         &self,
         response: &mut Response<EdgeBody>,
-        (compressors, client): (&Compressors, IpAddr),
+        compressors: &Compressors,
+        client: IpAddr,
         trace: &Arc<Trace>,
     ) {
         let has_body = !self.is_head && !response.body().is_end_stream();

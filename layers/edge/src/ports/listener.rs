@@ -30,7 +30,8 @@ use crate::{
 pub(super) fn open(
     context: &Arc<EdgeContext>,
     kind: PortKind,
-    (addresses, binding): (&[IpAddr], Binding),
+    addresses: &[IpAddr],
+    binding: Binding,
     close: &CancellationToken,
 ) -> Result<(), EdgeError> {
     match kind {

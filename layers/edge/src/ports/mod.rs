@@ -121,7 +121,7 @@ impl OpenPorts {
                 continue;
             }
             let close = CancellationToken::new();
-            match listener::open(context, kind, (&self.addresses, Binding::Own), &close) {
+            match listener::open(context, kind, &self.addresses, Binding::Own, &close) {
                 Ok(()) => {
                     self.foreign.forget(kind);
                     self.listeners.insert(kind, close);
@@ -155,7 +155,7 @@ impl OpenPorts {
             for kind in self.listeners.keys() {
                 let Entry::Vacant(entry) = listeners.entry(*kind) else { continue };
                 let close = CancellationToken::new();
-                match listener::open(context, *kind, (&[*address], Binding::Floating), &close) {
+                match listener::open(context, *kind, &[*address], Binding::Floating, &close) {
                     Ok(()) => _ = entry.insert(close),
                     Err(_) if context.http3.ports().any(|port| port == *kind) => self.waits_for_http3 = true,
                     Err(error) => _ = problems.insert(*kind, error.to_string()),

@@ -70,7 +70,7 @@ async fn proxy_to_end(context: &EdgeContext, client: &PortClient, stream: &mut T
     });
 
     let Some(reached) =
-        connect_target((context, trace), port, peer, header.as_deref().unwrap_or_default()).await
+        connect_target(context, trace, port, peer, header.as_deref().unwrap_or_default()).await
     else {
         // With a reset, the client detects the failure. A normal close would look like an empty response.
         stream.reset();
@@ -110,7 +110,8 @@ struct ConnectedTarget {
 }
 
 async fn connect_target(
-    (context, trace): (&EdgeContext, &Trace),
+    context: &EdgeContext,
+    trace: &Trace,
     port: &Port,
     peer: SocketAddr,
     header: &[u8],

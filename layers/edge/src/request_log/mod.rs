@@ -113,9 +113,12 @@ impl Trace {
     /// Starts the trace of an HTTP request. `resource` is none if the name is not published.
     pub(crate) fn of_request<B>(
         context: &EdgeContext,
-        (id, request): (EdgeRequestId, &Request<B>),
-        (host, client): (&str, IpAddr),
-        (resource, is_logged): (Option<ResourceId>, bool),
+        id: EdgeRequestId,
+        request: &Request<B>,
+        host: &str,
+        client: IpAddr,
+        resource: Option<ResourceId>,
+        is_logged: bool,
     ) -> Self {
         let mut entry = LoggedRequest::new(id, resource, Protocol::Http, client.to_canonical());
         if is_logged {
@@ -131,7 +134,9 @@ impl Trace {
     /// Starts the trace of a connection or a UDP flow.
     pub(crate) fn of_port(
         context: &EdgeContext,
-        (resource, name, kind): (ResourceId, &HostName, PortKind),
+        resource: ResourceId,
+        name: &HostName,
+        kind: PortKind,
         client: IpAddr,
     ) -> Self {
         let (protocol, host) = match kind {

@@ -43,7 +43,8 @@ fn exact_routes_are_preferred_to_wildcards() {
     let snapshot = Snapshot::build(
         Revision::default(),
         &plan,
-        (&pools, &PortStates::new()),
+        &pools,
+        &PortStates::new(),
         Certificates::default(),
         &Snapshot::default(),
     );
@@ -68,7 +69,8 @@ fn a_wildcard_tls_port_never_gets_the_control_host() {
     let snapshot = Snapshot::build(
         Revision::default(),
         &plan,
-        (&Pools::default(), &PortStates::new()),
+        &Pools::default(),
+        &PortStates::new(),
         Certificates::default(),
         &Snapshot::default(),
     );
@@ -90,7 +92,7 @@ fn unchanged_targets_keep_their_pools() {
 /// Returns the snapshot that follows `former`.
 fn apply(plan: &EdgePlan, pools: &mut Pools, former: &Snapshot) -> Snapshot {
     pools.update(plan, &Arc::default());
-    Snapshot::build(Revision::default(), plan, (pools, &PortStates::new()), Certificates::default(), former)
+    Snapshot::build(Revision::default(), plan, pools, &PortStates::new(), Certificates::default(), former)
 }
 
 #[test]

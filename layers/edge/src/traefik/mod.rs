@@ -141,7 +141,7 @@ pub(crate) async fn serve(context: Arc<EdgeContext>, stream: TcpStream, peer: So
     let is_passthrough = stream.get_ref().1.server_name() == Some(PASSTHROUGH_NAME);
     match (is_passthrough, client) {
         (false, _) => {
-            Box::pin(service::serve_http(context, stream, (peer, permit), Origin::Traefik, false)).await;
+            Box::pin(service::serve_http(context, stream, peer, permit, Origin::Traefik, false)).await;
         }
         (true, Some(client)) => {
             drop(permit);

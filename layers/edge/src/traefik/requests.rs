@@ -78,8 +78,10 @@ pub(crate) fn forwarded_client(proxies: &TrustedProxies, headers: &HeaderMap) ->
 
 /// Checks that a request for `host` has taken the right way. `server_name` is that of its connection.
 pub(crate) fn check_request(
-    (context, snapshot): (&EdgeContext, &Snapshot),
-    (origin, server_name): (Origin, &str),
+    context: &EdgeContext,
+    snapshot: &Snapshot,
+    origin: Origin,
+    server_name: &str,
     host: &str,
     headers: &HeaderMap,
 ) -> Result<(), Page> {

@@ -1,7 +1,7 @@
 //! Probes of targets that serve no page.
 
 use pangolin_core::{TargetId, model::record::Method};
-use pangolin_edge::{ProbeHistory, ProbeResult, Via};
+use pangolin_edge::{ProbeHistory, ProbeRequest, ProbeResult, Via};
 
 use crate::lab::{Lab, Target, TargetProtocol, raw_target};
 
@@ -19,7 +19,13 @@ async fn lab(wanted: &'static str, status: u16) -> Lab {
 }
 
 async fn works(lab: &Lab, serves_elsewhere: bool) -> bool {
-    lab.edge.probe_target(TargetId(1), (HOST, "/"), ProbeHistory { has_failed: true, serves_elsewhere }).await
+    lab.edge
+        .probe_target(
+            TargetId(1),
+            ProbeRequest { host: HOST, path: "/" },
+            ProbeHistory { has_failed: true, serves_elsewhere },
+        )
+        .await
         == ProbeResult::Works
 }
 
@@ -52,5 +58,8 @@ async fn an_error_of_a_gateway_over_http2_is_a_failure() {
     assert_eq!(lab.get(HOST, "/").await.status, 200);
     assert!(works(&lab, false).await);
     let history = ProbeHistory { has_failed: true, serves_elsewhere: false };
-    assert!(lab.edge.probe_target(TargetId(1), (HOST, "/unavailable"), history).await != ProbeResult::Works);
+    assert!(
+        lab.edge.probe_target(TargetId(1), ProbeRequest { host: HOST, path: "/unavailable" }, history).await
+            != ProbeResult::Works
+    );
 }

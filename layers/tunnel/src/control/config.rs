@@ -101,7 +101,8 @@ impl SiteConfig {
     pub(super) fn connect(
         &self,
         site: &SiteTunnel,
-        (id, node): (NodeId, &TunnelNode),
+        id: NodeId,
+        node: &TunnelNode,
         nodes: Option<Vec<OfferedNode>>,
         chain_id: String,
     ) -> FromNode {

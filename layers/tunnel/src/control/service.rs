@@ -415,18 +415,20 @@ impl ControlService {
         }
         let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let address = request.extensions().get().map_or(unknown, |RemoteAddress(address)| *address);
-        let guard = match self.attached.admit(signed_in.site, address) {
-            Ok(guard) => guard,
+        let (guard, commands) = match self.attached.admit(signed_in.site, address) {
+            Ok(admitted) => admitted,
             Err(error) => return error_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
         };
         let site_control = Arc::clone(&self.site_control);
         let now = self.now;
         let stop = self.stop.clone();
-        let plans = (Arc::clone(&self.history), self.plan_wakers.subscribe(signed_in.site));
+        let plan_waker = self.plan_wakers.subscribe(signed_in.site);
+        let links =
+            super::socket::SocketLinks { guard, commands, history: Arc::clone(&self.history), plan_waker };
         self.sockets.spawn(async move {
             let Some(upgraded) = upgraded(request).await else { return };
             let ws = WebSocketStream::from_raw_socket(upgraded, Role::Server, Some(limits())).await;
-            let socket = Socket::new(site_control, now, signed_in, guard, plans, (ws, address.ip()));
+            let socket = Socket::new(site_control, now, signed_in, links, ws, address.ip());
             stop.run_until_cancelled(Box::pin(socket.run())).await;
         });
         switching_protocols(&accept)

@@ -455,7 +455,8 @@ impl Session {
                 AfterCommit::Nothing
             }
             (true, true) if view.has_tunnel => {
-                self.tunnel_end = view.tunnel_node().map(|end| tunnel_end(end, site.epoch));
+                self.tunnel_end =
+                    view.tunnel_node().map(|(node, details)| tunnel_end(node, details, site.epoch));
                 self.tunnel_request = None;
                 let update = self.known_config.reconnected(self.current(view, site));
                 actions.extend(self.send_update(view, site, update));
@@ -616,11 +617,11 @@ impl Session {
         let config = SiteConfig::of(&site.targets, self.of_cluster);
         let nodes = self.multi_homed().then(|| offered(site, view.nodes));
         self.nodes = nodes.clone().map(|nodes| NodeList { nodes });
-        let connect = config.connect(site, (id, node), nodes, chain_id);
+        let connect = config.connect(site, id, node, nodes, chain_id);
         let version = version_of(site);
         self.will_register = false;
         self.tunnel_request = None;
-        self.tunnel_end = Some(tunnel_end((id, node), site.epoch));
+        self.tunnel_end = Some(tunnel_end(id, node, site.epoch));
         self.known_config = KnownConfig::Sent(config);
         vec![Action::Send(connect, version)]
     }
@@ -663,7 +664,7 @@ fn send(messages: Vec<FromNode>, site: &SiteTunnel) -> Vec<Action> {
     messages.into_iter().map(|message| Action::Send(message, version)).collect()
 }
 
-fn tunnel_end((node, details): (NodeId, &TunnelNode), epoch: Epoch) -> TunnelEnd {
+fn tunnel_end(node: NodeId, details: &TunnelNode, epoch: Epoch) -> TunnelEnd {
     TunnelEnd { node, details: details.clone(), epoch }
 }
 

@@ -122,6 +122,14 @@ impl End {
     }
 }
 
+/// What connects a socket with the service that has accepted it.
+pub(super) struct SocketLinks {
+    pub(super) guard: SocketGuard,
+    pub(super) commands: mpsc::Receiver<SocketCommand>,
+    pub(super) history: Arc<Mutex<History>>,
+    pub(super) plan_waker: watch::Receiver<()>,
+}
+
 enum Wake {
     Frame(Option<Result<Message, WsError>>),
     Plan(bool),
@@ -137,9 +145,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         site_control: Arc<dyn SiteControl>,
         now: Clock,
         SignedInConnector { site, secret }: SignedInConnector,
-        (guard, commands): (SocketGuard, mpsc::Receiver<SocketCommand>),
-        (history, plan_waker): (Arc<Mutex<History>>, watch::Receiver<()>),
-        (ws, remote): (WebSocketStream<S>, IpAddr),
+        SocketLinks { guard, commands, history, plan_waker }: SocketLinks,
+        ws: WebSocketStream<S>,
+        remote: IpAddr,
     ) -> Self {
         let plan = site_control.plan();
         let start = Instant::now();

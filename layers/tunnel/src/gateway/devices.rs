@@ -190,7 +190,7 @@ impl Devices {
     fn offer(&self, device: &Arc<Device>, key: FlowKey, kind: impl FnOnce(Permit) -> FlowKind) {
         if device.flows.admit(FLOW_RATE)
             && let Some(permit) =
-                admit_with_reserve(&self.0.limiter, *key.remote.ip(), (FLOWS_MAX, DEVICE_FLOWS_MAX))
+                admit_with_reserve(&self.0.limiter, *key.remote.ip(), FLOWS_MAX, DEVICE_FLOWS_MAX)
         {
             *device.last_used.lock() = Some(clock::now());
             // This fails only while the gateway closes.
@@ -235,7 +235,8 @@ impl IpSend for Devices {
 pub fn admit_with_reserve(
     limiter: &Arc<ConnectionLimiter>,
     device: Ipv4Addr,
-    (total, per_device): (usize, usize),
+    total: usize,
+    per_device: usize,
 ) -> Option<Permit> {
     limiter
         .admit_within(device.into(), total / 4 * 3, per_device)
@@ -268,7 +269,7 @@ mod tests {
         let limiter = ConnectionLimiter::new(FLOWS_MAX, DEVICE_FLOWS_MAX);
         let take_all = |device: u32| {
             Vec::from_iter(std::iter::from_fn(|| {
-                admit_with_reserve(&limiter, device.into(), (FLOWS_MAX, DEVICE_FLOWS_MAX))
+                admit_with_reserve(&limiter, device.into(), FLOWS_MAX, DEVICE_FLOWS_MAX)
             }))
         };
         let _held = Vec::from_iter((0..20).map(take_all));

@@ -29,7 +29,7 @@ impl TunnelLayer {
             let Some(address) = state.sites.get(&site).map(|peer| peer.address) else { continue };
             let layer = self.clone();
             running.spawn(async move {
-                let result = layer.connect_tcp(site, (address, PROBE_PORT), TEST_TIMEOUT).await;
+                let result = layer.connect_tcp(site, address, PROBE_PORT, TEST_TIMEOUT).await;
                 let mut state = layer.0.state.lock();
                 // A Newt with `--native` can have a firewall that drops the test.
                 let must_respond = state.liveness.has_probed(site) || state.is_network_dropped;

@@ -45,7 +45,7 @@ impl TunnelLayer {
         port: u16,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
-        let result = self.connect_tcp(site, (self.live_address(site)?, port), timeout).await;
+        let result = self.connect_tcp(site, self.live_address(site)?, port, timeout).await;
         match &result {
             Ok(_) => self.0.state.lock().liveness.record_connection(site),
             Err(DialError::TimedOut { .. }) => self.0.state.lock().liveness.record_timeout(site),
@@ -58,7 +58,8 @@ impl TunnelLayer {
     pub(super) async fn connect_tcp(
         &self,
         site: SiteId,
-        (address, port): (Ipv4Addr, u16),
+        address: Ipv4Addr,
+        port: u16,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
         let remote = SocketAddrV4::new(address, port);

@@ -136,12 +136,13 @@ impl SiteTunnels {
         let (lost, full_size_lost) = watch::channel(false);
         let round_trips = Arc::default();
         let task = SiteTask::new(
-            (opened.network.clone(), mtu),
-            (opened.device, handshake_replies.clone()),
+            opened.network.clone(),
+            mtu,
+            opened.device,
+            handshake_replies.clone(),
             opened.probes,
             wanted,
-            (seen, lost),
-            Arc::clone(&round_trips),
+            run::Measurements { seen, full_size_lost: lost, round_trips: Arc::clone(&round_trips) },
         );
         let accepted = Arc::new(Mutex::new(opened.accepted));
         let network = opened.network;

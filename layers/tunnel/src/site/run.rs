@@ -65,6 +65,13 @@ impl Path {
     }
 }
 
+/// Where the task publishes what it measures.
+pub(super) struct Measurements {
+    pub(super) seen: watch::Sender<BTreeMap<NodeId, Reachability>>,
+    pub(super) full_size_lost: watch::Sender<bool>,
+    pub(super) round_trips: Arc<Mutex<RoundTrips>>,
+}
+
 /// The task of [`super::SiteTunnels`].
 pub struct SiteTask {
     network: SiteNetwork,
@@ -87,12 +94,13 @@ pub struct SiteTask {
 
 impl SiteTask {
     pub(super) fn new(
-        (network, mtu): (SiteNetwork, u16),
-        (device, handshake_replies): (Device, HandshakeReplies),
+        network: SiteNetwork,
+        mtu: u16,
+        device: Device,
+        handshake_replies: HandshakeReplies,
         probes: mpsc::Receiver<(SocketAddrV4, Bytes)>,
         wanted: watch::Receiver<Vec<SiteNode>>,
-        (seen, full_size_lost): (watch::Sender<BTreeMap<NodeId, Reachability>>, watch::Sender<bool>),
-        round_trips: Arc<Mutex<RoundTrips>>,
+        Measurements { seen, full_size_lost, round_trips }: Measurements,
     ) -> Self {
         Self {
             network,

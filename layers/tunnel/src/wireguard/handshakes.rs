@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 use crate::probe::PROBE_LIFETIME;
 
 /// Types and lengths of the two handshake messages (WireGuard whitepaper §5.4.2 and §5.4.3).
-const INITIATION: ([u8; 4], usize) = ([1, 0, 0, 0], 148);
-const RESPONSE: ([u8; 4], usize) = ([2, 0, 0, 0], 92);
+const INITIATION: MessageType = MessageType { kind: [1, 0, 0, 0], length: 148 };
+const RESPONSE: MessageType = MessageType { kind: [2, 0, 0, 0], length: 92 };
 
 /// Interval for adjusting the limit.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -54,8 +54,15 @@ impl HandshakeLimiter {
     }
 }
 
+/// The first bytes and the length of a message.
+#[derive(Clone, Copy)]
+struct MessageType {
+    kind: [u8; 4],
+    length: usize,
+}
+
 /// Reads an index at offset `at`, if the datagram has this type and length.
-fn index(datagram: &[u8], (kind, length): ([u8; 4], usize), at: usize) -> Option<Index> {
+fn index(datagram: &[u8], MessageType { kind, length }: MessageType, at: usize) -> Option<Index> {
     let is = datagram.len() == length && datagram.starts_with(&kind);
     is.then(|| datagram.get(at..)?.first_chunk().copied()).flatten()
 }

@@ -35,7 +35,8 @@ pub(super) async fn query_zone(
     tokens: &TokenChecks,
     state: Arc<ClusterState>,
     known: Arc<ParentAnswers>,
-    (zone, challenges): (HostName, Vec<HostName>),
+    zone: HostName,
+    challenges: Vec<HostName>,
 ) -> Found {
     let own = |name: &HostName| own_addresses(&state, name);
     // The servers of a DNS provider can also have names within the zone.
@@ -60,14 +61,14 @@ pub(super) async fn query_zone(
         // Behind a firewall, each further query would wait for its timeout.
         let answer = match is_blocked {
             true => ParentAnswer::Unknown("neither the name servers nor the resolvers answer".to_owned()),
-            false => query_parent(resolvers, (&apex, &name), known.map(|seen| &seen.found), &own).await,
+            false => query_parent(resolvers, &apex, &name, known.map(|seen| &seen.found), &own).await,
         };
         // A resolver might still have the records from before a delegation.
         let is_delegated = known.is_some_and(
             |seen| matches!(&seen.found, ParentAnswer::Servers(servers) if servers.keys().any(is_own)),
         );
         if is_unknown(&answer) && !is_delegated {
-            let indirect = query_resolvers(resolvers, (&apex, &name), &own).await;
+            let indirect = query_resolvers(resolvers, &apex, &name, &own).await;
             is_blocked |= indirect.is_some();
             if is_blocked {
                 let (answer, resolved) = indirect.unwrap_or((answer, BTreeSet::new()));

@@ -105,7 +105,8 @@ impl Import {
     pub(super) fn access<'a>(
         &self,
         database: &'a Database,
-        (org, resource): (&Slug, &'a Row),
+        org: &Slug,
+        resource: &'a Row,
         notes: &mut Vec<String>,
     ) -> Result<Access<'a>, String> {
         let id = policy_id(resource);

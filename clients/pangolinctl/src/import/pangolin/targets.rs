@@ -20,7 +20,8 @@ impl Import {
     pub(super) fn targets(
         &self,
         database: &Database,
-        (org, resource): (&Slug, &Row),
+        org: &Slug,
+        resource: &Row,
         notes: &mut Vec<String>,
     ) -> Result<Vec<Value>, String> {
         let mut rows: Vec<&Row> =

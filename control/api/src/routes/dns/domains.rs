@@ -46,9 +46,10 @@ pub(super) async fn status(call: CallTo<GetDomainStatus>) -> Reply<GetDomainStat
     });
     let mut resources = BTreeMap::new();
     state.resources().values().for_each(|resource| *resources.entry(resource.domain).or_default() += 1);
-    let (domains, pagination) = page_by_offset(OffsetQuery { limit, offset }, found.into_iter(), |domain| {
-        render(&call, &delegations, &resources, domain)
-    })?;
+    let (domains, pagination) =
+        page_by_offset(OffsetQuery { limit, offset }, found.into_iter(), |(name, domain)| {
+            render(&call, &delegations, &resources, name, domain)
+        })?;
     Ok(ApiResponse::new(state.revision(), "domains", DomainStatusList { domains, pagination }))
 }
 
@@ -84,7 +85,8 @@ fn render(
     call: &Call,
     delegations: &Delegations<'_>,
     resources: &BTreeMap<DomainId, usize>,
-    (name, domain): (&HostName, Option<&Domain>),
+    name: &HostName,
+    domain: Option<&Domain>,
 ) -> DomainStatus {
     let state = &call.state;
     let zone = served_below(state, name).unwrap_or(name);

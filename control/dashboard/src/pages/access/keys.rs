@@ -90,7 +90,7 @@ fn create(
                     _ => "Programs send it as the password of Basic credentials, or in the header `Pangolin-Access-Token`.",
                 };
                 let heading = format!("Your new {}", label(access_key.kind));
-                Ok(show_once(&heading, ("Access", &path), &url.or(key).unwrap_or_default(), html! { p { (with_code(advice)) } }))
+                Ok(show_once(&heading, "Access", &path, &url.or(key).unwrap_or_default(), html! { p { (with_code(advice)) } }))
             }
         })
         .command(move |command| {

@@ -163,7 +163,7 @@ async fn create_token(ctx: PageContext) -> Prepared {
                 let request = json!({ "name": body["name"], "resourceId": resource, "lifetimeSeconds": body["lifetimeSeconds"] });
                 let created: CreatedPersonalToken = form.send_body(&request).await?;
                 let advice = html! { p { "Programs send this token as the password, with any user name." } };
-                Ok(show_once("Personal token created", (&email, &person::path(id)), &created.token, advice))
+                Ok(show_once("Personal token created", &email, &person::path(id), &created.token, advice))
             }
         }))
 }

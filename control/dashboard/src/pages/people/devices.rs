@@ -185,7 +185,8 @@ async fn issue(form: Arc<Submission>) -> Result<Done, Failure> {
     };
     Ok(show_once(
         &format!("Device {} of {} added", device.name, device.email),
-        ("Devices", "/devices"),
+        "Devices",
+        "/devices",
         &password,
         advice,
     ))

@@ -115,12 +115,12 @@ async fn create_link(form: &Submission, id: UserId, email: &str) -> Result<Done,
     if mail {
         return Ok(Done::Go(person::path(id)));
     }
-    Ok(show_link(email, (email, &person::path(id)), &link.url))
+    Ok(show_link(email, email, &person::path(id), &link.url))
 }
 
-pub(super) fn show_link(email: &str, back: (&str, &str), url: &str) -> Done {
+pub(super) fn show_link(email: &str, back_name: &str, back: &str, url: &str) -> Done {
     let advice = html! { p { "Send it only to " (email) ". Anyone who opens it can set the password. It works once, within 24 hours." } };
-    show_once(&format!("Link for {email}"), back, url, advice)
+    show_once(&format!("Link for {email}"), back_name, back, url, advice)
 }
 
 async fn invite(ctx: PageContext) -> Prepared {

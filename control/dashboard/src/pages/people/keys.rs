@@ -115,7 +115,7 @@ async fn create(ctx: PageContext) -> Prepared {
                 (copy(&format!("pangolinctl whoami --endpoint {endpoint} --key-file api.key{option}")))
                 (note)
             };
-            Ok(show_once(&format!("API key {} created", api_key.name), ("API keys", "/keys"), &key, advice))
+            Ok(show_once(&format!("API key {} created", api_key.name), "API keys", "/keys", &key, advice))
         })
         .command(move |command| {
             let command = command.run("key create").argument("name").flag("--cluster", "scope", "cluster");

@@ -136,7 +136,7 @@ async fn add(ctx: PageContext) -> Prepared {
             }
             Ok(added
                 .link
-                .map_or(Done::Back, |link| show_link(&form.text("email"), ("People", "/people"), &link.url)))
+                .map_or(Done::Back, |link| show_link(&form.text("email"), "People", "/people", &link.url)))
         }))
 }
 

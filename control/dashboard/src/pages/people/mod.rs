@@ -68,16 +68,22 @@ pub(super) fn action(is_allowed: bool, address: &str, verb: &str, object: &str) 
 }
 
 /// The page after a change that has created a secret.
-pub(super) fn show_once(heading: &str, back: (&str, &str), secret: &str, advice: impl Render) -> Done {
+pub(super) fn show_once(
+    heading: &str,
+    back_name: &str,
+    back: &str,
+    secret: &str,
+    advice: impl Render,
+) -> Done {
     let main = html! {
-        (crumbs(&[back]))
+        (crumbs(&[(back_name, back)]))
         h1 { (heading) }
         .stack.once {
             p { "Copy this now. It is shown only once." }
             (copy(secret))
             (advice)
             @if secret.starts_with("https://") { (qr_code(secret)) }
-            p { a.button href=(back.1) { "Done" } }
+            p { a.button href=(back) { "Done" } }
         }
     };
     Done::Show(Content::new(heading, main))

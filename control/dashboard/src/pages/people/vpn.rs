@@ -175,7 +175,8 @@ async fn create(form: Arc<Submission>) -> Result<Done, Failure> {
     };
     Ok(show_once(
         &format!("Profile {} of {}", profile.name, profile.email),
-        ("VPN", "/vpn"),
+        "VPN",
+        "/vpn",
         &configuration,
         advice,
     ))

@@ -69,10 +69,12 @@ fn strokes(class: &str, strokes: impl Iterator<Item = (u64, u64, u64)>) -> Marku
 /// Draws the axes around marks. `lines` are the heights and labels of the grid, and `rows` the values of each bar.
 fn chart(
     name: &str,
-    (bars, seconds): (&[Bar<'_>], u64),
+    bars: &[Bar<'_>],
+    seconds: u64,
     lines: &[(u64, String)],
     marks: &Markup,
-    (columns, rows): (&[&str], &[Vec<String>]),
+    columns: &[&str],
+    rows: &[Vec<String>],
 ) -> Markup {
     let bottom = lines.last().map_or(HEIGHT, |(y, _)| *y);
     let count = bars.len();
@@ -147,7 +149,7 @@ pub(in crate::pages) fn request_chart(usage: &Usage, until: Option<Moment>) -> M
     let [answered, refused, failed] = outcomes(&[&usage.total]).map(text::number);
     html! {
         (figures(&[("Answered", answered, "answered"), ("Refused", refused, "refused"), ("Failed", failed, "failed")]))
-        @if usage.total.requests > 0 { (chart("Requests", (&bars, seconds), &lines, &marks, (&["Answered", "Refused", "Failed"], &rows))) }
+        @if usage.total.requests > 0 { (chart("Requests", &bars, seconds, &lines, &marks, &["Answered", "Refused", "Failed"], &rows)) }
         (missing_nodes(&usage.unavailable))
         @if let Some(error) = &usage.history.postgres_error { p.note.warn { "Older counts can't be read from Postgres: " (error) "." } }
         @if let Some(since) = usage.history.complete_since.filter(|since| *since > usage.from) {
@@ -181,7 +183,7 @@ pub(in crate::pages) fn response_chart(usage: &Usage) -> Markup {
         values.iter().map(|value| value.iter().flatten().copied().map(micros_text).collect()).collect();
     html! {
         (figures(&[("Typical", median, "median"), ("95% are faster than", slow, "band")]))
-        (chart("Response time", (&bars, seconds), &lines, &marks, (&["Typical", "95% under"], &rows)))
+        (chart("Response time", &bars, seconds, &lines, &marks, &["Typical", "95% under"], &rows))
     }
 }
 
