@@ -36,20 +36,20 @@ impl Endpoint {
     ///
     /// # Errors
     /// The reason for `from` if the request is rejected.
-    pub async fn answer(&self, from: NodeId, body: Bytes) -> Result<Bytes, String> {
+    pub async fn answer(&self, from: NodeId, body: Bytes) -> Result<Bytes, Refusal> {
         // openraft logs an error for each message that arrives after its shutdown.
         let is_running = |inner: &Arc<Inner>| inner.raft.metrics().borrow_watched().running_state.is_ok();
         let inner = self.inner.upgrade().filter(is_running).ok_or("Raft has stopped on this node")?;
         if self.service == Service::Comparison {
-            return encode(&inner.answer_comparison(from, decode(&body)?).await);
+            return Ok(encode(&inner.answer_comparison(from, decode(&body)?).await)?);
         }
         inner.evidence.check_history(from)?;
         match self.service {
             Service::Propose => {
                 inner.waiting_members.note(from);
-                encode(&inner.forwarded(from, decode(&body)?).await)
+                Ok(encode(&inner.forwarded(from, decode(&body)?).await)?)
             }
-            Service::Raft => encode(&inner.answer(from, decode(&body)?).await?),
+            Service::Raft => Ok(encode(&inner.answer(from, decode(&body)?).await?)?),
             _ => Err("unexpected request".into()),
         }
     }
@@ -173,7 +173,7 @@ impl Inner {
 mod tests {
     use std::time::Duration;
 
-    use pangolin_peer::{BoxFuture, PeerError};
+    use pangolin_peer::{BoxFuture, PeerError, Refusal};
     use pangolin_storage::{RaftStore, simulated::Disk};
     use tokio::time::Instant;
 

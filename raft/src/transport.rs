@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use pangolin_core::{NodeId, Timestamp};
-use pangolin_peer::{BoxFuture, Handler, PeerError, PeerStream, Peers, Service};
+use pangolin_peer::{BoxFuture, Handler, PeerError, PeerStream, Peers, Refusal, Service};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::serve::Endpoint;
@@ -80,7 +80,7 @@ impl Transport for Peers {
 }
 
 impl Handler for Endpoint {
-    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(self.answer(from, body))
     }
 

@@ -18,7 +18,7 @@ use pangolin_core::{
     NodeId, Revision, SiteId,
     model::record::{NodeHealth, NodeRole},
 };
-use pangolin_peer::{Handler, PeerError, Service};
+use pangolin_peer::{Handler, PeerError, Refusal, Service};
 use pangolin_tunnel::control::{Confirmation, ControlService};
 use pangolin_wire::ServedState;
 use serde::{Deserialize, Serialize};
@@ -242,11 +242,11 @@ fn state_of(confirmation: Confirmation) -> ServedState {
 }
 
 impl Handler for ServedQueries {
-    fn request(&self, _from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, _from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let query: Query =
                 serde_json::from_slice(&body).map_err(|error| format!("invalid query: {error}"))?;
-            serde_json::to_vec(&self.answer(&query).await).map(Bytes::from).map_err(|error| error.to_string())
+            serde_json::to_vec(&self.answer(&query).await).map(Bytes::from).map_err(Refusal::because)
         })
     }
 }

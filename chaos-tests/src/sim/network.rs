@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{NodeId, Report, Timestamp};
-use pangolin_peer::{BoxFuture, PeerError, Service};
+use pangolin_peer::{BoxFuture, PeerError, Refusal, Service};
 use pangolin_raft::{Clock, Duplex, Endpoint, Transport};
 use parking_lot::Mutex;
 use tokio::{
@@ -264,7 +264,7 @@ impl Net {
         to: Incarnation,
         service: Service,
         body: Bytes,
-    ) -> Option<Result<Bytes, String>> {
+    ) -> Option<Result<Bytes, Refusal>> {
         if !self.deliver(from, to).await {
             return None;
         }
@@ -361,7 +361,7 @@ impl Transport for NodeNet {
             });
             match timeout(within, answer).await {
                 Ok(Ok(Ok(answer))) => Ok(answer),
-                Ok(Ok(Err(message))) => Err(PeerError::Refused { node: to, message }),
+                Ok(Ok(Err(refusal))) => Err(PeerError::Refused { node: to, refusal }),
                 Ok(Err(_)) => Err(PeerError::Lost { node: to, reason: "the connection broke".into() }),
                 Err(_) => Err(PeerError::Timeout { node: to, after: within, sent: true }),
             }

@@ -9,8 +9,10 @@ use pangolin_core::model::record::Digest;
 use tokio::time::timeout;
 
 use crate::{
-    hello::{Hello, Lane, SAME_IDENTITY},
+    hello::{Hello, Lane},
+    legacy::SAME_IDENTITY,
     link::Link,
+    refusal::{Refusal, RefusalCode},
     shared::Shared,
 };
 
@@ -23,7 +25,7 @@ pub(crate) async fn check(
     hello: &Hello,
     spki: &Digest,
     remote: SocketAddr,
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     let node = hello.from.node;
     let instance = hello.program.instance;
     // Other lineages and keys are refused with their own reasons.
@@ -41,14 +43,17 @@ pub(crate) async fn check(
     if shared.last_copy.lock().replace((node, instance)) != Some((node, instance)) {
         tracing::warn!(%node, copy = %remote.ip(), "refused a copy of a node, because the original is running");
     }
-    Err(format!("node {node} still responds at its address: {SAME_IDENTITY}"))
+    Err(Refusal::new(
+        RefusalCode::SameIdentity,
+        format!("node {node} still responds at its address: {SAME_IDENTITY}"),
+    ))
 }
 
 /// Whether a program responds as this node at its address in the plan.
 pub(crate) async fn original_responds(shared: &Shared) -> bool {
     let Some(link) = shared.own_peer().map(|own| Link::new(shared.node, &own)) else { return false };
     let dialled = timeout(RESPONSE_TIMEOUT, link.dial(shared, Lane::Control)).await;
-    matches!(dialled, Ok(Err(reason)) if reason.contains(SAME_IDENTITY))
+    matches!(dialled, Ok(Err(Refusal { code: RefusalCode::SameIdentity, .. })))
 }
 
 /// Waits until another node has accepted this one, or each has been tried. Never returns in a copy.

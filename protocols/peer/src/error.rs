@@ -4,7 +4,10 @@ use std::{io, net::SocketAddr, time::Duration};
 
 use pangolin_core::NodeId;
 
-use crate::keys::IdentityError;
+use crate::{
+    keys::IdentityError,
+    refusal::{Refusal, RefusalCode},
+};
 
 /// The response to a request for an unknown service. Part of the protocol, because other versions compare it.
 pub(crate) const UNSUPPORTED: &str = "this version does not support the service";
@@ -74,12 +77,12 @@ pub enum PeerError {
         reason: String,
     },
     /// The handler on the other node returned an error.
-    #[error("node {node} rejected the request: {message}")]
+    #[error("node {node} rejected the request: {refusal}")]
     Refused {
         /// The other node.
         node: NodeId,
         /// Its error.
-        message: String,
+        refusal: Refusal,
     },
     /// The message is too large.
     #[error("the request has {size} bytes, but only {limit} are allowed; send it as a stream")]
@@ -92,10 +95,11 @@ pub enum PeerError {
 }
 
 impl PeerError {
-    /// Whether the other node runs an earlier version without the service.
+    /// Whether the other node runs an earlier version without the service, or without this request.
     #[must_use]
     pub fn is_unsupported(&self) -> bool {
         matches!(self, Self::NotTaken { message, .. } if message == UNSUPPORTED)
+            || matches!(self, Self::Refused { refusal, .. } if refusal.code == RefusalCode::UnknownRequest)
     }
 
     /// Whether the handler certainly did not get the request, so that it can be sent to another node without being

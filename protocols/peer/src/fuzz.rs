@@ -43,6 +43,7 @@ pub fn hello(bytes: &[u8]) {
         assert_eq!(Hello::decode(&hello.encode()).map(|again| again.encode()), Some(hello.encode()));
     }
     let _ = decode_answer(bytes);
+    let _ = crate::Refusal::decode(bytes);
 }
 
 /// A connection of the bulk lane, and the same bytes as the content of one stream.

@@ -10,6 +10,11 @@ use pangolin_core::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
+use crate::{
+    legacy::{self, NO_MEMBER, SAME_IDENTITY, SUPERSEDED},
+    refusal::{Refusal, RefusalCode},
+};
+
 /// The newest version of the protocol that this program supports.
 pub(crate) const VERSION: u16 = 1;
 
@@ -21,15 +26,6 @@ const LENGTH_MAX: usize = 1024;
 
 /// Longest reason in a refusal.
 const REASON_MAX: usize = 500;
-
-/// Text of the refusal if a node is not a member. Part of the protocol, because other versions search for it.
-pub(crate) const NO_MEMBER: &str = "is not a member";
-
-/// Text of the refusal if a node belongs to an old lineage. Also part of the protocol.
-pub(crate) const SUPERSEDED: &str = "has begun a new lineage";
-
-/// Text of the refusal if another program runs as the same node. Also part of the protocol.
-pub(crate) const SAME_IDENTITY: &str = "two programs run with the same identity";
 
 /// Purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -149,7 +145,7 @@ pub(crate) struct Welcome {
 }
 
 /// The response: accepted, or the reason for the refusal.
-pub(crate) type HelloResult = Result<Welcome, String>;
+pub(crate) type HelloResult = Result<Welcome, Refusal>;
 
 pub(crate) fn encode_answer(answer: &HelloResult) -> Vec<u8> {
     let mut out = Vec::new();
@@ -159,11 +155,12 @@ pub(crate) fn encode_answer(answer: &HelloResult) -> Vec<u8> {
             out.put_u16(welcome.version);
             welcome.program.encode(&mut out);
         }
-        Err(reason) => {
+        Err(Refusal { code, reason }) => {
             out.put_u8(1);
             let cut = reason.floor_char_boundary(REASON_MAX.min(reason.len()));
             out.put_u16(u16::try_from(cut).unwrap_or_default());
             out.put_slice(&reason.as_bytes()[..cut]);
+            out.put_u8(*code as u8);
         }
     }
     out
@@ -180,20 +177,24 @@ pub(crate) fn decode_answer(mut bytes: &[u8]) -> Option<HelloResult> {
             let reason = bytes.get(..length.min(REASON_MAX))?;
             let reason: String =
                 String::from_utf8_lossy(reason).chars().filter(|c| !c.is_control()).collect();
-            Some(Err(reason))
+            let code = bytes
+                .get(length)
+                .map_or_else(|| legacy::code_of_hello(&reason), |code| RefusalCode::from_number(*code));
+            Some(Err(Refusal { code, reason }))
         }
         _ => None,
     }
 }
 
 /// The highest version that both sides support.
-fn negotiate(hello: &Hello) -> Result<u16, String> {
+fn negotiate(hello: &Hello) -> Result<u16, Refusal> {
     let version = hello.newest.min(VERSION);
     if version < OLDEST || version < hello.oldest {
         return Err(format!(
             "protocol versions {}-{} and {OLDEST}-{VERSION} are incompatible; upgrade one release at a time",
             hello.oldest, hello.newest
-        ));
+        )
+        .into());
     }
     Ok(version)
 }
@@ -213,31 +214,37 @@ pub(crate) fn check_hello(
     hello: &Hello,
     spki: &Digest,
     only_compares: bool,
-) -> Result<u16, String> {
+) -> Result<u16, Refusal> {
     let from = &hello.from;
     if from.cluster != me.cluster {
-        return Err(format!("this is cluster {}, not {}", me.cluster, from.cluster));
+        return Err(format!("this is cluster {}, not {}", me.cluster, from.cluster).into());
     }
     if hello.to != me.node {
-        return Err(format!("this is node {}, not {}", me.node, hello.to));
+        return Err(format!("this is node {}, not {}", me.node, hello.to).into());
     }
     if from.lineage != me.lineage {
         return Err(refuse_lineage(me.lineage, from.lineage));
     }
     if from.node == me.node {
-        return Err(format!("this is node {} itself: {SAME_IDENTITY}", me.node));
+        return Err(Refusal::new(
+            RefusalCode::SameIdentity,
+            format!("this is node {} itself: {SAME_IDENTITY}", me.node),
+        ));
     }
     if plan.nodes.is_empty() {
-        return Err("this node does not know the members yet".to_owned());
+        return Err("this node does not know the members yet".into());
     }
     match plan.nodes.get(&from.node) {
         None if only_compares || is_newer(plan, from.node) => {
             hello.program.check(plan, from.node)?;
             negotiate(hello)
         }
-        None => Err(format!("node {} {NO_MEMBER}: it was removed, or is not known here yet", from.node)),
+        None => {
+            let reason = format!("node {} {NO_MEMBER}: it was removed, or is not known here yet", from.node);
+            Err(Refusal::new(RefusalCode::NotMember, reason))
+        }
         Some(peer) if peer.spki != *spki => {
-            Err(format!("the certificate is not the one that node {} was admitted with", from.node))
+            Err(format!("the certificate is not the one that node {} was admitted with", from.node).into())
         }
         Some(_) => {
             hello.program.check(plan, from.node)?;
@@ -247,16 +254,18 @@ pub(crate) fn check_hello(
 }
 
 /// After a recovery, nodes of the old lineage can't connect to those of the new one.
-fn refuse_lineage(mine: u64, theirs: u64) -> String {
+fn refuse_lineage(mine: u64, theirs: u64) -> Refusal {
     if theirs < mine {
-        return format!(
+        let reason = format!(
             "the cluster {SUPERSEDED}, {mine}, after a forced recovery, but this node is still in {theirs}; move its \
              state directory to another place and join the cluster again with a new token"
         );
+        return Refusal::new(RefusalCode::Superseded, reason);
     }
     format!(
         "this node is still in lineage {mine}, but the other one is in {theirs}: this node must join again"
     )
+    .into()
 }
 
 /// Writes a text after its length.
@@ -342,20 +351,23 @@ mod tests {
             (future, "incompatible"),
             (past, "incompatible"),
         ] {
-            let reason = check_hello(&me(), &plan(), &hello, &SPKI, false).unwrap_err();
+            let reason = check_hello(&me(), &plan(), &hello, &SPKI, false).unwrap_err().reason;
             assert!(reason.contains(word), "{reason}");
         }
-        let reason = check_hello(&me(), &plan(), &hello(), &Digest([4; 32]), false).unwrap_err();
+        let reason = check_hello(&me(), &plan(), &hello(), &Digest([4; 32]), false).unwrap_err().reason;
         assert!(reason.contains("certificate"), "{reason}");
         assert!(
-            check_hello(&me(), &PeerPlan::default(), &hello(), &SPKI, false).unwrap_err().contains("yet")
+            check_hello(&me(), &PeerPlan::default(), &hello(), &SPKI, false)
+                .unwrap_err()
+                .reason
+                .contains("yet")
         );
     }
 
     #[test]
     fn a_program_with_a_lower_feature_level_is_refused() {
         let raised = PeerPlan { feature_level: FeatureLevel(2), ..plan() };
-        let reason = check_hello(&me(), &raised, &hello(), &SPKI, false).unwrap_err();
+        let reason = check_hello(&me(), &raised, &hello(), &SPKI, false).unwrap_err().reason;
         assert!(reason.contains("feature level 2") && reason.contains("install"), "{reason}");
         let newer = Hello { program: Program { level: FeatureLevel(3), ..hello().program }, ..hello() };
         assert_eq!(check_hello(&me(), &raised, &newer, &SPKI, false), Ok(VERSION));
@@ -378,9 +390,27 @@ mod tests {
     }
 
     #[test]
+    fn this_version_and_earlier_ones_understand_the_same_refusals() {
+        let from = |node, lineage| Hello { from: Party { node: NodeId(node), lineage, ..me() }, ..hello() };
+        for (hello, code) in [
+            (from(6, 2), RefusalCode::NotMember),
+            (from(5, 1), RefusalCode::Superseded),
+            (from(1, 2), RefusalCode::SameIdentity),
+            (from(5, 3), RefusalCode::Other),
+        ] {
+            let refusal = check_hello(&me(), &plan(), &hello, &SPKI, false).unwrap_err();
+            let received = |bytes: &[u8]| decode_answer(bytes).expect("an answer").unwrap_err().code;
+            let sent = encode_answer(&Err(refusal.clone()));
+            assert_eq!(received(&sent[..sent.len() - 1]), code, "without the code: {refusal}");
+            let reworded = encode_answer(&Err(Refusal::new(refusal.code, "other words")));
+            assert_eq!(received(&reworded), code, "without the words: {refusal}");
+        }
+    }
+
+    #[test]
     fn long_reasons_are_truncated() {
-        let answer: HelloResult = Err("ä".repeat(400));
-        let Some(Err(reason)) = decode_answer(&encode_answer(&answer)) else { panic!() };
+        let answer: HelloResult = Err("ä".repeat(400).into());
+        let Some(Err(Refusal { reason, .. })) = decode_answer(&encode_answer(&answer)) else { panic!() };
         assert_eq!(reason, "ä".repeat(250));
         let welcome = Welcome { version: 1, program: hello().program };
         assert_eq!(decode_answer(&encode_answer(&Ok(welcome))), Some(Ok(welcome)));

@@ -23,11 +23,9 @@ use crate::{
     bulk::{self, BulkClient, PeerStream},
     control::{ControlClient, ControlConnection, broken},
     error::PeerError,
-    hello::{
-        Hello, Lane, NO_MEMBER, OLDEST, Program, SAME_IDENTITY, SUPERSEDED, VERSION, decode_answer,
-        read_text, write_text,
-    },
+    hello::{Hello, Lane, OLDEST, Program, VERSION, decode_answer, read_text, write_text},
     keys::spki_digest_of_certificate,
+    refusal::{Refusal, RefusalCode},
     service::Service,
     shared::Shared,
     socket,
@@ -64,8 +62,8 @@ enum LaneState<C> {
     Connecting,
     /// It is connected.
     Up(C),
-    /// It is not connected, with the reason.
-    Down(Arc<str>),
+    /// It is not connected, with the reason. It has a code only if the other node has refused this one.
+    Down(Refusal),
 }
 
 impl<C> LaneState<C> {
@@ -143,7 +141,7 @@ impl Link {
 
     /// Whether the other node has refused the last connection because this node is not a member.
     pub(crate) fn disowns(&self) -> bool {
-        matches!(&*self.control.borrow(), LaneState::Down(reason) if reason.contains(NO_MEMBER))
+        matches!(&*self.control.borrow(), LaneState::Down(Refusal { code: RefusalCode::NotMember, .. }))
     }
 
     pub(crate) fn has_disowned(&self) -> bool {
@@ -153,7 +151,7 @@ impl Link {
     /// The reason if the other node has reported a new lineage without this node.
     pub(crate) fn supersedes(&self) -> Option<String> {
         match &*self.control.borrow() {
-            LaneState::Down(reason) if reason.contains(SUPERSEDED) => Some(reason.to_string()),
+            LaneState::Down(Refusal { code: RefusalCode::Superseded, reason }) => Some(reason.clone()),
             _ => None,
         }
     }
@@ -246,7 +244,7 @@ impl Link {
                     tracing::info!(node = %self.node, address = %self.peer.address, "connected to node");
                     let began = Instant::now();
                     let reason = connection.run(stream, &self.rtt).await;
-                    self.suspect(shared, reason);
+                    self.suspect(shared, reason.into());
                     if began.elapsed() > GOOD_CONNECTION {
                         wait = BACKOFF.first;
                     }
@@ -262,15 +260,15 @@ impl Link {
     }
 
     /// New requests fail immediately from now on, current ones when the connection is dropped.
-    fn suspect(&self, shared: &Shared, reason: String) {
-        self.has_disowned.fetch_or(reason.contains(NO_MEMBER), Ordering::Relaxed);
-        if reason.contains(SAME_IDENTITY) {
+    fn suspect(&self, shared: &Shared, reason: Refusal) {
+        self.has_disowned.fetch_or(reason.code == RefusalCode::NotMember, Ordering::Relaxed);
+        if reason.code == RefusalCode::SameIdentity {
             shared.note_refusal_as_copy();
         }
-        let before = self.control.send_replace(LaneState::Down(reason.as_str().into()));
+        let before = self.control.send_replace(LaneState::Down(reason.clone()));
         shared.mark(self, false);
         match before {
-            LaneState::Down(old) if *old == *reason => {}
+            LaneState::Down(old) if old == reason => {}
             LaneState::Down(_) => tracing::info!(node = %self.node, %reason, "node is still suspect"),
             _ => {
                 tracing::warn!(
@@ -311,23 +309,23 @@ impl Link {
                     if began.elapsed() > GOOD_CONNECTION {
                         wait = BACKOFF.first;
                     }
-                    reason
+                    reason.into()
                 }
                 Err(reason) => reason,
             };
             tracing::debug!(node = %self.node, %reason, "bulk connection lost");
-            self.bulk.send_replace(LaneState::Down(reason.into()));
+            self.bulk.send_replace(LaneState::Down(reason));
             sleep(wait).await;
             wait = BACKOFF.after(wait);
         }
     }
 
     /// Connects, verifies both identities, and exchanges hello messages.
-    pub(crate) async fn dial(&self, shared: &Shared, lane: Lane) -> Result<TlsStream<TcpStream>, String> {
+    pub(crate) async fn dial(&self, shared: &Shared, lane: Lane) -> Result<TlsStream<TcpStream>, Refusal> {
         let stream = socket::connect(self.peer.address, shared.address).await.map_err(|e| broken(&e))?;
         match timeout(HELLO_TIMEOUT, self.greet(shared, lane, stream)).await {
             Ok(result) => result,
-            Err(_) => Err(format!("it did not complete the handshake within {HELLO_TIMEOUT:?}")),
+            Err(_) => Err(format!("it did not complete the handshake within {HELLO_TIMEOUT:?}").into()),
         }
     }
 
@@ -336,7 +334,7 @@ impl Link {
         shared: &Shared,
         lane: Lane,
         stream: TcpStream,
-    ) -> Result<TlsStream<TcpStream>, String> {
+    ) -> Result<TlsStream<TcpStream>, Refusal> {
         let own = shared.credentials().ok_or("this node has no identity")?;
         let from = shared.me().ok_or("this node has no identity")?;
         let name = server_name(&crate::hello::Party { node: self.node, ..from })?;
@@ -358,10 +356,12 @@ impl Link {
                 Ok(stream)
             }
             Some(Ok(welcome)) => {
-                Err(format!("it selected the unsupported protocol version {}", welcome.version))
+                Err(format!("it selected the unsupported protocol version {}", welcome.version).into())
             }
-            Some(Err(reason)) => Err(format!("it rejected this node: {reason}")),
-            None => Err("its response to the hello is malformed".to_owned()),
+            Some(Err(refusal)) => {
+                Err(Refusal::new(refusal.code, format!("it rejected this node: {refusal}")))
+            }
+            None => Err("its response to the hello is malformed".into()),
         }
     }
 }

@@ -173,7 +173,7 @@ async fn welcome(
             shared.note_clock(hello.from.node, hello.program.clock);
             Ok(Welcome { version: place.version, program: Program::own(shared.instance) })
         }
-        Err(reason) => Err(reason.clone()),
+        Err(refusal) => Err(refusal.clone()),
     };
     let written = write_text(&mut stream, &encode_answer(&answer)).await;
     match (place, written) {

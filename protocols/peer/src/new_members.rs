@@ -3,6 +3,8 @@
 use futures_util::future::BoxFuture;
 use pangolin_core::{NodeId, model::record::Digest};
 
+use crate::Refusal;
+
 /// What a node that is not in the plan can do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
@@ -17,7 +19,7 @@ pub enum Admission {
 pub trait NewMemberCheck: Send + Sync + 'static {
     /// Checks a node with this key. Must respond within a second, because the node waits. Returns the reason of a refusal;
     /// the node then tries again.
-    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, String>>;
+    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, Refusal>>;
 
     /// Returns whether a node with an earlier ID was never a member in the history of this node. It then gets
     /// [`Admission::Comparison`]. Otherwise it counts as removed.

@@ -137,7 +137,7 @@ impl Service {
 pub trait Handler: Send + Sync + 'static {
     /// Handles a request. The identity of `from` was verified. The sender gets an error as
     /// [`PeerError::Refused`](crate::PeerError::Refused).
-    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, crate::Refusal>>;
 
     /// Handles a stream. If this returns without a [shutdown](tokio::io::AsyncWriteExt::shutdown), the stream is
     /// reset. This is the default.

@@ -26,6 +26,7 @@ use crate::{
     keys::random,
     link::Link,
     new_members::{Admission, NewMemberCheck},
+    refusal::Refusal,
     service::{Handler, Service},
     tls::Credentials,
 };
@@ -149,7 +150,7 @@ impl Shared {
     }
 
     /// Checks a node that is not in the plan. It might have joined later, or before the disk of this node was rolled back.
-    pub(crate) async fn check_new_member(&self, node: NodeId, key: Digest) -> Result<(), String> {
+    pub(crate) async fn check_new_member(&self, node: NodeId, key: Digest) -> Result<(), Refusal> {
         let is_newer = {
             let plan = &self.membership.lock().plan;
             // Without members, every node is refused anyway.
@@ -280,7 +281,7 @@ impl Shared {
 
     /// Registers an authenticated connection, or returns the reason for a refusal. Closes an older one of the same
     /// node and lane, because the other node has abandoned it.
-    pub(crate) fn enter(&self, hello: &Hello, spki: &Digest) -> Result<LaneSlot, String> {
+    pub(crate) fn enter(&self, hello: &Hello, spki: &Digest) -> Result<LaneSlot, Refusal> {
         let own = self.credentials().ok_or("this node has no identity")?;
         let mut membership = self.membership.lock();
         let me = with_lineage(&own.party, membership.plan.lineage);

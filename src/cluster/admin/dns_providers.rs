@@ -12,7 +12,7 @@ use pangolin_core::{
     state::Connection,
 };
 use pangolin_dns_providers::{ProviderClient, TRIAL_TIMEOUT, try_provider};
-use pangolin_peer::{Handler, Service};
+use pangolin_peer::{Handler, Refusal, Service};
 use pangolin_wire::Code;
 use serde_json::json;
 use tokio::time::{Instant, timeout};
@@ -94,7 +94,7 @@ async fn run_trial(tasks: Arc<LeaderTasks>, zone: HostName, spec: DnsProviderSpe
 pub struct ProviderTester(pub Arc<LeaderTasks>);
 
 impl Handler for ProviderTester {
-    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let (zone, spec) = parse_peer_request(&body)?;
             let read =
@@ -108,7 +108,7 @@ impl Handler for ProviderTester {
 pub struct TrialHandler(pub Arc<LeaderTasks>);
 
 impl Handler for TrialHandler {
-    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let (zone, spec) = parse_peer_request(&body)?;
             Ok(json!(run_trial(self.0.clone(), zone, spec).await).to_string().into())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use pangolin_core::{NodeId, model::record::Digest};
-use pangolin_peer::{Admission, BoxFuture, NewMemberCheck, PeerError, Service};
+use pangolin_peer::{Admission, BoxFuture, NewMemberCheck, PeerError, Refusal, Service};
 
 use super::requests::{AdminRequest, AdminResponse};
 use crate::node::NodeContext;
@@ -17,7 +17,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct NewMembers(pub NodeContext);
 
 impl NewMemberCheck for NewMembers {
-    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, String>> {
+    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, Refusal>> {
         Box::pin(async move {
             let request = serde_json::to_vec(&AdminRequest::IsMember { node, key });
             let request = request.map(Bytes::from).map_err(|error| error.to_string())?;
@@ -46,7 +46,8 @@ impl NewMemberCheck for NewMembers {
             }
             Err(format!(
                 "node {node} is not known here yet, and no other member has confirmed that it has joined"
-            ))
+            )
+            .into())
         })
     }
 
@@ -66,8 +67,7 @@ impl NewMembers {
 fn confirms(answer: &Result<Bytes, PeerError>) -> bool {
     match answer {
         Ok(body) => matches!(serde_json::from_slice(body), Ok(AdminResponse::Fine)),
-        Err(PeerError::Refused { message, .. }) => message.starts_with("unknown variant"),
-        Err(_) => false,
+        Err(error) => error.is_unsupported(),
     }
 }
 
@@ -78,15 +78,14 @@ mod tests {
     #[test]
     fn only_members_and_older_versions_confirm_a_node() {
         let response = |response| Ok(Bytes::from(serde_json::to_vec(&response).expect("encoded")));
-        let refused =
-            |message: &str| Err(PeerError::Refused { node: NodeId(1), message: message.to_owned() });
+        let refused = |refusal| Err(PeerError::Refused { node: NodeId(1), refusal });
         // The response of a version without this request.
-        let error = serde_json::from_str::<AdminRequest>(r#"{"Later":{}}"#).expect_err("unknown").to_string();
+        let error = serde_json::from_str::<AdminRequest>(r#"{"Later":{}}"#).expect_err("unknown");
         for (answer, expected) in [
             (response(AdminResponse::Fine), true),
             (response(AdminResponse::NotFound), false),
-            (refused(&error), true),
-            (refused("it failed"), false),
+            (refused(Refusal::unknown_request(error)), true),
+            (refused("it failed".into()), false),
             (Err(PeerError::UnknownNode(NodeId(1))), false),
         ] {
             assert_eq!(confirms(&answer), expected, "{answer:?}");

@@ -13,7 +13,7 @@ use pangolin_core::{
         traffic::PortKind,
     },
 };
-use pangolin_peer::{BoxFuture, Handler, Service};
+use pangolin_peer::{BoxFuture, Handler, Refusal, Service};
 use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::Instant};
 
@@ -278,13 +278,13 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 pub struct AdminHandler(pub ApiBackend);
 
 impl Handler for AdminHandler {
-    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             if body.is_empty() {
                 let status = self.0.own_status().ok_or("the cluster has not been initialised")?;
-                return serde_json::to_vec(&status).map(Bytes::from).map_err(|error| error.to_string());
+                return serde_json::to_vec(&status).map(Bytes::from).map_err(Refusal::because);
             }
-            let request: AdminRequest = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+            let request: AdminRequest = serde_json::from_slice(&body).map_err(Refusal::unknown_request)?;
             let is_witness = self.0.ctx.is_witness(from);
             let response = match &request {
                 _ if is_witness && !request.is_open_to_witness(from) => AdminResponse::Refused(format!(
@@ -309,7 +309,7 @@ impl Handler for AdminHandler {
                 _ if self.0.ctx.cluster.lead().is_some() => self.0.handle_as_leader(&request).await,
                 _ => AdminResponse::NotLeader,
             };
-            serde_json::to_vec(&response).map(Bytes::from).map_err(|error| error.to_string())
+            serde_json::to_vec(&response).map(Bytes::from).map_err(Refusal::because)
         })
     }
 }

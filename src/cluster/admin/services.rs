@@ -13,7 +13,7 @@ use pangolin_core::{
         record::{Node, NodeRole},
     },
 };
-use pangolin_peer::{Handler, Service};
+use pangolin_peer::{Handler, Refusal, Service};
 use pangolin_storage::{TestFailure, postgres::Head};
 use pangolin_wire::{Code, Moment, ServiceAtNode, ServiceConnection};
 
@@ -27,11 +27,11 @@ const REQUEST_TIMEOUT: Duration = ServiceConfig::TEST_TIMEOUT.saturating_add(Dur
 pub struct ConnectionTester(pub Keys);
 
 impl Handler for ConnectionTester {
-    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            let connection = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+            let connection = serde_json::from_slice(&body).map_err(Refusal::unknown_request)?;
             let result = ServiceConfig::open(&connection, &self.0.now())?.test().await;
-            serde_json::to_vec(&result).map(Bytes::from).map_err(|error| error.to_string())
+            serde_json::to_vec(&result).map(Bytes::from).map_err(Refusal::because)
         })
     }
 }

@@ -80,7 +80,7 @@ impl ApiBackend {
         let body = serde_json::to_vec(request).map_err(|_| "the request is invalid")?;
         match self.ctx.peers.request(node, Service::Admin, body.into(), CHECK_TIMEOUT).await {
             Ok(response) => serde_json::from_slice(&response).map_err(|_| "its response is invalid"),
-            Err(error) if error.to_string().contains("unknown variant") => Err("its version is too old"),
+            Err(error) if error.is_unsupported() => Err("its version is too old"),
             Err(_) => Err("it does not respond"),
         }
     }

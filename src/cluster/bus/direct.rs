@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pangolin_core::{NodeId, values::feature};
-use pangolin_peer::{Handler, Service};
+use pangolin_peer::{Handler, Refusal, Service};
 use tokio::{
     runtime::Handle,
     task::{AbortHandle, JoinSet},
@@ -82,7 +82,7 @@ pub struct BusHandler {
 }
 
 impl Handler for BusHandler {
-    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         let bus = Arc::clone(&self.bus);
         let receive = self.runtime.spawn(async move {
             let mut message: Message = serde_json::from_slice(&body)?;
@@ -91,8 +91,6 @@ impl Handler for BusHandler {
             let response = bus.progress.lock().header(0, 0);
             serde_json::to_vec(&response).map(Bytes::from)
         });
-        Box::pin(async {
-            receive.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
-        })
+        Box::pin(async { receive.await.map_err(Refusal::because)?.map_err(Refusal::because) })
     }
 }

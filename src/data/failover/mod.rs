@@ -17,7 +17,7 @@ use pangolin_core::{
     },
     model::database::{Database, DatabaseChange, Kind},
 };
-use pangolin_peer::{BoxFuture, Handler, Service};
+use pangolin_peer::{BoxFuture, Handler, Refusal, Service};
 use pangolin_raft::{Leader, Proposal};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
@@ -250,11 +250,11 @@ async fn commit(
 }
 
 impl Handler for Databases {
-    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            let request = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+            let request = serde_json::from_slice(&body).map_err(Refusal::unknown_request)?;
             let response = self.handle(from, request).await?;
-            serde_json::to_vec(&response).map(Bytes::from).map_err(|error| error.to_string())
+            serde_json::to_vec(&response).map(Bytes::from).map_err(Refusal::because)
         })
     }
 }

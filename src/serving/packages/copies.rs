@@ -5,7 +5,7 @@ use std::{convert::Infallible, time::Duration};
 use anyhow::ensure;
 use bytes::Bytes;
 use pangolin_core::{NodeId, model::record::NodeRole};
-use pangolin_peer::{BoxFuture, Handler, PeerStream, Service};
+use pangolin_peer::{BoxFuture, Handler, PeerStream, Refusal, Service};
 use pangolin_wire::Package;
 use tokio::{
     fs,
@@ -108,10 +108,10 @@ impl Packages {
 }
 
 impl Handler for Packages {
-    fn request(&self, _: NodeId, version: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, _: NodeId, version: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let packages = if version == VERSION { self.list().await } else { Vec::new() };
-            serde_json::to_vec(&packages).map(Bytes::from).map_err(|error| error.to_string())
+            serde_json::to_vec(&packages).map(Bytes::from).map_err(Refusal::because)
         })
     }
 

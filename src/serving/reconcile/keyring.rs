@@ -14,7 +14,7 @@ use pangolin_core::{
         record::NodeRole,
     },
 };
-use pangolin_peer::{Handler, Service};
+use pangolin_peer::{Handler, Refusal, Service};
 use pangolin_raft::Proposal;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -153,13 +153,13 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 }
 
 impl Handler for KeyringSync {
-    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let number = decode_number(&body)?;
             let state = self.ctx.cluster.state();
             let member = state.nodes().get(&from).is_some_and(|node| node.spec.role == NodeRole::Data);
             if !member {
-                return Err("only data nodes of this cluster can fetch its keys".to_owned());
+                return Err("only data nodes of this cluster can fetch its keys".into());
             }
             let key = self.keys.now().export_kek(number);
             let key = key.ok_or_else(|| format!("this node has no key-encryption key {number}"))?;

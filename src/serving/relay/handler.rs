@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use pangolin_core::{NodeId, TargetId, plan::is_routed};
 use pangolin_edge::{DialError, Via};
 use pangolin_host::stream::{CarryLimits, End, carry};
-use pangolin_peer::{Handler, PeerStream};
+use pangolin_peer::{Handler, PeerStream, Refusal};
 use pangolin_raft::Cluster;
 use pangolin_tunnel::reason::REASON_PORT;
 use tracing::debug;
@@ -28,8 +28,8 @@ pub struct RelayHandler {
 }
 
 impl Handler for RelayHandler {
-    fn request(&self, _from: NodeId, _body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
-        Box::pin(async { Err("a relay is a stream, not a request".to_owned()) })
+    fn request(&self, _from: NodeId, _body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
+        Box::pin(async { Err("a relay is a stream, not a request".into()) })
     }
 
     fn stream(&self, from: NodeId, stream: PeerStream) -> BoxFuture<'_, ()> {
@@ -73,8 +73,8 @@ pub struct DatagramRelayHandler {
 }
 
 impl Handler for DatagramRelayHandler {
-    fn request(&self, _from: NodeId, _body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
-        Box::pin(async { Err("datagrams come on a stream, not as a request".to_owned()) })
+    fn request(&self, _from: NodeId, _body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
+        Box::pin(async { Err("datagrams come on a stream, not as a request".into()) })
     }
 
     fn stream(&self, from: NodeId, stream: PeerStream) -> BoxFuture<'_, ()> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pangolin_api::ApiFailure;
 use pangolin_core::NodeId;
-use pangolin_peer::{BoxFuture, Handler, Peers, Service};
+use pangolin_peer::{BoxFuture, Handler, Peers, Refusal, Service};
 use pangolin_wire::{Code, JournalPage};
 
 use super::Journal;
@@ -32,11 +32,11 @@ pub async fn read(
 }
 
 impl Handler for Journal {
-    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            let (after, limit) = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+            let (after, limit) = serde_json::from_slice(&body).map_err(Refusal::unknown_request)?;
             let page = self.read(after, limit).await.map_err(|failure| failure.message)?;
-            serde_json::to_vec(&page).map(Bytes::from).map_err(|error| error.to_string())
+            serde_json::to_vec(&page).map(Bytes::from).map_err(Refusal::because)
         })
     }
 }

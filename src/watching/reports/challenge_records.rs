@@ -13,6 +13,7 @@ use pangolin_core::{HostName, NodeId, state::zones::CHALLENGE_LABEL};
 use pangolin_dns::{Protocol, ask_txt};
 use pangolin_edge::Edge;
 use pangolin_peer::Handler;
+use pangolin_peer::Refusal;
 
 /// Most names in a request: two for each name of a certificate.
 const NAMES_MAX: usize = 200;
@@ -71,10 +72,10 @@ impl OwnProofs {
 }
 
 impl Handler for OwnProofs {
-    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let answered = self.answers(&decode_names(&body)?).await?;
-            serde_json::to_vec(&answered).map(Bytes::from).map_err(|error| error.to_string())
+            serde_json::to_vec(&answered).map(Bytes::from).map_err(Refusal::because)
         })
     }
 }

@@ -21,6 +21,7 @@ use pangolin_core::{
     values::codec,
 };
 use pangolin_peer::Handler;
+use pangolin_peer::Refusal;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
@@ -166,7 +167,7 @@ impl Reports {
 pub struct ReportHandler(pub NodeContext);
 
 impl Handler for ReportHandler {
-    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let mut report = decode(&body)?;
             if self.0.is_witness(from) {

@@ -29,7 +29,7 @@ use pangolin_core::{
     model::request_log::{Counts, LoggedRequest, Step},
 };
 use pangolin_edge::{FinishedRequest, RequestQueue};
-use pangolin_peer::{BoxFuture, Handler, Service};
+use pangolin_peer::{BoxFuture, Handler, Refusal, Service};
 use pangolin_storage::postgres::Postgres;
 use pangolin_tunnel::control::ControlService;
 use pangolin_wire::PAGE_MAX;
@@ -337,11 +337,11 @@ fn has_unlogged_name(state: &ClusterState, entry: &LoggedRequest) -> bool {
 }
 
 impl Handler for Traffic {
-    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            let reply = self.reply(serde_json::from_slice(&body).map_err(|error| error.to_string())?).await?;
+            let reply = self.reply(serde_json::from_slice(&body).map_err(Refusal::unknown_request)?).await?;
             let encoded = spawn_blocking(move || serde_json::to_vec(&reply)).await;
-            encoded.map_err(|error| error.to_string())?.map(Bytes::from).map_err(|error| error.to_string())
+            encoded.map_err(Refusal::because)?.map(Bytes::from).map_err(Refusal::because)
         })
     }
 }

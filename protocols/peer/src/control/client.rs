@@ -124,11 +124,12 @@ impl ControlClient {
 
 /// Converts a response for the caller.
 pub(crate) fn verdict(node: NodeId, status: Status, body: Bytes) -> Result<Bytes, PeerError> {
-    let text = |body: Bytes| String::from_utf8_lossy(&body).into_owned();
     match status {
         Status::Done => Ok(body),
-        Status::Refused => Err(PeerError::Refused { node, message: text(body) }),
-        Status::NotTaken => Err(PeerError::NotTaken { node, message: text(body) }),
+        Status::Refused => Err(PeerError::Refused { node, refusal: crate::Refusal::decode(&body) }),
+        Status::NotTaken => {
+            Err(PeerError::NotTaken { node, message: String::from_utf8_lossy(&body).into_owned() })
+        }
     }
 }
 

@@ -116,10 +116,7 @@ pub(crate) async fn answer(shared: &Shared, from: NodeId, service: u8, body: Byt
             )
         }
         Ok(Ok(body)) => (Status::Done, body),
-        Ok(Err(reason)) => {
-            let cut = reason.floor_char_boundary(REASON_MAX.min(reason.len()));
-            (Status::Refused, Bytes::copy_from_slice(&reason.as_bytes()[..cut]))
-        }
+        Ok(Err(refusal)) => (Status::Refused, refusal.encode(REASON_MAX)),
         Err(_) => {
             (Status::Refused, Bytes::from_static(b"it took longer than a minute; the outcome is not known"))
         }

@@ -9,7 +9,7 @@ use pangolin_core::{
     plan::{PeerPlan, PlannedPeer},
 };
 use pangolin_peer::{
-    BoundPeers, BoxFuture, Handler, PeerError, PeerStream, Peers, Service,
+    BoundPeers, BoxFuture, Handler, PeerError, PeerStream, Peers, Refusal, Service,
     keys::{AuthorityKey, NodeIdentity, NodeKey},
 };
 use tokio::{
@@ -166,10 +166,10 @@ impl Node {
 pub(crate) struct Echo(NodeId);
 
 impl Handler for Echo {
-    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             match &body[..] {
-                b"refuse" => Err("refused by the test".to_owned()),
+                b"refuse" => Err("refused by the test".into()),
                 b"panic" => panic!("requested by the test"),
                 b"sleep" => std::future::pending().await,
                 b"nodes" => Ok(Bytes::from(format!("{from} to {}", self.0))),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pangolin_core::{ClusterId, NodeId, model::record::Digest, plan::PeerPlan};
-use pangolin_peer::{Admission, BoundPeers, BoxFuture, NewMemberCheck, PeerError, Service};
+use pangolin_peer::{Admission, BoundPeers, BoxFuture, NewMemberCheck, PeerError, Refusal, Service};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 
@@ -103,7 +103,7 @@ async fn a_witness_can_use_only_the_services_that_it_needs() {
 struct Confirmed(NodeId, Digest, Admission);
 
 impl NewMemberCheck for Confirmed {
-    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, String>> {
+    fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, Refusal>> {
         let is_member = (node, key) == (self.0, self.1);
         Box::pin(async move { is_member.then_some(self.2).ok_or_else(|| "not confirmed".to_owned()) })
     }

@@ -4,7 +4,7 @@ use std::{io::ErrorKind, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use pangolin_core::NodeId;
-use pangolin_peer::{BoxFuture, Handler, MESSAGE_MAX, PeerError, PeerStream, Service};
+use pangolin_peer::{BoxFuture, Handler, MESSAGE_MAX, PeerError, PeerStream, Refusal, Service};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::mpsc,
@@ -43,7 +43,7 @@ async fn errors_contain_the_reason_and_whether_the_request_was_delivered() {
     let b = nodes[1].id();
     let refused = a.request(b, "refuse").await.unwrap_err();
     assert!(
-        matches!(&refused, PeerError::Refused { message, .. } if message == "refused by the test"),
+        matches!(&refused, PeerError::Refused { refusal, .. } if refusal.reason == "refused by the test"),
         "{refused}"
     );
     assert!(!refused.not_delivered());
@@ -135,8 +135,8 @@ async fn an_aborted_stream_never_looks_complete() {
 struct EndlessWriter(mpsc::UnboundedSender<ErrorKind>);
 
 impl Handler for EndlessWriter {
-    fn request(&self, _: NodeId, _: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
-        Box::pin(async { Err("streams only".to_owned()) })
+    fn request(&self, _: NodeId, _: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
+        Box::pin(async { Err("streams only".into()) })
     }
 
     fn stream(&self, _: NodeId, mut stream: PeerStream) -> BoxFuture<'_, ()> {
