@@ -8,6 +8,7 @@ use std::{
     fmt::Write as _,
 };
 
+use pangolin_core::model::problems::{Action, Advice, TargetCorrection};
 use pangolin_core::{
     Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Epoch, FeatureLevel, Fence, NodeId,
     Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId, UserId,
@@ -104,6 +105,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::ControlHost(_)
         | Body::Vpn(_)
         | Body::Floating(_)
+        | Body::AdvisedProblems(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
@@ -306,6 +308,14 @@ fn all_commands() -> Vec<Command> {
             Body::Floating(Box::new(FloatingChange { address: [192, 0, 2, 100].into(), step })),
         ));
     }
+    let action = Action::EditTarget {
+        resource: ResourceId(4),
+        target: TargetId(5),
+        correction: TargetCorrection::Host,
+    };
+    let mut change = problems();
+    change.started[0].advice = Some(Advice::new("how else", action));
+    list.push(command(at, Body::AdvisedProblems(Box::new(change.into()))));
     list
 }
 

@@ -102,7 +102,7 @@ impl Lab {
     }
 
     fn fail_target(&mut self, n: usize, target: TargetId, reason: &str) {
-        let failure = TargetFailure { since: Timestamp(7), reason: reason.to_owned() };
+        let failure = TargetFailure { since: Timestamp(7), reason: reason.to_owned(), fault: None };
         self.report(n).failing_targets.insert(target, failure);
     }
 

@@ -221,7 +221,7 @@ impl Lab {
     fn fail(&mut self, n: u8, target: TargetId) {
         self.report(n)
             .failing_targets
-            .insert(target, TargetFailure { since: NOW, reason: "refused".to_owned() });
+            .insert(target, TargetFailure { since: NOW, reason: "refused".to_owned(), fault: None });
     }
 
     fn pass_checks(&mut self, nodes: &[u8]) {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
 use pangolin_wire::{
-    Event, EventPage, HistoryRange, Moment, PAGE_MAX,
+    Event, EventChange, EventPage, HistoryRange, Moment, PAGE_MAX,
     endpoints::{EventsQuery, GetEvents},
 };
 use serde::Serialize;
@@ -164,12 +164,23 @@ fn show(page: &EventPage, known: &BTreeMap<String, String>, json: bool) -> Resul
         if json { print::line(&compact(&value)?)? } else { print::remark(&text) }
     }
     for event in &page.events {
-        print::line(&if json { compact(event)? } else { human(event) })?;
+        print::line(&if json { compact(event)? } else { human(event, print::on_terminal()) })?;
     }
     Ok(())
 }
 
-fn human(event: &Event) -> String {
+/// Returns the changes in the words of the forms. Programs get the text of the log.
+fn changes(event: &Event, on_terminal: bool) -> String {
+    if !on_terminal || event.changes.is_empty() {
+        return event.what.clone();
+    }
+    let texts =
+        EventChange::without_first_values(&event.changes).into_iter().map(|change| change.text.clone());
+    let more = event.more_changes.map(|more| format!("and {more} more changes"));
+    texts.chain(more).collect::<Vec<_>>().join("; ")
+}
+
+fn human(event: &Event, on_terminal: bool) -> String {
     if let Some(node) = &event.node {
         let why = if event.reason.is_empty() { String::new() } else { format!(" ({})", event.reason) };
         return format!("{}  {node}  {}{why}", print::moment(event.at), event.what);
@@ -184,7 +195,7 @@ fn human(event: &Event) -> String {
         "{}  {}  {} ({kind}: {}: {}{because})",
         print::moment(event.at),
         event.revision.unwrap_or_default(),
-        event.what,
+        changes(event, on_terminal),
         event.actor,
         event.reason
     )
@@ -215,12 +226,14 @@ mod tests {
             reason: "its home n2 is down".to_owned(),
             because: vec!["1.51".to_owned()],
             what: "site acme/home (id 2) moves from n2 to n3 (epoch 7)".to_owned(),
+            changes: vec![],
+            more_changes: None,
             subjects: vec![],
             undoable: false,
             node: None,
         };
         assert_eq!(
-            human(&event),
+            human(&event, true),
             "2026-11-21 06:49:05Z  1.52  site acme/home (id 2) moves from n2 to n3 (epoch 7) (automatic: leader n1: \
              its home n2 is down; because of 1.51)"
         );
@@ -231,9 +244,12 @@ mod tests {
             node: Some("n1".to_owned()),
             ..event
         };
-        assert_eq!(human(&observed), "2026-11-21 06:49:05Z  n1  node n2 (id 2) does not answer this node");
+        assert_eq!(
+            human(&observed, true),
+            "2026-11-21 06:49:05Z  n1  node n2 (id 2) does not answer this node"
+        );
         let why = Event { reason: "its disk failed".to_owned(), ..observed };
-        assert!(human(&why).ends_with(" this node (its disk failed)"));
+        assert!(human(&why, true).ends_with(" this node (its disk failed)"));
         assert!(
             events_after("1.52", 5, &EventsQuery::default())
                 .is_ok_and(|query| GetEvents.uri(&query) == "/events?since=1.52&limit=1000&wait=5")

@@ -149,7 +149,7 @@ impl From<ClientError> for Failure {
         };
         let hint = match &error {
             ClientError::Refused(failure)
-                if lacks_field(&failure.message) || failure.message == "unknown route" =>
+                if crate::legacy::lacks_field(&failure.message) || failure.message == "unknown route" =>
             {
                 Some(EARLIER_NODE.to_owned())
             }
@@ -177,11 +177,6 @@ impl From<ClientError> for Failure {
 
 const EARLIER_NODE: &str =
     "This node probably has an earlier version, which lacks the option. Upgrade it, or use another node.";
-
-fn lacks_field(message: &str) -> bool {
-    message.starts_with("unknown field")
-        || (message.starts_with("invalid request") && message.contains("unknown field `"))
-}
 
 fn hint_of(code: Code) -> Option<String> {
     let hint = match code {

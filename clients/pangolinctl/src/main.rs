@@ -28,6 +28,7 @@ mod journal;
 mod key;
 mod keyring;
 mod leader;
+mod legacy;
 mod local;
 mod mail;
 mod maintenance;

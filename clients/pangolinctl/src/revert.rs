@@ -85,7 +85,13 @@ pub(crate) async fn undo(session: &Session, args: UndoArgs) -> Result<(), Failur
 
 fn listed(message: &str, effect: &RevertedChanges) -> String {
     let lines = |texts: &[String]| texts.iter().flat_map(|text| ["\n  ", text]).collect::<String>();
-    let changes = if effect.changes.is_empty() { " no changes".to_owned() } else { lines(&effect.changes) };
+    // Nodes of earlier versions send no descriptions, and programs get the same texts from all versions.
+    let texts = if print::on_terminal() && !effect.descriptions.is_empty() {
+        &effect.descriptions
+    } else {
+        &effect.changes
+    };
+    let changes = if texts.is_empty() { " no changes".to_owned() } else { lines(texts) };
     match effect.withheld.is_empty() {
         true => format!("{message}:{changes}"),
         false => {

@@ -1,17 +1,17 @@
 //! `pangolinctl why`.
 
 use clap::Args;
-use pangolin_core::{explain::why::EARLIER, values::typed::visited_host};
+use pangolin_core::values::typed::visited_host;
 use pangolin_wire::{
-    Explanation,
+    Explanation, Finding, PathStep, Problem,
     endpoints::{GetWhy, WhyQuery},
 };
 
-use crate::{escape, events, failure::Failure, print, problems, session::Session};
+use crate::{escape, events, failure::Failure, legacy, print, problems, session::Session};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  pangolinctl why wiki.example.com      whether it works; its addresses, targets and certificate
+  pangolinctl why wiki.example.com      at which step a request fails; its addresses, targets and certificate
   pangolinctl why wiki --history        the same, with the decisions that led to each fact
   pangolinctl why acme/home             where the tunnel of a site ends
   pangolinctl why n2                    why a node is up or down, in service or not
@@ -33,7 +33,8 @@ pub(crate) struct Why {
 pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
     let answer =
         session.query(GetWhy, &query(&args.subject, session.org.as_ref().map(|org| org.as_str()))?).await?;
-    session.show_document(&answer, |explanation| document(explanation, args.history))?;
+    session
+        .show_document(&answer, |explanation| document(explanation, args.history, print::on_terminal()))?;
     if let Some(range) =
         session.parse_exact::<Explanation>(&answer)?.history.filter(|_| args.history && !session.is_json())
     {
@@ -42,25 +43,49 @@ pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the verdict, the problems and the facts.
-fn document(explanation: Explanation, history: bool) -> String {
+/// Returns the verdict, the way of a request, the problems and the facts. Programs find the problems right after the verdict.
+fn document(mut explanation: Explanation, history: bool, on_terminal: bool) -> String {
     let mut parts = Vec::from_iter(explanation.verdict.as_deref().map(escape::line));
     let partial = explanation.partial.as_deref();
     parts
         .extend(partial.map(|reason| format!("This is the view of one node only: {}", escape::line(reason))));
-    parts.extend((!explanation.problems.is_empty()).then(|| problems::paragraphs(&explanation.problems)));
+    let decisive = PathStep::decisive(&explanation.path).and_then(|step| step.problem_id.as_ref());
+    let position =
+        explanation.problems.iter().position(|problem| on_terminal && Some(&problem.id) == decisive);
+    let decisive = position.map(|position| explanation.problems.remove(position));
+    let path = (!explanation.path.is_empty()).then(|| path(&explanation.path, decisive.as_ref()));
+    let problems = (!explanation.problems.is_empty()).then(|| problems::paragraphs(&explanation.problems));
+    parts.extend(if on_terminal { [path, problems] } else { [problems, path] }.into_iter().flatten());
     parts.push(match history {
         true => text(explanation),
         false => {
             let facts = explanation
                 .facts
                 .iter()
-                .filter(|fact| fact.text != EARLIER)
+                .filter(|fact| !fact.is_history && !legacy::is_history(fact))
                 .map(|fact| format!("\n  {}", escape::line(&fact.text)));
             format!("{}{}", escape::line(&explanation.about), facts.collect::<String>())
         }
     });
     parts.join("\n\n")
+}
+
+/// Returns one line for each step. The step of the `decisive` problem also has its cause and its remedy.
+fn path(steps: &[PathStep], decisive: Option<&Problem>) -> String {
+    let mut lines = Vec::new();
+    for step in steps {
+        let verdict = match step.verdict.as_str() {
+            Finding::FAILS | Finding::WARNING => step.verdict.to_uppercase(),
+            _ => step.verdict_words().to_owned(),
+        };
+        let line = format!("{:<11}  {verdict:<11}  {}", step.label, step.summary);
+        lines.push(escape::line(line.trim_end()));
+        if let Some(problem) = decisive.filter(|problem| step.problem_id.as_ref() == Some(&problem.id)) {
+            lines.push(format!("{:13}{:<11}  {}", "", "cause", escape::line(&problem.cause)));
+            lines.push(format!("{:13}{:<11}  {}", "", "remedy", escape::line(&problem.remedy)));
+        }
+    }
+    lines.join("\n")
 }
 
 /// Returns the text of an explanation. Only its own line ends stay, not those within a fact or a reason.
@@ -102,7 +127,7 @@ fn query(subject: &[String], org: Option<&str>) -> Result<WhyQuery, Failure> {
         }
         _ => String::new(),
     };
-    Ok(WhyQuery { name: format!("{org}{name}"), kind: kind.map(str::to_owned) })
+    Ok(WhyQuery { name: format!("{org}{name}"), kind: kind.map(str::to_owned), candidates: None })
 }
 
 #[cfg(test)]
@@ -110,6 +135,35 @@ mod tests {
     use pangolin_wire::endpoints::Endpoint as _;
 
     use super::*;
+
+    #[test]
+    fn a_terminal_has_cause_and_remedy_at_the_failing_step() {
+        let step = |label: &str, verdict, summary, problem: Option<&str>| serde_json::json!({ "step": "", "label": label, "verdict": verdict, "summary": summary, "problemId": problem });
+        let explanation = serde_json::json!({
+            "about": "host a.test", "facts": [], "text": "", "verdict": "fails",
+            "path": [
+                step("DNS", "unchecked", "no answer", None),
+                step("Tunnel", "fails", "site lab/home is offline", Some("site:1")),
+            ],
+            "problems": [{
+                "id": "site:1", "kind": "site", "severity": "critical", "since": "2026-11-21T06:49:05Z",
+                "subject": { "kind": "site", "id": "1", "name": "lab/home", "orgId": "lab" },
+                "summary": "site lab/home is offline", "cause": "no connector", "remedy": "Start it.",
+                "fails": [], "failCount": 0, "degrades": [],
+            }],
+        });
+        let explanation: Explanation = serde_json::from_value(explanation).expect("an explanation");
+        let steps =
+            "DNS          not checked  no answer\nTunnel       FAILS        site lab/home is offline\n";
+        let details = "             cause        no connector\n             remedy       Start it.\n";
+        assert_eq!(
+            document(explanation.clone(), false, true),
+            format!("fails\n\n{steps}{details}\nhost a.test")
+        );
+        let piped = document(explanation, false, false);
+        assert!(piped.starts_with("fails\n\nCRITICAL: site lab/home is offline"), "{piped}");
+        assert!(piped.ends_with(&format!("Start it.\n\n{steps}\nhost a.test")), "{piped}");
+    }
 
     #[test]
     fn a_name_can_have_a_kind_before_it() {

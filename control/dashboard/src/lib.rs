@@ -12,6 +12,7 @@ mod content;
 mod context;
 mod form;
 mod layout;
+mod legacy;
 mod live;
 mod local_time;
 mod notice;

@@ -35,18 +35,6 @@ pub(super) fn sentence(text: &str) -> String {
     format!("{start}{}{end}", letters.as_str())
 }
 
-/// Removes the commands and options that a warning of the API gives in parentheses. The dashboard has forms for them.
-pub(super) fn without_commands(warning: &str) -> String {
-    let mut parts = warning.split(" (");
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |text, part| match part.split_once(')') {
-        Some((inside, rest)) if inside.starts_with("--") || inside.starts_with("`pangolinctl ") => {
-            text + rest
-        }
-        _ => text + " (" + part,
-    })
-}
-
 /// Says what has happened, and what to do.
 pub(super) fn failure(failure: &Failure) -> String {
     match (failure.code, &failure.hint) {

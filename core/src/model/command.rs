@@ -337,6 +337,8 @@ pub enum Body {
     Vpn(Box<VpnChange>),
     /// A floating address is added, assigned or removed.
     Floating(Box<FloatingChange>),
+    /// Like [`Self::Problems`], with the actions that alerts offer.
+    AdvisedProblems(Box<super::problems::AdvisedProblems>),
 }
 
 impl Body {
@@ -405,6 +407,7 @@ impl Body {
             Self::ControlHost(_) => "ControlHost",
             Self::Vpn(_) => "Vpn",
             Self::Floating(_) => "Floating",
+            Self::AdvisedProblems(_) => "AdvisedProblems",
             Self::Database(_) => "Database",
             Self::RecoveryKeyCreated { .. } => "RecoveryKeyCreated",
             Self::TimeReset { .. } => "TimeReset",
@@ -435,7 +438,7 @@ impl Body {
             | Self::DnsProvider(_)
             | Self::ControlHost(_) => feature::FIFTH,
             Self::Vpn(change) => change.feature_level(),
-            Self::Floating(_) => feature::SIXTH,
+            Self::Floating(_) | Self::AdvisedProblems(_) => feature::SIXTH,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

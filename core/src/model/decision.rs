@@ -1,7 +1,8 @@
 //! Decisions: what commands have changed, when, and why.
 //!
 //! Every command that changes something adds one [`Decision`] to the state, which is the same on every node. The data
-//! of decisions is stored, so it has the same compatibility rules as commands. Their texts are not stored.
+//! of decisions is stored, so it has the same compatibility rules as commands. That includes the texts within it: reasons,
+//! values, problems and changes of databases.
 
 use std::fmt;
 
@@ -61,6 +62,24 @@ impl Subject {
     #[must_use]
     pub fn cluster() -> Self {
         Self { object: Object::Cluster, name: String::new(), org: None }
+    }
+
+    /// Returns its kind and name. The ID is a part of it only if the name does not identify the object.
+    #[must_use]
+    pub fn without_id(&self) -> String {
+        let kind = match self.object {
+            _ if self.name.is_empty() => return self.to_string(),
+            Object::Certificate(_) => "the certificate for",
+            Object::Node(_) => "node",
+            Object::User(_) => "user",
+            Object::Role(_) => "role",
+            Object::Site(_) => "site",
+            Object::Domain(_) => "domain",
+            Object::Resource(_) => "resource",
+            Object::Target(_) => "target",
+            _ => return self.to_string(),
+        };
+        format!("{kind} {}", self.name)
     }
 }
 
@@ -186,6 +205,15 @@ pub struct Edit {
 }
 
 impl Edit {
+    /// Ends the field of an edit that adds one entry to a list, or removes one. Such edits exist from feature level 6 on.
+    pub(crate) const ENTRY: &str = ".[]";
+
+    /// Returns the field of the list, if the edit adds or removes one entry.
+    #[must_use]
+    pub fn list(&self) -> Option<&str> {
+        self.field.strip_suffix(Self::ENTRY)
+    }
+
     /// Returns whether it changes one of these fields, or a part of one.
     #[must_use]
     pub fn is_about(&self, fields: &[&str]) -> bool {
@@ -323,6 +351,11 @@ impl fmt::Display for Subject {
 
 impl fmt::Display for Edit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.list(), self.after.as_str()) {
+            (Some(list), "") => return write!(f, "{} removed from {list}", self.before),
+            (Some(list), after) => return write!(f, "{after} added to {list}"),
+            (None, _) => {}
+        }
         match (self.before.as_str(), self.after.as_str()) {
             ("", "") => write!(f, "{} replaced", self.field),
             ("", after) => write!(f, "{} = {after}", self.field),
@@ -349,7 +382,7 @@ impl fmt::Display for Change {
     /// The alternate form (`{:#}`) omits data that the journals of nodes do not store: standbys, epochs and the kind of
     /// tunnels.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write_summary(f)?;
+        self.write_summary(&self.subject, f)?;
         match &self.what {
             _ if f.alternate() => Ok(()),
             ChangeKind::Placed { standbys, epoch, .. } => write!(f, "{} (epoch {epoch})", then(standbys)),
@@ -361,9 +394,17 @@ impl fmt::Display for Change {
 }
 
 impl Change {
-    fn write_summary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { subject, what } = self;
-        match (what, &subject.object) {
+    /// Returns the change as a text for people, without IDs, standbys and epochs.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let mut text = String::new();
+        // Writing to a string can't fail.
+        let _ = self.write_summary(&self.subject.without_id(), &mut text);
+        text
+    }
+
+    fn write_summary(&self, subject: &dyn fmt::Display, f: &mut dyn fmt::Write) -> fmt::Result {
+        match (&self.what, &self.subject.object) {
             (ChangeKind::Made, Object::Node(_)) => write!(f, "{subject} joins the cluster"),
             (ChangeKind::Gone, Object::Node(_)) => write!(f, "{subject} leaves the cluster"),
             (ChangeKind::Made, Object::Cluster) => write!(f, "the cluster is created"),

@@ -220,6 +220,8 @@ pub struct Report {
     pub connectors_by_secret: BTreeMap<SiteId, BTreeMap<String, ConnectorSeen>>,
     /// The floating addresses that it has checked.
     pub floating: BTreeMap<IpAddr, FloatingReport>,
+    /// The [`TargetFailure::fault`] of the entries in `failing_targets`.
+    pub target_faults: BTreeMap<TargetId, TargetFault>,
 }
 
 /// An address of an interface of a node's host.
@@ -238,6 +240,65 @@ pub struct TargetFailure {
     pub since: Timestamp,
     /// The last error, with the address of the target.
     pub reason: String,
+    /// The kind of error. It is sent in [`Report::target_faults`], which earlier versions lack.
+    #[serde(skip)]
+    pub fault: Option<TargetFault>,
+}
+
+/// The ways in which a target can fail, as far as they have different remedies. They are sent as their positions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "u8", into = "u8")]
+pub enum TargetFault {
+    /// It can't be reached, or fails in another way. A fault of a later version also counts as this one.
+    Other,
+    /// It expects TLS.
+    NeedsHttps,
+    /// It expects HTTP/1 without TLS.
+    NeedsHttp,
+    /// It expects HTTP/2 without TLS.
+    NeedsH2c,
+    /// It refuses the server name of the handshake.
+    ServerName,
+    /// Its certificate is refused.
+    Certificate,
+    /// Its health check fails.
+    HealthCheck,
+    /// It closes the connection after a request.
+    Unanswered,
+    /// Its name has no address.
+    Lookup,
+    /// It accepts connections, but responds too late or with the error of a gateway.
+    Broken,
+    /// It refuses the version of HTTP in the handshake.
+    HttpVersion,
+    /// It is a TCP target, and closes the connection without data.
+    Closed,
+}
+
+impl From<u8> for TargetFault {
+    fn from(number: u8) -> Self {
+        use TargetFault::*;
+        let known = [
+            NeedsHttps,
+            NeedsHttp,
+            NeedsH2c,
+            ServerName,
+            Certificate,
+            HealthCheck,
+            Unanswered,
+            Lookup,
+            Broken,
+            HttpVersion,
+            Closed,
+        ];
+        known.into_iter().find(|fault| *fault as u8 == number).unwrap_or(Other)
+    }
+}
+
+impl From<TargetFault> for u8 {
+    fn from(fault: TargetFault) -> Self {
+        fault as Self
+    }
 }
 
 /// A step of keeping backups.
@@ -313,6 +374,7 @@ impl Report {
             sign_in_services: BTreeMap::new(),
             alert_errors: BTreeMap::new(),
             failing_targets: BTreeMap::new(),
+            target_faults: BTreeMap::new(),
             served_targets: BTreeSet::new(),
             http3_ports: BTreeSet::new(),
             udp_checks: BTreeMap::new(),

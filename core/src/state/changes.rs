@@ -13,7 +13,7 @@ mod issuance;
 mod keyring;
 mod memberships;
 mod problems;
-pub(super) mod settings;
+pub(crate) mod settings;
 mod tunnels;
 mod vpn;
 

@@ -102,4 +102,5 @@ sections! {
     88 connector_records
     89 pending_memberships
     90 floating
+    91 problem_advice
 }

@@ -37,6 +37,7 @@ pub(crate) mod nodes;
 mod order_limits;
 mod origins;
 mod people;
+mod problems;
 mod provider_links;
 pub mod recent;
 mod recovery_proofs;
@@ -188,6 +189,8 @@ pub struct ClusterState {
     pub(crate) connector_records: OrdMap<(SiteId, Digest), ConnectorRecord>,
     pub(crate) pending_memberships: OrdMap<(Slug, UserId), PendingMembership>,
     pub(crate) floating: crate::model::floating::Floating,
+    /// For the open problems that have some, by their IDs.
+    pub(crate) problem_advice: OrdMap<String, crate::model::problems::Advice>,
     /// Derived from the tables and `named_fields`.
     pub(crate) specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -585,7 +588,11 @@ impl ClusterState {
             Body::People(change) => self.change_people(change),
             Body::Devices(change) => self.change_devices(change),
             Body::Problems(change) => {
-                self.problems.apply(change, self.revision, self.time);
+                self.change_problems(change, &[]);
+                Ok(None)
+            }
+            Body::AdvisedProblems(advised) => {
+                self.change_problems(&advised.change, &advised.advice);
                 Ok(None)
             }
             Body::DnsProvider(change) => self.change_dns_provider(change),

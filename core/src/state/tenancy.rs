@@ -329,6 +329,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::Keyring(_)
         | Body::LimitsSet(_)
         | Body::Problems(_)
+        | Body::AdvisedProblems(_)
         | Body::Alerts(_)
         | Body::DnsProvider(_)
         | Body::Database(_)

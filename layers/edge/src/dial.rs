@@ -3,6 +3,7 @@
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
+use pangolin_core::model::{legacy::texts::target_fault, observation::TargetFault};
 use pangolin_core::{NodeId, plan::RouteTarget};
 use pangolin_host::stream::ByteStream;
 
@@ -74,6 +75,31 @@ pub struct DialError {
     pub cause: Cause,
 }
 
+/// Why a target that was reached can't be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct TargetError {
+    /// The kind of error, from which its remedy follows.
+    pub fault: TargetFault,
+    /// Description of the error.
+    pub reason: String,
+}
+
+impl TargetError {
+    pub(crate) fn new(fault: TargetFault, reason: impl Into<String>) -> Self {
+        Self { fault, reason: reason.into() }
+    }
+
+    pub(crate) fn other(reason: impl Into<String>) -> Self {
+        Self::new(TargetFault::Other, reason)
+    }
+
+    /// Connectors report only a text, which is usually that of their operating system.
+    pub(crate) fn from_site(reason: String) -> Self {
+        Self { fault: target_fault(&reason), reason }
+    }
+}
+
 /// Which part of the connection to a target failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
@@ -84,7 +110,7 @@ pub enum Cause {
     /// The site was reached, but the target rejected the connection or did not respond.
     Target,
     /// The target responded, but TLS failed. The reason contains no address, because visitors can see it.
-    Tls,
+    Tls(TargetFault),
 }
 
 impl DialError {
@@ -109,14 +135,14 @@ impl DialError {
     }
 
     /// The target responded, but TLS failed.
-    pub(crate) fn tls(via: Via, reason: impl Into<String>) -> Self {
-        Self { via: Some(via), reason: reason.into(), cause: Cause::Tls }
+    pub(crate) fn tls(via: Via, TargetError { fault, reason }: TargetError) -> Self {
+        Self { via: Some(via), reason, cause: Cause::Tls(fault) }
     }
 
     /// Returns whether the target failed, and not the path to its site.
     #[must_use]
     pub fn by_target(&self) -> bool {
-        matches!(self.cause, Cause::Target | Cause::Tls)
+        matches!(self.cause, Cause::Target | Cause::Tls(_))
     }
 }
 

@@ -426,7 +426,7 @@ impl Edge {
         host: &str,
         verification: Option<&Verification>,
         io: BoxedIo,
-    ) -> Result<BoxedIo, String> {
+    ) -> Result<BoxedIo, crate::TargetError> {
         self.0.context.connector.secure(host, verification, Protocol::Http1, io).await
     }
 

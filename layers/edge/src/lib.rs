@@ -87,7 +87,7 @@ pub use certificates::OpenKey;
 pub use config::{EdgeConfig, Limits};
 pub use cookies::cookie_values;
 pub use counters::EdgeCounters;
-pub use dial::{BoxedDatagrams, BoxedIo, Cause, Datagrams, DialError, Dialed, Dialer, Via};
+pub use dial::{BoxedDatagrams, BoxedIo, Cause, Datagrams, DialError, Dialed, Dialer, TargetError, Via};
 pub use edge::{BoundEdge, Edge, EdgeTask, LocalAddresses, TargetState};
 pub use error::{EdgeError, EdgeProblem};
 pub use gate::{

@@ -7,7 +7,10 @@ use std::{
 
 use http::StatusCode;
 use pangolin_core::{
-    model::{observation::TargetHealth, record::Method},
+    model::{
+        observation::{TargetFault, TargetHealth},
+        record::Method,
+    },
     plan::RouteTarget,
 };
 use pangolin_http::fields::{might_be_response, read_status};
@@ -17,10 +20,10 @@ use tokio::{
 };
 
 use crate::{
-    dial::{Cause, Dialed},
+    dial::{Cause, Dialed, TargetError},
     http1,
     pool::TargetPool,
-    upstream::{Connector, NO_COMMON_VERSION, Protocol},
+    upstream::{Connector, Protocol},
 };
 
 /// How long an application can take to begin its response.
@@ -52,9 +55,9 @@ enum Greeting {
 /// Why one connection of a probe has failed.
 enum Failure {
     Offline,
-    Certain(String),
+    Certain(TargetError),
     /// The target might only refuse this kind of request.
-    Unanswered(String),
+    Unanswered(TargetError),
 }
 
 /// The page that a probe requests.
@@ -81,14 +84,9 @@ pub enum ProbeResult {
     /// The target responds.
     Works,
     /// It fails for this reason.
-    Fails(String),
+    Fails(TargetError),
     /// It can't be tested: its site is offline, or it uses UDP.
     Unknown,
-}
-
-impl ProbeResult {
-    /// The reason if a TCP target might only have closed a connection without data.
-    pub const CLOSED: &str = "the connection was closed immediately";
 }
 
 /// A request that waits for its response. Visitors of a hanging application leave long before the request times out.
@@ -156,7 +154,7 @@ pub(crate) async fn probe_pool(
         Err(Failure::Offline) => ProbeResult::Unknown,
     };
     match &result {
-        ProbeResult::Fails(reason) => {
+        ProbeResult::Fails(TargetError { reason, .. }) => {
             let known = pool
                 .problem()
                 .map(|problem| problem.status.and_then(|status| StatusCode::from_u16(status).ok()));
@@ -207,7 +205,7 @@ async fn judge_page(
     connector: &Connector,
     target: &RouteTarget,
     ProbeRequest { host, path }: ProbeRequest<'_>,
-) -> Option<String> {
+) -> Option<TargetError> {
     let scheme = if target.method == Method::Https { "https" } else { "http" };
     let request = http::Request::head(format!("{scheme}://{host}{path}"))
         .header("user-agent", USER_AGENT)
@@ -224,9 +222,9 @@ async fn judge_page(
 }
 
 /// A proxy in front of the application responds like this if the application is down.
-fn gateway_error(status: u16) -> Option<String> {
+fn gateway_error(status: u16) -> Option<TargetError> {
     let status = StatusCode::from_u16(status).ok().filter(|_| (502..=504).contains(&status))?;
-    Some(format!("the target answered {status}"))
+    Some(TargetError::new(TargetFault::Broken, format!("the target answered {status}")))
 }
 
 /// Opens one connection.
@@ -242,10 +240,17 @@ async fn greet(
         Err(error) if error.cause == Cause::Disconnected => return Err(Failure::Offline),
         Err(error) => {
             // TLS also fails if the connector closes the connection, because the target has refused it.
-            return Err(match error.via.filter(|_| error.cause == Cause::Tls) {
-                Some(_) if error.reason == NO_COMMON_VERSION => Failure::Unanswered(error.reason),
-                Some(via) => Failure::Certain(connector.reason(target, via).await.unwrap_or(error.reason)),
-                None => Failure::Certain(error.reason),
+            return Err(match (error.cause, error.via) {
+                (Cause::Tls(fault @ TargetFault::HttpVersion), _) => {
+                    Failure::Unanswered(TargetError::new(fault, error.reason))
+                }
+                (Cause::Tls(fault), Some(via)) => {
+                    Failure::Certain(match connector.reason(target, via).await {
+                        Some(reason) => TargetError::from_site(reason),
+                        None => TargetError::new(fault, error.reason),
+                    })
+                }
+                _ => Failure::Certain(TargetError::from_site(error.reason)),
             });
         }
     };
@@ -260,11 +265,20 @@ async fn greet(
     match timeout(if is_tcp { REFUSAL_WAIT } else { RESPONSE_TIMEOUT }, exchange).await {
         // Many servers wait for the client to send first.
         Err(_) if is_tcp => Ok(greeting),
-        Err(_) => Err(Failure::Certain(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))),
+        Err(_) => Err(Failure::Certain(TargetError::new(
+            TargetFault::Broken,
+            format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()),
+        ))),
         Ok(_) if start.is_empty() => Err(match connector.reason(target, via).await {
-            Some(reason) => Failure::Certain(reason),
-            None if is_tcp => Failure::Certain(ProbeResult::CLOSED.to_owned()),
-            None => Failure::Unanswered("the connection was closed without a response".to_owned()),
+            Some(reason) => Failure::Certain(TargetError::from_site(reason)),
+            None if is_tcp => Failure::Certain(TargetError::new(
+                TargetFault::Closed,
+                "the connection was closed immediately",
+            )),
+            None => Failure::Unanswered(TargetError::new(
+                TargetFault::Unanswered,
+                "the connection was closed without a response",
+            )),
         }),
         Ok(_) => match judge(greeting, &start) {
             Some(reason) if is_http2(&start) && target.method == Method::Https => {
@@ -319,20 +333,25 @@ fn is_http2(start: &[u8]) -> bool {
 }
 
 /// Returns the error that the first bytes of a response show.
-fn judge(greeting: Greeting, start: &[u8]) -> Option<String> {
-    let reason = match (greeting, status_in(start)) {
+fn judge(greeting: Greeting, start: &[u8]) -> Option<TargetError> {
+    let (fault, reason) = match (greeting, status_in(start)) {
         (Greeting::Nothing, _) => return None,
         (Greeting::Http2, _) if is_http2(start) => return None,
-        (Greeting::Http2, _) => "the target does not support HTTP/2 without TLS: use the method http",
+        (Greeting::Http2, _) => {
+            (TargetFault::NeedsHttp, "the target does not support HTTP/2 without TLS: use the method http")
+        }
         (_, Some(status)) => {
-            &gateway_error(status).or_else(|| Some(http1::length_error(start)?.to_string()))?
+            return gateway_error(status)
+                .or_else(|| Some(TargetError::other(http1::length_error(start)?.to_string())));
         }
         // An alert of TLS.
-        _ if start.starts_with(&[0x15, 3]) => "the target expects TLS: use the method https",
-        _ if is_http2(start) => "the target expects HTTP/2: use the method h2c",
-        _ => "the response of the target is not HTTP: check the port",
+        _ if start.starts_with(&[0x15, 3]) => {
+            (TargetFault::NeedsHttps, "the target expects TLS: use the method https")
+        }
+        _ if is_http2(start) => (TargetFault::NeedsH2c, "the target expects HTTP/2: use the method h2c"),
+        _ => (TargetFault::Other, "the response of the target is not HTTP: check the port"),
     };
-    Some(reason.to_owned())
+    Some(TargetError::new(fault, reason))
 }
 
 #[cfg(test)]
@@ -362,7 +381,7 @@ mod tests {
         for (method, start, expected) in cases {
             let found = judge(Greeting::of(method), start);
             assert_eq!(found.is_some(), expected.is_some(), "{start:?}: {found:?}");
-            assert!(found.zip(expected).is_none_or(|(found, part)| found.contains(part)), "{start:?}");
+            assert!(found.zip(expected).is_none_or(|(found, part)| found.reason.contains(part)), "{start:?}");
         }
     }
 

@@ -280,7 +280,7 @@ fn problem_of(error: &DialError) -> FailedRequest {
         Cause::Disconnected => page::UNREACHABLE,
         Cause::Path => page::NOT_REACHED,
         Cause::Target => page::REFUSED,
-        Cause::Tls => page::no_tls(&error.reason),
+        Cause::Tls(_) => page::no_tls(&error.reason),
     };
     FailedRequest::new(page, error.reason.clone())
 }

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use pangolin_core::model::observation::TargetFault;
 use pangolin_core::{
     NodeId,
     model::record::Method,
@@ -13,7 +14,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::task::TaskTracker;
 
 use crate::{
-    dial::{BoxedDatagrams, BoxedIo, DialError, Dialed, Dialer, Via},
+    dial::{BoxedDatagrams, BoxedIo, DialError, Dialed, Dialer, TargetError, Via},
     http1, http2,
     old_tls::FirstBytes,
     upstream_connection::UpstreamConnection,
@@ -28,8 +29,6 @@ const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 const REASON_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of header fields in a response. Each cookie is set in its own field.
 pub(crate) const FIELDS_MAX: usize = 256;
-/// The reason if TLS fails because of ALPN.
-pub(crate) const NO_COMMON_VERSION: &str = "the target refuses this version of HTTP";
 
 /// HTTP version on a connection to a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +86,7 @@ impl Connector {
         let Dialed { io, via } = dialed;
         let io = if target.method == Method::Https {
             let secured = self.secure(&target.host, target.verification.as_deref(), protocol, io).await;
-            secured.map_err(|reason| DialError::tls(via, reason))?
+            secured.map_err(|error| DialError::tls(via, error))?
         } else {
             io
         };
@@ -121,7 +120,7 @@ impl Connector {
         verification: Option<&Verification>,
         protocol: Protocol,
         io: BoxedIo,
-    ) -> Result<BoxedIo, String> {
+    ) -> Result<BoxedIo, TargetError> {
         Ok(Box::new(self.handshake(host, verification, protocol, io).await?))
     }
 
@@ -140,21 +139,26 @@ impl Connector {
         verification: Option<&Verification>,
         protocol: Protocol,
         io: BoxedIo,
-    ) -> Result<TlsStream<FirstBytes<BoxedIo>>, String> {
+    ) -> Result<TlsStream<FirstBytes<BoxedIo>>, TargetError> {
         let host = verification.map_or(host, |verification| &verification.name);
         let name = ServerName::try_from(host.to_owned())
-            .map_err(|_| format!("{host:?} is not a valid TLS server name"))?;
-        let config = self.tls.config(protocol, verification)?;
+            .map_err(|_| TargetError::other(format!("{host:?} is not a valid TLS server name")))?;
+        let config = self.tls.config(protocol, verification).map_err(TargetError::other)?;
         let connecting = TlsConnector::from(config).connect(name, FirstBytes::new(io));
         match timeout(TLS_TIMEOUT, connecting.into_fallible()).await {
-            Err(_) => Err(format!("no TLS handshake with the target within {} s", TLS_TIMEOUT.as_secs())),
+            Err(_) => Err(TargetError::other(format!(
+                "no TLS handshake with the target within {} s",
+                TLS_TIMEOUT.as_secs()
+            ))),
             Ok(Err((error, io))) => Err(match io.old_version() {
-                Some(version) => format!("the target supports only {version}; TLS 1.2 or later is required"),
+                Some(version) => TargetError::other(format!(
+                    "the target supports only {version}; TLS 1.2 or later is required"
+                )),
                 None => handshake_failure(&error),
             }),
             Ok(Ok(stream)) => {
                 if protocol == Protocol::Http2 && stream.get_ref().1.alpn_protocol() != Some(b"h2") {
-                    return Err("the target does not offer HTTP/2, which gRPC needs".into());
+                    return Err(TargetError::other("the target does not offer HTTP/2, which gRPC needs"));
                 }
                 Ok(stream)
             }
@@ -172,26 +176,28 @@ impl Connector {
 }
 
 /// Returns why a handshake has failed.
-fn handshake_failure(error: &std::io::Error) -> String {
+fn handshake_failure(error: &std::io::Error) -> TargetError {
     match error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) {
         // The first byte of the response is not TLS.
         Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => {
-            "the target does not use TLS: try the method http".to_owned()
+            TargetError::new(TargetFault::NeedsHttp, "the target does not use TLS: try the method http")
         }
-        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
-            "the certificate of the target was refused: its issuer is not trusted (set --tls-roots)"
-                .to_owned()
-        }
-        Some(rustls::Error::InvalidCertificate(reason)) => {
-            format!("the certificate of the target was refused: {reason}")
-        }
-        Some(rustls::Error::AlertReceived(rustls::AlertDescription::UnrecognisedName)) => {
-            "the target refuses the server name (set --tls-server-name)".to_owned()
-        }
+        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => TargetError::new(
+            TargetFault::Certificate,
+            "the certificate of the target was refused: its issuer is not trusted (set --tls-roots)",
+        ),
+        Some(rustls::Error::InvalidCertificate(reason)) => TargetError::new(
+            TargetFault::Certificate,
+            format!("the certificate of the target was refused: {reason}"),
+        ),
+        Some(rustls::Error::AlertReceived(rustls::AlertDescription::UnrecognisedName)) => TargetError::new(
+            TargetFault::ServerName,
+            "the target refuses the server name (set --tls-server-name)",
+        ),
         Some(rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)) => {
-            NO_COMMON_VERSION.to_owned()
+            TargetError::new(TargetFault::HttpVersion, "the target refuses this version of HTTP")
         }
-        _ => format!("TLS with the target failed: {error}"),
+        _ => TargetError::other(format!("TLS with the target failed: {error}")),
     }
 }
 

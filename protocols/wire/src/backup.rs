@@ -127,6 +127,9 @@ pub struct RevertedChanges {
     pub revision: Option<Revision>,
     /// What changes, one text for each object.
     pub changes: Vec<String>,
+    /// The same in the words of the forms.
+    #[serde(default)]
+    pub descriptions: Vec<String>,
     /// The changes that are not made, because they would give access or credentials that were withdrawn.
     pub withheld: Vec<String>,
 }

@@ -126,6 +126,9 @@ response! {
     CheckedPort {
         /// Its purpose, address and protocol.
         port: String,
+        /// Whether a node also works without it.
+        #[serde(default)]
+        is_optional: bool,
         /// Names of the nodes that have reached it.
         reached_by: Vec<String>,
         /// Names of the nodes that have not reached it, with the reasons. Nodes without a route for IPv6 are in neither list.

@@ -1,9 +1,11 @@
 //! What is broken, or about to break: `GET /problems`.
 
+use std::net::IpAddr;
+
 use pangolin_core::{
     ClusterState, HostName, ResourceId, Slug,
     explain::problems::summary::NodeSummary,
-    model::problems::{ClusterProblem, Severity},
+    model::problems::{Action, ClusterProblem, Severity},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -70,14 +72,86 @@ pub struct Problem {
     pub summary: String,
     /// Why.
     pub cause: String,
-    /// What to do.
+    /// What to do, with commands for a terminal.
     pub remedy: String,
+    /// What to do with the `actions`, for people who don't use a terminal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
+    /// Changes that can end it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<ProblemAction>,
     /// Applications that fail because of it, at most 100.
     pub fails: Vec<HostName>,
     /// Number of all these applications.
     pub fail_count: usize,
     /// Applications that still work, but are at risk or have lost a reserve, at most 100.
     pub degrades: Vec<HostName>,
+}
+
+/// A change that can end a problem.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ProblemAction {
+    /// `addTarget`, `editTarget`, `enableSite`, `inviteConnector`, `drainNode`, `replaceNode`, `setAddresses` or
+    /// `renewCertificate`. Later versions can add kinds.
+    pub kind: String,
+    /// The text of a button.
+    pub title: String,
+    /// The command. Values that only the operator knows are in capitals.
+    pub command: String,
+    /// The path of its form in the dashboard; none if it needs a terminal.
+    pub form: Option<String>,
+    /// For `setAddresses`: the public addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
+}
+
+impl ProblemAction {
+    /// The kind that stores new public addresses of a node.
+    pub const SET_ADDRESSES: &str = "setAddresses";
+
+    /// Returns the actions of a problem.
+    #[must_use]
+    pub fn all(problem: &ClusterProblem) -> Vec<Self> {
+        problem.advice.iter().flat_map(|advice| &advice.actions).map(Self::new).collect()
+    }
+
+    /// Names of organisations, sites and nodes need no escaping in a path.
+    fn new(action: &Action) -> Self {
+        let mut addresses = Vec::new();
+        let (kind, title, form) = match action {
+            Action::AddTarget { resource, .. } => {
+                ("addTarget", "Add a target", Some(format!("/resources/id/{resource}/targets/new")))
+            }
+            Action::EditTarget { resource, target, .. } => (
+                "editTarget",
+                "Edit the target",
+                Some(format!("/resources/id/{resource}/targets/{target}/edit")),
+            ),
+            Action::EnableSite { org, site } => {
+                ("enableSite", "Enable the site", Some(format!("/sites/{org}/{site}/enable")))
+            }
+            Action::InviteConnector { org, site } => {
+                ("inviteConnector", "Invite a connector", Some(format!("/sites/{org}/{site}/invite")))
+            }
+            Action::DrainNode { node } => {
+                ("drainNode", "Drain the node", Some(format!("/nodes/{node}/drain")))
+            }
+            Action::ReplaceNode { node } => {
+                ("replaceNode", "Replace the node", Some(format!("/nodes/{node}/replace")))
+            }
+            Action::RenewCertificate { certificate } => (
+                "renewCertificate",
+                "Renew the certificate",
+                Some(format!("/certificates/{certificate}/renew")),
+            ),
+            Action::SetAddresses { addresses: new, .. } => {
+                addresses.clone_from(new);
+                (Self::SET_ADDRESSES, "Set the addresses of the node", None)
+            }
+        };
+        Self { kind: kind.to_owned(), title: title.to_owned(), command: action.command(), form, addresses }
+    }
 }
 
 impl Problem {
@@ -101,6 +175,8 @@ impl Problem {
             summary: problem.summary.clone(),
             cause: problem.cause.clone(),
             remedy: problem.remedy.clone(),
+            advice: problem.advice.as_ref().map(|advice| advice.text.clone()),
+            actions: ProblemAction::all(problem),
             fails,
             fail_count,
             degrades,

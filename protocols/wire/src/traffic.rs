@@ -42,6 +42,9 @@ response! {
         standing: TargetCondition,
         /// The reason.
         reason: String,
+        /// The reason without the times that change every second, if it has such.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        last_error: Option<String>,
         /// When a probe, a health check or a request has shown that it works. Null: not in the last 90 seconds.
         #[serde(default)]
         checked_at: Option<crate::Moment>,

@@ -1,15 +1,13 @@
-//! Decisions and their reasons: `GET /why` and `GET /events`.
+//! Explanations: `GET /why`.
 
-use std::collections::BTreeMap;
-
-use pangolin_core::{Decision, Object, Revision, Slug, explain::why, model::decision::Subject};
+use pangolin_core::{Revision, explain::why};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{JournalLine, Moment, Problem, cluster::optional_revision, text};
+use crate::{EventChange, EventSubject, Moment, Problem, cluster::optional_revision};
 
 /// Response to `GET /why`. Its facts are identical on all nodes that have applied the same log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
     /// Subject of the question.
@@ -30,6 +28,103 @@ pub struct Explanation {
     /// The history that was searched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryRange>,
+    /// The object. Besides those of events, its kind can be `host`, `request` or `database`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<EventSubject>,
+    /// The parts of the verdict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finding: Option<Finding>,
+    /// For an application: the way of a request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub path: Vec<PathStep>,
+    /// With `candidates=true`, if the name is ambiguous: the names of the objects. Nothing is explained then.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub candidates: Vec<String>,
+}
+
+/// Whether the subject of an explanation works.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Finding {
+    /// `works`, `warning`, `fails`, `unchecked`, `off` or `gone`. Later versions can add states.
+    pub state: String,
+    /// The state as the end of a sentence about the subject, such as `works, but is drained`.
+    pub words: String,
+    /// Why.
+    pub reason: Option<String>,
+}
+
+#[expect(missing_docs, reason = "the values of `state`")]
+impl Finding {
+    pub const WORKS: &str = "works";
+    pub const WARNING: &str = "warning";
+    pub const FAILS: &str = "fails";
+    pub const UNCHECKED: &str = "unchecked";
+    pub const OFF: &str = "off";
+    pub const GONE: &str = "gone";
+}
+
+/// A step on the way of a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PathStep {
+    /// `dns`, `certificate`, `node`, `access`, `tunnel` or `application`. Later versions can add steps.
+    pub step: String,
+    /// Its name for people.
+    pub label: String,
+    /// `works`, `warning`, `fails`, `unchecked`, or `off` if requests don't have this step.
+    pub verdict: String,
+    /// What was found.
+    pub summary: String,
+    /// The problem that has the cause and the actions, if the caller can read it.
+    pub problem_id: Option<String>,
+}
+
+impl PathStep {
+    /// Converts a step.
+    #[must_use]
+    pub fn new(step: &why::PathStep<'_>) -> Self {
+        let (name, label) = match step.stage {
+            why::Stage::Dns => ("dns", "DNS"),
+            why::Stage::Certificate => ("certificate", "Certificate"),
+            why::Stage::Node => ("node", "Node"),
+            why::Stage::Access => ("access", "Access"),
+            why::Stage::Tunnel => ("tunnel", "Tunnel"),
+            why::Stage::Application => ("application", "Application"),
+        };
+        let verdict = match step.verdict {
+            why::StageVerdict::Works => Finding::WORKS,
+            why::StageVerdict::Warning => Finding::WARNING,
+            why::StageVerdict::Fails => Finding::FAILS,
+            why::StageVerdict::NotChecked => Finding::UNCHECKED,
+            why::StageVerdict::NotUsed => Finding::OFF,
+        };
+        Self {
+            step: name.to_owned(),
+            label: label.to_owned(),
+            verdict: verdict.to_owned(),
+            summary: step.summary.clone(),
+            problem_id: step.problem.map(|problem| problem.id.clone()),
+        }
+    }
+
+    /// Returns the verdict for people.
+    #[must_use]
+    pub fn verdict_words(&self) -> &str {
+        match self.verdict.as_str() {
+            Finding::UNCHECKED => "not checked",
+            Finding::OFF => "not used",
+            other => other,
+        }
+    }
+
+    /// Returns the step that needs attention first: the first that fails, or else the first with a warning.
+    #[must_use]
+    pub fn decisive(path: &[Self]) -> Option<&Self> {
+        [Finding::FAILS, Finding::WARNING]
+            .iter()
+            .find_map(|verdict| path.iter().find(|step| step.verdict == *verdict))
+    }
 }
 
 /// How far back the history reaches on which a response is based.
@@ -53,6 +148,9 @@ pub struct Fact {
     pub text: String,
     /// The decisions that caused it, each followed by its own causes.
     pub steps: Vec<Step>,
+    /// Whether it states nothing, and only lists further decisions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_history: bool,
 }
 
 /// A decision that led to a fact. If it is not stored any more, or the caller has no access to it, only its position is
@@ -78,80 +176,9 @@ pub struct Step {
     pub reason: Option<String>,
     /// What it changed.
     pub what: Option<String>,
-}
-
-/// Response to `GET /events`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct EventPage {
-    /// The decisions, oldest first.
-    pub events: Vec<Event>,
-    /// Whether more events are already available.
-    pub more: bool,
-    /// To continue, send this revision as `since`. It is valid on every node.
-    #[serde(with = "text")]
-    #[schemars(with = "String")]
-    pub next: Revision,
-    /// If set, some events between the requested revision and this one are not stored any more.
-    #[serde(default, with = "optional_revision")]
-    #[schemars(with = "Option<String>")]
-    pub missing_up_to: Option<Revision>,
-    /// With `node`: the positions in the journals of the nodes. To continue, send it as `after`, together with `next`
-    /// as `since`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub after: Option<String>,
-    /// With `node`: names of nodes that sent no events, with the reasons.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub unavailable: BTreeMap<String, String>,
-    /// The history that was searched.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub history: Option<HistoryRange>,
-}
-
-/// A decision of the cluster with its cause, or an observation of one node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Event {
-    /// Position in the log; none for an observation.
-    #[serde(default, with = "optional_revision")]
-    #[schemars(with = "Option<String>")]
-    pub revision: Option<Revision>,
-    /// When, in log time.
-    pub at: Moment,
-    /// Term of the leader at that time; none before the first one.
-    pub term: Option<u64>,
-    /// Whether the cluster decided automatically, and not an operator.
-    pub automatic: bool,
-    /// Who made the decision.
-    pub actor: String,
-    /// Why.
-    pub reason: String,
-    /// The earlier decisions that led to it, the closest first.
-    pub because: Vec<String>,
-    /// What it changed, as text.
-    pub what: String,
-    /// The objects that it affects.
-    pub subjects: Vec<EventSubject>,
-    /// Whether it has changed settings that an undo can bring back. A later change can still prevent the undo.
-    #[serde(default)]
-    pub undoable: bool,
-    /// Name of the node that has observed it; none for a decision, which is the same on every node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub node: Option<String>,
-}
-
-/// An object that an event affects.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct EventSubject {
-    /// Kind of object: `node`, `site`, `resource` …
-    pub kind: String,
-    /// Its id; none for the cluster itself.
-    pub id: Option<String>,
-    /// Its name at that time.
-    pub name: String,
-    /// Its organisation; none for the cluster's own.
-    pub org_id: Option<Slug>,
+    /// The same as data.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<EventChange>,
 }
 
 impl Explanation {
@@ -161,15 +188,13 @@ impl Explanation {
         let fact = |fact: &why::Fact| Fact {
             text: fact.text.clone(),
             steps: fact.steps.iter().map(Step::new).collect(),
+            is_history: fact.is_history,
         };
         Self {
             about: explanation.about.clone(),
             facts: explanation.facts.iter().map(fact).collect(),
             text: explanation.to_string(),
-            verdict: None,
-            problems: Vec::new(),
-            partial: None,
-            history: None,
+            ..Self::default()
         }
     }
 }
@@ -186,6 +211,7 @@ impl Step {
                 actor: Some(actor.clone()),
                 reason: Some(decision.cause.reason.clone()),
                 what: Some(decision.text()),
+                changes: decision.changes.iter().map(EventChange::new).collect(),
                 ..nothing
             },
             why::DecisionInfo::Recorded { at, cause, actor } => Self {
@@ -196,101 +222,6 @@ impl Step {
                 ..nothing
             },
             why::DecisionInfo::Forgotten | why::DecisionInfo::Hidden => nothing,
-        }
-    }
-}
-
-impl Event {
-    /// Converts a decision of `actor`.
-    #[must_use]
-    pub fn new(decision: &Decision, actor: String) -> Self {
-        let subjects = decision.changes.iter().map(|change| EventSubject::new(&change.subject));
-        let mut distinct: Vec<EventSubject> = Vec::new();
-        for subject in subjects {
-            if !distinct.contains(&subject) {
-                distinct.push(subject);
-            }
-        }
-        Self {
-            revision: Some(decision.revision),
-            at: decision.at.into(),
-            term: decision.term,
-            automatic: !decision.cause.actor.is_operator(),
-            actor,
-            reason: decision.cause.reason.clone(),
-            because: decision.cause.because.iter().map(ToString::to_string).collect(),
-            what: decision.text(),
-            subjects: distinct,
-            undoable: false,
-            node: None,
-        }
-    }
-
-    /// Converts an observation of the node with this name; none for its copy of a decision.
-    #[must_use]
-    pub fn observed(node: &str, line: JournalLine) -> Option<Self> {
-        line.revision.is_none().then(|| Self {
-            revision: None,
-            at: line.at,
-            term: None,
-            automatic: line.event.get("apiWrite").is_none(),
-            actor: format!("node {node}"),
-            reason: line.why.unwrap_or_default(),
-            because: Vec::new(),
-            what: line.what,
-            subjects: Vec::new(),
-            undoable: false,
-            node: Some(node.to_owned()),
-        })
-    }
-}
-
-impl EventSubject {
-    /// All values of `kind`.
-    pub const KINDS: [&str; 15] = [
-        "cluster",
-        "node",
-        "token",
-        "org",
-        "user",
-        "role",
-        "key",
-        "site",
-        "domain",
-        "resource",
-        "target",
-        "recordSet",
-        "certificate",
-        "issuer",
-        "provisioningKey",
-    ];
-
-    /// Converts the subject of a change.
-    #[must_use]
-    pub fn new(subject: &Subject) -> Self {
-        let (kind, id) = Self::kind_and_id(&subject.object);
-        Self { kind: kind.to_owned(), id, name: subject.name.clone(), org_id: subject.org.clone() }
-    }
-
-    /// Returns `kind` and `id` of an object.
-    #[must_use]
-    pub fn kind_and_id(object: &Object) -> (&'static str, Option<String>) {
-        match object {
-            Object::Cluster => ("cluster", None),
-            Object::Node(id) => ("node", Some(id.to_string())),
-            Object::Token(id) => ("token", Some(id.to_string())),
-            Object::Org(id) => ("org", Some(id.to_string())),
-            Object::User(id) => ("user", Some(id.to_string())),
-            Object::Role(id) => ("role", Some(id.to_string())),
-            Object::ApiKey(id) => ("key", Some(id.clone())),
-            Object::Site(id) => ("site", Some(id.to_string())),
-            Object::Domain(id) => ("domain", Some(id.to_string())),
-            Object::Resource(id) => ("resource", Some(id.to_string())),
-            Object::Target(id) => ("target", Some(id.to_string())),
-            Object::RecordSet(name) => ("recordSet", Some(name.to_string())),
-            Object::Certificate(id) => ("certificate", Some(id.to_string())),
-            Object::Issuer(name) => ("issuer", Some(name.to_string())),
-            Object::ProvisioningKey(id) => ("provisioningKey", Some(id.clone())),
         }
     }
 }

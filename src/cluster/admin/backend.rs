@@ -448,7 +448,12 @@ impl NodePort for ApiBackend {
         // Another node might have got the visitor.
         let is_unaware = matches!(own.standing, TargetCondition::Unknown | TargetCondition::Healthy);
         Some(match self.ctx.reports.failure_of(target.id).filter(|_| is_unaware) {
-            Some(reason) => TargetState { standing: TargetCondition::Unhealthy, reason, checked_at: None },
+            Some(reason) => TargetState {
+                standing: TargetCondition::Unhealthy,
+                reason,
+                last_error: None,
+                checked_at: None,
+            },
             None => own,
         })
     }

@@ -38,7 +38,12 @@ pub(super) fn checked_ports(probes: &[Probe], views: &[View], is_witness: bool) 
                 _ => {}
             }
         }
-        CheckedPort { port: probe.to_string(), reached_by, failures }
+        CheckedPort {
+            port: probe.to_string(),
+            is_optional: probe.what == super::check::HTTP3,
+            reached_by,
+            failures,
+        }
     });
     checked.collect()
 }

@@ -12,6 +12,7 @@ use pangolin_core::{
         problems::{ClusterProblem, Severity},
     },
 };
+use pangolin_wire::ProblemAction;
 use serde_json::{Value, json};
 
 /// How nodes introduce themselves to webhooks.
@@ -75,8 +76,11 @@ impl Message<'_> {
         }
         let mut text = String::new();
         let mut left = self.alert.problems.len();
-        for paragraph in
-            self.alert.problems.iter().map(|(problem, end)| paragraph(self.alert.event, problem, *end))
+        for paragraph in self
+            .alert
+            .problems
+            .iter()
+            .map(|(problem, end)| paragraph(self.alert.event, problem, *end, &self.link))
         {
             if !fits(&format!("{text}{paragraph}{}", self.last_lines(left - 1))) {
                 break;
@@ -191,6 +195,7 @@ impl Message<'_> {
                 "summary": problem.summary,
                 "cause": problem.cause,
                 "remedy": problem.remedy,
+            "actions": ProblemAction::all(problem),
                 "since": time(problem.since),
                 "ended": time(*end),
             })
@@ -210,9 +215,15 @@ impl Message<'_> {
     }
 }
 
-fn paragraph(event: AlertEvent, problem: &ClusterProblem, end: Option<Timestamp>) -> String {
+/// People read alerts on phones, so actions are links to the forms below `dashboard`.
+fn paragraph(event: AlertEvent, problem: &ClusterProblem, end: Option<Timestamp>, dashboard: &str) -> String {
+    let remedy = problem.advice.as_ref().map_or(&problem.remedy, |advice| &advice.text);
     let [summary, cause, remedy] =
-        [&problem.summary, &problem.cause, &problem.remedy].map(|text| one_line(text, LINE_MAX));
+        [&problem.summary, &problem.cause, remedy].map(|text| one_line(text, LINE_MAX));
+    let link = |action: ProblemAction| {
+        Some(format!("{}: {}{}\n", action.title, dashboard.trim_end_matches('/'), action.form?))
+    };
+    let links: String = ProblemAction::all(problem).into_iter().filter_map(link).collect();
     let since = problem.since.map(|since| format!("Since: {}\n", to_the_second(since))).unwrap_or_default();
     match end {
         Some(end) if event == AlertEvent::Started => {
@@ -222,7 +233,7 @@ fn paragraph(event: AlertEvent, problem: &ClusterProblem, end: Option<Timestamp>
             )
         }
         Some(end) => format!("{summary}\n{since}Ended: {}\n\n", to_the_second(end)),
-        None => format!("{summary}\n{since}Cause: {cause}\nRemedy: {remedy}\n\n"),
+        None => format!("{summary}\n{since}Cause: {cause}\nRemedy: {remedy}\n{links}\n"),
     }
 }
 

@@ -267,9 +267,11 @@ impl Dial for CheckDialer {
                 destination.ok_or_else(|| "the target is no longer checked".to_owned())?;
             let io = self.direct.connect_to_check(site, port).await.map_err(|error| error.reason)?;
             let io = match () {
-                () if place.tls => {
-                    self.edge.secure(place.server_name(check), verification.as_deref(), io).await?
-                }
+                () if place.tls => self
+                    .edge
+                    .secure(place.server_name(check), verification.as_deref(), io)
+                    .await
+                    .map_err(|error| error.reason)?,
                 () if only_connects && !self.direct.local_sites.is_here(site) => {
                     let half = Duration::from_secs(check.hc_timeout.into()) / 2;
                     stays_open(io, REFUSAL_WAIT.min(half)).await?

@@ -34,8 +34,14 @@ impl TargetStates {
         let (edge, results) = self.edge.get()?;
         let seen = edge.target_state(target.id);
         let found = results.of(target.id);
+        let last_error = seen
+            .as_ref()
+            .filter(|seen| seen.health != TargetHealth::Unhealthy)
+            .and_then(|seen| seen.problem.as_ref())
+            .map(error_text);
         let (standing, reason) = state_and_reason(target, state.sites().get(&target.site), seen, found);
-        Some(TargetState { standing, reason, checked_at: None })
+        let last_error = last_error.filter(|_| standing == ApiState::Unhealthy);
+        Some(TargetState { standing, reason, last_error, checked_at: None })
     }
 }
 
@@ -94,8 +100,12 @@ fn state_and_reason(
 
 /// For example `502: connection refused by 10.0.0.5:80, 3 s ago`.
 fn last_problem(problem: &TargetProblem) -> String {
+    format!("{}, {} s ago", error_text(problem), problem.at.elapsed().as_secs())
+}
+
+fn error_text(problem: &TargetProblem) -> String {
     let status = problem.status.map(|status| format!("{status}: ")).unwrap_or_default();
-    format!("{status}{}, {} s ago", problem.reason, problem.at.elapsed().as_secs())
+    format!("{status}{}", problem.reason)
 }
 
 #[cfg(test)]

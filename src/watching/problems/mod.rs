@@ -117,6 +117,7 @@ impl ProblemWatch {
                 .unwrap_or_else(|| this.look(|_, situation, problems, _| (situation, problems)));
             for problem in problems.iter_mut().skip(DESCRIBED_MAX) {
                 (problem.cause, problem.remedy) = ("there are too many problems".to_owned(), String::new());
+                problem.advice = None;
             }
             Overview::new(problems, &situation, &this.tolerance.get(&situation))
         };
@@ -174,7 +175,10 @@ impl ProblemWatch {
         let own = state.leadership().filter(|leadership| leadership.node == self.ctx.node);
         let Some(leadership) = own.filter(|_| state.feature_level() >= feature::THIRD) else { return false };
         let cause = Cause::new(Actor::Leader(self.ctx.node), "the nodes have reported it");
-        let body = Body::Problems(Box::new(change.clone()));
+        let body = match state.feature_level() >= feature::SIXTH {
+            true => Body::AdvisedProblems(Box::new(change.clone().into())),
+            false => Body::Problems(Box::new(change.clone())),
+        };
         if let Err(reason) = leader.commit(cause, Fence::Term(leadership.term), body).await {
             debug!(reason, "failed to record problems, trying again");
             return false;

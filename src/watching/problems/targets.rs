@@ -12,9 +12,13 @@ use std::{
 use futures_util::future::{join, join_all};
 use pangolin_core::{
     ClusterState, NodeId, Object, Report, ResourceId, TargetId, Timestamp,
-    model::{Watch, observation::TargetFailure, problems::ProblemKind},
+    model::{
+        Watch,
+        observation::{TargetFailure, TargetFault},
+        problems::ProblemKind,
+    },
 };
-use pangolin_edge::{Edge, ProbeHistory, ProbeRequest, ProbeResult, TargetCondition};
+use pangolin_edge::{Edge, ProbeHistory, ProbeRequest, ProbeResult, TargetCondition, TargetError};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -318,16 +322,21 @@ impl TargetProbes {
         let is_unclear = is_regular
             && !has_failed
             && spec.watch == Watch::Auto
-            && result == ProbeResult::Fails(ProbeResult::CLOSED.to_owned());
+            && matches!(result, ProbeResult::Fails(TargetError { fault: TargetFault::Closed, .. }));
         if is_unclear || (has_failed && !failing.borrow().contains_key(&id)) {
             // Further probes could get the connector banned, or the problem has ended during this one.
             return self.edge.forget_failures(id);
         }
         failing.send_if_modified(|failing| match result {
-            ProbeResult::Fails(mut reason) if failing.len() < FAILING_MAX || failing.contains_key(&id) => {
+            ProbeResult::Fails(TargetError { fault, mut reason })
+                if failing.len() < FAILING_MAX || failing.contains_key(&id) =>
+            {
                 reason.truncate(reason.floor_char_boundary(REASON_MAX));
-                let failure =
-                    TargetFailure { since: failing.get(&id).map_or(began, |known| known.since), reason };
+                let failure = TargetFailure {
+                    since: failing.get(&id).map_or(began, |known| known.since),
+                    reason,
+                    fault: Some(fault),
+                };
                 failing.insert(id, failure.clone()) != Some(failure)
             }
             _ => failing.remove(&id).is_some(),

@@ -186,6 +186,9 @@ fn decode(body: &[u8]) -> Result<Report, String> {
     for (name, seen) in &mut report.delegations {
         seen.token = report.test_tokens.get(name).cloned();
     }
+    for (target, failure) in &mut report.failing_targets {
+        failure.fault = report.target_faults.get(target).copied();
+    }
     Ok(report)
 }
 

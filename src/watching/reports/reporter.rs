@@ -86,6 +86,7 @@ impl Reporter {
             let mut known = checked.borrow_and_update().clone();
             known.extend(targets.borrow_and_update().iter().map(|(id, health)| (*id, *health)));
             let delegations = self.ctx.findings.delegations.borrow().clone();
+            let failing = failing_targets.borrow_and_update().clone();
             let report = Report {
                 at: clock::steady(),
                 clock: clock::now(),
@@ -117,7 +118,11 @@ impl Reporter {
                 locations: locations.borrow().clone(),
                 services: self.connections.seen(),
                 sign_in_services: self.ctx.sign_in_health.report(&self.ctx.cluster.state()),
-                failing_targets: failing_targets.borrow_and_update().clone(),
+                target_faults: failing
+                    .iter()
+                    .filter_map(|(id, failure)| Some((*id, failure.fault?)))
+                    .collect(),
+                failing_targets: failing,
                 served_targets: self.ctx.findings.served_targets.borrow().clone(),
                 http3_ports: self.ctx.findings.http3_ports.borrow().clone(),
                 authority_error: self.ctx.findings.authority_error.borrow().clone(),

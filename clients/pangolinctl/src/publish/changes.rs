@@ -91,7 +91,8 @@ impl Changes<'_> {
             allow_here(self.session, wanted, site_id).await?;
         }
         let is_earlier_version = |failure: &Failure| {
-            failure.message().contains("unknown field `") || (request.new_org && failure.is("not_found"))
+            crate::legacy::names_unknown_field(failure.message())
+                || (request.new_org && failure.is("not_found"))
         };
         let answer = match self.session.send(PutApplication(org.clone()), &request).await {
             Err(failure) if is_earlier_version(&failure) && wanted.private => {

@@ -83,9 +83,7 @@ pub(super) async fn warning(check: &Check<'_>, patience: Duration) -> Result<Opt
         // Without a delegation, no wildcard is ordered.
         let is_final = certificate.state == CertificateStatus::Parked || (is_idle && host.is_wildcard());
         if is_final || start.elapsed() >= patience {
-            // The first part of the reason says the same.
-            let reason = certificate.reason.split_once("; ").map_or(&*certificate.reason, |(_, rest)| rest);
-            return Ok(Some(format!("browsers do not trust the certificate yet: {reason}")));
+            return Ok(Some(format!("there is no public certificate yet: {}", certificate.reason)));
         }
         if !std::mem::replace(&mut is_announced, true) {
             print::remark("waiting: the application answers, but has no public certificate yet");
@@ -102,9 +100,13 @@ async fn hiding_record(check: &Check<'_>) -> Option<String> {
 
 /// Says if a node might have moved to the address of the name. Its old address must not be suggested then.
 async fn new_address(check: &Check<'_>, found: Option<IpAddr>) -> Option<String> {
-    let found = found.map(|address| address.to_string()).unwrap_or_default();
-    describe_problem(check, |problem| {
-        problem.remedy.contains("node set-address") && problem.remedy.contains(&found)
+    let sets_it = |action: &pangolin_wire::ProblemAction| {
+        action.kind == pangolin_wire::ProblemAction::SET_ADDRESSES
+            && found.is_none_or(|found| action.addresses.contains(&found))
+    };
+    describe_problem(check, |problem| match problem.advice {
+        Some(_) => problem.actions.iter().any(sets_it),
+        None => crate::legacy::advises_address(problem, found),
     })
     .await
 }

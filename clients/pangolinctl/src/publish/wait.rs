@@ -229,7 +229,8 @@ impl Check<'_> {
                 }
                 _ => "",
             };
-            return Ok(Some(format!("{}{start}", lasting(&state.reason))));
+            let reason = state.last_error.as_deref().unwrap_or_else(|| crate::legacy::lasting(&state.reason));
+            return Ok(Some(format!("{reason}{start}")));
         }
         if self.ports.is_none()
             && let Some(reason) = name::missing_certificate(self).await?
@@ -304,12 +305,6 @@ fn own_address(public: &IpAddr) -> Option<IpAddr> {
     socket.local_addr().ok().map(|own| own.ip()).filter(|own| own != public)
 }
 
-/// A reason without the part that changes every second: `502: connection refused by 10.0.0.5:80, 3 s ago`.
-fn lasting(reason: &str) -> &str {
-    let end = reason.find(" s ago").and_then(|end| reason[..end].rfind(", "));
-    end.map_or(reason, |end| &reason[..end])
-}
-
 /// What was found, for programs.
 pub(super) fn as_json(found: &[(String, Found)]) -> Value {
     let of = |(name, found): &(String, Found)| match found {
@@ -334,7 +329,7 @@ mod tests {
             ),
             ("no node has a live tunnel to site home", "no node has a live tunnel to site home"),
         ] {
-            assert_eq!(lasting(reason), shown);
+            assert_eq!(crate::legacy::lasting(reason), shown);
         }
     }
 

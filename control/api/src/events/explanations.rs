@@ -1,8 +1,10 @@
 //! Explains an object, with the older decisions from Postgres.
 
+use std::collections::BTreeSet;
+
 use pangolin_core::{
-    ClusterState, Decision, HostName, Object, Revision,
-    explain::why::{About, DecisionInfo, Explanation, FindError, Kind, why},
+    ClusterState, Decision, HostName, NodeId, Object, Revision,
+    explain::why::{About, DecisionInfo, Explanation, FindError, Kind, why_without_leader},
 };
 use pangolin_storage::postgres::{EventFilter, EventSelection};
 use pangolin_wire::EventSubject;
@@ -14,10 +16,12 @@ const CAUSE_SEARCHES_MAX: usize = 3;
 
 impl History<'_> {
     /// Finds an object by name, and explains it. There is no explanation if nothing is known about it.
+    /// `unresponsive` are nodes that only a leader could mark as down.
     pub(crate) async fn explain(
         &mut self,
         kind: Option<Kind>,
         name: &str,
+        unresponsive: &BTreeSet<NodeId>,
     ) -> Result<(About, Option<Explanation>), FindError> {
         let state = self.state;
         let principal = self.principal;
@@ -39,8 +43,8 @@ impl History<'_> {
         };
         self.add(&mut older, EventSelection::Objects(&names_of(state, &about))).await;
         let explain = |older: &[Decision]| match older {
-            [] => why(state, &about),
-            older => why(&state.with_decisions(older), &about),
+            [] => why_without_leader(state, &about, unresponsive),
+            older => why_without_leader(&state.with_decisions(older), &about, unresponsive),
         };
         let mut explanation = explain(&older);
         for _ in 0..CAUSE_SEARCHES_MAX {

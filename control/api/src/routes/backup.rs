@@ -152,9 +152,19 @@ async fn prepare_undo(
 
 fn effect(at: Revision, message: String, prepared: PreparedReversal) -> ApiResponse<RevertedChanges> {
     let PreparedReversal { revision, reversal, now } = prepared;
+    let mut descriptions = reversal.changes.clone();
+    for edited in reversal.edited_objects(&now) {
+        if let Some(description) = descriptions.get_mut(edited.position) {
+            *description = pangolin_wire::describe_edits(&edited);
+        }
+    }
     let warnings = warnings([&now, &reversal.after], reversal.openings);
-    let effect =
-        RevertedChanges { revision: Some(revision), changes: reversal.changes, withheld: reversal.withheld };
+    let effect = RevertedChanges {
+        revision: Some(revision),
+        changes: reversal.changes,
+        descriptions,
+        withheld: reversal.withheld,
+    };
     ApiResponse::new(at, message, effect).with_warnings(warnings)
 }
 

@@ -58,6 +58,7 @@ mod tunnels;
 mod uptime;
 mod usage;
 mod user;
+mod verdict;
 mod visitor_pages;
 mod visits;
 mod vpn;

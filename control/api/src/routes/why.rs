@@ -13,12 +13,12 @@ use pangolin_core::{
     model::observation::ConnectorSeen,
 };
 use pangolin_wire::{
-    Code, DatabasePhase, Event, EventPage, Explanation,
+    Code, DatabasePhase, Event, EventPage, EventSubject, Explanation, Finding,
     endpoints::{EventsQuery, GetEvents, GetWhy, WhyQuery},
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::problems::{Verdict, verdict};
+use super::verdict::{Verdict, verdict};
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
@@ -46,7 +46,7 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
-    let WhyQuery { name, kind } = call.query()?;
+    let WhyQuery { name, kind, candidates: wants_candidates } = call.query()?;
     if let Some(id) = request::request_id(&call, &name).filter(|_| kind.is_none()) {
         return request::explain(&call, id).await;
     }
@@ -62,7 +62,13 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     let mut history = History::new(&call, &call.state);
     let unsupervised = pangolin_core::model::database::Kind::named(&name)
         .filter(|_| kind.is_none() && call.principal.can_read_cluster());
-    let (about, explanation) = history.explain(kind, &name).await.map_err(|error| {
+    let found = history.explain(kind, &name, &BTreeSet::new()).await;
+    if let (Err(FindError::Ambiguous { candidates, .. }), Some(true)) = (&found, wants_candidates) {
+        let choice =
+            Explanation { about: name.clone(), candidates: candidates.clone(), ..Explanation::default() };
+        return Ok(ApiResponse::new(call.state.revision(), format!("{name:?} is ambiguous"), choice));
+    }
+    let (about, explanation) = found.map_err(|error| {
         let failure = not_found(error);
         match unsupervised.filter(|_| failure.code == Code::NotFound) {
             Some(found) => failure.hint(format!(
@@ -73,11 +79,15 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     })?;
     let mut explanation = explanation
         .ok_or_else(|| ApiFailure::new(Code::NotFound, format!("nothing is known about {name:?}")))?;
-    let Verdict { text, problems, partial } = verdict(&call, &about).await;
+    let Verdict { text, finding, path, problems, partial } = verdict(&call, &about).await;
     if partial.is_some() {
         let situation = call.app.node.situation();
-        for node in call.state.nodes().values().filter(|node| !situation.responds(node.id)) {
-            explanation.mark_unresponsive(&about, node);
+        let unresponsive: BTreeSet<NodeId> =
+            call.state.nodes().keys().copied().filter(|id| !situation.responds(*id)).collect();
+        if !unresponsive.is_empty()
+            && let Ok((_, Some(corrected))) = history.explain(kind, &name, &unresponsive).await
+        {
+            explanation = corrected;
         }
     }
     let duplicates = sites_of(&call.state, &about).into_iter();
@@ -90,9 +100,37 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     .await;
     explanation.facts.splice(0..0, duplicates.into_iter().chain(over_tls.into_iter().flatten()));
     let explanation = Explanation::new(&explanation.seen_by(&call.principal));
-    let explanation =
-        Explanation { verdict: Some(text), problems, partial, history: Some(history.range), ..explanation };
+    let explanation = Explanation {
+        subject: Some(subject(&call.state, &about, &name)),
+        verdict: Some(text),
+        finding: Some(finding),
+        path,
+        problems,
+        partial,
+        history: Some(history.range),
+        ..explanation
+    };
     Ok(ApiResponse::new(call.state.revision(), format!("why {}", explanation.about), explanation))
+}
+
+/// `asked` is the name in the question, which also serves for a deleted site.
+fn subject(state: &ClusterState, about: &About, asked: &str) -> EventSubject {
+    match about {
+        About::Host(name) => EventSubject::named("host", name),
+        About::Certificate(name) => EventSubject::named("certificate", name),
+        About::Node(id) => {
+            EventSubject { id: Some(id.to_string()), ..EventSubject::named("node", state.node_name(*id)) }
+        }
+        About::Site(id) => {
+            let site = state.sites().get(id);
+            let name = site.map_or_else(|| asked.to_owned(), |site| format!("{}/{}", site.org, site.nice_id));
+            EventSubject {
+                id: Some(id.to_string()),
+                org_id: site.map(|site| site.org.clone()),
+                ..EventSubject::named("site", name)
+            }
+        }
+    }
 }
 
 async fn explain_database(
@@ -105,15 +143,18 @@ async fn explain_database(
     let (all, _) = call.app.node.problems().await;
     let own = all.problems.iter().filter(|problem| problem.id.starts_with(&prefix));
     let problems = own.map(|problem| super::problems::shown(call, problem)).collect();
-    let state = match status.phase {
-        _ if status.partial.is_some() => "has an unknown state",
-        _ if status.commits_are_blocked() => "blocks all commits",
-        _ if status.primary_is_misconfigured() => "might reject all clients",
-        Some(DatabasePhase::Serving) => "works",
-        _ => "accepts no writes",
+    let (state, words) = match status.phase {
+        _ if status.partial.is_some() => (Finding::UNCHECKED, "has an unknown state"),
+        _ if status.commits_are_blocked() => (Finding::FAILS, "blocks all commits"),
+        _ if status.primary_is_misconfigured() => (Finding::WARNING, "might reject all clients"),
+        Some(DatabasePhase::Serving) => (Finding::WORKS, "works"),
+        _ => (Finding::FAILS, "accepts no writes"),
     };
-    let verdict = Some(format!("{state}: {}", status.summary));
-    let explanation = Explanation { problems, verdict, partial: status.partial, ..facts };
+    let verdict = Some(format!("{words}: {}", status.summary));
+    let finding =
+        Some(Finding { state: state.to_owned(), words: words.to_owned(), reason: Some(status.summary) });
+    let subject = Some(EventSubject::named("database", kind));
+    let explanation = Explanation { subject, problems, verdict, finding, partial: status.partial, ..facts };
     ApiResponse::new(call.state.revision(), format!("why {kind}"), explanation)
 }
 
@@ -145,7 +186,7 @@ async fn tunnels_over_tls(call: &Call, id: SiteId) -> Option<Fact> {
         "site {}/{} reaches {nodes} over TLS, which is slower: UDP does not get through. It returns to UDP when that works",
         site.org, site.nice_id
     );
-    (!nodes.is_empty()).then(|| Fact { text, steps: Vec::new() })
+    (!nodes.is_empty()).then(|| Fact::new(text))
 }
 
 /// Reports if several connectors use the credentials of a site.
@@ -163,7 +204,7 @@ fn duplicate_connectors(state: &ClusterState, site: SiteId, connectors: &[Connec
         name.nice_id,
         descriptions.join(", ")
     );
-    Some(Fact { text, steps: Vec::new() })
+    Some(Fact::new(text))
 }
 
 fn kind_of(text: &str) -> Result<Kind, ApiFailure> {

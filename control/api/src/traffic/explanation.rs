@@ -3,7 +3,9 @@
 use std::time::Instant;
 
 use pangolin_core::{explain::why, model::request_log::RequestFilter, values::EdgeRequestId};
-use pangolin_wire::{Code, Explanation, RequestPage, VisitorRequest, bytes_text, micros_text};
+use pangolin_wire::{
+    Code, EventSubject, Explanation, Finding, RequestPage, VisitorRequest, bytes_text, micros_text,
+};
 
 use super::{
     SEARCH_TIMEOUT,
@@ -31,10 +33,17 @@ pub(crate) async fn explain(call: &Call, id: EdgeRequestId) -> Result<ApiRespons
         page = newest(call, &filter, 1).await;
     }
     let request = page.requests.first().ok_or_else(|| not_found(id, &page))?;
-    let facts = facts(call, request).into_iter().map(|text| why::Fact { text, steps: Vec::new() });
+    let facts = facts(call, request).into_iter().map(why::Fact::new);
     let about = format!("request {id}");
     let explanation = Explanation::new(&why::Explanation { about, owner: None, facts: facts.collect() });
-    let explanation = Explanation { verdict: Some(verdict(request)), ..explanation };
+    let (outcome, reason) = outcome(request);
+    let verdict = reason.as_ref().map_or_else(|| outcome.clone(), |reason| format!("{outcome}: {reason}"));
+    let finding = match request.outcome.as_str() {
+        "failed" => Finding { state: Finding::FAILS.to_owned(), words: outcome, reason },
+        _ => Finding { state: Finding::WORKS.to_owned(), words: format!("was {outcome}"), reason },
+    };
+    let subject = Some(EventSubject::named("request", id));
+    let explanation = Explanation { verdict: Some(verdict), finding: Some(finding), subject, ..explanation };
     Ok(ApiResponse::new(call.state.revision(), format!("why request {id}"), explanation))
 }
 
@@ -55,14 +64,17 @@ fn not_found(id: EdgeRequestId, page: &RequestPage) -> ApiFailure {
     ApiFailure::new(Code::NotFound, format!("the request log contains no request {id}")).hint(hint.join(" "))
 }
 
-fn verdict(request: &VisitorRequest) -> String {
+/// Returns what happened to the request, and why.
+fn outcome(request: &VisitorRequest) -> (String, Option<String>) {
     let outcome = &request.outcome;
     let status = request.status.map(|status| format!(" with status {status}")).unwrap_or_default();
     match (&request.reason, request.target_id) {
-        (Some(reason), _) => format!("{outcome}{status}: {reason}"),
-        (None, _) if outcome == "aborted" => "aborted: the connection ended before a response".to_owned(),
-        (None, Some(_)) => format!("{outcome}{status} by the target"),
-        (None, None) => format!("{outcome}{status} by the node itself"),
+        (Some(reason), _) => (format!("{outcome}{status}"), Some(reason.clone())),
+        (None, _) if outcome == "aborted" => {
+            (outcome.clone(), Some("the connection ended before a response".to_owned()))
+        }
+        (None, Some(_)) => (format!("{outcome}{status} by the target"), None),
+        (None, None) => (format!("{outcome}{status} by the node itself"), None),
     }
 }
 

@@ -415,6 +415,7 @@ impl NodePort for OneNode {
 
     fn target_state(&self, _: &ClusterState, _: &record::Target) -> Option<TargetState> {
         Some(TargetState {
+            last_error: None,
             standing: TargetCondition::Unknown,
             reason: "nobody looks".to_owned(),
             checked_at: None,

@@ -217,12 +217,12 @@ impl ChangeForm {
         attempt.status = StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST);
         // The API names the option for a missing file, which is a field here.
         let message = text::failure(&failure);
-        let option = |field: &Field| format!("--{} FILE", field.name);
+        let for_file = |field: &Field| crate::legacy::with_file_field(&message, &field.name);
         let named =
             failure.field.as_ref().and_then(|path| self.fields.iter().find(|field| field.is_named(path)));
-        match self.fields.iter().find(|field| message.contains(&option(field))).or(named) {
+        match self.fields.iter().find(|field| for_file(field).is_some()).or(named) {
             Some(field) => drop(
-                attempt.errors.insert(field.name.clone(), message.replace(&option(field), "its file here")),
+                attempt.errors.insert(field.name.clone(), for_file(field).unwrap_or_else(|| message.clone())),
             ),
             None => attempt.failure = Some(failure),
         }
@@ -341,7 +341,7 @@ impl ChangeForm {
     }
 
     fn finish(&self, done: Done, before: Revision, Results { revisions, warnings }: Results) -> Shown {
-        let notes = html! { @for warning in &warnings { p.note.warn { (with_code(&text::sentence(&text::without_commands(warning)))) } } };
+        let notes = html! { @for warning in &warnings { p.note.warn { (with_code(&text::sentence(&crate::legacy::without_commands(warning)))) } } };
         let next = match done {
             Done::Back => self.back().to_owned(),
             Done::Go(address) => address,

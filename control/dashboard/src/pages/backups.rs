@@ -245,7 +245,7 @@ async fn restore(ctx: PageContext) -> Prepared {
     Ok(ChangeForm::new(format!("Restore revision {at}"), &PostRestore)
         .below("Backups", "/backups")
         .introduction(html! {
-            (changes("What the restore changes", &preview.changes, &preview.withheld))
+            (changes("What the restore changes", &preview.descriptions, &preview.withheld))
             (section("Before you restore", "", html! {}))
         })
         .fixed(json!({ "at": at }))

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use pangolin_core::{HostName, values::typed::short_name};
 use pangolin_wire::{
-    DomainStatus, Failure,
+    DomainStatus, Failure, Finding,
     endpoints::{
         DomainStatusQuery, GetAccess, GetDomainStatus, GetResource, GetResourceSummaries, GetSiteSummaries,
         GetWhy, ResourcesQuery, SitesQuery, WhyQuery,
@@ -191,17 +191,14 @@ async fn done(ctx: PageContext) -> Shown {
 
 /// Probes the application, and shows what prevents visitors from using it.
 async fn check(ctx: &PageContext, host: &HostName) -> Markup {
-    let query = WhyQuery { name: host.to_string(), kind: Some("host".to_owned()) };
+    let query = WhyQuery { name: host.to_string(), kind: Some("host".to_owned()), candidates: None };
     let found = overview::optional(ctx.get_with(GetWhy, query)).await;
-    let (verdict, problems) =
-        found.map(|found| (found.verdict.unwrap_or_default(), found.problems)).unwrap_or_default();
-    let (tone, words) = match verdict.as_str() {
-        "works" => (Tone::Good, "The application responds"),
-        text if text.starts_with("works") => {
-            (Tone::Warning, "The application responds, but something needs attention")
-        }
-        text if text.starts_with("fails") => (Tone::Bad, "Visitors can't use it yet"),
-        "is disabled" => (Tone::Off, "The application is disabled"),
+    let (finding, problems) = found.map(|found| (found.finding, found.problems)).unwrap_or_default();
+    let (tone, words) = match finding.as_ref().map(|finding| finding.state.as_str()) {
+        Some(Finding::WORKS) => (Tone::Good, "The application responds"),
+        Some(Finding::WARNING) => (Tone::Warning, "The application responds, but something needs attention"),
+        Some(Finding::FAILS) => (Tone::Bad, "Visitors can't use it yet"),
+        Some(Finding::OFF) => (Tone::Off, "The application is disabled, or in maintenance"),
         _ => (Tone::Waiting, "Waiting for a response of the application"),
     };
     html! {

@@ -44,9 +44,6 @@ const SKIPPED: [&str; 4] = ["private-resources", "client-resources", "public-pol
 /// The end of each warning about a part that is skipped.
 const NO_EFFECT: &str = "not supported, so it has no effect";
 
-/// The start of the warning about a file or socket.
-const UNREADABLE: &str = "the connector can't read";
-
 /// The text of an error begins with the path of the field. It contains no secrets.
 type Result<T> = std::result::Result<T, String>;
 

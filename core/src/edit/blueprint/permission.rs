@@ -4,8 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::Value;
 
-use super::{Result, UNREADABLE};
+use super::Result;
 use crate::{
+    model::legacy::texts::is_about_unreadable_source,
     model::{Action, Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Origin, ResourceSpec},
     plan::blocks_wildcard,
     state::ClusterState,
@@ -54,7 +55,7 @@ pub fn sent_without_permission(state: &ClusterState, id: SiteId) -> Option<Batch
 #[must_use]
 pub fn source_removed(state: &ClusterState, id: SiteId, source: BlueprintSource) -> Option<Batch> {
     let site = state.site_spec(id)?;
-    site.blueprint_warnings.get(source.as_str())?.iter().find(|text| text.contains(UNREADABLE))?;
+    site.blueprint_warnings.get(source.as_str())?.iter().find(|text| is_about_unreadable_source(text))?;
     let mut site = site.clone();
     let mut batch = Batch::default();
     site.blueprint_warnings.remove(source.as_str());

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::{
-    BLUEPRINT_MAX, Blueprint, Container, Defaults, Result, UNREADABLE, convert, convert_labels,
+    BLUEPRINT_MAX, Blueprint, Container, Defaults, Result, convert, convert_labels,
     labels::declared_names,
     permission::{NO_PERMISSION, is_disabled_by_operator, must_stay, permission, unpublished},
     refusals,
@@ -17,6 +17,7 @@ use crate::{
         manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, OfSite, PlanOptions, Services},
         openings::judge,
     },
+    model::legacy::texts::UNREADABLE,
     model::{
         Actor, Batch, BlueprintNeeds, BlueprintSource, Fault, Key, Kind, Origin, Refusal, ResourceSpec,
         SiteSpec, WARNINGS_MAX,

@@ -6,6 +6,7 @@ use super::{NO_EFFECT, NO_PERMISSION, permission};
 use crate::{
     access::summary::{Work, dead_rule_warnings},
     edit::restriction,
+    model::legacy::texts::{is_blueprint_refusal, overruled_resource},
     model::{BlueprintRefusals, BlueprintSource, SiteSpec, WARNINGS_MAX},
     state::ClusterState,
     values::{HostName, SiteId, cut, feature, shortened},
@@ -13,8 +14,6 @@ use crate::{
 
 /// Maximum number of characters of a stored warning.
 const WARNING_MAX: usize = 400;
-/// Version 0.4 has stored warnings with these words. They remain until the site's next declaration, or a lift.
-const OVERRULED: &str = ": a restriction of an operator overrules ";
 
 /// Replaces the stored warnings of a source.
 pub(super) fn store(
@@ -47,9 +46,7 @@ pub fn refusals(state: &ClusterState, id: SiteId) -> Vec<String> {
         match site.blueprint_refusals.get(source) {
             Some(refusals) => found.extend(texts.iter().take(refusals.count).cloned()),
             // Below feature level 5, only the texts were stored.
-            None => found.extend(
-                texts.iter().filter(|text| !text.ends_with(NO_EFFECT) && !text.contains(OVERRULED)).cloned(),
-            ),
+            None => found.extend(texts.iter().filter(|text| is_blueprint_refusal(text, NO_EFFECT)).cloned()),
         }
     }
     found
@@ -65,8 +62,9 @@ pub fn warnings(state: &ClusterState, id: SiteId) -> BTreeMap<String, Vec<String
             let resource = state.index.resource_called(&state.site_spec(id)?.org_id, &name.parse().ok()?)?;
             state.spec(&state.resource_spec(resource)?.restriction_key())
         };
+        // Warnings of version 0.4 remain until the next declaration of the site, or a lift.
         let is_true =
-            |text: &String| text.split_once(OVERRULED).is_none_or(|(name, _)| restriction_of(name).is_some());
+            |text: &String| overruled_resource(text).is_none_or(|name| restriction_of(name).is_some());
         all.values_mut().for_each(|texts| texts.retain(is_true));
         for (source, text) in restriction::conflicts(state, id).chain(restriction::overruled(state, id)) {
             all.entry(source.as_str().to_owned()).or_default().push(text);

@@ -14,6 +14,7 @@ mod undo;
 use std::collections::BTreeMap;
 
 pub use offer::is_undoable;
+pub use report::EditedObject;
 pub use restore::restore;
 pub use undo::{Conflict, undo};
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Wanted, is_replaced, sealed};
+use super::{Reversal, Wanted, is_replaced, sealed};
 use crate::{
-    model::{AccessSpec, Key, Spec, access::AccessKeyKind, decision::Edit},
-    state::{ClusterState, SpecChange, edits, kind_and_name},
+    model::{AccessSpec, Key, Object, Spec, access::AccessKeyKind, decision::Edit},
+    state::{ClusterState, SpecChange, changes::settings::edits_by_entry, edits, kind_and_name},
     values::{HostName, UserId},
 };
 
@@ -55,6 +55,37 @@ pub(super) fn changes(now: &ClusterState, after: &ClusterState) -> Vec<String> {
         }
     });
     listed(changed.chain(ended))
+}
+
+/// An object whose fields a restore or an undo changes.
+#[derive(Clone, Debug)]
+pub struct EditedObject {
+    /// Its position in [`Reversal::changes`].
+    pub position: usize,
+    /// Its kind and name.
+    pub name: String,
+    /// The object, or the one of which it is a part.
+    pub object: Object,
+    /// The fields.
+    pub edits: Vec<Edit>,
+}
+
+impl Reversal {
+    /// Returns the fields behind those texts of [`Self::changes`] that list some. `now` is the state before.
+    #[must_use]
+    pub fn edited_objects(&self, now: &ClusterState) -> Vec<EditedObject> {
+        let changes = now.spec_changes(&self.after).take(LISTED_MAX).enumerate();
+        let edited = changes.filter(|(_, change)| {
+            change.before.is_some() && change.after.is_some() && !matches!(change.key, Key::Restriction(..))
+        });
+        let describe = |(position, change): (usize, SpecChange<'_>)| EditedObject {
+            position,
+            name: kind_and_name(change.key, now, &self.after),
+            object: change.key.object(),
+            edits: edits_by_entry(change, now, &self.after),
+        };
+        edited.map(describe).collect()
+    }
 }
 
 /// Returns the wanted settings that the state `after` does not have. It also names the credentials of `then` that are missing

@@ -103,7 +103,9 @@ fn group(state: &ClusterState, events: Vec<Event<'_>>, planned: Revision) -> Vec
         });
         let note =
             if event == AlertEvent::Resolved { without_repair(state, &problem.subject.object) } else { "" };
-        let noted = ClusterProblem { summary: format!("{}{note}", problem.summary), ..problem.clone() };
+        let advice = state.problem_advice.get(&problem.id).filter(|_| ended.is_none()).cloned();
+        let noted =
+            ClusterProblem { summary: format!("{}{note}", problem.summary), advice, ..problem.clone() };
         alerts[position].problems.push((noted, ended.map(|(_, at)| at)));
         last_of_problem.insert(&problem.id, position);
     }

@@ -4,19 +4,19 @@ use super::Situation;
 use crate::{
     decide::new_address::{Evidence, NewAddress},
     model::{
-        problems::{ClusterProblem, ProblemKind},
+        problems::{Action, Advice, ClusterProblem, ProblemKind},
         record::Node,
     },
     state::changes::Record as _,
 };
 
-/// Returns the command that stores all new addresses of a node.
-fn command(node: &Node, found: &[NewAddress]) -> String {
+/// Returns the action that stores all new addresses of a node.
+fn action(node: &Node, found: &[NewAddress]) -> Action {
     let addresses = node.spec.public_addresses.iter().map(|address| {
         let moved = found.iter().find(|moved| (moved.node, moved.old) == (node.id, *address));
-        moved.map_or(*address, |moved| moved.new).to_string()
+        moved.map_or(*address, |moved| moved.new)
     });
-    format!("`sudo pangolinctl node set-address {}`", addresses.collect::<Vec<_>>().join(" "))
+    Action::SetAddresses { node: node.spec.name.to_string(), addresses: addresses.collect() }
 }
 
 /// Adds a problem for each new address. If it is uncertain, the advice to use the old one gets a condition instead.
@@ -28,7 +28,8 @@ pub(super) fn add_new_addresses(
     for NewAddress { node, old, new, evidence } in found {
         let Some(node) = situation.state.nodes().get(node) else { continue };
         let name = &node.spec.name;
-        let command = command(node, found);
+        let action = action(node, found);
+        let command = format!("`{}`", action.command());
         let (cause, otherwise) = match evidence {
             Evidence::Interface => (
                 format!("its host has this address instead of {old}"),
@@ -39,14 +40,17 @@ pub(super) fn add_new_addresses(
                 format!("If {new} is a load balancer, see `pangolinctl proxy trust --help` instead."),
             ),
             Evidence::OnlyDns => {
-                for problem in
-                    problems.iter_mut().filter(|problem| problem.remedy.contains(&format!("A {old}`")))
-                {
+                // These problems advise records with the old address.
+                let is_about_records = |problem: &&mut ClusterProblem| {
+                    problem.kind == ProblemKind::Delegation && !super::hidden_names::is_hidden_name(problem)
+                };
+                for problem in problems.iter_mut().filter(is_about_records) {
                     problem.remedy = format!(
                         "Check the public address of {name} at its router. If it has changed to {new}, run {command} on \
                          {name}. Only if it is still {old}: {}",
                         problem.remedy
                     );
+                    problem.advice = Some(Advice::new(&problem.remedy, action.clone()));
                 }
                 continue;
             }
@@ -58,6 +62,8 @@ pub(super) fn add_new_addresses(
         );
         let key = format!("{}:{old}", node.id);
         let subject = node.subject(&situation.state);
-        problems.push(ClusterProblem::warning(ProblemKind::NodeConnection, key, subject, texts));
+        let problem = ClusterProblem::warning(ProblemKind::NodeConnection, key, subject, texts);
+        let advice = Advice::new(&problem.remedy, action);
+        problems.push(problem.with_advice(advice));
     }
 }

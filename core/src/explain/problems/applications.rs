@@ -8,8 +8,9 @@ use super::Situation;
 use crate::{
     model::{
         TargetSpec,
-        observation::{TargetFailure, TargetHealth},
-        problems::{ClusterProblem, ProblemKind},
+        legacy::texts::target_fault,
+        observation::{TargetFailure, TargetFault, TargetHealth},
+        problems::{Action, Advice, ClusterProblem, ProblemKind, TargetCorrection},
         record::{Method, NodeRole, Resource, Site, Target},
         routing::PathRule,
     },
@@ -25,6 +26,7 @@ type Group = (Option<(Method, Option<u16>)>, Option<PathRule>);
 
 /// Why a target fails.
 struct Failure {
+    fault: TargetFault,
     reason: String,
     since: Option<Timestamp>,
 }
@@ -127,54 +129,82 @@ fn application(
     if failing.len() > TARGETS_SHOWN {
         reasons.push(format!("{} more targets fail", failing.len() - TARGETS_SHOWN));
     }
-    let remedy = super::capacity::remedy_for_target(situation, site.id)
-        .unwrap_or_else(|| remedy(first, site, &failure.reason));
+    let (remedy, advice) = match super::capacity::remedy_for_target(situation, site.id) {
+        Some(remedy) => (remedy, None),
+        None => remedy(first, site, failure.fault),
+    };
     let texts = (format!("{} {effect}", resource.host), reasons.join("; "), remedy);
     let mut problem =
         ClusterProblem::warning(ProblemKind::Application, resource.id, resource.subject(state), texts);
     problem.since = failing.iter().filter_map(|(_, failure)| failure.since).min();
     if fails { &mut problem.fails } else { &mut problem.degrades }.push(resource.id);
-    Some(problem.critical_if(fails))
+    Some(problem.with_advice(advice).critical_if(fails))
 }
 
-/// Reasons are texts, because they also come from connectors.
-fn remedy(target: &Target, site: &Site, reason: &str) -> String {
+/// Returns the remedy with its command, and the advice without it.
+fn remedy(target: &Target, site: &Site, fault: TargetFault) -> (String, Option<Advice>) {
     let place = format!("{} in site {}/{}", url(target), site.org, site.nice_id);
-    let update = |options: &str| format!("`pangolinctl target update {} {options}`", target.id);
-    let mentions = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
-    if mentions(&["the method https"]) {
-        format!("Run {}.", update("--method https"))
-    } else if mentions(&["the method http"]) {
-        format!("Run {}.", update("--method http"))
-    } else if mentions(&["the method h2c"]) {
-        format!("Run {}.", update("--method h2c"))
-    } else if mentions(&["--tls-server-name", "UnrecognisedName"]) {
-        format!("Set the name that {place} expects, with {}.", update("--tls-server-name NAME"))
-    } else if mentions(&["certificate of the target"]) {
-        format!(
-            "Renew the certificate at {place}, or correct {}.",
-            update("--tls-roots FILE --tls-server-name NAME")
-        )
-    } else if mentions(&["health check"]) {
-        format!(
-            "Check the application at {place}. If it works, correct the check with {}, or with the other --health options.",
-            update("--health-path PATH")
-        )
-    } else if mentions(&["closed without a response"]) {
-        format!(
-            "Start the application at {place}. If it runs, but serves only some paths, name one with {}, or use `--watch never`.",
-            update("--health-path PATH")
-        )
-    } else if mentions(&["lookup", "resolve"]) {
-        format!("Check the name of {place}, and DNS there. To change it, use {}.", update("--ip ADDRESS"))
-    } else if mentions(&["no response within", "answered 50"]) {
-        format!("Check or restart the application at {place}. It accepts connections, but does not work.")
-    } else {
-        format!(
-            "Start the application at {place}. If the address is wrong, use {}.",
-            update("--ip ADDRESS --port PORT")
-        )
-    }
+    let correction = match fault {
+        TargetFault::NeedsHttps => TargetCorrection::Method(Method::Https),
+        TargetFault::NeedsHttp => TargetCorrection::Method(Method::Http),
+        TargetFault::NeedsH2c => TargetCorrection::Method(Method::H2c),
+        TargetFault::ServerName => TargetCorrection::ServerName,
+        TargetFault::Certificate => TargetCorrection::Verification,
+        TargetFault::HealthCheck | TargetFault::Unanswered => TargetCorrection::HealthPath,
+        TargetFault::Lookup => TargetCorrection::Host,
+        TargetFault::Other | TargetFault::HttpVersion | TargetFault::Closed => TargetCorrection::Address,
+        TargetFault::Broken => {
+            let remedy = format!(
+                "Check or restart the application at {place}. It accepts connections, but does not work."
+            );
+            return (remedy, None);
+        }
+    };
+    let action = Action::EditTarget { resource: target.resource, target: target.id, correction };
+    let command = format!("`{}`", action.command());
+    let with_scheme = |scheme| {
+        (format!("Run {command}."), format!("Let the address of the target begin with {scheme}://."))
+    };
+    let (remedy, advice) = match fault {
+        TargetFault::NeedsHttps => with_scheme("https"),
+        TargetFault::NeedsHttp => with_scheme("http"),
+        TargetFault::NeedsH2c => with_scheme("h2c"),
+        TargetFault::ServerName => (
+            format!("Set the name that {place} expects, with {command}."),
+            format!("Set the TLS server name that {place} expects."),
+        ),
+        TargetFault::Certificate => (
+            format!("Renew the certificate at {place}, or correct {command}."),
+            format!(
+                "Renew the certificate at {place}, or correct the trusted roots and the TLS server name of the target."
+            ),
+        ),
+        TargetFault::HealthCheck => (
+            format!(
+                "Check the application at {place}. If it works, correct the check with {command}, or with the other --health options."
+            ),
+            format!("Check the application at {place}. If it works, correct the health check of the target."),
+        ),
+        TargetFault::Unanswered => (
+            format!(
+                "Start the application at {place}. If it runs, but serves only some paths, name one with {command}, or use `--watch never`."
+            ),
+            format!(
+                "Start the application at {place}. If it runs, but serves only some paths, name one in the health check of the target."
+            ),
+        ),
+        TargetFault::Lookup => (
+            format!("Check the name of {place}, and DNS there. To change it, use {command}."),
+            format!("Check the name of {place}, and DNS there."),
+        ),
+        _ => (
+            format!("Start the application at {place}. If the address is wrong, use {command}."),
+            format!(
+                "Start the application at {place}. If the address or the port is wrong, edit the target."
+            ),
+        ),
+    };
+    (remedy, Some(Advice::new(advice, action)))
 }
 
 fn with_address(target: &Target, reason: &str) -> String {
@@ -188,27 +218,35 @@ fn without_target(state: &ClusterState, resource: &Resource) -> Option<ClusterPr
     let host = &resource.host;
     let org = &resource.org;
     let target = state.targets_of(resource.id).max_by_key(|target| target.enabled);
-    let (cause, command) = match target.map(|target| (target, state.sites().get(&target.site))) {
+    let (cause, advice, action) = match target.map(|target| (target, state.sites().get(&target.site))) {
         None => (
             "none was added".to_owned(),
-            format!("target create --org {org} --resource {host} --site SITE --ip ADDRESS --port PORT"),
+            "Add a target, or disable the application.",
+            Action::AddTarget { org: org.clone(), resource: resource.id, host: host.clone() },
         ),
         Some((target, Some(site))) if target.enabled => (
             format!("the site {}/{} is disabled", site.org, site.nice_id),
-            format!("site update {} --org {} --enabled true", site.nice_id, site.org),
+            "Enable the site, or disable the application.",
+            Action::EnableSite { org: site.org.clone(), site: site.nice_id.clone() },
         ),
-        Some((target, _)) => {
-            ("all of them are disabled".to_owned(), format!("target update {} --enabled true", target.id))
-        }
+        Some((target, _)) => (
+            "all of them are disabled".to_owned(),
+            "Enable a target, or disable the application.",
+            Action::EditTarget {
+                resource: resource.id,
+                target: target.id,
+                correction: TargetCorrection::Enable,
+            },
+        ),
     };
     let texts = (
         format!("{host} has no target"),
         cause,
-        format!("Run `pangolinctl {command}`, or disable the resource."),
+        format!("Run `{}`, or disable the resource.", action.command()),
     );
     let problem =
         ClusterProblem::warning(ProblemKind::MissingTarget, resource.id, resource.subject(state), texts);
-    Some(ClusterProblem { fails: vec![resource.id], ..problem })
+    Some(ClusterProblem { fails: vec![resource.id], ..problem }.with_advice(Advice::new(advice, action)))
 }
 
 /// Returns the open ports without a target.
@@ -241,10 +279,12 @@ fn failing_targets(situation: &Situation) -> BTreeMap<TargetId, Failure> {
     let mut failures = BTreeMap::new();
     let mut health: BTreeMap<TargetId, TargetHealth> = BTreeMap::new();
     for (_, report) in situation.reports() {
-        for (id, TargetFailure { since, reason }) in &report.failing_targets {
-            let known = failures
-                .entry(*id)
-                .or_insert_with(|| Failure { reason: reason.clone(), since: Some(*since) });
+        for (id, TargetFailure { since, reason, fault }) in &report.failing_targets {
+            let known = failures.entry(*id).or_insert_with(|| Failure {
+                fault: fault.unwrap_or_else(|| target_fault(reason)),
+                reason: reason.clone(),
+                since: Some(*since),
+            });
             known.since = known.since.min(Some(*since));
         }
         for (id, found) in &report.targets {
@@ -264,7 +304,7 @@ fn failing_targets(situation: &Situation) -> BTreeMap<TargetId, Failure> {
         });
         let path = check.path.as_deref().unwrap_or_default();
         let reason = format!("the health check of {}{}{path} fails", url(target), place.unwrap_or_default());
-        failures.entry(target.id).or_insert(Failure { reason, since: None });
+        failures.entry(target.id).or_insert(Failure { fault: TargetFault::HealthCheck, reason, since: None });
     }
     failures
 }
@@ -283,6 +323,7 @@ fn offline_sites(situation: &Situation) -> BTreeMap<SiteId, ClusterProblem> {
         || running.iter().all(|id| situation.reports().any(|(reporter, _)| reporter == *id));
     let problem = |site: &Site| {
         let name = format!("{}/{}", site.org, site.nice_id);
+        let mut advice = None;
         let (cause, remedy) = match state.local_nodes(site.id) {
             Some(nodes) if nodes.is_empty() || !nodes.is_disjoint(&running) => return None,
             Some(nodes) => {
@@ -304,13 +345,16 @@ fn offline_sites(situation: &Situation) -> BTreeMap<SiteId, ClusterProblem> {
                 "Point the name of the old server to the nodes, and stop the old server. `pangolinctl control-alias list` must show that name, unless it is the control host."
                     .to_owned(),
             ),
-            None => (
-                "no connector has connected yet with its current secret".to_owned(),
-                format!("Install the connector: `pangolinctl site invite {} --org {}` prints the command.", site.nice_id, site.org),
-            ),
+            None => {
+                let action = Action::InviteConnector { org: site.org.clone(), site: site.nice_id.clone() };
+                let remedy = format!("Install the connector: `{}` prints the command.", action.command());
+                advice = Some(Advice::new("Invite a connector, and run the line of the invitation on a host in the site.", action));
+                ("no connector has connected yet with its current secret".to_owned(), remedy)
+            }
         };
         let texts = (format!("site {name} is offline"), cause, remedy);
-        let problem = ClusterProblem::warning(ProblemKind::Site, site.id, site.subject(state), texts);
+        let problem = ClusterProblem::warning(ProblemKind::Site, site.id, site.subject(state), texts)
+            .with_advice(advice);
         let is_known =
             !state.connectors().contains_key(&site.id) || state.problems().open.contains_key(&problem.id);
         (is_certain || is_known).then_some((site.id, problem))

@@ -17,7 +17,7 @@ use crate::{
         Object,
         certificates::{Issuer, RenewalState, Source},
         decision::Subject,
-        problems::{ClusterProblem, ProblemKind, Severity, Texts},
+        problems::{Action, Advice, ClusterProblem, ProblemKind, Severity, Texts},
         record::Certificate,
     },
     state::{ClusterState, changes::Record as _, is_direct, validated_name, zones::CHALLENGE_LABEL},
@@ -173,29 +173,35 @@ fn problem(
             "the leader can't query the DNS records ({reason}), so it uses DNS-01, which needs a delegation; "
         )
     });
-    let (cause, remedy) = match concern {
+    let (cause, remedy, advice) = match concern {
         Concern::ImportedEndsSoon => (
             format!(
                 "it is valid until {}, and only with a public issuer does the cluster replace it, in its last week",
                 certificate.not_after
             ),
             "Import the next one with `pangolinctl cert import`.".to_owned(),
+            None,
         ),
-        _ => (
-            query_error + &status_of(state, &certificate.names, renewal, Some(certificate), now).reason,
-            format!(
-                "{} `pangolinctl cert renew {id}` then orders the certificate immediately.",
-                match is_direct(state, &certificate.names) && has_failed_validation {
-                    true if delegations.might_be_proxied(name) =>
-                        "Check that your proxy forwards /.well-known/acme-challenge/ for all clients.",
-                    true =>
-                        "Check that each address of the name belongs to a running node, with port 443 or 80 open.",
-                    false => "Correct the cause.",
+        _ => {
+            let check = match is_direct(state, &certificate.names) && has_failed_validation {
+                true if delegations.might_be_proxied(name) => {
+                    "Check that your proxy forwards /.well-known/acme-challenge/ for all clients."
                 }
-            ),
-        ),
+                true => {
+                    "Check that each address of the name belongs to a running node, with port 443 or 80 open."
+                }
+                false => "Correct the cause.",
+            };
+            let action = Action::RenewCertificate { certificate: id };
+            (
+                query_error + &status_of(state, &certificate.names, renewal, Some(certificate), now).reason,
+                format!("{check} `{}` then orders the certificate immediately.", action.command()),
+                Some(Advice::new(format!("{check} Then renew the certificate."), action)),
+            )
+        }
     };
-    let problem = ClusterProblem::warning(ProblemKind::Certificate, id, subject(), (summary, cause, remedy));
+    let problem = ClusterProblem::warning(ProblemKind::Certificate, id, subject(), (summary, cause, remedy))
+        .with_advice(advice);
     let since = (concern == Concern::Expired).then_some(certificate.not_after);
     Some(ClusterProblem { since, ..problem }.critical_if(concern == Concern::Expired))
 }

@@ -11,6 +11,7 @@ use crate::{
         hosts,
         overview::{DatabaseMember, DatabaseRole, DatabaseStatus},
     },
+    model::legacy::texts::{PrimaryChange, primary_change},
     model::{
         database::{Database, Kind, Pause, size_text},
         decision::{ChangeKind, Subject},
@@ -116,15 +117,15 @@ fn of_database(situation: &Situation, kind: Kind, record: &Database) -> Vec<Clus
 /// Returns when the last primary that accepted writes was given up, if the history still contains this.
 fn without_primary_since(situation: &Situation, kind: Kind) -> Option<Timestamp> {
     let decisions = situation.state.decisions().all();
-    let texts = decisions.iter().rev().flat_map(|decision| {
+    let changes = decisions.iter().rev().flat_map(|decision| {
         decision.changes.iter().filter_map(move |change| match &change.what {
-            ChangeKind::Database { kind: of, text } if *of == kind => Some((decision.at, text)),
+            ChangeKind::Database { kind: of, text } if *of == kind => {
+                Some((decision.at, primary_change(text)?))
+            }
             _ => None,
         })
     });
-    let outage =
-        texts.take_while(|(_, text)| !text.contains("accepts writes") && !text.contains("is adopted"));
-    outage.filter(|(_, text)| text.ends_with("is no longer the primary")).map(|(at, _)| at).last()
+    changes.take_while(|(_, change)| *change == PrimaryChange::Lost).map(|(at, _)| at).last()
 }
 
 fn without_primary(kind: Kind, record: &Database, status: &DatabaseStatus) -> Texts {

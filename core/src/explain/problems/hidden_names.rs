@@ -19,6 +19,8 @@ use crate::{
 
 /// The types of records that replace the addresses of their name.
 const KINDS: [RecordKind; 3] = [RecordKind::A, RecordKind::Aaaa, RecordKind::Cname];
+/// Begins the ID of the problem that a hidden name has.
+const ID_PREFIX: &str = "delegation:record:";
 /// Most aliases that are followed. This ends loops.
 const ALIASES_MAX: usize = 8;
 /// The leader queries names in turns, so an answer from before a change of the wildcard can remain for this time.
@@ -27,7 +29,11 @@ const ROUND_MAX: Duration = Duration::from_secs(300);
 /// Returns the ID of the problem that a hidden name has.
 #[must_use]
 pub fn hidden_name_id(name: &HostName) -> String {
-    format!("{}:record:{name}", ProblemKind::Delegation.as_str())
+    format!("{ID_PREFIX}{name}")
+}
+
+pub(super) fn is_hidden_name(problem: &ClusterProblem) -> bool {
+    problem.id.starts_with(ID_PREFIX)
 }
 
 /// Returns the records that hide a name, and the commands that remove them, each as a part of a sentence.

@@ -8,7 +8,7 @@ use crate::{
         cluster::tunnels::probe_rule,
         decision::Subject,
         observation::{DiskWarning, Report},
-        problems::{ClusterProblem, ProblemKind},
+        problems::{Action, Advice, ClusterProblem, ProblemKind},
         record::{AdminState, Node, UpgradeStep},
     },
     state::changes::Record as _,
@@ -118,21 +118,21 @@ pub(super) fn connections(situation: &Situation) -> Vec<ClusterProblem> {
             let has_been_lost = situation.reports().any(|(_, report)| is_cut_off(report, node.id));
             let runs =
                 |(id, report): (NodeId, &Report)| id == node.id && report.at.since(report.started) >= CUT_OFF;
-            let (detail, remedy) = if has_been_lost && situation.seen.fresh(situation.now).any(runs) {
-                (", although it runs and reaches them", unreached_remedy(node))
+            let (detail, remedy, advice) = if has_been_lost && situation.seen.fresh(situation.now).any(runs) {
+                (", although it runs and reaches them", unreached_remedy(node), None)
             } else {
-                let remedy = format!(
-                    "Check the host, its network, its clock and `systemctl status pangolin` there. If it is lost, use `pangolinctl \
-                     node replace {name}`."
-                );
-                ("", remedy)
+                let check = "Check the host, its network, its clock and `systemctl status pangolin` there. If it is lost,";
+                let action = Action::ReplaceNode { node: name.to_string() };
+                let remedy = format!("{check} use `{}`.", action.command());
+                ("", remedy, Some(Advice::new(format!("{check} replace the node."), action)))
             };
             let texts = (
                 format!("node {name} does not respond"),
                 format!("no node reaches it at {address} (TCP){detail}"),
                 remedy,
             );
-            return (!is_upgraded(node)).then(|| of_node(situation, ProblemKind::Node, node, texts));
+            return (!is_upgraded(node))
+                .then(|| of_node(situation, ProblemKind::Node, node, texts).with_advice(advice));
         }
         let misses = |(_, report): &(NodeId, &Report)| is_cut_off(report, node.id);
         let others = situation.names_of(situation.reports().filter(misses).map(|(id, _)| id));
@@ -177,40 +177,52 @@ pub(super) fn blocked_ports(situation: &Situation) -> Vec<ClusterProblem> {
             }
             let name = &node.spec.name;
             let port = address.port();
+            let (remedy, advice) =
+                blocked_remedy(situation, node, address, purpose == "https", has_fixed_records);
             let texts = (
                 format!("port {port}/tcp ({purpose}) of {name} is blocked"),
                 format!(
                     "{} cannot connect to {address}: {error}",
                     situation.names_of(results.iter().map(|(id, _)| *id))
                 ),
-                format!(
-                    "Open the port in the firewalls of the host, its router and its provider.{}",
-                    match node.admin {
-                        _ if !situation.state.published_floating().is_empty() && purpose == "https" =>
-                            String::new(),
-                        _ if has_fixed_records && purpose == "https" => {
-                            format!(
-                                " Until then, remove the records with {} at your DNS provider.",
-                                address.ip()
-                            )
-                        }
-                        AdminState::Active if !has_fixed_records => format!(
-                            " Until then, `pangolinctl node drain {name}` removes the node from DNS answers."
-                        ),
-                        _ => String::new(),
-                    }
-                ),
+                remedy,
             );
             let key = format!("{id}:{address}");
             let subject = node.subject(&situation.state);
             let gets_visitors = purpose == "https" && node.admin == AdminState::Active;
             problems.push(
                 ClusterProblem::warning(ProblemKind::BlockedPort, key, subject, texts)
+                    .with_advice(advice)
                     .critical_if(gets_visitors),
             );
         }
     }
     problems
+}
+
+fn blocked_remedy(
+    situation: &Situation,
+    node: &Node,
+    address: SocketAddr,
+    is_https: bool,
+    has_fixed_records: bool,
+) -> (String, Option<Advice>) {
+    let open = "Open the port in the firewalls of the host, its router and its provider.";
+    match node.admin {
+        _ if is_https && !situation.state.published_floating().is_empty() => (open.to_owned(), None),
+        _ if is_https && has_fixed_records => (
+            format!("{open} Until then, remove the records with {} at your DNS provider.", address.ip()),
+            None,
+        ),
+        AdminState::Active if !has_fixed_records => {
+            let action = Action::DrainNode { node: node.spec.name.to_string() };
+            let remedy =
+                format!("{open} Until then, `{}` removes the node from DNS answers.", action.command());
+            let advice = format!("{open} Until then, drain the node to remove it from DNS answers.");
+            (remedy, Some(Advice::new(advice, action)))
+        }
+        _ => (open.to_owned(), None),
+    }
 }
 
 /// Ends the ID of a blocked port that a certificate authority has found.

@@ -4,7 +4,7 @@ use super::{Situation, nodes::is_cut_off};
 use crate::{
     model::{
         observation::BEHIND_AFTER,
-        problems::{ClusterProblem, ProblemKind, Texts},
+        problems::{Action, Advice, ClusterProblem, ProblemKind, Texts},
         record::{AdminState, Node},
     },
     state::changes::Record as _,
@@ -52,28 +52,37 @@ impl Situation {
 
 pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
     let problem = |node: &Node| {
-        let (key, texts) = describe(situation, node)?;
+        let (key, texts, advice) = describe(situation, node)?;
         let key = format!("{}:{key}", node.id);
         let subject = node.subject(&situation.state);
-        Some(ClusterProblem::warning(ProblemKind::Node, key, subject, texts))
+        Some(ClusterProblem::warning(ProblemKind::Node, key, subject, texts).with_advice(advice))
     };
     let staying = situation.state.nodes().values().filter(|node| node.admin != AdminState::Leaving);
     staying.filter_map(problem).collect()
 }
 
-fn describe(situation: &Situation, node: &Node) -> Option<(&'static str, Texts)> {
+fn describe(situation: &Situation, node: &Node) -> Option<(&'static str, Texts, Option<Advice>)> {
     let name = &node.spec.name;
+    let replace = Action::ReplaceNode { node: name.to_string() };
+    let command = replace.command();
     if situation.is_forked(node.id) {
         // The last leader might be this node itself.
         let remedy = if situation.can_elect() {
-            format!("Run `pangolinctl node replace {name}`, and join its host again with the token.")
+            format!("Run `{command}`, and join its host again with the token.")
         } else {
             "Stop the node whose changes you want to keep, and run `pangolinctl recover --force-new-cluster` there."
                 .to_owned()
         };
         let cause =
             "a disk was rolled back, for example to a snapshot, and the cluster refuses the log of this node";
-        return Some(("history", (format!("node {name} has another history"), cause.to_owned(), remedy)));
+        let advice = situation
+            .can_elect()
+            .then(|| Advice::new("Replace the node, and join its host again with the token.", replace));
+        return Some((
+            "history",
+            (format!("node {name} has another history"), cause.to_owned(), remedy),
+            advice,
+        ));
     }
     if situation.has_lost_entries(node.id) {
         let texts = (
@@ -81,17 +90,15 @@ fn describe(situation: &Situation, node: &Node) -> Option<(&'static str, Texts)>
             "its disk was rolled back, for example to a snapshot".to_owned(),
             "It catches up automatically when it reaches a leader.".to_owned(),
         );
-        return Some(("behind", texts));
+        return Some(("behind", texts, None));
     }
     let revision =
         situation.seen.overdue_revision(node.id, situation.now).filter(|_| situation.responds(node.id))?;
+    let check = "Check its disk, its connection to the leader and its log. If it stays behind,";
     let texts = (
         format!("node {name} responds, but has an outdated state"),
         format!("it has lacked revision {revision} for more than {} s", BEHIND_AFTER.as_secs()),
-        format!(
-            "Check its disk, its connection to the leader and its log. If it stays behind, use `pangolinctl node replace \
-             {name}`."
-        ),
+        format!("{check} use `{command}`."),
     );
-    Some(("behind", texts))
+    Some(("behind", texts, Some(Advice::new(format!("{check} replace the node."), replace))))
 }

@@ -9,7 +9,8 @@ use crate::{
     model::{
         decision::CHANGES_MAX,
         problems::{
-            ClusterProblem, OPEN_MAX, ProblemKind, ProblemRecord, ProblemsChange, RecordedProblems, Severity,
+            Advice, ClusterProblem, OPEN_MAX, ProblemKind, ProblemRecord, ProblemsChange, RecordedProblems,
+            Severity,
         },
     },
     values::Timestamp,
@@ -141,7 +142,12 @@ impl Tracker {
         let started = problems.iter().filter(has_started).take(CHANGES_MAX - ended.len());
         let record = |problem: &ClusterProblem| {
             let note = if is_flapping(problem) { FLAPPING_NOTE } else { "" };
-            ClusterProblem { remedy: format!("{note}{}", problem.remedy), ..problem.shortened() }.shortened()
+            let remedy = format!("{note}{}", problem.remedy);
+            let advice = problem
+                .advice
+                .clone()
+                .map(|advice| Advice { text: format!("{note}{}", advice.text), ..advice });
+            ClusterProblem { remedy, advice, ..problem.shortened() }.shortened()
         };
         let change = ProblemsChange { started: started.map(record).collect(), ended };
         (change != ProblemsChange::default()).then_some(change)

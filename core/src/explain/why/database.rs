@@ -1,6 +1,6 @@
 //! Why a node is the primary of a database.
 
-use super::{Actors, DecisionInfo, EARLIER, Explanation, Fact, Step};
+use super::{Actors, DecisionInfo, Explanation, Fact, Step};
 use crate::{decide::database::overview::DatabaseStatus, model::decision::ChangeKind, state::ClusterState};
 
 /// Number of epochs that are shown.
@@ -17,7 +17,7 @@ pub fn database(state: &ClusterState, status: &DatabaseStatus) -> Explanation {
         let mut text =
             format!("epoch {number}: {primary} was chosen at {}, because {}", epoch.at, epoch.cause);
         text.extend(epoch.end.iter().map(|end| format!(". It ended because {end}")));
-        Fact { text, steps: Vec::new() }
+        Fact::new(text)
     });
     let actors = Actors::of(state);
     let decisions = state.decisions().all();
@@ -29,6 +29,6 @@ pub fn database(state: &ClusterState, status: &DatabaseStatus) -> Explanation {
         revision: Some(decision.revision),
         info: DecisionInfo::Decision { decision: decision.clone(), actor: actors.text(&decision.cause) },
     });
-    let earlier = Fact { text: EARLIER.to_owned(), steps: steps.collect() };
+    let earlier = Fact::history(steps.collect());
     Explanation { about: status.kind.to_string(), owner: None, facts: epochs.chain([earlier]).collect() }
 }

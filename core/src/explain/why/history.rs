@@ -25,6 +25,8 @@ const EARLIER_MAX: usize = 8;
 
 pub(super) struct History<'a> {
     pub(super) state: &'a ClusterState,
+    /// Nodes that don't respond, although the state might have them as up.
+    pub(super) unresponsive: BTreeSet<NodeId>,
     all: Vec<&'a Arc<Decision>>,
     topics: BTreeMap<(&'a Object, Aspect), Vec<&'a Arc<Decision>>>,
 }
@@ -38,7 +40,7 @@ impl<'a> History<'a> {
                 topics.entry((&change.subject.object, change.what.aspect())).or_default().push(*decision);
             }
         }
-        Self { state, all, topics }
+        Self { state, unresponsive: BTreeSet::new(), all, topics }
     }
 
     /// Returns the last decision about an aspect of an object.
@@ -123,7 +125,10 @@ impl<'a> History<'a> {
         match actor {
             Actor::Operator(who) => who.clone(),
             Actor::Leader(id) => format!("leader {}", self.node(*id)),
-            Actor::Node(id) => format!("node {}", self.node(*id).to_string().trim_start_matches("node ")),
+            Actor::Node(id) => match self.node(*id) {
+                NodeName { name, .. } if name.is_empty() => format!("node {id}"),
+                NodeName { name, .. } => format!("node {name}"),
+            },
             Actor::ApiKey(id) => {
                 let object = Object::ApiKey(id.clone());
                 let known = self.state.api_keys().get(id).map(|key| key.name.clone());
@@ -160,7 +165,7 @@ impl<'a> History<'a> {
         for decision in decided.into_iter().flatten() {
             self.add_step(decision, 0, &mut shown, &mut steps);
         }
-        Fact { text: text.into(), steps }
+        Fact { steps, ..Fact::new(text.into()) }
     }
 
     /// Creates a fact whose record contains the cause, in case the decision is no longer in the log.
@@ -195,7 +200,7 @@ impl<'a> History<'a> {
             .take(EARLIER_MAX)
             .map(|decision| self.step(decision, 0))
             .collect();
-        (!steps.is_empty()).then(|| Fact { text: super::EARLIER.to_owned(), steps })
+        (!steps.is_empty()).then(|| Fact::history(steps))
     }
 
     fn step(&self, decision: &Arc<Decision>, depth: usize) -> Step {

@@ -232,7 +232,7 @@ fn node_fact(history: &History<'_>, node: &Node, answered: &str) -> Fact {
     steps.extend(admin.steps);
     let text =
         format!("{} ({}) {answered}: {}, {}", node.spec.name, addresses.join(" "), verdict.text, admin.text);
-    Fact { text, steps }
+    Fact { steps, ..Fact::new(text) }
 }
 
 /// Explains the targets, and the tunnels to them.
@@ -267,8 +267,8 @@ fn route(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
     sites.sort_by_key(|site| site.id);
     sites.dedup_by_key(|site| site.id);
     for site in sites {
-        let Fact { text, steps } = site::placement(history, site);
-        facts.push(Fact { text: format!("site {}/{}: {text}", site.org, site.nice_id), steps });
+        let fact = site::placement(history, site);
+        facts.push(Fact { text: format!("site {}/{}: {}", site.org, site.nice_id, fact.text), ..fact });
     }
     facts
 }

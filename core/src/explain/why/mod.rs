@@ -2,6 +2,10 @@
 //!
 //! The result depends only on the state, so every node with the same log returns the same text. Observations of a
 //! single node, such as live tunnels and health checks, are in the status and the journal of that node.
+//!
+//! `about` finds the object of a question, one file for each kind of object lists its facts, and `history` adds the decisions
+//! to them. [`request_path`] is independent of these: it sorts the current problems of an application by the steps of a
+//! request. The API combines both with the verdict.
 
 mod about;
 mod certificate;
@@ -9,24 +13,26 @@ mod database;
 mod history;
 mod host;
 mod node;
+mod path;
 mod site;
 mod text;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 pub use about::{About, FindError, Kind};
 pub use database::database;
 use history::History;
+pub use path::{PathEvidence, PathStep, Stage, StageVerdict, TargetEvidence, request_path};
 
 use crate::{
     access::principal::Principal,
     model::{Cause, decision::Decision},
     state::ClusterState,
-    values::{Revision, Slug, Timestamp},
+    values::{NodeId, Revision, Slug, Timestamp},
 };
 
 /// The text of the fact that only lists further decisions.
-pub const EARLIER: &str = "earlier, newest first";
+const EARLIER: &str = "earlier, newest first";
 
 /// The answer to a `why` question.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +52,20 @@ pub struct Fact {
     pub text: String,
     /// The decisions that led to it, each followed by its own causes.
     pub steps: Vec<Step>,
+    /// Whether it states nothing, and only lists further decisions.
+    pub is_history: bool,
+}
+
+impl Fact {
+    /// Returns a fact without decisions.
+    #[must_use]
+    pub fn new(text: String) -> Self {
+        Self { text, steps: Vec::new(), is_history: false }
+    }
+
+    fn history(steps: Vec<Step>) -> Self {
+        Self { text: EARLIER.to_owned(), steps, is_history: true }
+    }
 }
 
 /// A decision that led to a fact.
@@ -87,7 +107,18 @@ pub enum DecisionInfo {
 /// Explains an object. `None` if it neither exists nor is in the decision log.
 #[must_use]
 pub fn why(state: &ClusterState, about: &About) -> Option<Explanation> {
-    let history = History::of(state);
+    why_without_leader(state, about, &BTreeSet::new())
+}
+
+/// The same for a node that has lost contact with these nodes. Only a leader can mark them as down in the state.
+#[must_use]
+pub fn why_without_leader(
+    state: &ClusterState,
+    about: &About,
+    unresponsive: &BTreeSet<NodeId>,
+) -> Option<Explanation> {
+    let mut history = History::of(state);
+    history.unresponsive.clone_from(unresponsive);
     match about {
         About::Node(id) => node::why(&history, *id),
         About::Site(id) => site::why(&history, *id),

@@ -1,6 +1,6 @@
 //! Explains the state of a node.
 
-use super::{About, Explanation, Fact, history::History};
+use super::{Explanation, Fact, history::History};
 use crate::{
     model::{
         CapacitySpec, Object,
@@ -49,26 +49,13 @@ fn removed_node(history: &History<'_>, object: &Object) -> Option<Explanation> {
     Some(Explanation { about, owner: None, facts })
 }
 
-fn up_since(node: &Node) -> String {
-    format!("up since {}", node.verdict_at)
-}
-
-impl Explanation {
-    /// Corrects the facts about a node that does not respond. Only a leader can mark it as down in the state.
-    pub fn mark_unresponsive(&mut self, about: &About, node: &Node) {
-        let is_subject = matches!(about, About::Node(id) if *id == node.id);
-        let start = format!("{} (", node.spec.name);
-        for fact in self.facts.iter_mut().filter(|fact| is_subject || fact.text.starts_with(&start)) {
-            fact.text =
-                fact.text.replace(&up_since(node), "not responding, but no leader has marked it as down");
-        }
-    }
-}
-
 /// Explains why a node is up or down.
 pub(super) fn verdict(history: &History<'_>, node: &Node) -> Fact {
     let text = match node.verdict {
-        NodeHealth::Up => up_since(node),
+        NodeHealth::Up if history.unresponsive.contains(&node.id) => {
+            "not responding, but no leader has marked it as down".to_owned()
+        }
+        NodeHealth::Up => format!("up since {}", node.verdict_at),
         NodeHealth::Down => format!("down since {}", node.verdict_at),
     };
     // The admission sets the first verdict, without a separate decision.

@@ -1,8 +1,12 @@
 //! A problem, with its kind and severity.
 
+mod actions;
 mod recorded;
 
-pub use self::recorded::*;
+pub use self::{
+    actions::{Action, Advice, TargetCorrection},
+    recorded::*,
+};
 
 use std::fmt;
 
@@ -155,6 +159,9 @@ pub struct ClusterProblem {
     pub fails: Vec<ResourceId>,
     /// Resources that still work, but are at risk or have lost a reserve.
     pub degrades: Vec<ResourceId>,
+    /// The remedy with its actions, if it has any. The state keeps it apart from the recorded problem.
+    #[serde(default, with = "actions")]
+    pub advice: Option<Advice>,
 }
 
 /// The texts of a problem: what is wrong, why, and what to do.
@@ -176,7 +183,14 @@ impl ClusterProblem {
             since: None,
             fails: Vec::new(),
             degrades: Vec::new(),
+            advice: None,
         }
+    }
+
+    /// Adds the action whose command is in the remedy, if there is one.
+    #[must_use]
+    pub fn with_advice(self, advice: impl Into<Option<Advice>>) -> Self {
+        Self { advice: advice.into(), ..self }
     }
 
     /// Makes the problem critical if the condition is true.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
-use super::ClusterProblem;
+use super::{Advice, ClusterProblem};
 use crate::values::{Revision, Timestamp, cut};
 
 /// Most problems that are recorded at the same time. The list of current problems has no limit.
@@ -49,6 +49,34 @@ pub struct ProblemsChange {
     pub ended: Vec<(String, Timestamp)>,
 }
 
+/// See [`Body::AdvisedProblems`](crate::Body::AdvisedProblems).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdvisedProblems {
+    /// The starts and ends.
+    pub change: ProblemsChange,
+    /// The advice of the problems that have started, by their IDs.
+    pub advice: Vec<(String, Advice)>,
+}
+
+impl From<ProblemsChange> for AdvisedProblems {
+    fn from(mut change: ProblemsChange) -> Self {
+        let advice = change
+            .started
+            .iter_mut()
+            .filter_map(|problem| Some((problem.id.clone(), problem.advice.take()?)))
+            .collect();
+        Self { change, advice }
+    }
+}
+
+impl Advice {
+    /// Returns the advice with the limits for the log.
+    #[must_use]
+    pub fn shortened(&self) -> Self {
+        Self { text: cut(&self.text, TEXT_MAX), actions: self.actions.clone() }
+    }
+}
+
 impl ClusterProblem {
     /// Returns the problem with the limits for the log.
     #[must_use]
@@ -62,6 +90,7 @@ impl ClusterProblem {
             remedy: cut(&self.remedy, TEXT_MAX),
             fails: first(&self.fails),
             degrades: first(&self.degrades),
+            advice: self.advice.as_ref().map(Advice::shortened),
             ..*self
         }
     }
@@ -79,7 +108,7 @@ impl RecordedProblems {
             let known = self.open.get(&problem.id).map(|record| &record.problem);
             if known.map_or(self.open.len() < OPEN_MAX, |known| known.severity < problem.severity) {
                 let since = problem.since.or(Some(now));
-                let problem = ClusterProblem { since, ..problem.shortened() };
+                let problem = ClusterProblem { since, advice: None, ..problem.shortened() };
                 self.open
                     .insert(problem.id.clone(), ProblemRecord { problem, started: revision, ended: None });
             }

@@ -1,5 +1,7 @@
 //! Changes of settings, from feature level 3 on: the name of each field, and its values before and after.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::{Changes, Edits, Record};
@@ -11,6 +13,9 @@ use crate::{
     state::{ClusterState, SpecChange},
     values::{cut, feature},
 };
+
+/// If more entries of a list differ, its edit has the list as a whole.
+const ENTRIES_MAX: usize = 8;
 
 impl Changes<'_> {
     pub(super) fn settings(&mut self) {
@@ -39,7 +44,10 @@ impl Changes<'_> {
                     continue;
                 }
             }
-            let mut edits = edits(change, before, after);
+            let mut edits = match before.feature_level >= feature::SIXTH {
+                true => edits_by_entry(change, before, after),
+                false => edits(change, before, after),
+            };
             edits.truncate(EDITS_MAX);
             if !edits.is_empty() {
                 self.found.push(|| Change { subject, what: ChangeKind::Edited(edits) });
@@ -111,6 +119,50 @@ fn subject(key: &Key, state: &ClusterState) -> Subject {
 /// created or deleted, these are the fields that differ from their defaults.
 #[must_use]
 pub fn edits(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState) -> Vec<Edit> {
+    changed_values(change, before, after).into_iter().map(ChangedValue::into_edit).collect()
+}
+
+/// The same, but with one edit for each entry that is added to a list of an existing object, or removed from it.
+pub(crate) fn edits_by_entry(
+    change: SpecChange<'_>,
+    before: &ClusterState,
+    after: &ClusterState,
+) -> Vec<Edit> {
+    let values = changed_values(change, before, after).into_iter();
+    values.flat_map(|value| value.entries().unwrap_or_else(|| vec![value.into_edit()])).collect()
+}
+
+/// A field with its values as people can see them.
+struct ChangedValue {
+    field: String,
+    before: Value,
+    after: Value,
+}
+
+impl ChangedValue {
+    fn into_edit(self) -> Edit {
+        let (before, after) = texts(self.before, self.after);
+        Edit { field: self.field, before, after }
+    }
+
+    /// Returns `None` if it is not a list, or if only the order, hidden parts or very many entries differ.
+    fn entries(&self) -> Option<Vec<Edit>> {
+        let entries = |list: &Value| Some(list.as_array()?.iter().map(text).collect::<BTreeSet<_>>());
+        let before = entries(&self.before)?;
+        let after = entries(&self.after)?;
+        let edit = |before: &str, after: &str| Edit {
+            field: format!("{}{}", self.field, Edit::ENTRY),
+            before: cut(before, VALUE_MAX),
+            after: cut(after, VALUE_MAX),
+        };
+        let removed = before.difference(&after).map(|entry| edit(entry, ""));
+        let added = after.difference(&before).map(|entry| edit("", entry));
+        let edits: Vec<Edit> = removed.chain(added).take(ENTRIES_MAX + 1).collect();
+        (1..=ENTRIES_MAX).contains(&edits.len()).then_some(edits)
+    }
+}
+
+fn changed_values(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState) -> Vec<ChangedValue> {
     let prefix = prefix(change.key);
     // The subject of a new object contains its required fields.
     let fields =
@@ -123,12 +175,15 @@ pub fn edits(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState
         }
         (None, None) => Vec::new(),
     };
-    let edit = |FieldChange { path, shape, before: old, after: new }| {
+    let value = |FieldChange { path, shape, before: old, after: new }| {
         let field = prefix.iter().cloned().chain::<Vec<String>>(path).collect::<Vec<_>>().join(".");
-        let (before, after) = texts(shown(shape, old, before), shown(shape, new, after));
-        Edit { field: cut(&field, 4 * VALUE_MAX), before, after }
+        ChangedValue {
+            field: cut(&field, 4 * VALUE_MAX),
+            before: shown(shape, old, before),
+            after: shown(shape, new, after),
+        }
     };
-    changes.into_iter().map(edit).collect()
+    changes.into_iter().map(value).collect()
 }
 
 /// Returns the fields of a value without defaults, as changes from nothing.

@@ -105,7 +105,7 @@ struct Confirmed(NodeId, Digest, Admission);
 impl NewMemberCheck for Confirmed {
     fn check(&self, node: NodeId, key: Digest) -> BoxFuture<'_, Result<Admission, Refusal>> {
         let is_member = (node, key) == (self.0, self.1);
-        Box::pin(async move { is_member.then_some(self.2).ok_or_else(|| "not confirmed".to_owned()) })
+        Box::pin(async move { is_member.then_some(self.2).ok_or_else(|| "not confirmed".into()) })
     }
 }
 

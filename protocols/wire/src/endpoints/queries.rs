@@ -70,6 +70,8 @@ query! {
         "name" name: String,
         /// `host`, `site`, `certificate` or `node`, if the name is ambiguous.
         "kind" kind: Option<String>,
+        /// If the name is ambiguous, respond with `candidates` instead of an error.
+        "candidates" candidates: Option<bool>,
     }
 
     /// Options for a new secret of a site.

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-pub(super) use entry::{cause, readable, subject_address};
+pub(super) use entry::subject_address;
 use maud::{Markup, html};
 use pangolin_core::Revision;
 use pangolin_wire::{
@@ -92,7 +92,7 @@ pub(crate) async fn undo_link(ctx: &PageContext, revision: Option<Revision>) -> 
     let Some(revision) = revision.filter(|_| ctx.can_change(None)) else { return html! {} };
     // A form that has changed nothing returns the revision of an earlier change.
     let is_own = |event: &Event| {
-        event.actor.strip_prefix("user ") == ctx.caller.email.as_deref()
+        crate::legacy::email_of(&event.actor) == ctx.caller.email.as_deref()
             && pangolin_host::clock::now().since(event.at.0) < JUST_NOW
     };
     html! { @if let Some(event) = optional(find(ctx, revision)).await.flatten().filter(is_own) { (entry::undo_link(ctx, &event)) } }

@@ -1,74 +1,73 @@
-//! Turns a change in the log into a sentence about who did what.
+//! Turns a change into a sentence about who did what.
 
-/// Longest value in a sentence, in characters.
-const VALUE_MAX: usize = 40;
-/// The beginnings of fields, and what a change of them is called.
-const TOPICS: [(&str, &str); 8] = [
-    ("enabled true -> false", "turned off"),
-    ("enabled false -> true", "turned on"),
-    ("access.rules", "changed the rules of"),
-    ("access", "changed who can open"),
-    ("share link", "changed the share links of"),
-    ("maintenance", "changed the maintenance of"),
-    ("memberships", "changed the roles of"),
-    ("providers.", "changed an identity provider of"),
-];
+use pangolin_wire::{ChangedField, EventChange, EventSubject};
 
-/// Returns an operator without technical words.
-pub(super) fn person(actor: &str) -> String {
-    match actor.strip_prefix("uid ").and_then(|rest| rest.split_once(' ')) {
-        Some((_, place)) => format!("the operator {place}"),
-        None => actor.strip_prefix("user ").unwrap_or(actor).to_owned(),
-    }
+/// Most fields that a sentence lists. The page of the event has all.
+const FIELDS_MAX: usize = 4;
+
+/// Returns an object as a part of a sentence.
+fn object(subject: &EventSubject) -> String {
+    let name =
+        if subject.name.is_empty() { subject.id.as_deref().unwrap_or_default() } else { &subject.name };
+    let noun = match subject.kind.as_str() {
+        "cluster" => return "the cluster".to_owned(),
+        "resource" | "user" => return name.to_owned(),
+        "org" => "organisation",
+        "key" => "API key",
+        "token" => "join token",
+        "recordSet" => "DNS records of",
+        "certificate" => "certificate for",
+        "provisioningKey" => "provisioning key",
+        other => other,
+    };
+    format!("the {noun} {name}")
 }
 
-/// Returns what an operator has done, such as `added the site home (id 4)`. None: the change has its own words.
-pub(super) fn action(change: &str) -> Option<String> {
-    let object = |subject: &str| match subject.split_once(' ') {
-        Some(("resource" | "user", name)) => name.to_owned(),
-        Some(("the", _)) => subject.to_owned(),
-        _ => format!("the {subject}"),
-    };
-    let Some((subject, edits)) = change.split_once(": ") else {
-        let with = |(end, verb)| Some(format!("{verb} {}", object(change.strip_suffix(end)?)));
-        return [(" is created", "added"), (" is deleted", "removed")].into_iter().find_map(with);
-    };
-    let object = object(subject);
-    if let Some((_, topic)) = TOPICS.iter().find(|(start, _)| edits.starts_with(start)) {
-        return Some(format!("{topic} {object}"));
-    }
-    let is_short = |value: &str| value.chars().count() <= VALUE_MAX && !value.contains([',', '=']);
-    Some(match edits.split_once(' ').and_then(|(field, values)| Some((field, values.split_once(" -> ")?))) {
-        Some((field @ ("name" | "port" | "ip" | "fullDomain" | "email"), (before, after)))
-            if is_short(before) && is_short(after) =>
+/// Returns what an operator has done, such as `added the site acme/home`. None: the change has its own words.
+pub(super) fn action(change: &EventChange) -> Option<String> {
+    let object = object(&change.subject);
+    Some(match (change.kind.as_str(), &change.fields[..]) {
+        (EventChange::CREATED | EventChange::DELETED, _)
+            if ["node", "cluster"].contains(&change.subject.kind.as_str()) =>
         {
-            let field = match field {
-                "ip" => "address",
-                "fullDomain" => "host name",
-                other => other,
-            };
-            format!("changed the {field} of {object} from {before} to {after}")
+            return None;
         }
-        _ if edits.contains("fullDomain ") => format!("renamed {object}"),
-        _ => format!("changed {object}"),
+        (EventChange::CREATED, _) => format!("added {object}"),
+        (EventChange::DELETED, _) => format!("removed {object}"),
+        (EventChange::EDITED, [only]) if only.field == "enabled" => format!("{only} {object}"),
+        (EventChange::EDITED, fields) if fields.len() > FIELDS_MAX => {
+            format!("changed {object}: {}, and more", ChangedField::list(&fields[..FIELDS_MAX]))
+        }
+        (EventChange::EDITED, fields) => format!("changed {object}: {}", ChangedField::list(fields)),
+        _ => return None,
     })
 }
 
 #[test]
 fn changes_become_actions() {
-    for (change, expected) in [
-        ("site a/b is created", Some("added the site a/b")),
-        ("resource a.test is deleted", Some("removed a.test")),
-        ("target nas:81: port 80 -> 81", Some("changed the port of the target nas:81 from 80 to 81")),
-        ("resource a.test: enabled true -> false", Some("turned off a.test")),
-        ("resource a.test: name a -> b, niceId = b", Some("changed a.test")),
-        ("the cluster: providers.pocket.clientId = x", Some("changed an identity provider of the cluster")),
-        ("node n1 is drained", None),
+    let field = |name: &str, before: &str, after: &str| ChangedField {
+        field: name.to_owned(),
+        label: name.to_owned(),
+        before: Some(before.to_owned()),
+        after: Some(after.to_owned()),
+        is_entry: false,
+    };
+    for (object, name, kind, fields, expected) in [
+        ("site", "a/b", "created", vec![], Some("added the site a/b")),
+        ("resource", "a.test", "deleted", vec![], Some("removed a.test")),
+        (
+            "target",
+            "nas:81",
+            "edited",
+            vec![field("port", "80", "81")],
+            Some("changed the target nas:81: port 80 → 81"),
+        ),
+        ("resource", "a.test", "edited", vec![field("enabled", "true", "false")], Some("disabled a.test")),
+        ("node", "n1", "admin", vec![], None),
+        ("node", "n1", "created", vec![], None),
     ] {
-        assert_eq!(action(change).as_deref(), expected);
+        let subject = EventSubject::named(object, name);
+        let change = EventChange { subject, kind: kind.to_owned(), fields, text: String::new() };
+        assert_eq!(action(&change).as_deref(), expected);
     }
-    assert_eq!(
-        ["uid 0 on n1", "user ada@example.com"].map(person),
-        ["the operator on n1", "ada@example.com"]
-    );
 }

@@ -40,9 +40,9 @@ pub(super) async fn form(ctx: PageContext) -> Prepared {
             return Ok(form.framed(move |content| Content { main: main.clone(), ..content }));
         }
     };
-    let RevertedChanges { changes, withheld, .. } = preview.data()?;
+    let RevertedChanges { descriptions, withheld, .. } = preview.data()?;
     let sentence = |text: &str| with_code(&text::sentence(text));
-    let form = changes.iter().fold(form, |form, change| form.consequence(sentence(change)));
+    let form = descriptions.iter().fold(form, |form, change| form.consequence(sentence(change)));
     let form = preview.warnings().iter().fold(form, |form, warning| form.warning(sentence(warning)));
     let form =
         withheld.iter().fold(form, |form, change| form.warning(html! { "Not undone: " (with_code(change)) }));

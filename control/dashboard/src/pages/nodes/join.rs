@@ -195,11 +195,7 @@ impl JoinProgress {
 }
 
 fn failures(check: &JoinCheck) -> usize {
-    let ports = check
-        .ports
-        .iter()
-        .filter(|port| !port.failures.is_empty() && !port.port.starts_with("http3 "))
-        .count();
+    let ports = check.ports.iter().filter(|port| !port.failures.is_empty() && !port.is_optional).count();
     ports + check.unavailable.len() + usize::from(check.refusal.is_some())
 }
 

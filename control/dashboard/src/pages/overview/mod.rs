@@ -3,7 +3,6 @@
 mod checklist;
 pub(crate) mod headline;
 mod problems;
-mod remedies;
 
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use pangolin_wire::{
     endpoints::{GetResourceSummaries, ResourcesQuery},
 };
 pub(crate) use problems::signs;
-pub(super) use problems::{partial_note, remedy};
+pub(super) use problems::{actions, advice, partial_note, remedy};
 
 pub(crate) use super::requests::traffic;
 use super::{events, requests::visits, resources::tiles, sites};

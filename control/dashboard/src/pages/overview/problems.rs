@@ -7,7 +7,6 @@ use pangolin_wire::{
     endpoints::{GetProblems, ProblemsQuery},
 };
 
-use super::remedies;
 use crate::{
     components::{pager, picks, search, search_in, time, title, with_code},
     content::{Content, Shown},
@@ -123,20 +122,33 @@ fn sign(ctx: &PageContext, problem: &Problem) -> Markup {
                         (affected("At risk", &problem.degrades, None))
                     }
                 }
-                @if problem.until.is_none() && ctx.can_change(subject.org_id.as_ref()) { (remedy(&remedies::with_buttons(&problem.remedy, subject))) }
-                @else if problem.until.is_none() { (remedy(&problem.remedy)) }
+                @if problem.until.is_none() { (advice(problem)) }
             }
             .row {
-                @if problem.until.is_none() && ctx.can_change(subject.org_id.as_ref()) {
-                    @for (name, address) in remedies::forms(&problem.remedy, subject) {
-                        a.button href=(address) { (name) span.hidden { " " (subject.name) } }
-                    }
-                }
+                (actions(ctx, problem))
                 @if has_explanation && ctx.path() != "/why" { a.button href=(why) { "Why?" span.hidden { " " (subject.name) } } }
-                @if let Some((name, address)) = place(ctx, problem).filter(|(_, address)| address != ctx.path()) {
-                    a.button href=(address) { (name) span.hidden { " " (subject.name) } }
-                }
             }
+        }
+    }
+}
+
+/// Says what to do about a problem, without the commands for which it has buttons.
+pub(in crate::pages) fn advice(problem: &Problem) -> Markup {
+    remedy(problem.advice.as_ref().unwrap_or(&problem.remedy))
+}
+
+/// The buttons for the actions of a problem, and for the page on which the user can solve it.
+pub(in crate::pages) fn actions(ctx: &PageContext, problem: &Problem) -> Markup {
+    let subject = &problem.subject;
+    let can_act = problem.until.is_none() && ctx.can_change(subject.org_id.as_ref());
+    let forms = problem
+        .actions
+        .iter()
+        .filter(|_| can_act)
+        .filter_map(|action| Some((action.title.clone(), action.form.clone()?)));
+    html! {
+        @for (name, address) in forms.chain(place(ctx, problem).filter(|(_, address)| address != ctx.path())) {
+            a.button href=(address) { (name) span.hidden { " " (subject.name) } }
         }
     }
 }
@@ -170,7 +182,7 @@ fn group_sign(ctx: &PageContext, first: &Problem, group: &[Problem]) -> Markup {
                         ": " (with_code(problem.cause.trim_end_matches('.'))) "."
                     }
                 }
-                @if group.iter().all(|problem| problem.remedy == first.remedy) { (remedy(&first.remedy)) }
+                @if group.iter().all(|problem| problem.remedy == first.remedy) { (advice(first)) }
             }
             .row { a.button href=(text::address("/problems", &[("kind", &first.kind)])) { "Show all" span.hidden { ": " (summary) } } }
         }

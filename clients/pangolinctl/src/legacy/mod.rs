@@ -1,0 +1,32 @@
+//! Reads what nodes of earlier versions say only in a text.
+
+use pangolin_wire::{Fact, Problem};
+
+/// Returns whether a node has refused a request because it does not know one of its fields.
+pub(crate) fn lacks_field(message: &str) -> bool {
+    message.starts_with("unknown field")
+        || (message.starts_with("invalid request") && names_unknown_field(message))
+}
+
+/// The same, also for a field of a nested object.
+pub(crate) fn names_unknown_field(message: &str) -> bool {
+    message.contains("unknown field `")
+}
+
+/// Returns whether a fact of version 0.5 only lists further decisions.
+pub(crate) fn is_history(fact: &Fact) -> bool {
+    fact.text == "earlier, newest first"
+}
+
+/// Returns whether a problem of version 0.5 advises to set the address of a node, to `address` if that is known.
+pub(crate) fn advises_address(problem: &Problem, address: Option<std::net::IpAddr>) -> bool {
+    let Some((_, rest)) = problem.remedy.split_once("node set-address ") else { return false };
+    let mut addresses = rest.split('`').next().unwrap_or_default().split(' ');
+    address.is_none_or(|address| addresses.any(|word| word.parse() == Ok(address)))
+}
+
+/// Returns the reason of a target's state without the part that changes every second.
+pub(crate) fn lasting(reason: &str) -> &str {
+    let end = reason.find(" s ago").and_then(|end| reason[..end].rfind(", "));
+    end.map_or(reason, |end| &reason[..end])
+}

@@ -1,0 +1,294 @@
+//! The way of a request to an application, with a verdict for each step.
+//!
+//! A step fails only because of a problem or an observation, and works only if something has checked it.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    access::summary::{AccessSummary, Work},
+    decide::{
+        certificates::{is_fallback, served_certificate, uses_certificate},
+        delegation::{DelegationState, Delegations},
+    },
+    explain::problems::Situation,
+    model::{
+        Object,
+        problems::{ClusterProblem, ProblemKind},
+        record::{Resource, Site, Target},
+    },
+    state::{ClusterState, url},
+    values::{HostName, list_in_words},
+};
+
+/// Most sites or targets that a step names.
+const NAMES_MAX: usize = 3;
+
+/// A step on the way of a request, in its order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum Stage {
+    Dns,
+    Certificate,
+    Node,
+    Access,
+    Tunnel,
+    Application,
+}
+
+/// Whether a request passes a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StageVerdict {
+    /// It passes.
+    Works,
+    /// It passes, but something needs attention.
+    Warning,
+    /// It does not pass, at least for some paths or ports.
+    Fails,
+    /// Nothing has checked it.
+    NotChecked,
+    /// Requests to this application don't have this step.
+    NotUsed,
+}
+
+/// A step with its verdict.
+#[derive(Clone, Debug)]
+pub struct PathStep<'a> {
+    /// The step.
+    pub stage: Stage,
+    /// Whether a request passes it.
+    pub verdict: StageVerdict,
+    /// What was found, without a full stop.
+    pub summary: String,
+    /// The problem from which verdict and summary follow.
+    pub problem: Option<&'a ClusterProblem>,
+}
+
+/// What is known about the targets, apart from their problems.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TargetEvidence {
+    /// One has responded recently.
+    Responded,
+    /// A probe has not ended yet.
+    Waiting,
+    /// They can't be probed.
+    Unknown,
+    /// They were not probed, because visitors get the maintenance page for this period.
+    Maintenance(String),
+}
+
+/// Everything from which the verdicts follow.
+#[derive(Clone, Debug)]
+pub struct PathEvidence<'a> {
+    /// The state and the reports.
+    pub situation: &'a Situation,
+    /// The requested name. For a wildcard, it can differ from that of the resource.
+    pub name: &'a HostName,
+    /// The application.
+    pub resource: &'a Resource,
+    /// The problems that affect it, the decisive one first.
+    pub problems: &'a [&'a ClusterProblem],
+    /// What is known about its targets.
+    pub targets: TargetEvidence,
+    /// Whether the reader can know the names of nodes.
+    pub names_nodes: bool,
+}
+
+type Finding = (StageVerdict, String);
+
+/// Returns all steps in their order.
+#[must_use]
+pub fn request_path<'a>(evidence: &PathEvidence<'a>) -> Vec<PathStep<'a>> {
+    use Stage::{Access, Application, Certificate, Dns, Node, Tunnel};
+    let answers = evidence.situation.seen.delegations(evidence.situation.now);
+    let delegations = Delegations::new(&evidence.situation.state, &answers);
+    let lacks_record = delegations.leads_elsewhere(evidence.name);
+    let mut steps: Vec<PathStep<'a>> = Vec::new();
+    for stage in [Dns, Certificate, Node, Access, Tunnel, Application] {
+        let problem =
+            evidence.problems.iter().copied().find(|problem| stage_of(problem, lacks_record) == stage);
+        let (verdict, summary) = match (problem, stage) {
+            (_, Dns) if !evidence.resource.enabled => (
+                StageVerdict::Fails,
+                "the application is disabled, so the cluster does not serve its name".to_owned(),
+            ),
+            _ if !evidence.resource.enabled => (StageVerdict::NotChecked, String::new()),
+            (Some(problem), _) if problem.fails.contains(&evidence.resource.id) => {
+                (StageVerdict::Fails, problem.summary.clone())
+            }
+            (Some(problem), _) => (StageVerdict::Warning, problem.summary.clone()),
+            (None, Dns) => evidence.dns(&delegations),
+            (None, Certificate) => evidence.certificate(),
+            (None, Node) => evidence.nodes(),
+            (None, Access) => evidence.access(),
+            (None, Tunnel) => evidence.tunnels(),
+            (None, Application) => evidence.application(
+                steps.iter().any(|step| step.stage == Tunnel && step.verdict == StageVerdict::Fails),
+            ),
+        };
+        steps.push(PathStep { stage, verdict, summary, problem });
+    }
+    steps
+}
+
+/// `lacks_record`: public DNS does not lead the name to the nodes.
+fn stage_of(problem: &ClusterProblem, lacks_record: bool) -> Stage {
+    match problem.kind {
+        // Records that only an order needs don't affect the answers for the name.
+        ProblemKind::Delegation
+            if matches!(problem.subject.object, Object::Certificate(_)) && !lacks_record =>
+        {
+            Stage::Certificate
+        }
+        ProblemKind::Delegation | ProblemKind::DnsProvider => Stage::Dns,
+        ProblemKind::Certificate => Stage::Certificate,
+        ProblemKind::Rule | ProblemKind::Vpn | ProblemKind::Provider | ProblemKind::Mail => Stage::Access,
+        ProblemKind::Site | ProblemKind::Spare | ProblemKind::TunnelFirewall => Stage::Tunnel,
+        ProblemKind::Capacity if matches!(problem.subject.object, Object::Site(_)) => Stage::Tunnel,
+        ProblemKind::Application | ProblemKind::MissingTarget | ProblemKind::Blueprint => Stage::Application,
+        _ => Stage::Node,
+    }
+}
+
+fn first_names(names: impl Iterator<Item = String>) -> String {
+    let mut names: Vec<String> = names.collect();
+    let more = names.len().saturating_sub(NAMES_MAX);
+    names.truncate(NAMES_MAX);
+    names.extend((more > 0).then(|| format!("{more} more")));
+    list_in_words(&names)
+}
+
+impl PathEvidence<'_> {
+    fn state(&self) -> &ClusterState {
+        &self.situation.state
+    }
+
+    /// Returns the targets that get requests, each with its site.
+    fn used_targets(&self) -> impl Iterator<Item = (&Target, &Site)> {
+        let targets = self.state().targets_of(self.resource.id).filter(|target| target.enabled);
+        targets.filter_map(|target| {
+            Some((target, self.state().sites().get(&target.site).filter(|site| site.enabled)?))
+        })
+    }
+
+    fn dns(&self, delegations: &Delegations<'_>) -> Finding {
+        let name = self.name;
+        let zone = delegations.zone_of(name);
+        let wildcard = zone.and_then(|zone| zone.wildcard().ok());
+        let leads_to_nodes = |name: &HostName| delegations.leads_to_nodes(name).is_some();
+        match zone.map(|zone| (zone, delegations.compare(zone).state)) {
+            Some((zone, DelegationState::Correct | DelegationState::Differs))
+                if delegations.is_delegated(zone) =>
+            {
+                (StageVerdict::Works, format!("{zone} is delegated to the nodes"))
+            }
+            _ if leads_to_nodes(name) => {
+                (StageVerdict::Works, "your DNS provider leads the name to the nodes".to_owned())
+            }
+            _ if delegations.leads_elsewhere(name) => {
+                (StageVerdict::Warning, "your DNS provider does not lead the name to the nodes".to_owned())
+            }
+            _ => match wildcard.filter(leads_to_nodes) {
+                Some(wildcard) => {
+                    (StageVerdict::Works, format!("your DNS provider leads {wildcard} to the nodes"))
+                }
+                None => (
+                    StageVerdict::NotChecked,
+                    "the cluster has no answer of public DNS for this name".to_owned(),
+                ),
+            },
+        }
+    }
+
+    fn certificate(&self) -> Finding {
+        let state = self.state();
+        if !uses_certificate(state, self.resource) {
+            return (
+                StageVerdict::NotUsed,
+                "the nodes forward its connections without decrypting them".to_owned(),
+            );
+        }
+        let Some(certificate) = served_certificate(state, self.name) else {
+            return (StageVerdict::Warning, "the leader is about to get the first certificate".to_owned());
+        };
+        let until = certificate.not_after;
+        let issuance = state.issuance();
+        match issuance.sources.contains_key(&certificate.id) {
+            _ if until <= self.situation.clock => {
+                (StageVerdict::Fails, format!("the certificate expired at {until}"))
+            }
+            true => (StageVerdict::Works, format!("valid until {until}")),
+            false if issuance.issuers.is_empty() && !is_fallback(state, &certificate.names) => (
+                StageVerdict::Works,
+                "issued by the cluster, so browsers must trust its internal issuer".to_owned(),
+            ),
+            false => (
+                StageVerdict::Warning,
+                "visitors get an internal certificate until a public one is issued".to_owned(),
+            ),
+        }
+    }
+
+    fn nodes(&self) -> Finding {
+        let reports = self.situation.reports().filter(|(_, report)| report.serving == Some(true));
+        let is_in_service = |id: &_| self.state().nodes().get(id).is_some_and(|node| node.in_service());
+        let serving: Vec<_> = reports.map(|(id, _)| id).filter(is_in_service).collect();
+        match serving.len() {
+            0 => (
+                StageVerdict::NotChecked,
+                "no node in service has reported that it accepts visitors".to_owned(),
+            ),
+            _ if !self.names_nodes => (StageVerdict::Works, "the cluster accepts visitors".to_owned()),
+            1 => (StageVerdict::Works, format!("{} accepts visitors", self.situation.names_of(serving))),
+            _ => (StageVerdict::Works, format!("{} accept visitors", self.situation.names_of(serving))),
+        }
+    }
+
+    fn access(&self) -> Finding {
+        let summary = AccessSummary::of(self.state(), self.resource, &mut Work::for_resource());
+        (StageVerdict::Works, format!("who can get in: {summary}"))
+    }
+
+    fn tunnels(&self) -> Finding {
+        let ids: BTreeSet<_> = self.used_targets().map(|(_, site)| site.id).collect();
+        let remote = ids.iter().filter(|id| self.state().local_nodes(**id).is_none());
+        let sites: Vec<&Site> = remote.filter_map(|id| self.state().sites().get(id)).collect();
+        let has_tunnel = |site: &&Site| {
+            self.situation
+                .reports()
+                .any(|(_, report)| report.tunnels.get(&site.id).is_some_and(|seen| seen.alive))
+        };
+        let names = first_names(sites.iter().map(|site| format!("{}/{}", site.org, site.nice_id)));
+        match sites.len() {
+            0 if ids.is_empty() => (StageVerdict::NotUsed, "no target gets requests".to_owned()),
+            0 => (StageVerdict::NotUsed, "the nodes reach the targets directly".to_owned()),
+            _ if !sites.iter().all(has_tunnel) => {
+                (StageVerdict::NotChecked, format!("this node has no report about each tunnel to {names}"))
+            }
+            1 => (StageVerdict::Works, format!("site {names} is connected")),
+            _ => (StageVerdict::Works, format!("the sites {names} are connected")),
+        }
+    }
+
+    fn application(&self, lacks_tunnel: bool) -> Finding {
+        let count = self.used_targets().count();
+        let names = first_names(self.used_targets().map(|(target, _)| url(target)));
+        match &self.targets {
+            TargetEvidence::Maintenance(period) => {
+                (StageVerdict::NotChecked, format!("visitors get the maintenance page {period}"))
+            }
+            _ if count == 0 => (StageVerdict::NotUsed, "requests are only redirected".to_owned()),
+            _ if lacks_tunnel => (StageVerdict::NotChecked, "this needs the tunnel".to_owned()),
+            TargetEvidence::Responded if count == 1 => (StageVerdict::Works, format!("{names} responds")),
+            TargetEvidence::Responded => {
+                (StageVerdict::Works, format!("at least one of {names} responds, and none has failed"))
+            }
+            TargetEvidence::Waiting => {
+                (StageVerdict::Warning, "a target has not responded yet: it is slow, or fails".to_owned())
+            }
+            TargetEvidence::Unknown => (
+                StageVerdict::NotChecked,
+                "its targets use UDP, have no open port, or can't be tried from this node".to_owned(),
+            ),
+        }
+    }
+}

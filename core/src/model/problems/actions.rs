@@ -1,0 +1,113 @@
+//! What an operator can do about a problem, as data. Terminal, dashboard and alerts each present it in their own way.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::{
+    model::record::Method,
+    values::{CertificateId, HostName, ResourceId, Slug, TargetId},
+};
+
+/// The remedy of a problem for people who don't use a terminal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Advice {
+    /// What to do, as whole sentences. It has no command for an action that has a form.
+    pub text: String,
+    /// The changes that the text suggests.
+    pub actions: Vec<Action>,
+}
+
+impl Advice {
+    /// Returns advice with one action.
+    #[must_use]
+    pub fn new(text: impl Into<String>, action: Action) -> Self {
+        Self { text: text.into(), actions: vec![action] }
+    }
+}
+
+/// A change that can end a problem. Actions are stored, so new variants are only appended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum Action {
+    AddTarget { org: Slug, resource: ResourceId, host: HostName },
+    EditTarget { resource: ResourceId, target: TargetId, correction: TargetCorrection },
+    EnableSite { org: Slug, site: Slug },
+    InviteConnector { org: Slug, site: Slug },
+    DrainNode { node: String },
+    ReplaceNode { node: String },
+    SetAddresses { node: String, addresses: Vec<IpAddr> },
+    RenewCertificate { certificate: CertificateId },
+}
+
+/// The settings of a target that are probably wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum TargetCorrection {
+    Address,
+    Host,
+    Method(Method),
+    ServerName,
+    Verification,
+    HealthPath,
+    Enable,
+}
+
+impl Action {
+    /// Returns the command, in which values that only the operator knows are in capitals.
+    #[must_use]
+    pub fn command(&self) -> String {
+        match self {
+            Self::AddTarget { org, host, .. } => {
+                format!(
+                    "pangolinctl target create --org {org} --resource {host} --site SITE --ip ADDRESS --port PORT"
+                )
+            }
+            Self::EditTarget { target, correction, .. } => {
+                format!("pangolinctl target update {target} {}", correction.options())
+            }
+            Self::EnableSite { org, site } => {
+                format!("pangolinctl site update {site} --org {org} --enabled true")
+            }
+            Self::InviteConnector { org, site } => format!("pangolinctl site invite {site} --org {org}"),
+            Self::DrainNode { node } => format!("pangolinctl node drain {node}"),
+            Self::ReplaceNode { node } => format!("pangolinctl node replace {node}"),
+            Self::SetAddresses { addresses, .. } => {
+                let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+                format!("sudo pangolinctl node set-address {}", addresses.join(" "))
+            }
+            Self::RenewCertificate { certificate } => format!("pangolinctl cert renew {certificate}"),
+        }
+    }
+}
+
+impl TargetCorrection {
+    fn options(self) -> &'static str {
+        match self {
+            Self::Address => "--ip ADDRESS --port PORT",
+            Self::Host => "--ip ADDRESS",
+            Self::Method(Method::Http) => "--method http",
+            Self::Method(Method::Https) => "--method https",
+            Self::Method(Method::H2c) => "--method h2c",
+            Self::Method(Method::Tcp) => "--method tcp",
+            Self::Method(Method::Udp) => "--method udp",
+            Self::ServerName => "--tls-server-name NAME",
+            Self::Verification => "--tls-roots FILE --tls-server-name NAME",
+            Self::HealthPath => "--health-path PATH",
+            Self::Enable => "--enabled true",
+        }
+    }
+}
+
+/// Writes the advice of a problem in JSON between nodes. In the log and the state, the released encoding has no room for it.
+pub(super) fn serialize<S: Serializer>(advice: &Option<Advice>, serializer: S) -> Result<S::Ok, S::Error> {
+    if serializer.is_human_readable() { advice.serialize(serializer) } else { serializer.serialize_unit() }
+}
+
+/// Reads what [`serialize`] has written. Advice with an action of a later version counts as none.
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Advice>, D::Error> {
+    if !deserializer.is_human_readable() {
+        return <()>::deserialize(deserializer).map(|()| None);
+    }
+    Ok(serde_json::from_value(serde_json::Value::deserialize(deserializer)?).ok())
+}

@@ -1,0 +1,243 @@
+//! What an event has changed, as data and in the words of the forms.
+
+use std::fmt;
+
+use pangolin_core::{
+    Object,
+    edit::revert::EditedObject,
+    model::{
+        Key, Kind, STORED,
+        decision::{Change, ChangeKind, Edit},
+    },
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{EventSubject, Setting};
+
+/// The first parts of fields that belong to another kind of object than their subject.
+const PARTS: [(&str, Kind); 8] = [
+    ("zones", Kind::Zone),
+    ("issuers", Kind::Issuer),
+    ("providers", Kind::Provider),
+    ("dnsProviders", Kind::DnsProvider),
+    ("mail", Kind::Mail),
+    ("postgres", Kind::Postgres),
+    ("valkey", Kind::Valkey),
+    ("alerts", Kind::AlertChannel),
+];
+
+/// The names of fields whose options say too little on their own.
+const LABELS: [(&str, &str); 12] = [
+    ("ip", "address"),
+    ("niceId", "short name"),
+    ("fullDomain", "host name"),
+    ("domainId", "domain"),
+    ("siteId", "site"),
+    ("access.pin", "PIN"),
+    ("access.public", "public access"),
+    ("access.signIn", "sign-in"),
+    ("connectorSecret", "secret"),
+    ("origin", "declaring site"),
+    ("blueprintWarnings", "warnings about blueprints"),
+    ("blueprintRefusals", "warnings about blueprints"),
+];
+
+/// A change of one object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct EventChange {
+    /// The object.
+    pub subject: EventSubject,
+    /// `created`, `deleted`, `edited`, `health`, `admin`, `placed`, `registered`, `issued`, `leader`, `used`, `lineage`,
+    /// `restored`, `problemStarted`, `problemEnded` or `database`. Later versions can add kinds.
+    pub kind: String,
+    /// For `edited`: the fields.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<ChangedField>,
+    /// The change as a text for people.
+    pub text: String,
+}
+
+/// A field with its values before and after a change. Values are texts of at most 128 bytes, and secrets are `stored`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ChangedField {
+    /// For a setting, its path in JSON, such as `healthCheck.interval`.
+    pub field: String,
+    /// Its name for people.
+    pub label: String,
+    /// The previous value. Without both values, a secret was replaced.
+    pub before: Option<String>,
+    /// The new value.
+    pub after: Option<String>,
+    /// Whether the field is a list, and the value is an entry that was removed or added.
+    pub is_entry: bool,
+}
+
+impl EventChange {
+    /// The kind of a new object.
+    pub const CREATED: &str = "created";
+    /// The kind of a deleted object.
+    pub const DELETED: &str = "deleted";
+    /// The kind of changed fields.
+    pub const EDITED: &str = "edited";
+
+    /// Converts a change.
+    #[must_use]
+    pub fn new(change: &Change) -> Self {
+        let Change { subject, what } = change;
+        let kind = match what {
+            ChangeKind::Made => Self::CREATED,
+            ChangeKind::Gone => Self::DELETED,
+            ChangeKind::Edited(_) => Self::EDITED,
+            ChangeKind::Judged(_) => "health",
+            ChangeKind::Wanted(_) => "admin",
+            ChangeKind::Placed { .. } => "placed",
+            ChangeKind::Registered { .. } => "registered",
+            ChangeKind::Issued { .. } => "issued",
+            ChangeKind::Leads { .. } | ChangeKind::Handed { .. } => "leader",
+            ChangeKind::Used(_) => "used",
+            ChangeKind::LineageBegun { .. } => "lineage",
+            ChangeKind::Restored { .. } => "restored",
+            ChangeKind::ProblemStarted { .. } => "problemStarted",
+            ChangeKind::ProblemEnded { .. } => "problemEnded",
+            ChangeKind::Database { .. } => "database",
+        };
+        let (fields, text) = match what {
+            ChangeKind::Edited(edits) => {
+                let fields = ChangedField::all(&subject.object, edits);
+                let text = format!("{}: {}", subject.without_id(), ChangedField::list(&fields));
+                (fields, text)
+            }
+            _ => (Vec::new(), change.summary()),
+        };
+        Self { subject: EventSubject::new(subject), kind: kind.to_owned(), fields, text }
+    }
+
+    /// Returns the changes without the first values of new objects, which follow their creation.
+    #[must_use]
+    pub fn without_first_values(changes: &[Self]) -> Vec<&Self> {
+        let is_new =
+            |subject| changes.iter().any(|change| change.kind == Self::CREATED && change.subject == *subject);
+        changes.iter().filter(|change| change.kind != Self::EDITED || !is_new(&change.subject)).collect()
+    }
+}
+
+impl ChangedField {
+    fn all(object: &Object, edits: &[Edit]) -> Vec<Self> {
+        let kind = Key::of(object).map(|key| key.kind());
+        let field = |edit: &Edit| {
+            let field = edit.list().unwrap_or(&edit.field);
+            let [before, after] =
+                [&edit.before, &edit.after].map(|value| (!value.is_empty()).then(|| value.clone()));
+            Self {
+                field: field.to_owned(),
+                label: label(kind, field),
+                before,
+                after,
+                is_entry: edit.list().is_some(),
+            }
+        };
+        edits.iter().map(field).collect()
+    }
+
+    /// Returns changed fields as a part of a sentence, without those that only keep the IDs of rules.
+    #[must_use]
+    pub fn list(fields: &[Self]) -> String {
+        let is_shown = |field: &&Self| fields.len() == 1 || !field.field.starts_with("ruleIds");
+        let mut texts: Vec<String> = fields.iter().filter(is_shown).map(ToString::to_string).collect();
+        texts.dedup();
+        texts.join(", ")
+    }
+}
+
+/// Returns what a restore or an undo changes in an object, in the words of the forms.
+#[must_use]
+pub fn describe_edits(edited: &EditedObject) -> String {
+    format!(
+        "change {}: {}",
+        edited.name,
+        ChangedField::list(&ChangedField::all(&edited.object, &edited.edits))
+    )
+}
+
+/// Returns the name of a field of an object. What is not a setting already has such a name.
+fn label(kind: Option<Kind>, field: &str) -> String {
+    let Some(kind) = kind else { return field.to_owned() };
+    if let Some((_, label)) = LABELS.iter().find(|(path, _)| *path == field) {
+        return (*label).to_owned();
+    }
+    let below = |setting: &'static Setting| {
+        let rest = field.strip_prefix(&setting.path)?;
+        (rest.is_empty() || rest.starts_with('.')).then_some((setting, rest))
+    };
+    // The rest is a key of a map, and the fields below it.
+    if let Some((setting, rest)) =
+        Setting::all(kind).iter().filter_map(below).min_by_key(|(_, rest)| rest.len())
+    {
+        let label =
+            LABELS.iter().find(|(path, _)| *path == setting.path).map_or(&*setting.label, |(_, label)| label);
+        return format!("{label} {}", rest.trim_start_matches('.')).trim_end().to_owned();
+    }
+    let of_part = |(prefix, part): &(&str, Kind)| {
+        let rest = field.strip_prefix(prefix).filter(|rest| rest.starts_with('.'))?;
+        let named =
+            |setting: &'static Setting| Some((setting, rest.strip_suffix(&setting.path)?.strip_suffix('.')?));
+        let (setting, name) =
+            Setting::all(*part).iter().filter_map(named).min_by_key(|(_, name)| name.len())?;
+        Some(
+            format!("{} of the {} {}", setting.label, part.as_str(), name.trim_start_matches('.'))
+                .trim_end()
+                .to_owned(),
+        )
+    };
+    PARTS.iter().find_map(of_part).unwrap_or_else(|| field.to_owned())
+}
+
+impl fmt::Display for ChangedField {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let label = &self.label;
+        let entry = label.strip_suffix('s').unwrap_or(label);
+        match (self.before.as_deref(), self.after.as_deref()) {
+            (_, Some(added)) if self.is_entry => write!(f, "added the {entry} '{added}'"),
+            (Some(removed), _) if self.is_entry => write!(f, "removed the {entry} '{removed}'"),
+            (None, None) => write!(f, "replaced the {label}"),
+            (_, Some("true" | "yes")) if self.field == "enabled" => f.write_str("enabled"),
+            (_, Some("false" | "no")) if self.field == "enabled" => f.write_str("disabled"),
+            (_, Some("true" | "yes")) => write!(f, "{label} turned on"),
+            (_, Some("false" | "no")) => write!(f, "{label} turned off"),
+            (None, Some(STORED | "{}")) => write!(f, "added the {label}"),
+            (None, Some(after)) => write!(f, "{label} set to {after}"),
+            (Some(STORED | "{}"), None) => write!(f, "removed the {label}"),
+            (Some(before), None) => write!(f, "removed the {label} ({before})"),
+            (Some(before), Some(after)) => write!(f, "{label} {before} → {after}"),
+        }
+    }
+}
+
+#[test]
+fn edits_have_the_words_of_the_forms() {
+    use pangolin_core::{ResourceId, TargetId, UserId};
+    let resource = Object::Resource(ResourceId(1));
+    let target = Object::Target(TargetId(1));
+    for (object, field, before, after, expected) in [
+        (&target, "port", "9999", "8096", "port 9999 → 8096"),
+        (&target, "ip", "nas", "10.0.0.2", "address nas → 10.0.0.2"),
+        (&target, "enabled", "true", "false", "disabled"),
+        (&target, "hostHeader", "", "a.test", "Host header set to a.test"),
+        (&target, "hostHeader", "a.test", "", "removed the Host header (a.test)"),
+        (&resource, "access.rules.[]", "", "20 deny path /admin", "added the rule '20 deny path /admin'"),
+        (&resource, "access.rules.[]", "10 allow", "", "removed the rule '10 allow'"),
+        (&resource, "access.pin", "", "stored", "added the PIN"),
+        (&resource, "access.pin", "", "", "replaced the PIN"),
+        (&resource, "access.public", "false", "true", "public access turned on"),
+        (&resource, "niceId", "a", "b", "short name a → b"),
+        (&Object::Cluster, "mail.port", "25", "587", "port of the mail server 25 → 587"),
+        (&Object::Cluster, "providers.id.name", "a", "b", "name of the identity provider id a → b"),
+        (&Object::User(UserId(1)), "second factor", "yes", "no", "second factor turned off"),
+    ] {
+        let edit = Edit { field: field.to_owned(), before: before.to_owned(), after: after.to_owned() };
+        assert_eq!(ChangedField::list(&ChangedField::all(object, &[edit])), expected);
+    }
+}
