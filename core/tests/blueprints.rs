@@ -6,7 +6,7 @@ mod two_owners;
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    Actor, Cause, ClusterState, Command, FeatureLevel, HostName, SiteId, Timestamp,
+    Actor, Cause, ClusterState, Command, FeatureLevel, HostName, InvalidValue, SiteId, Timestamp,
     access::principal::Principal,
     edit::{
         blueprint::{self, Container, Input, Outcome, Request},
@@ -33,7 +33,7 @@ const PIN: &str = "auth.pincode=012345";
 struct PlainHashes;
 
 impl Services for PlainHashes {
-    fn check_secret(&self, _: SecretKind, _: &str) -> Result<(), String> {
+    fn check_secret(&self, _: SecretKind, _: &str) -> Result<(), InvalidValue> {
         Ok(())
     }
 
@@ -45,8 +45,8 @@ impl Services for PlainHashes {
         String::new()
     }
 
-    fn record(&self, _: &HostName, _: RecordKind, _: &str) -> Result<RecordData, String> {
-        Err("no records".to_owned())
+    fn record(&self, _: &HostName, _: RecordKind, _: &str) -> Result<RecordData, InvalidValue> {
+        Err(InvalidValue::new("no records"))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use pangolin_core::{
-    ClusterState, HostName, NodeId,
+    ClusterState, HostName, InvalidValue, NodeId,
     access::principal::Principal,
     edit::manifest::{
         self, ErrorKind, Manifest, ManifestError, ManifestPlan, OBJECTS_MAX, PlanOptions, SecretKind,
@@ -34,8 +34,8 @@ impl Counter {
 }
 
 impl Services for Counter {
-    fn check_secret(&self, _: SecretKind, secret: &str) -> Result<(), String> {
-        if secret.len() < 6 { Err("too short".to_owned()) } else { Ok(()) }
+    fn check_secret(&self, _: SecretKind, secret: &str) -> Result<(), InvalidValue> {
+        if secret.len() < 6 { Err(InvalidValue::new("too short")) } else { Ok(()) }
     }
 
     fn hash(&self, secret: &str, stored: Option<&str>) -> String {
@@ -47,8 +47,8 @@ impl Services for Counter {
         format!("{:015}", self.next())
     }
 
-    fn record(&self, _: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, String> {
-        RecordData::from_printed(kind, value).ok_or_else(|| "invalid value".to_owned())
+    fn record(&self, _: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, InvalidValue> {
+        RecordData::from_printed(kind, value).ok_or_else(|| InvalidValue::new("invalid value"))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     access::sign_in::PlannedSignIn,
     model::{
         access::{AccessKey, AccessSettings, PlannedDevices, VpnAccess},
-        rules::ParsedRule,
+        rules::{ParsedRule, RuleError},
     },
 };
 
@@ -20,16 +20,14 @@ impl AccessSettings {
     ///
     /// # Errors
     /// A rule is invalid.
-    pub fn policy(&self, sign_in: Option<&PlannedSignIn>) -> Result<AccessPolicy, String> {
+    pub fn policy(&self, sign_in: Option<&PlannedSignIn>) -> Result<AccessPolicy, RuleError> {
         Ok(AccessPolicy {
             users: sign_in.map(|sign_in| sign_in.users.clone()).unwrap_or_default(),
             second_factor: sign_in.is_some_and(|sign_in| sign_in.second_factor),
             rules: self
                 .rules
                 .iter()
-                .map(|rule| {
-                    ParsedRule::stored(rule).map(|parsed| parsed.rule).map_err(|error| error.to_string())
-                })
+                .map(|rule| ParsedRule::stored(rule).map(|parsed| parsed.rule))
                 .collect::<Result<_, _>>()?,
             public: self.public,
             pin: self.pin.as_ref().map(|pin| pin.generation),
@@ -70,12 +68,11 @@ impl PlannedAccess {
     ///
     /// # Errors
     /// A rule is invalid.
-    pub fn policy(&self) -> Result<AccessPolicy, String> {
+    pub fn policy(&self) -> Result<AccessPolicy, RuleError> {
         let policy = self.settings.policy(self.sign_in.as_deref())?;
         Ok(AccessPolicy {
             mail: self.guests.iter().cloned().collect(),
-            rule_limits: crate::model::AccessSpec::parse_rule_limits(&self.rule_limits)
-                .map_err(|error| error.to_string())?,
+            rule_limits: crate::model::AccessSpec::parse_rule_limits(&self.rule_limits)?,
             device: self.devices.required,
             vpn: self.vpn,
             admits_networks: self.admits_networks,

@@ -21,8 +21,8 @@ pub use levels::{LEVEL_STABLE, common_level};
 pub use liveness::{DOWN_AFTER, UP_AFTER, UP_AFTER_MAX, up_after};
 pub use tunnel_moves::{ATTEMPTS_MAX, ClusterView, RETRY_INTERVAL, TUNNEL_TIMEOUT, TunnelMover, tunnel_end};
 pub use voters::{
-    Step, VOTERS_MAX, Voting, better_leader, check_promotion, check_removal, leader_priority, next_step,
-    remarks,
+    Step, VOTERS_MAX, VoterError, Voting, better_leader, check_promotion, check_removal, leader_priority,
+    next_step, remarks,
 };
 
 use crate::{

@@ -202,22 +202,56 @@ fn down_for<'a>(
     })
 }
 
+/// Why a node can't leave, or can't become a voter, now. Each variant contains the name of the node.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum VoterError {
+    /// No other data node votes.
+    #[error(
+        "{0} is the only data node that votes: first make another data node a voter (`pangolinctl node promote \
+         NODE`), or add one (`pangolinctl token create`)"
+    )]
+    OnlyDataVoter(String),
+    /// The other voters would have no majority.
+    #[error(
+        "without {node}, {up} of {voters} voters would be up, and {majority} are needed for changes: first start \
+         {names} again, or take it out of the cluster (`pangolinctl node remove`)",
+        names = .dead.join(", ")
+    )]
+    NoMajority {
+        /// Name of the node.
+        node: String,
+        /// Number of other voters that are up.
+        up: usize,
+        /// Number of other voters.
+        voters: usize,
+        /// Number of voters that must be up.
+        majority: usize,
+        /// Names and IDs of the voters that are down.
+        dead: Vec<String>,
+    },
+    /// The node is down.
+    #[error("{0} is not responding: start it first (`systemctl start pangolin` there)")]
+    NotResponding(String),
+    /// The node is not a learner yet.
+    #[error("{0} has just joined: try again in a moment")]
+    JustJoined(String),
+    /// The node lacks a part of the log.
+    #[error("{0} is not up to date yet: try again when `pangolinctl status` shows no lag")]
+    Behind(String),
+}
+
 /// Checks whether a node can stop being a voter, now or as soon as an up-to-date learner votes instead.
 ///
 /// # Errors
 /// The reason why not, and what to do. Without the node, the others would have no majority.
-pub fn check_removal(state: &ClusterState, voting: &Voting, node: NodeId) -> Result<(), String> {
+pub fn check_removal(state: &ClusterState, voting: &Voting, node: NodeId) -> Result<(), VoterError> {
     if !voting.voters.contains(&node) {
         return Ok(());
     }
     let mut others = voting.voters_without(node);
     let carries_data = |id: &NodeId| state.nodes().get(id).is_some_and(|n| n.spec.role == NodeRole::Data);
     if !others.iter().any(carries_data) {
-        return Err(format!(
-            "{} is the only data node that votes: first make another data node a voter (`pangolinctl node promote \
-             NODE`), or add one (`pangolinctl token create`)",
-            named(state, node)
-        ));
+        return Err(VoterError::OnlyDataVoter(named(state, node)));
     }
     let stays = |id: &NodeId| state.nodes().get(id).is_some_and(|node| node.admin != AdminState::Leaving);
     let has_log = |id: &NodeId| voting.caught_up_for.contains_key(id);
@@ -228,35 +262,21 @@ pub fn check_removal(state: &ClusterState, voting: &Voting, node: NodeId) -> Res
     }
     let dead: Vec<String> =
         others.difference(&voting.alive).map(|id| format!("{} (node {id})", named(state, *id))).collect();
-    Err(format!(
-        "without {}, {up} of {} voters would be up, and {majority} are needed for changes: first start {} again, or \
-         take it out of the cluster (`pangolinctl node remove`)",
-        named(state, node),
-        others.len(),
-        dead.join(", ")
-    ))
+    Err(VoterError::NoMajority { node: named(state, node), up, voters: others.len(), majority, dead })
 }
 
 /// Checks whether an operator can promote a learner immediately.
 ///
 /// # Errors
 /// The reason why not, and what to do.
-pub fn check_promotion(state: &ClusterState, voting: &Voting, node: NodeId) -> Result<(), String> {
+pub fn check_promotion(state: &ClusterState, voting: &Voting, node: NodeId) -> Result<(), VoterError> {
     if voting.voters.contains(&node) || voting.caught_up_for.contains_key(&node) {
         return Ok(());
     }
     Err(match (voting.alive.contains(&node), voting.learners.contains(&node)) {
-        (false, _) => {
-            format!(
-                "{} is not responding: start it first (`systemctl start pangolin` there)",
-                named(state, node)
-            )
-        }
-        (true, false) => format!("{} has just joined: try again in a moment", named(state, node)),
-        (true, true) => format!(
-            "{} is not up to date yet: try again when `pangolinctl status` shows no lag",
-            named(state, node)
-        ),
+        (false, _) => VoterError::NotResponding(named(state, node)),
+        (true, false) => VoterError::JustJoined(named(state, node)),
+        (true, true) => VoterError::Behind(named(state, node)),
     })
 }
 

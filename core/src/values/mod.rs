@@ -2,6 +2,7 @@
 
 mod address;
 pub mod codec;
+mod error;
 pub mod error_text;
 pub mod feature;
 mod id;
@@ -15,4 +16,4 @@ mod time;
 pub mod toml_error;
 pub mod typed;
 
-pub use self::{address::*, id::*, lists::*, moment::*, name::*, shell::*, text::*, time::*};
+pub use self::{address::*, error::*, id::*, lists::*, moment::*, name::*, shell::*, text::*, time::*};

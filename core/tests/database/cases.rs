@@ -72,7 +72,7 @@ fn run(
     let contacts = &reports.keys().copied().map(contact).collect();
     let context =
         Context { kind: Kind::Postgres, hosts, reports, contacts, lease_s: 10, clock: Timestamp(1) };
-    operate(record, operation, &context)
+    operate(record, operation, &context).map_err(|error| error.to_string())
 }
 
 fn adopt(primary: Option<NodeId>) -> Operation {

@@ -7,6 +7,7 @@
 pub mod agent;
 pub mod check;
 pub mod choice;
+pub mod error;
 pub mod fitness;
 pub mod forecast;
 pub mod operation;

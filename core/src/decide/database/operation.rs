@@ -8,6 +8,7 @@ use super::{
     Hosts, Reports,
     check::{check, compare},
     choice,
+    error::{OperationError, StandbyError},
     fitness::{Unfit, unfit},
     report::Server,
 };
@@ -82,28 +83,25 @@ pub fn operate(
     record: Option<&Database>,
     operation: &Operation,
     context: &Context<'_>,
-) -> Result<Option<Database>, String> {
+) -> Result<Option<Database>, OperationError> {
     let kind = context.kind;
-    let command = context.kind.command();
     let record = match (record, operation) {
         (Some(record), _) => record,
         (None, Operation::Adopt { primary, replace, account }) => {
             return adopt(*primary, replace, account.clone(), context).map(Some);
         }
         (None, Operation::Release(None)) => return Ok(None),
-        (None, _) => {
-            return Err(format!("the cluster does not supervise {kind}: run pangolinctl {command} adopt"));
-        }
+        (None, _) => return Err(OperationError::NotSupervised(kind)),
     };
     let primary = record.name(record.primary);
     let mut next = record.next();
     let need_serving = || match record.phase {
         Phase::Serving => Ok(()),
-        _ => Err(format!("the primary of {kind} is changing: see pangolinctl {command} status")),
+        _ => Err(OperationError::PrimaryChanging(kind)),
     };
     match operation {
         Operation::Adopt { primary: Some(other), .. } if *other != record.primary => {
-            return Err(format!("{kind} is already adopted, with the primary {primary}: use switchover"));
+            return Err(OperationError::AlreadyAdopted { kind, primary });
         }
         Operation::Adopt { account, .. } => next.account = account.clone().or(next.account),
         Operation::Switchover { epoch: Some(epoch), .. } if *epoch != record.epoch => {}
@@ -128,15 +126,12 @@ pub fn operate(
         Operation::Resume if record.pause != Pause::Yes => {}
         Operation::Resume => {
             if context.reports.get(&record.primary).is_some_and(|it| it.server == Some(Server::Foreign)) {
-                return Err(format!(
-                    "{primary} has other data than before the pause, as after pg_upgrade: run pangolinctl {command} \
-                     release, then adopt"
-                ));
+                return Err(OperationError::ForeignData { kind, primary });
             }
             next.pause = Pause::Ending(next.version);
         }
         Operation::Rebuild(node) | Operation::Release(Some(node)) if *node == record.primary => {
-            return Err(format!("{primary} is the primary: first run pangolinctl {command} switchover"));
+            return Err(OperationError::IsPrimary { kind, primary });
         }
         Operation::Rebuild(node) => {
             need_serving()?;
@@ -157,18 +152,18 @@ fn adopt(
     replace: &BTreeSet<NodeId>,
     account: Option<String>,
     context: &Context<'_>,
-) -> Result<Database, String> {
+) -> Result<Database, OperationError> {
     let checked = check(context.kind, context.hosts, context.reports, primary);
     if let Some(finding) = checked.findings.iter().find(|finding| finding.is_blocking) {
-        return Err(format!("{}. {}", finding.text, finding.remedy));
+        return Err(OperationError::Blocked { text: finding.text.clone(), remedy: finding.remedy.clone() });
     }
-    let contact = |node| context.contacts.get(&node).ok_or("an agent has stopped: try again");
-    let primary = checked.primary.ok_or("there is no primary")?;
+    let contact = |node| context.contacts.get(&node).ok_or(OperationError::AgentStopped);
+    let primary = checked.primary.ok_or(OperationError::NoPrimary)?;
     if let Some((node, contents)) = checked.replaced.iter().find(|(node, _)| !replace.contains(node)) {
-        return Err(format!(
-            "{} has {contents}: confirm that this data is moved aside",
-            contact(*node)?.name
-        ));
+        return Err(OperationError::Unconfirmed {
+            node: contact(*node)?.name.to_string(),
+            contents: contents.clone(),
+        });
     }
     let member = |(node, contact): (&NodeId, &Contact)| {
         let has_server = *node == primary || checked.standbys.contains(node);
@@ -208,19 +203,19 @@ fn adopt(
 ///
 /// # Errors
 /// A switchover might not finish, because it needs the answers of all candidates.
-pub fn ready_standbys(record: &Database, reports: &Reports) -> Result<Vec<NodeId>, String> {
+pub fn ready_standbys(record: &Database, reports: &Reports) -> Result<Vec<NodeId>, StandbyError> {
     let replication = reports.get(&record.primary).and_then(|report| report.replication.as_ref());
     let streams =
-        &replication.ok_or_else(|| format!("{} does not respond", record.name(record.primary)))?.streams;
+        &replication.ok_or_else(|| StandbyError::PrimaryNotResponding(record.name(record.primary)))?.streams;
     let is_ready = |node: &NodeId| {
         streams.contains_key(node)
             && reports.get(node).is_some_and(|it| it.all_findings().all(|it| !it.is_blocking))
     };
     if record.candidates.is_empty() {
-        return Err("no standby has caught up".to_owned());
+        return Err(StandbyError::NoneCaughtUp);
     }
     if let Some(node) = record.candidates.iter().find(|node| !is_ready(node)) {
-        return Err(format!("{} does not follow the primary at the moment", record.name(*node)));
+        return Err(StandbyError::CandidateNotFollowing(record.name(*node)));
     }
     let mut ready: Vec<NodeId> =
         record.standbys().filter(|node| is_ready(node) && unfit(record, reports, *node).is_none()).collect();
@@ -228,30 +223,30 @@ pub fn ready_standbys(record: &Database, reports: &Reports) -> Result<Vec<NodeId
     Ok(ready)
 }
 
-fn switchover_target(record: &Database, to: Option<NodeId>, context: &Context<'_>) -> Result<NodeId, String> {
-    let command = context.kind.command();
+fn switchover_target(
+    record: &Database,
+    to: Option<NodeId>,
+    context: &Context<'_>,
+) -> Result<NodeId, OperationError> {
+    let kind = context.kind;
     if record.pause != Pause::No {
-        return Err(format!("failovers are paused: first run pangolinctl {command} resume"));
+        return Err(OperationError::Paused(kind));
     }
-    let refusal = |reason: String| format!("{reason}: see pangolinctl {command} status, and try again");
+    let refusal = |source: StandbyError| OperationError::NotReady { kind, source };
     let ready = ready_standbys(record, context.reports).map_err(refusal)?;
     let is_active =
         |node: &NodeId| context.hosts.get(node).is_some_and(|host| host.admin == AdminState::Active);
     match to {
         Some(to) if !ready.contains(&to) => {
             Err(refusal(match unfit(record, context.reports, to).filter(|_| record.has_server(to)) {
-                Some(reason) => format!("{} can't be promoted, because {reason}", name(to, context)),
-                None => format!("{} is not a standby that follows", name(to, context)),
+                Some(reason) => StandbyError::Unfit { node: name(to, context), reason: reason.to_string() },
+                None => StandbyError::NotStandby(name(to, context)),
             }))
         }
-        Some(to) if !is_active(&to) => {
-            Err(format!("{} is drained: return it to service first", name(to, context)))
-        }
+        Some(to) if !is_active(&to) => Err(OperationError::Drained(name(to, context))),
         Some(to) => Ok(to),
-        None if ready.is_empty() => Err(refusal("no standby can be promoted".to_owned())),
-        None => {
-            ready.into_iter().find(is_active).ok_or_else(|| "all standbys are on drained nodes".to_owned())
-        }
+        None if ready.is_empty() => Err(refusal(StandbyError::NoneFit)),
+        None => ready.into_iter().find(is_active).ok_or(OperationError::AllDrained),
     }
 }
 
@@ -260,20 +255,16 @@ fn failover(
     to: NodeId,
     accept_data_loss: bool,
     context: &Context<'_>,
-) -> Result<Database, String> {
+) -> Result<Database, OperationError> {
     let kind = context.kind;
-    let command = context.kind.command();
     let reports = context.reports;
     let has_data = reports.get(&to).is_some_and(|it| it.claims.data.is_some() && it.position().is_some());
     if !record.has_server(to) || !has_data {
-        return Err(format!(
-            "{} has no running standby: see pangolinctl {command} status",
-            name(to, context)
-        ));
+        return Err(OperationError::NoRunningStandby { kind, node: name(to, context) });
     }
     if !accept_data_loss && !is_failover_safe(kind, record, reports, to) {
         let loss = choice::possible_loss(kind, record, reports, to);
-        return Err(format!("this failover can lose data. {loss} To accept this, add --accept-data-loss."));
+        return Err(OperationError::DataLoss(loss));
     }
     let phase = Phase::Detaching { to: Some(to), is_forced: accept_data_loss };
     let mut next = record.ending(phase, "an operator has requested a failover");
@@ -306,22 +297,19 @@ pub fn is_failover_safe(kind: Kind, record: &Database, reports: &Reports, to: No
         }
 }
 
-fn rebuilt_member(record: &Database, node: NodeId, context: &Context<'_>) -> Result<Member, String> {
+fn rebuilt_member(record: &Database, node: NodeId, context: &Context<'_>) -> Result<Member, OperationError> {
     let kind = context.kind;
     let name = name(node, context);
     let report = context.reports.get(&node).filter(|report| report.server.is_some());
     let (Some(report), Some(member)) = (report, record.members.get(&node)) else {
-        return Err(format!(
-            "{name} has no agent with a {kind}: as root there, run pangolin-agent enable {}",
-            kind.command()
-        ));
+        return Err(OperationError::NoAgent { kind, node: name });
     };
     let primary = context.reports.get(&record.primary).and_then(|report| report.facts.as_ref());
     let unfit = primary
         .zip(report.facts.as_ref())
         .and_then(|(first, facts)| compare(kind, &record.name(record.primary), first, &name, facts));
     if let Some(finding) = unfit {
-        return Err(format!("{}. {}", finding.text, finding.remedy));
+        return Err(OperationError::Blocked { text: finding.text, remedy: finding.remedy });
     }
     let is_pending = member.has_server && report.claims.copies != member.copies;
     Ok(Member { has_server: true, copies: member.copies + u32::from(!is_pending), ..member.clone() })

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use super::{
     Hosts, Reply, Report, Reports,
     choice::{self, Detached},
+    error::AgentError,
     report::{Claims, Replication, Request, Resignation},
     standbys::{self, Progress},
 };
@@ -96,14 +97,14 @@ impl Tracker {
         sender: NodeId,
         request: Request,
         now: Timestamp,
-    ) -> Result<Reply, String> {
+    ) -> Result<Reply, AgentError> {
         let Request { key, port, is_forwarded, mut report, .. } = request;
         let (node, contact) = if is_forwarded {
             let mut members = record.iter().flat_map(|record| &record.members);
             let known = members.find(|(_, member)| member.contact.key == key);
-            known.map(|(node, member)| (*node, member.contact.clone())).ok_or("this agent is not a member")?
+            known.map(|(node, member)| (*node, member.contact.clone())).ok_or(AgentError::NotMember)?
         } else {
-            let host = hosts.get(&sender).ok_or("a witness can't have a database")?;
+            let host = hosts.get(&sender).ok_or(AgentError::Witness)?;
             (sender, Contact { name: host.name.clone(), address: SocketAddr::new(host.address, port), key })
         };
         if record.is_none_or(|record| record.adopted != report.claims.adopted) {
@@ -117,7 +118,7 @@ impl Tracker {
         if record.is_some_and(|record| {
             standbys::former_node(record, hosts, key).is_some_and(|former| former != node)
         }) {
-            return Err("the cluster was recovered, and is assigning this agent to its new node".to_owned());
+            return Err(AgentError::Reassigning);
         }
         let mut reply = Reply {
             node,

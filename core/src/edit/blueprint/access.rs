@@ -50,8 +50,10 @@ pub(super) fn rules(rules: Vec<Fields>) -> Result<Vec<String>> {
         let action = if rule.flag("enabled")? == Some(false) { "off" } else { action.as_str() };
         let priority = rule.number("priority")?.unwrap_or(position);
         rule.finish()?;
-        converted
-            .push((priority, convert_rule(action, &kind, &value).map_err(|error| rule.error("", &error))?));
+        converted.push((
+            priority,
+            convert_rule(action, &kind, &value).map_err(|error| rule.error("", &error.to_string()))?,
+        ));
     }
     converted.sort_by_key(|(priority, _)| *priority);
     Ok(converted.into_iter().flat_map(|(_, rules)| rules).collect())

@@ -1,6 +1,6 @@
 //! Hands the resources of operators and manifests to a site, for example after an import.
 
-use super::{Result, permission};
+use super::{HandOverError, permission};
 use crate::{
     model::{Batch, Key, Origin, ResourceSpec, RestrictionSpec},
     state::ClusterState,
@@ -12,11 +12,16 @@ use crate::{
 ///
 /// # Errors
 /// The site could not publish the resource.
-pub fn hand_over(state: &ClusterState, site: SiteId, id: ResourceId, batch: &mut Batch) -> Result<()> {
+pub fn hand_over(
+    state: &ClusterState,
+    site: SiteId,
+    id: ResourceId,
+    batch: &mut Batch,
+) -> Result<(), HandOverError> {
     let name = state.name_of(&Key::Site(site)).unwrap_or_default();
     let org = state.site_spec(site).map(|site| &site.org_id);
     let spec = state.resource_spec(id).filter(|spec| Some(&spec.org_id) == org);
-    let spec = spec.ok_or_else(|| format!("the organisation of site {name} has no resource {id}"))?;
+    let spec = spec.ok_or_else(|| HandOverError::NoResource { site: name.clone(), id })?;
     let host = &spec.full_domain;
     if state.origin_of(spec).is_some_and(|origin| origin.site == site.0) {
         batch.keep(state, Key::Resource(id));
@@ -25,12 +30,10 @@ pub fn hand_over(state: &ClusterState, site: SiteId, id: ResourceId, batch: &mut
     if !permission(state, site)
         .is_some_and(|allowed| allowed.domains.iter().any(|domain| host.is_within(domain)))
     {
-        return Err(format!("site {name} can't publish {host}: see `pangolinctl site blueprints --allow`"));
+        return Err(HandOverError::NotPermitted { site: name, host: host.clone() });
     }
     if state.targets_of(id).any(|target| target.site != site) {
-        return Err(format!(
-            "{host} has a target in another site, which site {name} would delete: remove it first"
-        ));
+        return Err(HandOverError::OtherSite { site: name, host: host.clone() });
     }
     let spec = ResourceSpec { origin: Some(Origin::undeclared(site.0)), manifest: None, ..spec.clone() };
     if state.feature_level() >= feature::FIFTH {

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
-use super::{Blueprint, Defaults, Result, SECTIONS, SKIPPED, names::short_name, target::EXPOSED};
+use super::{
+    Blueprint, BlueprintError, Defaults, Result, SECTIONS, SKIPPED, names::short_name, target::EXPOSED,
+};
 use crate::{
     model::BlueprintNeeds,
     values::{Slug, cut},
@@ -14,7 +16,7 @@ use crate::{
 /// The start of all labels that are used. Others are dropped when they are read, because they can contain passwords.
 const LABEL_PREFIX: &str = "pangolin.";
 /// Maximum number of labels of all containers of a site.
-const LABELS_MAX: usize = 5000;
+pub(super) const LABELS_MAX: usize = 5000;
 /// Maximum number of items of a list.
 const ITEMS_MAX: usize = 100;
 /// Maximum number of names and positions in the path of a field.
@@ -85,10 +87,10 @@ struct Part<'a> {
 ///
 /// # Errors
 /// There are too many labels.
-pub fn convert_labels(containers: &[Container], defaults: Defaults<'_>) -> Result<Blueprint> {
+pub fn convert_labels(containers: &[Container], defaults: Defaults<'_>) -> Result<Blueprint, BlueprintError> {
     let mut running: Vec<&Container> = containers.iter().filter(|one| one.state == "running").collect();
     if running.iter().map(|container| container.labels.len()).sum::<usize>() > LABELS_MAX {
-        return Err(format!("too many labels: the limit is {LABELS_MAX}"));
+        return Err(BlueprintError::TooManyLabels);
     }
     running.sort_by(|one, other| one.name.cmp(&other.name));
     let mut blueprint = Blueprint::default();
@@ -162,7 +164,7 @@ fn refuse_unprotected(blueprint: &mut Blueprint, container: &Container, label: &
                 "{name}: not published without a sign-in, because the label {label:?} of container {shown:?} \
                  can't be applied: correct or remove it"
             );
-            blueprint.resources.insert(name, Err(reason));
+            blueprint.resources.insert(name, Err(reason.into()));
         }
     }
 }

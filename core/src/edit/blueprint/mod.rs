@@ -5,6 +5,7 @@
 //! field that has no equivalent is refused, because the field might protect it.
 
 mod access;
+mod error;
 mod fields;
 mod hand_over;
 mod labels;
@@ -20,6 +21,7 @@ mod target;
 
 use std::collections::BTreeMap;
 
+pub use error::{BlueprintError, EntryError, HandOverError};
 pub use hand_over::hand_over;
 pub use labels::{Container, ContainerPort, convert_labels, own_labels};
 pub use names::imported_name;
@@ -30,7 +32,7 @@ use serde_json::Value;
 
 use self::{fields::Fields, names::short_name};
 use crate::values::{
-    HostName, Slug, cut,
+    HostName, InvalidValue, Slug, cut,
     feature::{self, FeatureLevel},
 };
 
@@ -48,13 +50,13 @@ const NO_EFFECT: &str = "not supported, so it has no effect";
 const UNREADABLE: &str = "the connector can't read";
 
 /// The text of an error begins with the path of the field. It contains no secrets.
-type Result<T> = std::result::Result<T, String>;
+type Result<T, E = String> = std::result::Result<T, E>;
 
 /// A converted blueprint. It contains secrets, as `{"value": …}`.
 #[derive(Default)]
 pub struct Blueprint {
     /// For each short name, the entry of a manifest, or why the resource is refused.
-    pub resources: BTreeMap<Slug, Result<Value>>,
+    pub resources: BTreeMap<Slug, Result<Value, EntryError>>,
     /// The mistakes that belong to no resource.
     pub mistakes: Vec<String>,
     /// The parts that have no effect.
@@ -74,21 +76,22 @@ pub struct Defaults<'a> {
 ///
 /// # Errors
 /// The document is empty, or has an unknown section. Mistakes in a resource only refuse that resource.
-pub fn convert(document: &Value, defaults: Defaults<'_>) -> Result<Blueprint> {
+pub fn convert(document: &Value, defaults: Defaults<'_>) -> Result<Blueprint, BlueprintError> {
     if !document.is_object() {
-        return Err("the blueprint is empty or has no fields: begin it with `public-resources:`".to_owned());
+        return Err(BlueprintError::Empty);
     }
-    let mut top = Fields::of(document.clone(), String::new())?;
+    let invalid = |reason: String| BlueprintError::Section(InvalidValue::new(reason));
+    let mut top = Fields::of(document.clone(), String::new()).map_err(invalid)?;
     let mut blueprint = Blueprint::default();
     for section in SECTIONS {
         let Some(resources) = top.take(section).filter(|value| !value.is_null()) else { continue };
-        for (key, resource) in Fields::of(resources, section.to_owned())?.into_entries() {
+        for (key, resource) in Fields::of(resources, section.to_owned()).map_err(invalid)?.into_entries() {
             blueprint.add(&key, Ok(resource), defaults);
         }
     }
     top.remove_extensions();
     top.skip(&SKIPPED, &mut blueprint.warnings);
-    top.finish().map(|()| blueprint)
+    top.finish().map(|()| blueprint).map_err(invalid)
 }
 
 impl Blueprint {
@@ -123,9 +126,10 @@ impl Blueprint {
                 .push(format!("skipped {:?}: use a key with letters or digits", cut(key, 64)));
         };
         let entry = match self.resources.contains_key(&name) {
-            true => Err(format!("{name}: two resources get this short name: change the key of one")),
+            true => Err(format!("{name}: two resources get this short name: change the key of one").into()),
             false => resource
                 .and_then(|resource| Fields::of(resource, name.to_string()))
+                .map_err(EntryError::from)
                 .and_then(|fields| resource::convert(fields, &name, defaults, &mut self.warnings)),
         };
         self.resources.insert(name, entry);
@@ -136,7 +140,10 @@ impl Blueprint {
 ///
 /// # Errors
 /// A variable is not set. It might have been a password.
-pub fn insert_variables(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<String> {
+pub fn insert_variables(
+    text: &str,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<String, BlueprintError> {
     let mut result = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
         let mut rest = line;
@@ -145,7 +152,7 @@ pub fn insert_variables(text: &str, variable: impl Fn(&str) -> Option<String>) -
             let parts = before.rsplit_once("{{");
             match parts.and_then(|(start, inner)| Some((start, inner.trim().strip_prefix("env.")?))) {
                 Some((start, name)) => {
-                    let missing = || format!("the environment variable {:?} is not set", cut(name, 64));
+                    let missing = || BlueprintError::UnsetVariable(cut(name, 64));
                     result.push_str(start);
                     result.push_str(&variable(name).ok_or_else(missing)?);
                 }

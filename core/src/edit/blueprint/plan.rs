@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::{
-    BLUEPRINT_MAX, Blueprint, Container, Defaults, Result, UNREADABLE, convert, convert_labels,
+    BLUEPRINT_MAX, Blueprint, Container, Defaults, EntryError, Result, UNREADABLE, convert, convert_labels,
     labels::declared_names,
     permission::{NO_PERMISSION, is_disabled_by_operator, must_stay, permission, unpublished},
     refusals,
@@ -161,8 +161,11 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
 }
 
 /// Returns a warning for each resource whose identity provider does not exist.
-fn unknown_providers(state: &ClusterState, resources: &BTreeMap<Slug, Result<Value>>) -> Vec<String> {
-    let warning = |(name, entry): (&Slug, &Result<Value>)| {
+fn unknown_providers(
+    state: &ClusterState,
+    resources: &BTreeMap<Slug, Result<Value, EntryError>>,
+) -> Vec<String> {
+    let warning = |(name, entry): (&Slug, &Result<Value, EntryError>)| {
         let provider = entry.as_ref().ok()?["sign_in_provider"].as_str()?;
         state.provider_called(provider).is_none().then(|| {
             format!("{name}.auth.auto-login-idp: there is no provider {provider}, so visitors choose how to sign in")
@@ -187,7 +190,9 @@ fn check_size(batch: &Batch) -> Result<()> {
 
 fn read(input: Input<'_>, defaults: Defaults<'_>) -> Result<Blueprint> {
     let blueprint = match input {
-        Input::Containers(containers) => convert_labels(containers, defaults)?,
+        Input::Containers(containers) => {
+            convert_labels(containers, defaults).map_err(|error| error.to_string())?
+        }
         Input::Unreadable(name) => {
             return Err(format!("{UNREADABLE} {name}: its log or `pangolin-connector doctor` shows why"));
         }
@@ -196,7 +201,7 @@ fn read(input: Input<'_>, defaults: Defaults<'_>) -> Result<Blueprint> {
         }
         Input::Text(text) => {
             let document = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
-            convert(&document, defaults)?
+            convert(&document, defaults).map_err(|error| error.to_string())?
         }
     };
     match blueprint.resources.len() {
@@ -221,13 +226,13 @@ impl<'a> Planner<'a> {
         self.absent = names.filter(|name| !is_declared(name) && self.own(name).is_some()).collect();
     }
 
-    fn sort(&mut self, resources: BTreeMap<Slug, Result<Value>>) {
+    fn sort(&mut self, resources: BTreeMap<Slug, Result<Value, EntryError>>) {
         self.find_absent(|name| resources.contains_key(name));
         self.declared = resources.keys().cloned().collect();
         for (name, entry) in resources {
             match entry {
                 Ok(entry) => self.consider(name, entry),
-                Err(reason) => drop(self.refused.insert(name, (Objection::Mistake, reason))),
+                Err(error) => drop(self.refused.insert(name, (Objection::Mistake, error.to_string()))),
             }
         }
     }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
-    Defaults, Result, access,
+    Defaults, EntryError, Result, access,
     fields::{Fields, filled, set},
     target,
 };
@@ -21,7 +21,7 @@ pub(super) fn convert(
     name: &Slug,
     defaults: Defaults<'_>,
     warnings: &mut Vec<String>,
-) -> Result<Value> {
+) -> Result<Value, EntryError> {
     fields.refuse(&["policy", "mtls", "auth-daemon", "ai-providers", "ai-budget"])?;
     fields.skip(&["labels", "scheme"], warnings);
     for (old, new) in [
@@ -49,13 +49,13 @@ pub(super) fn convert(
         }
         _ => {
             let reason = format!("{:?} is not supported: use http, tcp or udp", cut(&mode, 64));
-            return Err(fields.error("mode", &reason));
+            return Err(fields.error("mode", &reason).into());
         }
     }
     let targets = fields.objects("targets")?.into_iter();
     let names = TargetNames::of(&row);
     let targets = targets.map(|target| target::convert(target, &mode, &names, defaults.site, warnings));
-    entry["targets"] = targets.collect::<Result<Value>>()?;
+    entry["targets"] = targets.collect::<Result<Value, EntryError>>()?;
     fields.finish()?;
     let host = host.ok_or_else(|| fields.error("", NO_HOST))?;
     let host = host_name(&host).map_err(|error| fields.error("full-domain", &error.to_string()))?;

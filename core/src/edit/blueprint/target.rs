@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use super::{Result, fields::Fields, imported_name};
+use super::{EntryError, Result, fields::Fields, imported_name};
 use crate::{
     edit::pangolin::{PRIORITY, Row, TargetNames, convert_check, convert_paths, target_entry},
     model::TargetSpec,
-    values::{ResourceId, SiteId, Slug, typed::target_address},
+    values::{InvalidValue, ResourceId, SiteId, Slug, typed::target_address},
 };
 
 /// A field that the reader of labels adds: the ports of the container.
@@ -19,19 +19,19 @@ pub(super) fn convert(
     names: &TargetNames,
     site: Option<&Slug>,
     warnings: &mut Vec<String>,
-) -> Result<Value> {
+) -> Result<Value, EntryError> {
     let exposed = fields.remove(EXPOSED).filter(|ports| ports.get(1).is_some());
     fields.skip(&["internal-port"], warnings);
     let method = match (mode, fields.text("method")?.map(|method| method.to_lowercase())) {
         (_, None) => mode.to_owned(),
         ("http", Some(method)) if ["http", "https", "h2c"].contains(&method.as_str()) => method,
-        ("http", Some(_)) => return Err(fields.error("method", "use http, https or h2c")),
-        _ => return Err(fields.error("method", "only targets of http resources have a method")),
+        ("http", Some(_)) => return Err(fields.error("method", "use http, https or h2c").into()),
+        _ => return Err(fields.error("method", "only targets of http resources have a method").into()),
     };
     if fields.number("priority")?.is_some_and(|priority| priority != PRIORITY) {
-        return Err(
-            fields.error("priority", "not supported, because the longest path always wins: remove it")
-        );
+        return Err(fields
+            .error("priority", "not supported, because the longest path always wins: remove it")
+            .into());
     }
     let enabled = fields.flag("enabled")?;
     let mut paths = Row::default();
@@ -76,7 +76,8 @@ pub(super) fn convert(
     if let Some(check) = check {
         health_check(check, &mut target, warnings)?;
     }
-    Ok(target_entry(target, &site.ok_or_else(|| missing("site"))?))
+    let site = site.ok_or_else(|| EntryError::MissingSite(InvalidValue::new(missing("site"))))?;
+    Ok(target_entry(target, &site))
 }
 
 fn health_check(mut fields: Fields, target: &mut TargetSpec, warnings: &mut Vec<String>) -> Result<()> {

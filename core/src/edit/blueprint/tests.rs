@@ -10,8 +10,9 @@ fn with_defaults<T>(run: impl FnOnce(Defaults<'_>) -> T) -> T {
     run(Defaults { site: site.as_ref(), domain: domain.as_ref() })
 }
 
-fn only(blueprint: Result<Blueprint>) -> Result<Value> {
-    blueprint?.resources.into_values().next().unwrap_or_else(|| Err("no resource".to_owned()))
+fn only(blueprint: Result<Blueprint, BlueprintError>) -> Result<Value> {
+    let entry = blueprint.map_err(|error| error.to_string())?.resources.into_values().next();
+    entry.ok_or("no resource")?.map_err(|error| error.to_string())
 }
 
 /// Compares the value at a pointer of an entry, or a part of the error.
@@ -104,7 +105,10 @@ fn sections_are_skipped_or_refused() {
     let warnings =
         |document| convert(&document, Defaults::default()).map(|blueprint| blueprint.warnings.len());
     assert_eq!(warnings(json!({ "sites": {}, "public-resources": null })), Ok(1));
-    assert!(warnings(json!({ "public-resource": {} })).is_err_and(|error| error.contains("did you mean")));
+    assert!(
+        warnings(json!({ "public-resource": {} }))
+            .is_err_and(|error| error.to_string().contains("did you mean"))
+    );
     assert!(warnings(Value::Null).is_err());
 }
 

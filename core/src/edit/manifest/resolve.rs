@@ -17,7 +17,7 @@ use crate::{
         record::{RecordData, RecordKind},
     },
     state::ClusterState,
-    values::{HostName, Slug, cut},
+    values::{HostName, InvalidValue, Slug, cut},
 };
 
 /// Kinds of secrets. Each has its own rules.
@@ -37,7 +37,7 @@ pub trait Services {
     ///
     /// # Errors
     /// A text that does not contain the secret.
-    fn check_secret(&self, kind: SecretKind, secret: &str) -> std::result::Result<(), String>;
+    fn check_secret(&self, kind: SecretKind, secret: &str) -> std::result::Result<(), InvalidValue>;
 
     /// Returns `stored` if it is the hash of this PIN or password, and otherwise a new hash.
     fn hash(&self, secret: &str, stored: Option<&str>) -> String;
@@ -54,7 +54,7 @@ pub trait Services {
         origin: &HostName,
         kind: RecordKind,
         value: &str,
-    ) -> std::result::Result<RecordData, String>;
+    ) -> std::result::Result<RecordData, InvalidValue>;
 }
 
 pub(super) struct Resolver<'a> {

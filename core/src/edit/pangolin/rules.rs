@@ -10,7 +10,7 @@ use crate::{
         access::ACCESS_RULE_MAX,
         rules::{Rule, RuleError},
     },
-    values::cut,
+    values::{InvalidValue, cut},
 };
 
 /// The networks that Pangolin excludes from `ALL`. They are in no country.
@@ -21,10 +21,13 @@ pub const PRIVATE_NETWORKS: &str = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.
 ///
 /// # Errors
 /// The rule is invalid, or has no equivalent.
-pub fn convert_rule(action: &str, kind: &str, value: &str) -> Result<Vec<String>, String> {
+pub fn convert_rule(action: &str, kind: &str, value: &str) -> Result<Vec<String>, InvalidValue> {
     let action = action.to_lowercase();
     if !["allow", "deny", "pass", "off"].contains(&action.as_str()) {
-        return Err(format!("invalid action {:?}: use allow, deny or pass", cut(&action, 64)));
+        return Err(InvalidValue::new(format!(
+            "invalid action {:?}: use allow, deny or pass",
+            cut(&action, 64)
+        )));
     }
     Ok(convert_match(kind, value)?.iter().map(|conditions| format!("{action} {conditions}")).collect())
 }
@@ -33,10 +36,10 @@ pub fn convert_rule(action: &str, kind: &str, value: &str) -> Result<Vec<String>
 ///
 /// # Errors
 /// The match is invalid, or has no equivalent.
-pub fn convert_match(kind: &str, value: &str) -> Result<Vec<String>, String> {
+pub fn convert_match(kind: &str, value: &str) -> Result<Vec<String>, InvalidValue> {
     let kind = kind.to_lowercase();
     let value = value.trim();
-    let invalid = |advice: &str| format!("invalid value {:?}: {advice}", cut(value, 100));
+    let invalid = |advice: &str| InvalidValue::new(format!("invalid value {:?}: {advice}", cut(value, 100)));
     let upper = value.to_uppercase();
     // Pangolin compares `ALL` and `AS0` with their case.
     let rules = match (kind.as_str(), value) {
@@ -66,17 +69,19 @@ pub fn convert_match(kind: &str, value: &str) -> Result<Vec<String>, String> {
         }
         ("method", _) => vec![methods(&upper).ok_or_else(|| invalid("use a list such as POST,PUT"))?],
         ("region", _) => {
-            return Err("rules for regions are not supported: use a rule for each country".to_owned());
+            return Err(InvalidValue::new(
+                "rules for regions are not supported: use a rule for each country",
+            ));
         }
         _ => {
             let known = "ip, cidr, path, country, country_is_not, asn or method";
-            return Err(format!("invalid match {:?}: use {known}", cut(&kind, 64)));
+            return Err(InvalidValue::new(format!("invalid match {:?}: use {known}", cut(&kind, 64))));
         }
     };
     for conditions in &rules {
         format!("1 deny {conditions}").parse::<Rule>().map_err(|error| match error {
-            RuleError::Condition(_, error) => error.to_string(),
-            other => other.to_string(),
+            RuleError::Condition(_, error) => InvalidValue::new(error.to_string()),
+            other => InvalidValue::new(other.to_string()),
         })?;
     }
     Ok(rules)

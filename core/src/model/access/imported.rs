@@ -2,6 +2,8 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD_NO_PAD};
 
+use crate::values::InvalidValue;
+
 /// Most memory of an imported hash, in KiB. Pangolin uses 19 MiB.
 const MEMORY_MAX: u32 = 64 * 1024;
 /// Most passes over the memory, and most lanes.
@@ -13,12 +15,13 @@ const PART_MAX: usize = 48;
 ///
 /// # Errors
 /// A text that does not contain the hash.
-pub fn check_imported_hash(hash: &str) -> Result<(), String> {
+pub fn check_imported_hash(hash: &str) -> Result<(), InvalidValue> {
     is_usable(hash).filter(|usable| *usable).map(drop).ok_or_else(|| {
-        format!(
-            "unsupported hash: use Argon2id in PHC format with at most {} MiB, {PASSES_MAX} passes and {PASSES_MAX} lanes",
+        InvalidValue::new(format!(
+            "unsupported hash: use Argon2id in PHC format with at most {} MiB, {PASSES_MAX} passes and \
+             {PASSES_MAX} lanes",
             MEMORY_MAX / 1024
-        )
+        ))
     })
 }
 

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use crate::{
     model::record::{Digest, TunnelKey},
     values::{
-        NodeId, SiteId, Slug, Timestamp,
+        InvalidValue, NodeId, SiteId, Slug, Timestamp,
         feature::{self, FeatureLevel},
     },
 };
@@ -52,14 +52,14 @@ impl Capacity {
     ///
     /// # Errors
     /// A value is out of range.
-    pub fn check(self) -> Result<(), String> {
+    pub fn check(self) -> Result<(), InvalidValue> {
         if !(1..=WEIGHT_MAX).contains(&self.weight) {
-            return Err(format!(
+            return Err(InvalidValue::new(format!(
                 "a weight lies between 1 and {WEIGHT_MAX}: to give a node nothing, drain it"
-            ));
+            )));
         }
         if self.sites == Some(0) {
-            return Err("a node is home to 1 site at least: to give it none, drain it".to_owned());
+            return Err(InvalidValue::new("a node is home to 1 site at least: to give it none, drain it"));
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     model::Refusal,
-    values::{HostName, unescape},
+    values::{HostName, InvalidValue, unescape},
 };
 
 /// Maximum number of values in a record set.
@@ -298,9 +298,9 @@ impl fmt::Display for RecordKind {
 }
 
 impl FromStr for RecordKind {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidValue> {
         let upper = text.to_ascii_uppercase();
         let number = upper.strip_prefix("TYPE").and_then(|number| number.parse().ok());
         let listed = OTHER_KINDS.iter().find(|(name, _)| *name == upper).map(|(_, number)| *number);
@@ -310,7 +310,9 @@ impl FromStr for RecordKind {
         let named = [Self::A, Self::Ns, Self::Cname, Self::Mx, Self::Txt, Self::Aaaa, Self::Srv, Self::Caa];
         let found = named.into_iter().find(|kind| kind.to_string() == upper);
         found.ok_or_else(|| {
-            format!("{text:?} is no record type; others than the usual ones are written TYPE123")
+            InvalidValue::new(format!(
+                "{text:?} is no record type; others than the usual ones are written TYPE123"
+            ))
         })
     }
 }

@@ -13,7 +13,7 @@ use crate::{
         record::{RecordData, RecordKind, RecordSet, Sealed},
     },
     values::{
-        DnsName, HostName, ResourceId, Slug, Timestamp,
+        DnsName, HostName, InvalidValue, ResourceId, Slug, Timestamp,
         feature::{self, FeatureLevel},
     },
 };
@@ -70,12 +70,12 @@ impl fmt::Display for AnswerPolicy {
 }
 
 impl FromStr for AnswerPolicy {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidValue> {
         let all = [Self::Home, Self::HomeFirst, Self::All, Self::Nearest];
         let found = all.into_iter().find(|policy| policy.as_str() == text);
-        found.ok_or_else(|| format!("{text:?} is none of home, home-first, all, nearest"))
+        found.ok_or_else(|| InvalidValue::new(format!("{text:?} is none of home, home-first, all, nearest")))
     }
 }
 

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{AccessSpec, Key, Secret, UsersSpec};
-use crate::values::{RoleId, UserId};
+use crate::values::{InvalidValue, RoleId, UserId};
 
 /// The smallest part of the access methods that has its own author.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -75,9 +75,9 @@ impl From<Grant> for String {
 }
 
 impl TryFrom<String> for Grant {
-    type Error = String;
+    type Error = InvalidValue;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidValue> {
         let (kind, value) = text.split_once(':').unwrap_or((&text, ""));
         Ok(match (kind, value.parse()) {
             ("pin", _) => Self::Pin,
@@ -88,7 +88,7 @@ impl TryFrom<String> for Grant {
             ("role", Ok(id)) => Self::Role(RoleId(id)),
             ("user", Ok(id)) => Self::User(UserId(id)),
             ("guest", _) => Self::Guest(value.to_owned()),
-            _ => return Err(format!("invalid grant {text:?}")),
+            _ => return Err(InvalidValue::new(format!("invalid grant {text:?}"))),
         })
     }
 }

@@ -7,7 +7,10 @@ use super::{
     Der, InvalidSetting, Key, SentValues, Settings,
     invalid::{Checked, at_most, title},
 };
-use crate::model::access::{AUTHORITIES_MAX, AUTHORITY_SIZE_MAX};
+use crate::{
+    model::access::{AUTHORITIES_MAX, AUTHORITY_SIZE_MAX},
+    values::InvalidValue,
+};
 
 /// An organisation. It owns sites, domains and resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -128,10 +131,10 @@ impl Limits {
     ///
     /// # Errors
     /// The port range is empty.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), InvalidValue> {
         if (1..=self.last_port).contains(&self.first_port) {
             return Ok(());
         }
-        Err(format!("{} to {} is no range of ports", self.first_port, self.last_port))
+        Err(InvalidValue::new(format!("{} to {} is no range of ports", self.first_port, self.last_port)))
     }
 }

@@ -11,7 +11,7 @@ use super::{
     invalid::{Checked, in_range},
     traffic::{CONNECTIONS_MAX, IDLE_MAX, NETWORKS_MAX, PortKind, PortRules, ProxyProtocol, UDP_IDLE_MAX},
 };
-use crate::model::access::ADMIT_SECONDS_MAX;
+use crate::{model::access::ADMIT_SECONDS_MAX, values::InvalidValue};
 
 /// A port as text: `25565/tcp`, `53/udp`, or `tls`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -31,15 +31,15 @@ impl From<PortName> for String {
 }
 
 impl TryFrom<String> for PortName {
-    type Error = String;
+    type Error = InvalidValue;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidValue> {
         let kind: PortKind = text.parse()?;
         // Otherwise two keys of a map could mean the same port.
         if kind.to_string() == text {
             Ok(Self(kind))
         } else {
-            Err(format!("invalid port {text:?}: write {kind}"))
+            Err(InvalidValue::new(format!("invalid port {text:?}: write {kind}")))
         }
     }
 }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     model::Refusal,
     values::{
-        HostName,
+        HostName, InvalidValue,
         typed::{host_name, target_address},
     },
 };
@@ -51,13 +51,13 @@ impl PathMatch {
 }
 
 impl std::str::FromStr for PathMatch {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidValue> {
         match text {
             "exact" => Ok(Self::Exact),
             "prefix" => Ok(Self::Prefix),
-            _ => Err(format!("invalid path match {text:?}: use exact or prefix")),
+            _ => Err(InvalidValue::new(format!("invalid path match {text:?}: use exact or prefix"))),
         }
     }
 }

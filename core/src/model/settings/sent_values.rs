@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::Spec;
+use crate::values::InvalidValue;
 
 /// Maximum length for one object, in bytes.
 const SENT_VALUES_MAX: usize = 64 << 10;
@@ -65,15 +66,15 @@ impl SentValues {
 }
 
 impl TryFrom<String> for SentValues {
-    type Error = String;
+    type Error = InvalidValue;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidValue> {
         match text.len() {
             ..=SENT_VALUES_MAX => Ok(Self(text)),
-            _ => Err(format!(
+            _ => Err(InvalidValue::new(format!(
                 "the values of Pangolin's fields are too long: the limit is {} KiB",
                 SENT_VALUES_MAX >> 10
-            )),
+            ))),
         }
     }
 }

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::model::record::Method;
+use crate::{model::record::Method, values::InvalidValue};
 
 /// Maximum number of open ports of a cluster. Each one needs a listener per address on every node.
 pub const PORTS_MAX: usize = 1024;
@@ -60,15 +60,15 @@ impl fmt::Display for Balancing {
 }
 
 impl FromStr for Balancing {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidValue> {
         let found = Self::ALL.into_iter().find(|balancing| balancing.as_str() == text);
         found.ok_or_else(|| {
-            format!(
+            InvalidValue::new(format!(
                 "invalid balancing {text:?}: use round-robin, least-connections, cookie or \
                                      address"
-            )
+            ))
         })
     }
 }
@@ -94,11 +94,13 @@ impl Share {
     ///
     /// # Errors
     /// The weight is out of range.
-    pub fn check(self) -> Result<(), String> {
+    pub fn check(self) -> Result<(), InvalidValue> {
         if (1..=WEIGHT_MAX).contains(&self.weight) {
             return Ok(());
         }
-        Err(format!("a weight lies between 1 and {WEIGHT_MAX}: to give a target nothing, disable it"))
+        Err(InvalidValue::new(format!(
+            "a weight lies between 1 and {WEIGHT_MAX}: to give a target nothing, disable it"
+        )))
     }
 }
 
@@ -149,16 +151,18 @@ impl fmt::Display for PortKind {
 }
 
 impl FromStr for PortKind {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidValue> {
         let parsed = match text.split_once('/') {
             None if text == "tls" => return Ok(Self::Tls),
             Some((port, "tcp")) => port.parse().map(Self::Tcp).ok(),
             Some((port, "udp")) => port.parse().map(Self::Udp).ok(),
             _ => None,
         };
-        parsed.ok_or_else(|| format!("{text:?} is no port: use a form such as 25565/tcp or 53/udp, or tls"))
+        parsed.ok_or_else(|| {
+            InvalidValue::new(format!("{text:?} is no port: use a form such as 25565/tcp or 53/udp, or tls"))
+        })
     }
 }
 
@@ -220,40 +224,49 @@ impl PortRules {
     ///
     /// # Errors
     /// A value is out of range, or not possible for this kind of port.
-    pub fn check(&self, kind: PortKind) -> Result<(), String> {
+    pub fn check(&self, kind: PortKind) -> Result<(), InvalidValue> {
         if matches!(kind, PortKind::Tcp(0) | PortKind::Udp(0)) {
-            return Err("a port lies between 1 and 65535".to_owned());
+            return Err(InvalidValue::new("a port lies between 1 and 65535"));
         }
         match (kind, self.proxy_protocol) {
             (PortKind::Udp(_), Some(ProxyProtocol::V1)) => {
-                return Err("version 1 of the PROXY protocol knows no datagrams: use v2 with UDP".to_owned());
+                return Err(InvalidValue::new(
+                    "version 1 of the PROXY protocol knows no datagrams: use v2 with UDP",
+                ));
             }
             // The first release refused this value, so all later versions must refuse it, too.
             (PortKind::Udp(_), Some(ProxyProtocol::V2)) => {
-                return Err("the PROXY protocol goes with TCP only".to_owned());
+                return Err(InvalidValue::new("the PROXY protocol goes with TCP only"));
             }
             (PortKind::Tcp(_) | PortKind::Tls, Some(ProxyProtocol::V2Datagrams)) => {
-                return Err("only UDP has datagrams for the PROXY protocol to go in front of".to_owned());
+                return Err(InvalidValue::new(
+                    "only UDP has datagrams for the PROXY protocol to go in front of",
+                ));
             }
             _ => {}
         }
         for network in self.allow.iter().chain(&self.deny) {
             if *network != network.trunc() {
-                return Err(format!("{network} has bits behind its prefix: write {}", network.trunc()));
+                return Err(InvalidValue::new(format!(
+                    "{network} has bits behind its prefix: write {}",
+                    network.trunc()
+                )));
             }
         }
         if self.allow.len() > NETWORKS_MAX || self.deny.len() > NETWORKS_MAX {
-            return Err(format!("a port lets in, and keeps out, {NETWORKS_MAX} networks at most"));
+            return Err(InvalidValue::new(format!(
+                "a port lets in, and keeps out, {NETWORKS_MAX} networks at most"
+            )));
         }
         if !(1..=CONNECTIONS_MAX).contains(&self.connections)
             || !(1..=self.connections).contains(&self.per_source)
         {
-            return Err(format!(
+            return Err(InvalidValue::new(format!(
                 "a port takes 1 to {CONNECTIONS_MAX} connections at once, and from one source no more than in all"
-            ));
+            )));
         }
         if !(1..=IDLE_MAX).contains(&self.idle) {
-            return Err(format!("a connection may be idle for 1 to {IDLE_MAX} seconds"));
+            return Err(InvalidValue::new(format!("a connection may be idle for 1 to {IDLE_MAX} seconds")));
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::model::Refusal;
+use crate::{model::Refusal, values::InvalidValue};
 
 /// Maximum number of networks. The edge compares each connection with all of them.
 pub const PROXIES_MAX: usize = 1000;
@@ -40,12 +40,14 @@ impl std::fmt::Display for ClientSource {
 }
 
 impl std::str::FromStr for ClientSource {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidValue> {
         let known =
             [Self::XForwardedFor, Self::ProxyProtocol].into_iter().find(|known| known.as_str() == text);
-        known.ok_or_else(|| format!("invalid source {text:?}: use x-forwarded-for or proxy-protocol"))
+        known.ok_or_else(|| {
+            InvalidValue::new(format!("invalid source {text:?}: use x-forwarded-for or proxy-protocol"))
+        })
     }
 }
 

@@ -635,7 +635,7 @@ impl ClusterState {
 
     pub(crate) fn set_limits(&mut self, set: &LimitsSet) -> Applied {
         self.need_org(&set.org)?;
-        set.limits.check().map_err(Refusal::Invalid)?;
+        set.limits.check().map_err(|error| Refusal::Invalid(error.into()))?;
         // Default limits are not stored, so equal states have equal bytes.
         if set.limits == Limits::default() {
             self.tenancy.remove(&set.org);

@@ -40,7 +40,7 @@ impl ClusterState {
         if !self.targets.contains_key(&target) {
             return Err(Refusal::NotFound(Object::Target(target)));
         }
-        share.check().map_err(Refusal::Invalid)?;
+        share.check().map_err(|error| Refusal::Invalid(error.into()))?;
         set(&mut self.traffic.shares, target, share);
         Ok(None)
     }
@@ -49,7 +49,7 @@ impl ClusterState {
         if !self.resources.contains_key(&resource) {
             return Err(Refusal::NotFound(Object::Resource(resource)));
         }
-        rules.check(kind).map_err(Refusal::Invalid)?;
+        rules.check(kind).map_err(|error| Refusal::Invalid(error.into()))?;
         if !self.traffic.ports.contains_key(&(resource, kind)) {
             if self.traffic.ports.len() >= PORTS_MAX {
                 return Err(Refusal::Limit { what: "open ports".to_owned(), limit: PORTS_MAX as u64 });
@@ -145,7 +145,7 @@ impl ClusterState {
         if !self.nodes.contains_key(&node) {
             return Err(Refusal::NotFound(Object::Node(node)));
         }
-        capacity.check().map_err(Refusal::Invalid)?;
+        capacity.check().map_err(|error| Refusal::Invalid(error.into()))?;
         if capacity == Capacity::default() {
             self.tunnels.capacities.remove(&node);
         } else {
@@ -175,10 +175,10 @@ fn resource_of_port(traffic: &Traffic, kind: PortKind) -> Option<ResourceId> {
 /// Checks that all settings are valid.
 pub(crate) fn check(traffic: &Traffic) -> Result<(), Refusal> {
     for share in traffic.shares.values() {
-        share.check().map_err(Refusal::Invalid)?;
+        share.check().map_err(|error| Refusal::Invalid(error.into()))?;
     }
     for ((resource, kind), rules) in &traffic.ports {
-        rules.check(*kind).map_err(Refusal::Invalid)?;
+        rules.check(*kind).map_err(|error| Refusal::Invalid(error.into()))?;
         if let Some(other) = resource_of_port(traffic, *kind).filter(|other| other != resource) {
             return Err(Refusal::NameTaken { name: kind.to_string(), by: Object::Resource(other) });
         }
