@@ -98,7 +98,9 @@ impl HttpsClient {
         let name = ServerName::try_from(host.clone()).map_err(|_| format!("invalid host {host:?}"))?;
         let addresses = lookup_host((host, authority.port_u16().unwrap_or(443))).await;
         let addresses = addresses.map_err(|error| format!("can't resolve its name: {error}"))?.collect();
-        let stream = tls::connect(&self.tls, &name, addresses, CONNECT_TIMEOUT).await?;
+        let stream = tls::connect(&self.tls, &name, addresses, CONNECT_TIMEOUT)
+            .await
+            .map_err(|error| error.to_string())?;
         let field = |text: &str| text.parse().map_err(|_| format!("invalid header field {text:?}"));
         head.headers.insert(header::HOST, field(authority.as_str())?);
         head.headers.insert(header::USER_AGENT, field(&self.user_agent)?);

@@ -28,6 +28,54 @@ pub const SYSTEM_CA_FILES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
+/// Why there is no connection to a host.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// The host has no address.
+    #[error("its name has no address")]
+    NoAddress,
+    /// Each address that was tried has failed.
+    #[error("{}", join_errors(.0))]
+    Failed(Vec<AddressError>),
+}
+
+impl ConnectError {
+    /// Whether the other end has reset a connection.
+    #[must_use]
+    pub fn is_reset(&self) -> bool {
+        let is_reset = |error: &AddressError| match error {
+            AddressError::Io { source, .. } => source.kind() == io::ErrorKind::ConnectionReset,
+            AddressError::Timeout { .. } => false,
+        };
+        matches!(self, Self::Failed(errors) if errors.iter().any(is_reset))
+    }
+}
+
+/// Why there is no connection to one address of a host.
+#[derive(Debug, thiserror::Error)]
+pub enum AddressError {
+    /// The connection or the handshake has failed.
+    #[error("{address}: {}", error_text(.source))]
+    Io {
+        /// The address.
+        address: SocketAddr,
+        /// The error of the system or of TLS.
+        source: io::Error,
+    },
+    /// The handshake has not ended in time.
+    #[error("{address}: no connection within {} s", .limit.as_secs())]
+    Timeout {
+        /// The address.
+        address: SocketAddr,
+        /// The timeout.
+        limit: Duration,
+    },
+}
+
+fn join_errors(errors: &[AddressError]) -> String {
+    errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
 /// Returns the certificate authorities that the system trusts, without those that rustls does not support.
 #[must_use]
 pub fn system_roots() -> RootCertStore {
@@ -60,22 +108,22 @@ fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, Error> {
 /// Connects to the first address at which the handshake succeeds. `limit` is the timeout for each address.
 ///
 /// # Errors
-/// A text with the reason for each address.
+/// There is no address, or each one has failed.
 pub async fn connect(
     config: &Arc<ClientConfig>,
     name: &ServerName<'static>,
     addresses: Vec<SocketAddr>,
     limit: Duration,
-) -> Result<BoxConnection, String> {
-    let mut reasons = Vec::new();
+) -> Result<BoxConnection, ConnectError> {
+    let mut errors = Vec::new();
     for address in addresses.into_iter().take(ADDRESSES_MAX) {
         match timeout(limit, async { start(config, name, TcpStream::connect(address).await?).await }).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => reasons.push(format!("{address}: {}", error_text(&error))),
-            Err(_) => reasons.push(format!("{address}: no connection within {} s", limit.as_secs())),
+            Ok(Err(source)) => errors.push(AddressError::Io { address, source }),
+            Err(_) => errors.push(AddressError::Timeout { address, limit }),
         }
     }
-    Err(if reasons.is_empty() { "its name has no address".to_owned() } else { reasons.join("; ") })
+    Err(if errors.is_empty() { ConnectError::NoAddress } else { ConnectError::Failed(errors) })
 }
 
 /// Starts TLS on an existing connection.

@@ -3,6 +3,7 @@
 use std::{fmt, net::Ipv6Addr};
 
 use pangolin_core::{
+    InvalidValue,
     model::record::Method,
     values::{typed::target_address, url_host},
 };
@@ -31,7 +32,7 @@ impl Address {
     ///
     /// # Errors
     /// A text that says what to write instead.
-    pub fn with_any_method(text: &str) -> Result<Self, String> {
+    pub fn with_any_method(text: &str) -> Result<Self, InvalidValue> {
         Self::with_usual_scheme(text, "http")
     }
 
@@ -39,7 +40,7 @@ impl Address {
     ///
     /// # Errors
     /// A text that says what to write instead.
-    pub fn with_usual_scheme(text: &str, usual: &str) -> Result<Self, String> {
+    pub fn with_usual_scheme(text: &str, usual: &str) -> Result<Self, InvalidValue> {
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").unwrap_or((usual, text));
         let (method, usual_port) = match scheme.to_lowercase().as_str() {
@@ -48,44 +49,54 @@ impl Address {
             "h2c" => (Method::H2c, Some(80)),
             "tcp" => (Method::Tcp, None),
             "udp" => (Method::Udp, None),
-            "ws" => return Err("use http:// instead of ws://: it includes WebSockets".to_owned()),
-            "wss" => return Err("use https:// instead of wss://: it includes WebSockets".to_owned()),
+            "ws" => return Err(InvalidValue::new("use http:// instead of ws://: it includes WebSockets")),
+            "wss" => return Err(InvalidValue::new("use https:// instead of wss://: it includes WebSockets")),
             _ => {
-                return Err(format!(
+                return Err(InvalidValue::new(format!(
                     "unknown scheme {scheme:?}: use http://, https://, h2c://, tcp:// or udp://"
-                ));
+                )));
             }
         };
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         if authority.contains('@') {
-            return Err("remove the user name and the password: visitors enter them".to_owned());
+            return Err(InvalidValue::new("remove the user name and the password: visitors enter them"));
         }
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if authority.parse::<Ipv6Addr>().is_err() && !authority.ends_with(']') => {
                 let number = port.parse().ok().filter(|port| *port > 0);
-                (host, number.ok_or_else(|| format!("invalid port {port:?}: use 1 to 65535"))?)
+                (
+                    host,
+                    number
+                        .ok_or_else(|| InvalidValue::new(format!("invalid port {port:?}: use 1 to 65535")))?,
+                )
             }
             _ => (
                 authority,
-                usual_port.ok_or_else(|| format!("the port is missing: use {scheme}://HOST:PORT"))?,
+                usual_port.ok_or_else(|| {
+                    InvalidValue::new(format!("the port is missing: use {scheme}://HOST:PORT"))
+                })?,
             ),
         };
         if host.is_empty() || (text == host && host.bytes().all(|b| b.is_ascii_digit())) {
             let port = if host.is_empty() { port.to_string() } else { host.to_owned() };
-            return Err(format!(
+            return Err(InvalidValue::new(format!(
                 "the host is missing: use http://10.0.0.5:{port}, or http://127.0.0.1:{port} for the host of the connector"
-            ));
+            )));
         }
-        let address = Self { method, host: target_address(host).map_err(|error| error.to_string())?, port };
+        let address = Self {
+            method,
+            host: target_address(host).map_err(|error| InvalidValue::new(error.to_string()))?,
+            port,
+        };
         if ["0.0.0.0", "::"].contains(&address.host.as_str()) {
-            return Err(format!(
+            return Err(InvalidValue::new(format!(
                 "{host} means every address of a host: use one of them, or 127.0.0.1 for the host of the connector"
-            ));
+            )));
         }
         if !["", "/"].contains(&path) {
-            return Err(format!(
+            return Err(InvalidValue::new(format!(
                 "use {address}, without {path}: the application receives the paths that visitors request"
-            ));
+            )));
         }
         Ok(address)
     }
@@ -118,7 +129,7 @@ mod tests {
     fn addresses_of_other_services_need_a_port() {
         let read = |text| Address::with_any_method(text).map(|address| address.to_string());
         assert_eq!(read("UDP://[fd00::5]:53").as_deref(), Ok("udp://[fd00::5]:53"));
-        assert_eq!(read("tcp://db"), Err("the port is missing: use tcp://HOST:PORT".to_owned()));
+        assert_eq!(read("tcp://db"), Err(InvalidValue::new("the port is missing: use tcp://HOST:PORT")));
     }
 
     #[test]
@@ -149,7 +160,7 @@ mod tests {
             let found = Address::with_any_method(text);
             match (&found, expected) {
                 (Ok(address), Ok(expected)) => assert_eq!(address.to_string(), expected, "{text:?}"),
-                (Err(error), Err(part)) => assert!(error.contains(part), "{text:?}: {error}"),
+                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{text:?}: {error}"),
                 _ => panic!("{text:?}: {found:?}"),
             }
         }

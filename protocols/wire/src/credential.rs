@@ -1,5 +1,7 @@
 //! Random credentials: ids and secrets of connectors and API keys.
 
+use pangolin_core::InvalidValue;
+
 /// Length of the id (the public half) of a credential.
 pub const CREDENTIAL_ID_LEN: usize = 15;
 /// Length of a new secret: 48 characters from a set of 36, about 248 bits.
@@ -15,11 +17,11 @@ const CHARACTERS: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 ///
 /// # Errors
 /// It is too short or too long, or contains characters other than visible ASCII.
-pub fn check_secret(secret: &str) -> Result<(), String> {
+pub fn check_secret(secret: &str) -> Result<(), InvalidValue> {
     if (SECRET_MIN..=SECRET_MAX).contains(&secret.len()) && secret.bytes().all(|b| b.is_ascii_graphic()) {
         return Ok(());
     }
-    Err(format!("a secret has {SECRET_MIN} to {SECRET_MAX} visible ASCII characters"))
+    Err(InvalidValue::new(format!("a secret has {SECRET_MIN} to {SECRET_MAX} visible ASCII characters")))
 }
 
 /// A new id: [`CREDENTIAL_ID_LEN`] letters and digits.

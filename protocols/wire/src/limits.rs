@@ -102,20 +102,30 @@ const BYTES_PER_VALUE: usize = 8;
 /// The same for each JSON object, which needs more than 600.
 const BYTES_PER_OBJECT: usize = 40;
 
+/// A request body would need too much memory when it is parsed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the request body has too many values: the limit is {values}, of which {objects} can be JSON objects"
+)]
+pub struct TooManyValues {
+    /// Maximum number of values.
+    pub values: usize,
+    /// Maximum number of objects among them.
+    pub objects: usize,
+}
+
 /// Counts the values in a JSON text without storing them. `body_max` is the largest body of the endpoint.
 ///
 /// # Errors
 /// There are too many. Other mistakes are left to the parser.
-pub fn check_values(json: &[u8], body_max: usize) -> Result<(), String> {
+pub fn check_values(json: &[u8], body_max: usize) -> Result<(), TooManyValues> {
     let values = body_max / BYTES_PER_VALUE;
     let objects = body_max / BYTES_PER_OBJECT;
     if json.len() <= objects {
         return Ok(());
     }
     match (&mut Remaining { values, objects }).deserialize(&mut serde_json::Deserializer::from_slice(json)) {
-        Err(error) if error.is_data() => Err(format!(
-            "the request body has too many values: the limit is {values}, of which {objects} can be JSON objects"
-        )),
+        Err(error) if error.is_data() => Err(TooManyValues { values, objects }),
         _ => Ok(()),
     }
 }

@@ -1,5 +1,6 @@
 //! Reads manifests from YAML and JSON, and writes them as YAML.
 
+use pangolin_core::values::BoxError;
 use serde::{Serialize, Serializer, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -15,11 +16,38 @@ const NODES_PER_BYTE: usize = 10;
 const FIRST: [&str; 11] =
     ["version", "manifest", "org", "domains", "sites", "resources", "name", "host", "site", "url", "type"];
 
+/// Why a text can't be read, or a document can't be written.
+#[derive(Debug, thiserror::Error)]
+pub enum YamlError {
+    /// A line is indented with a tab.
+    #[error("line {line} is indented with a tab, which YAML does not allow: use spaces")]
+    Tab {
+        /// Line number, from 1.
+        line: usize,
+    },
+    /// The text exceeds a limit.
+    #[error(
+        "the text is too large, or nested too deeply: with its aliases expanded, it can have {nodes} keys and \
+         values, and {} MiB",
+        MANIFEST_MAX >> 20
+    )]
+    TooLarge {
+        /// Maximum number of keys and values.
+        nodes: usize,
+    },
+    /// Another mistake, with its line. The parser's own error is no source, because its text is for programmers.
+    #[error("{0}")]
+    Invalid(String),
+    /// YAML can't contain a value.
+    #[error("can't write the manifest as YAML: {0}")]
+    Write(#[source] BoxError),
+}
+
 /// Returns the documents in a text.
 ///
 /// # Errors
 /// The line and the text of a mistake.
-pub fn read<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+pub fn read<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, YamlError> {
     read_at_most(text, NODES_MAX)
 }
 
@@ -27,11 +55,11 @@ pub fn read<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
 ///
 /// # Errors
 /// The line and the text of a mistake.
-pub fn read_untrusted<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+pub fn read_untrusted<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, YamlError> {
     read_at_most(text, NODES_MAX.min(NODES_MIN + NODES_PER_BYTE * text.len()))
 }
 
-fn read_at_most<T: DeserializeOwned>(text: &str, nodes: usize) -> Result<Vec<T>, String> {
+fn read_at_most<T: DeserializeOwned>(text: &str, nodes: usize) -> Result<Vec<T>, YamlError> {
     let options = serde_saphyr::options! {
         // Otherwise, `region: no` is a boolean, and `012` is a number.
         strict_booleans: true,
@@ -54,15 +82,11 @@ fn read_at_most<T: DeserializeOwned>(text: &str, nodes: usize) -> Result<Vec<T>,
     serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
         let has_tab = |line: &str| line.trim_start_matches(' ').starts_with('\t') && !line.trim().is_empty();
         match text.lines().position(has_tab).filter(|_| !text.trim_start().starts_with('{')) {
-            Some(line) => {
-                format!("line {} is indented with a tab, which YAML does not allow: use spaces", line + 1)
+            Some(line) => YamlError::Tab { line: line + 1 },
+            None if matches!(error.original_error(), serde_saphyr::Error::Budget { .. }) => {
+                YamlError::TooLarge { nodes }
             }
-            None if matches!(error.original_error(), serde_saphyr::Error::Budget { .. }) => format!(
-                "the text is too large, or nested too deeply: with its aliases expanded, it can have {nodes} keys and values, and \
-                 {} MiB",
-                MANIFEST_MAX >> 20
-            ),
-            None => error.render_with_formatter(&serde_saphyr::UserMessageFormatter),
+            None => YamlError::Invalid(error.render_with_formatter(&serde_saphyr::UserMessageFormatter)),
         }
     })
 }
@@ -71,10 +95,10 @@ fn read_at_most<T: DeserializeOwned>(text: &str, nodes: usize) -> Result<Vec<T>,
 ///
 /// # Errors
 /// YAML can't contain a value.
-pub fn write(document: &Value) -> Result<String, String> {
+pub fn write(document: &Value) -> Result<String, YamlError> {
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(&Ordered(document), options)
-        .map_err(|error| format!("can't write the manifest as YAML: {error}"))
+        .map_err(|error| YamlError::Write(error.into()))
 }
 
 struct Ordered<'a>(&'a Value);
@@ -102,7 +126,10 @@ mod tests {
     #[test]
     fn only_the_documented_limits_apply() {
         let merges = format!("- &a {{x: 1}}\n{}", "- {<<: *a}\n".repeat(50_001));
-        assert_eq!(read::<Vec<Value>>(&merges).map(|documents| documents[0].len()), Ok(50_002));
-        assert_eq!(read::<Value>(&"---\na: 1\n".repeat(2000)).map(|documents| documents.len()), Ok(2000));
+        assert_eq!(read::<Vec<Value>>(&merges).map(|documents| documents[0].len()).expect("YAML"), 50_002);
+        assert_eq!(
+            read::<Value>(&"---\na: 1\n".repeat(2000)).map(|documents| documents.len()).expect("YAML"),
+            2000
+        );
     }
 }

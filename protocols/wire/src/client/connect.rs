@@ -12,6 +12,18 @@ use crate::ClientError;
 /// Timeout of a connection to one address. After that, the next one is tried.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Why no connection was opened. See [`ClientError::Unreachable`].
+pub(super) struct NotConnected {
+    pub(super) reason: String,
+    pub(super) is_reset: bool,
+}
+
+impl NotConnected {
+    fn because(reason: String) -> Self {
+        Self { reason, is_reset: false }
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Tls {
     host: String,
@@ -42,15 +54,17 @@ impl Tls {
     }
 
     /// Connects to `at`, or to the first address of the host that accepts the connection.
-    pub(super) async fn connect(&self, at: Option<SocketAddr>) -> Result<BoxConnection, String> {
+    pub(super) async fn connect(&self, at: Option<SocketAddr>) -> Result<BoxConnection, NotConnected> {
         let addresses: Vec<SocketAddr> = match at {
             Some(address) => vec![address],
             None => tokio::net::lookup_host((self.host.as_str(), self.port))
                 .await
-                .map_err(|error| format!("its name does not resolve: {error}"))?
+                .map_err(|error| NotConnected::because(format!("its name does not resolve: {error}")))?
                 .collect(),
         };
-        tls::connect(&self.config, &self.name, addresses, CONNECT_TIMEOUT).await
+        tls::connect(&self.config, &self.name, addresses, CONNECT_TIMEOUT)
+            .await
+            .map_err(|error| NotConnected { reason: error.to_string(), is_reset: error.is_reset() })
     }
 
     /// Starts TLS on an existing connection.
@@ -59,19 +73,19 @@ impl Tls {
     }
 }
 
-pub(super) async fn unix(path: &Path) -> Result<BoxConnection, String> {
+pub(super) async fn unix(path: &Path) -> Result<BoxConnection, NotConnected> {
     match UnixStream::connect(path).await {
         Ok(stream) => Ok(Box::new(stream)),
-        Err(error) => Err(std::fs::read_to_string(super::stop_reason_file(path)).unwrap_or_else(|_| {
-            match error.kind() {
+        Err(error) => Err(NotConnected::because(
+            std::fs::read_to_string(super::stop_reason_file(path)).unwrap_or_else(|_| match error.kind() {
                 io::ErrorKind::NotFound => {
                     "there is no such socket: is pangolind running on this host?".into()
                 }
                 io::ErrorKind::PermissionDenied => "no permission to open this socket: use sudo".into(),
                 io::ErrorKind::ConnectionRefused => "connection refused: is pangolind running?".into(),
                 _ => error.to_string(),
-            }
-        })),
+            }),
+        )),
     }
 }
 

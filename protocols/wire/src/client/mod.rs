@@ -59,6 +59,8 @@ pub enum ClientError {
         endpoint: String,
         /// The reason.
         reason: String,
+        /// Whether the other end has reset the connection while it was being opened.
+        is_reset: bool,
     },
     /// The connection ended or timed out before the response. A write might have been made or not.
     #[error("{endpoint} did not answer: {reason}")]
@@ -394,7 +396,7 @@ impl Client {
                 Err(failed) => failed,
             };
             // A floating address that moves resets the connections that are just being opened.
-            reached |= !matches!(&failed.error, ClientError::Unreachable { reason, .. } if !reason.contains("reset by peer"));
+            reached |= !matches!(&failed.error, ClientError::Unreachable { is_reset: false, .. });
             if !reached || !failed.error.is_temporary() || Instant::now() + pause >= end {
                 return Err(warned.unwrap_or(failed).error);
             }
@@ -473,7 +475,11 @@ impl Client {
             Transport::Tls { tls, at, .. } => tls.connect(*at).await,
             Transport::Unix(path) => connect::unix(path).await,
         };
-        let unreachable = |reason| ClientError::Unreachable { endpoint: self.endpoint.clone(), reason };
+        let unreachable = |connect::NotConnected { reason, is_reset }| ClientError::Unreachable {
+            endpoint: self.endpoint.clone(),
+            reason,
+            is_reset,
+        };
         let response = pangolin_http::send(stream.map_err(unreachable)?, request, RESPONSE_MAX).await;
         let (head, body) = response.map_err(|error| self.broken(error_text(&error)))?.into_parts();
         let revision = head.headers.get(REVISION_HEADER).and_then(|v| v.to_str().ok()?.parse().ok());
