@@ -128,3 +128,17 @@ pub enum MembershipError {
     #[error("node {0} is the last voter")]
     LastVoter(NodeId),
 }
+
+/// Why a node can't be sure that it is still the leader.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConfirmError {
+    /// Too few voters have confirmed its term.
+    #[error("no majority of the voters has confirmed the leader")]
+    NoMajority,
+    /// Its term has ended.
+    #[error("the leader is changing")]
+    Changing,
+    /// Too few voters have responded in time.
+    #[error("no majority of the voters responded in time")]
+    Timeout,
+}

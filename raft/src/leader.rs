@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::{
     cluster::{Cluster, Inner},
-    error::{MembershipError, ProposeError},
+    error::{ConfirmError, MembershipError, ProposeError},
     messages::Attempt,
     propose::{Committed, PROPOSE_DEADLINE, Proposal},
     retry::Retry,
@@ -80,18 +80,16 @@ impl Leader<'_> {
     ///
     /// # Errors
     /// The term has ended, or no majority responds.
-    pub async fn confirm(&self) -> Result<(), String> {
+    pub async fn confirm(&self) -> Result<(), ConfirmError> {
         let confirming = async {
             let read = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
             // The errors of openraft contain its data structures.
-            let index = read.map_err(|_| "no majority of the voters has confirmed the leader")?.0.index();
+            let index = read.map_err(|_| ConfirmError::NoMajority)?.0.index();
             let mut state = self.inner.state.clone();
             let is_applied = state.wait_for(|state| state.revision().index >= index).await.is_ok();
-            (is_applied && self.is_current()).then_some(()).ok_or_else(|| "the leader is changing".to_owned())
+            (is_applied && self.is_current()).then_some(()).ok_or(ConfirmError::Changing)
         };
-        timeout(PROPOSE_DEADLINE, confirming)
-            .await
-            .map_err(|_| "no majority of the voters responded in time")?
+        timeout(PROPOSE_DEADLINE, confirming).await.map_err(|_| ConfirmError::Timeout)?
     }
 
     /// All voters.

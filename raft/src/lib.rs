@@ -42,7 +42,7 @@ mod types;
 
 pub use cluster::Cluster;
 pub use config::{Clock, RaftConfig, Timing};
-pub use error::{MembershipError, NotYet, ProposeError, RaftError};
+pub use error::{ConfirmError, MembershipError, NotYet, ProposeError, RaftError};
 pub use leader::Leader;
 pub use propose::{Committed, IN_FLIGHT_BYTES, PROPOSE_DEADLINE, Proposal};
 pub use rollback::{Fork, Loss, Rollback};

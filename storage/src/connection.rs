@@ -7,7 +7,7 @@ use std::{
 
 use pangolin_core::{
     model::{Der, Secret},
-    values::pem,
+    values::{error_text::error_text, pem},
 };
 use pangolin_http::tls::SYSTEM_CA_FILES;
 use serde::{Deserialize, Serialize};
@@ -74,19 +74,52 @@ impl Credentials {
     }
 
     /// Returns the error for a URL with a password. `section` is that of the configuration file.
-    pub(crate) fn password_in_url(&self, section: &str) -> String {
+    pub(crate) fn password_in_url(&self, section: &'static str) -> UrlError {
         match self {
-            Self::Files { .. } => format!(
-                "it contains a password: save the password in a file that only the node's user can read, and set \
-                 {section}.password_file"
-            ),
-            Self::Stored { .. } => {
-                "it contains a password: remove it from the URL, and enter it at the prompt or use a \
-                                    password file"
-                    .to_owned()
-            }
+            Self::Files { .. } => UrlError::PasswordInConfig { section },
+            Self::Stored { .. } => UrlError::PasswordInSetting,
         }
     }
+}
+
+/// Why the URL of Postgres or Valkey can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum UrlError {
+    /// It is not a connection string of libpq.
+    #[error("{}", error_text(.0))]
+    Postgres(#[source] tokio_postgres::Error),
+    /// It is not a URL of Valkey.
+    #[error("{0}: use valkey://HOST[:PORT], or valkeys:// for TLS")]
+    Valkey(#[source] redis::RedisError),
+    /// A URL in the configuration file contains a password.
+    #[error(
+        "it contains a password: save the password in a file that only the node's user can read, and set \
+         {section}.password_file"
+    )]
+    PasswordInConfig {
+        /// The section of the file.
+        section: &'static str,
+    },
+    /// A URL for the settings of the cluster contains a password.
+    #[error(
+        "it contains a password: remove it from the URL, and enter it at the prompt or use a password file"
+    )]
+    PasswordInSetting,
+    /// It names no user.
+    #[error("it has no user: use postgres://USER@HOST/DATABASE")]
+    NoUser,
+    /// It names no host.
+    #[error("it has no host")]
+    NoHost,
+    /// It both disables and requires TLS.
+    #[error("it has sslmode=disable, and an option that needs TLS: remove one of them")]
+    TlsConflict,
+    /// It names a file with authorities.
+    #[error(
+        "sslrootcert can only be `system`: remove it, and provide the file with --roots, --postgres-ca-file or \
+         postgres.ca_file"
+    )]
+    RootCertificate,
 }
 
 /// Why the test of a connection has failed.

@@ -30,7 +30,7 @@ mod state_dir;
 pub mod supervised;
 pub mod valkey;
 
-pub use connection::TestFailure;
+pub use connection::{TestFailure, UrlError};
 pub use error::StorageError;
 pub use journal::{Journal, JournalRecord, RECORD_MAX, Retention};
 pub use log::{

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use pangolin_core::values::error_text::error_text;
+use pangolin_core::values::{BoxError, error_text::error_text};
 use redis::{AsyncConnectionConfig, IntoConnectionInfo as _, aio::MultiplexedConnection};
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
@@ -24,6 +24,23 @@ pub enum OpenError {
     Other(String),
 }
 
+/// Why a request to the Postgres or Valkey on this host has failed. The text is that of the server or the system.
+#[derive(Debug, thiserror::Error)]
+pub enum LocalServerError {
+    /// There is no connection to Postgres.
+    #[error(transparent)]
+    Open(OpenError),
+    /// A statement or its connection has failed.
+    #[error("{}", error_text(.0))]
+    Postgres(#[source] tokio_postgres::Error),
+    /// A command or its connection has failed.
+    #[error(transparent)]
+    Valkey(redis::RedisError),
+    /// The response of Valkey contains a value that is not a text.
+    #[error(transparent)]
+    NotText(BoxError),
+}
+
 /// A connection to Postgres through its Unix socket. It ends when this is dropped.
 pub struct LocalPostgres(tokio_postgres::Client, tokio::task::AbortHandle);
 
@@ -32,8 +49,8 @@ impl LocalPostgres {
     ///
     /// # Errors
     /// The message of the server or the system.
-    pub async fn connect(socket_dir: &Path, port: u16, user: &str) -> Result<Self, String> {
-        Self::open(socket_dir, port, user, "postgres").await.map_err(|error| error.to_string())
+    pub async fn connect(socket_dir: &Path, port: u16, user: &str) -> Result<Self, LocalServerError> {
+        Self::open(socket_dir, port, user, "postgres").await.map_err(LocalServerError::Open)
     }
 
     /// Like [`Self::connect`], for any database.
@@ -72,8 +89,8 @@ impl LocalPostgres {
     ///
     /// # Errors
     /// The message of the server or the system.
-    pub async fn query(&self, statements: &str) -> Result<Vec<Row>, String> {
-        let messages = self.0.simple_query(statements).await.map_err(|error| error_text(&error))?;
+    pub async fn query(&self, statements: &str) -> Result<Vec<Row>, LocalServerError> {
+        let messages = self.0.simple_query(statements).await.map_err(LocalServerError::Postgres)?;
         let rows = messages.iter().filter_map(|message| match message {
             SimpleQueryMessage::Row(row) => {
                 Some((0..row.len()).map(|column| row.get(column).unwrap_or_default().to_owned()).collect())
@@ -99,13 +116,13 @@ impl LocalValkey {
     ///
     /// # Errors
     /// The message of the server or the system.
-    pub async fn connect(port: u16, password: Option<&str>) -> Result<Self, String> {
+    pub async fn connect(port: u16, password: Option<&str>) -> Result<Self, LocalServerError> {
         let connecting = async {
             let client = redis::Client::open(("127.0.0.1", port).into_connection_info()?)?;
             let patient = AsyncConnectionConfig::new().set_response_timeout(None);
             client.get_multiplexed_async_connection_with_config(&patient).await
         };
-        let connection = Self(connecting.await.map_err(|error| error.to_string())?);
+        let connection = Self(connecting.await.map_err(LocalServerError::Valkey)?);
         if let Some(password) = password {
             connection.command(&["AUTH", password]).await?;
         }
@@ -116,15 +133,17 @@ impl LocalValkey {
     ///
     /// # Errors
     /// The message of the server or the system.
-    pub async fn command(&self, words: &[&str]) -> Result<Vec<String>, String> {
+    pub async fn command(&self, words: &[&str]) -> Result<Vec<String>, LocalServerError> {
         let response = redis::Cmd::new().arg(words).query_async(&mut self.0.clone()).await;
-        let texts = match response.map_err(|error| error.to_string())? {
+        let texts = match response.map_err(LocalServerError::Valkey)? {
             redis::Value::Array(values) => values,
             value => vec![value],
         };
         texts
             .into_iter()
-            .map(|value| redis::from_redis_value(value).map_err(|error| error.to_string()))
+            .map(|value| {
+                redis::from_redis_value(value).map_err(|error| LocalServerError::NotText(error.into()))
+            })
             .collect()
     }
 }

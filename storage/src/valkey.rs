@@ -15,7 +15,7 @@ use redis::{
 use rustls::{RootCertStore, pki_types::CertificateDer};
 use tokio::time::timeout;
 
-use crate::{StorageError, TestFailure, connection::Credentials};
+use crate::{StorageError, TestFailure, UrlError, connection::Credentials};
 
 /// The key and the channel with which a connection is tested.
 const TEST_NAME: &str = "pangolin:test";
@@ -37,7 +37,7 @@ impl ValkeyConfig {
     ///
     /// # Errors
     /// The URL can't be used. The message says why.
-    pub fn new(url: &str, password_file: Option<PathBuf>, authorities: PathBuf) -> Result<Self, String> {
+    pub fn new(url: &str, password_file: Option<PathBuf>, authorities: PathBuf) -> Result<Self, UrlError> {
         Self::parse(url, Credentials::Files { password: password_file, authorities })
     }
 
@@ -45,7 +45,7 @@ impl ValkeyConfig {
     ///
     /// # Errors
     /// The URL can't be used. The message says why.
-    pub fn from_spec(spec: &ValkeySpec, password: Option<&str>) -> Result<Self, String> {
+    pub fn from_spec(spec: &ValkeySpec, password: Option<&str>) -> Result<Self, UrlError> {
         Self::parse(&spec.url, Credentials::stored(password, &spec.roots))
     }
 
@@ -60,10 +60,8 @@ impl ValkeyConfig {
         self.credentials.warn_if_public();
     }
 
-    fn parse(url: &str, credentials: Credentials) -> Result<Self, String> {
-        let server = url
-            .into_connection_info()
-            .map_err(|error| format!("{error}: use valkey://HOST[:PORT], or valkeys:// for TLS"))?;
+    fn parse(url: &str, credentials: Credentials) -> Result<Self, UrlError> {
+        let server = url.into_connection_info().map_err(UrlError::Valkey)?;
         if server.redis_settings().password().is_some() {
             return Err(credentials.password_in_url("valkey"));
         }
@@ -294,7 +292,7 @@ mod tests {
         assert!(config("valkeys://pangolin@cache.example.com:6380/1").expect("good").has_tls());
         assert!(!config("redis://127.0.0.1").expect("good").has_tls());
         for (url, reason) in [("valkey://:secret@cache", "password_file"), ("http://cache", "URL")] {
-            let error = config(url).expect_err("refused");
+            let error = config(url).expect_err("refused").to_string();
             assert!(error.contains(reason) && !error.contains("secret"), "{url}: {error}");
         }
     }

@@ -23,7 +23,7 @@ use ureq::{
 };
 
 use super::{
-    Header,
+    Header, HeaderError,
     file::{PEEK_LEN, peek},
     folder::{Copies, Listed, SUFFIX},
 };
@@ -136,27 +136,29 @@ impl BucketPlace {
         if answer.status().is_success() {
             return Ok(answer);
         }
-        let mut beginning = Vec::new();
-        // After a failure, the status and the bytes so far still describe the error.
-        let _ = answer.body_mut().as_reader().take(ERROR_BODY_MAX).read_to_end(&mut beginning);
-        let text = describe_error(&String::from_utf8_lossy(&beginning));
-        Err(self.wrong(format!("can't {what}: {} {text}", answer.status()).trim_end()))
+        let body = read_error_body(&mut answer);
+        Err(self.rejected(what, answer.status(), &body))
+    }
+
+    /// Returns the error for a response that was not successful.
+    fn rejected(&self, what: &str, status: StatusCode, body: &str) -> StorageError {
+        self.wrong(format!("can't {what}: {status} {}", describe_error(body)).trim_end())
     }
 
     /// Reads the header of a backup, or the reason why it is invalid.
-    fn read_header(&self, name: &str) -> Result<Result<Header, String>, StorageError> {
+    fn read_header(&self, name: &str) -> Result<Result<Header, HeaderError>, StorageError> {
         let url = self.bucket.get_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_VALIDITY);
         let request = self.agent.get(url.as_str()).header("range", format!("bytes=0-{}", PEEK_LEN - 1));
-        let mut answer = match self.check_response("read the start of a file", request.call()) {
-            // The other files must still be copied.
-            Err(StorageError::Outside { found, .. }) if found.contains(ARCHIVED) => {
-                return Ok(Err("the store has archived it (storage class GLACIER or similar), so this node can't read \
-                               it, and never deletes it: restore the object in the store, and exclude backups from \
-                               the lifecycle rule that archives objects"
-                    .to_owned()));
-            }
-            answer => answer?,
-        };
+        let what = "read the start of a file";
+        let mut answer = request.call().map_err(|error| self.wrong(format!("can't {what}: {error}")))?;
+        if !answer.status().is_success() {
+            let body = read_error_body(&mut answer);
+            return match element(&body, "Code").as_deref() {
+                // The other files must still be copied.
+                Some(ARCHIVED) => Ok(Err(HeaderError::Archived)),
+                _ => Err(self.rejected(what, answer.status(), &body)),
+            };
+        }
         // Some stores ignore the range and send the whole file.
         let mut bytes = Vec::new();
         let begin = answer.body_mut().as_reader().take(PEEK_LEN).read_to_end(&mut bytes);
@@ -248,13 +250,23 @@ impl Copies for BucketPlace {
     }
 }
 
+/// Returns the start of an error response.
+fn read_error_body(answer: &mut Response<Body>) -> String {
+    let mut beginning = Vec::new();
+    // After a failure, the status and the bytes so far still describe the error.
+    let _ = answer.body_mut().as_reader().take(ERROR_BODY_MAX).read_to_end(&mut beginning);
+    String::from_utf8_lossy(&beginning).into_owned()
+}
+
+/// Returns the text of the first element with this name. The XML can be incomplete.
+fn element(body: &str, name: &str) -> Option<String> {
+    let text = body.split_once(&format!("<{name}>"))?.1.split('<').next()?;
+    Some(quick_xml::escape::unescape(text).map_or_else(|_| text.to_owned(), |text| text.into_owned()))
+}
+
 /// Returns the code and the message of an error response, or else its first words. The XML can be incomplete.
 fn describe_error(body: &str) -> String {
-    let element = |name: &str| {
-        let text = body.split_once(&format!("<{name}>"))?.1.split('<').next()?;
-        Some(quick_xml::escape::unescape(text).map_or_else(|_| text.to_owned(), |text| text.into_owned()))
-    };
-    let text = match (element("Code"), element("Message")) {
+    let text = match (element(body, "Code"), element(body, "Message")) {
         (Some(code), Some(message)) => format!("({code}: {message})"),
         (Some(one), None) | (None, Some(one)) => format!("({one})"),
         (None, None) => body.to_owned(),

@@ -2,7 +2,7 @@
 
 use pangolin_core::{Revision, Timestamp};
 
-use super::{Header, Kind};
+use super::{ChainError, Header, Kind};
 
 /// The point to which a restore goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct Chain {
 ///
 /// # Errors
 /// The files don't contain the point. The message says which points are available.
-pub fn chain(files: &[Header], point: Point) -> Result<Chain, String> {
+pub fn chain(files: &[Header], point: Point) -> Result<Chain, ChainError> {
     let lineage = match point {
         Point::Revision(revision) => Some(revision.lineage),
         _ => None,
@@ -45,14 +45,11 @@ pub fn chain(files: &[Header], point: Point) -> Result<Chain, String> {
     let Some((base, start)) = base else {
         let first = files.iter().filter(|header| header.is_state()).min_by_key(|header| header.revision);
         return Err(match (first, lineage) {
-            (None, _) => "there is no backup of the full state".to_owned(),
+            (None, _) => ChainError::NoState,
             (Some(first), Some(lineage)) if lineage > first.revision.lineage => {
-                format!("there is no backup of lineage {lineage}")
+                ChainError::NoLineage(lineage)
             }
-            (Some(first), _) => format!(
-                "the oldest backup has revision {}, which is after the requested point",
-                first.revision
-            ),
+            (Some(first), _) => ChainError::TooEarly(first.revision),
         });
     };
     let mut segments: Vec<(usize, &Header, u64)> = files
@@ -95,12 +92,8 @@ pub fn chain(files: &[Header], point: Point) -> Result<Chain, String> {
     }
     let up_to = Revision { index: reached, ..start.revision };
     Err(match find_gap(files, start.revision.lineage, reached) {
-        Some((first, last)) => format!(
-            "the archived log has a gap: entries {first} to {last} of lineage {} are missing, so the requested point \
-             can't be restored. You can restore points up to revision {up_to}, and points after a later full backup",
-            up_to.lineage
-        ),
-        None => format!("the backups lead up to revision {up_to} only"),
+        Some((first, last)) => ChainError::Gap { first, last, up_to },
+        None => ChainError::TooLate(up_to),
     })
 }
 
@@ -175,10 +168,10 @@ mod tests {
             (Point::Revision(Revision { lineage: 3, index: 1 }), "no backup of lineage 3"),
             (Point::Time(Timestamp(50)), "oldest"),
         ] {
-            let error = chain(&files, point).expect_err("no chain");
+            let error = chain(&files, point).expect_err("no chain").to_string();
             assert!(error.contains(word), "{point:?}: {error}");
         }
-        assert!(chain(&[log(1, 1, 5)], Point::Latest).expect_err("no state").contains("no backup"));
+        assert_eq!(chain(&[log(1, 1, 5)], Point::Latest), Err(ChainError::NoState));
     }
 
     #[test]

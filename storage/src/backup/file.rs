@@ -21,6 +21,7 @@ use pangolin_peer::keys::{Escrow, Keyring, Locked, RecoveryKey};
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
+use super::{FileError, HeaderError};
 use crate::{
     StorageError,
     log::{Entry, LogId},
@@ -28,13 +29,10 @@ use crate::{
 
 const MAGIC: [u8; 8] = *b"PANGOLNB";
 /// Maximum length of the encoded header and lock.
-const PART_MAX: usize = 64 * 1024;
+pub(super) const PART_MAX: usize = 64 * 1024;
 const HASH_LEN: usize = 32;
 /// Prefer speed over size: most of a state is random or short.
 const LEVEL: Compression = Compression::new(3);
-
-/// The error for a file that is encrypted with the recovery key, but was not written by a node.
-pub const FORGED: &str = "the cluster of this recovery key has not written it, so it might be forged: delete it, or use other backups";
 
 /// Kind of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,32 +207,32 @@ pub fn seal(
 }
 
 /// Removes `count` bytes from the front and returns them.
-fn take<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], String> {
-    let (taken, rest) = bytes.split_at_checked(count).ok_or("it is incomplete")?;
+fn take<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], HeaderError> {
+    let (taken, rest) = bytes.split_at_checked(count).ok_or(HeaderError::Incomplete)?;
     *bytes = rest;
     Ok(taken)
 }
 
-fn number<const N: usize>(bytes: &mut &[u8]) -> Result<usize, String> {
+fn number<const N: usize>(bytes: &mut &[u8]) -> Result<usize, HeaderError> {
     let mut word = [0; 8];
     word[..N].copy_from_slice(take(bytes, N)?);
-    usize::try_from(u64::from_le_bytes(word)).map_err(|_| "it contains an invalid length".to_owned())
+    usize::try_from(u64::from_le_bytes(word)).map_err(|_| HeaderError::InvalidLength)
 }
 
-fn part<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], String> {
+fn part<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], HeaderError> {
     let length = number::<4>(bytes)?;
     if length > PART_MAX {
-        return Err(format!("a part of it has {length} bytes, but only {PART_MAX} are allowed"));
+        return Err(HeaderError::PartTooLarge(length));
     }
     take(bytes, length)
 }
 
-fn read_header<'a>(bytes: &mut &'a [u8]) -> Result<(Header, &'a [u8]), String> {
+fn read_header<'a>(bytes: &mut &'a [u8]) -> Result<(Header, &'a [u8]), HeaderError> {
     if take(bytes, MAGIC.len())? != MAGIC {
-        return Err("it does not begin like a backup".to_owned());
+        return Err(HeaderError::NotBackup);
     }
     let head = part(bytes)?;
-    let header = codec::decode(head, PART_MAX).map_err(|error| format!("invalid header: {error}"))?;
+    let header = codec::decode(head, PART_MAX).map_err(|error| HeaderError::Invalid(error.to_string()))?;
     Ok((header, head))
 }
 
@@ -242,7 +240,7 @@ fn read_header<'a>(bytes: &mut &'a [u8]) -> Result<(Header, &'a [u8]), String> {
 ///
 /// # Errors
 /// The header is invalid. The message says why.
-pub fn peek(bytes: &[u8]) -> Result<Header, String> {
+pub fn peek(bytes: &[u8]) -> Result<Header, HeaderError> {
     read_header(&mut &*bytes).map(|(header, _)| header)
 }
 
@@ -250,9 +248,9 @@ pub fn peek(bytes: &[u8]) -> Result<Header, String> {
 ///
 /// # Errors
 /// The start of the file is invalid. The message says why.
-pub fn peek_recovery_key(mut bytes: &[u8]) -> Result<Option<RecoveryPublic>, String> {
+pub fn peek_recovery_key(mut bytes: &[u8]) -> Result<Option<RecoveryPublic>, FileError> {
     read_header(&mut bytes)?;
-    let lock: Lock = codec::decode(part(&mut bytes)?, PART_MAX).map_err(|error| error.to_string())?;
+    let lock: Lock = codec::decode(part(&mut bytes)?, PART_MAX).map_err(FileError::InvalidLock)?;
     Ok(lock.escrow.map(|escrow| escrow.public))
 }
 
@@ -264,20 +262,19 @@ pub(crate) const PEEK_LEN: u64 = (MAGIC.len() + 4 + PART_MAX) as u64;
 ///
 /// # Errors
 /// The file is damaged, encrypted with another key, or of an unsupported version. The message says which.
-pub fn open(bytes: &[u8], key: Key<'_>) -> Result<(Header, Opened, Option<Keyring>), String> {
+pub fn open(bytes: &[u8], key: Key<'_>) -> Result<(Header, Opened, Option<Keyring>), FileError> {
     let size = bytes.len();
     let (body, digest) =
-        bytes.split_at_checked(size.saturating_sub(HASH_LEN)).ok_or("it is incomplete".to_owned())?;
+        bytes.split_at_checked(size.saturating_sub(HASH_LEN)).ok_or(HeaderError::Incomplete)?;
     let mut rest = body;
     let (header, head) = read_header(&mut rest)?;
     if sha2::Sha256::digest(body)[..] != *digest {
-        return Err(format!("it is damaged, or incomplete after {size} bytes: its digest does not match"));
+        return Err(FileError::Damaged { size });
     }
-    let lock: Lock =
-        codec::decode(part(&mut rest)?, PART_MAX).map_err(|error| format!("can't decrypt it: {error}"))?;
+    let lock: Lock = codec::decode(part(&mut rest)?, PART_MAX).map_err(FileError::InvalidLock)?;
     let length = number::<8>(&mut rest)?;
     if length != rest.len() {
-        return Err(format!("it should have {length} bytes of content, but has {}", rest.len()));
+        return Err(FileError::WrongLength { declared: length, found: rest.len() });
     }
     let sealed = Sealed { kek: lock.kek, wrapped_key: lock.wrapped_key, content: rest.to_vec() };
     let locked = Locked { sealed, escrow: lock.escrow };
@@ -288,40 +285,35 @@ pub fn open(bytes: &[u8], key: Key<'_>) -> Result<(Header, Opened, Option<Keyrin
             Err(error) => (Err(error), None),
         },
     };
-    let compressed = compressed.map_err(|error| error.to_string())?;
+    let compressed = compressed?;
     let opened = unpack(&header, &compressed)?;
     if let (Opened::State(state), Key::Recovery(recovery)) = (&opened, key)
         && recovery.proof().is_some_and(|proof| state.recovery_proof(recovery.public()) != Some(proof))
     {
-        return Err(FORGED.to_owned());
+        return Err(FileError::Forged);
     }
     Ok((header, opened, keyring))
 }
 
 /// Decompresses and decodes the content, and compares it with the header.
-fn unpack(header: &Header, compressed: &[u8]) -> Result<Opened, String> {
+fn unpack(header: &Header, compressed: &[u8]) -> Result<Opened, FileError> {
     let mut plain = Vec::new();
     let limit = DECODE_MAX as u64 + 1;
-    ZlibDecoder::new(compressed)
-        .take(limit)
-        .read_to_end(&mut plain)
-        .map_err(|error| format!("can't decompress it: {error}"))?;
-    let version = &header.version;
-    let unreadable =
-        |error| format!("this version can't read it (it was created by version {version}): {error}");
+    ZlibDecoder::new(compressed).take(limit).read_to_end(&mut plain).map_err(FileError::Decompress)?;
+    let unreadable = |source| FileError::Unsupported { version: header.version.clone(), source };
     match &header.kind {
         Kind::State { digest } => {
             let state = ClusterState::decode(&plain).map_err(unreadable)?;
             let found: [u8; 32] = sha2::Sha256::digest(&plain).into();
             if found != digest.0 || state.revision() != header.revision {
-                return Err("its state does not match its header".to_owned());
+                return Err(FileError::StateMismatch);
             }
             Ok(Opened::State(Box::new(state)))
         }
         Kind::Log { first } => {
             let segment: Segment = codec::decode(&plain, DECODE_MAX).map_err(unreadable)?;
             if !segment.indices().eq(*first..=header.revision.index) {
-                return Err("its log entries do not match its header".to_owned());
+                return Err(FileError::LogMismatch);
             }
             Ok(Opened::Log(segment))
         }
@@ -451,8 +443,13 @@ mod tests {
         };
         assert_eq!(found, whole);
         let short = seal(&log, Content::Log(&segment(4, 6)), &keys.keyring, None).expect("sealed");
-        assert!(open(&short, Key::Keyring(&keys.keyring)).expect_err("refused").contains("match its header"));
-        let error = open(&bytes, Key::Recovery(&keys.recovery)).expect_err("refused");
+        assert!(
+            open(&short, Key::Keyring(&keys.keyring))
+                .expect_err("refused")
+                .to_string()
+                .contains("match its header")
+        );
+        let error = open(&bytes, Key::Recovery(&keys.recovery)).expect_err("refused").to_string();
         assert!(error.contains("not encrypted to a recovery key"), "{error}");
     }
 
@@ -462,7 +459,7 @@ mod tests {
         let other = keys();
         let (state, bytes) = sealed(&mine);
         assert!(open(&bytes, Key::Keyring(&other.keyring)).is_err());
-        let error = open(&bytes, Key::Recovery(&other.recovery)).expect_err("refused");
+        let error = open(&bytes, Key::Recovery(&other.recovery)).expect_err("refused").to_string();
         assert!(error.contains("the one given is"), "{error}");
         // The same content with a changed header.
         let digest = state.digest().expect("a digest");
@@ -475,7 +472,7 @@ mod tests {
         forged.extend(&bytes[MAGIC.len() + 4 + head.len()..bytes.len() - HASH_LEN]);
         let digest = sha2::Sha256::digest(&forged);
         forged.extend(digest);
-        let error = open(&forged, Key::Keyring(&mine.keyring)).expect_err("refused");
+        let error = open(&forged, Key::Keyring(&mine.keyring)).expect_err("refused").to_string();
         assert!(error.contains("can't decrypt"), "{error}");
     }
 

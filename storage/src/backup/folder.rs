@@ -9,7 +9,7 @@ use std::{
 use pangolin_host::{AtomicFile, Durability};
 
 use super::{
-    Header,
+    Header, HeaderError,
     file::{PEEK_LEN, peek},
 };
 use crate::{
@@ -30,7 +30,7 @@ pub struct Listed {
     /// Size in bytes.
     pub size: u64,
     /// The header, or the reason why it is invalid.
-    pub header: Result<Header, String>,
+    pub header: Result<Header, HeaderError>,
 }
 
 /// A directory that contains backups.
@@ -69,8 +69,9 @@ impl BackupFolder {
                 continue;
             }
             let size = entry.metadata().map_err(refused)?.len();
-            let header =
-                read_start(&entry.path()).map_err(|error| error.to_string()).and_then(|bytes| peek(&bytes));
+            let header = read_start(&entry.path())
+                .map_err(|error| HeaderError::Unreadable(error.to_string()))
+                .and_then(|bytes| peek(&bytes));
             found.push(Listed { name, size, header });
         }
         found.sort_by(|one, other| one.name.cmp(&other.name));
@@ -174,7 +175,7 @@ mod tests {
         let listed = place.list().expect("listed");
         assert_eq!(listed.len(), 1);
         assert_eq!((listed[0].name.as_str(), listed[0].size), ("b.pgb", 16));
-        assert!(listed[0].header.as_ref().expect_err("no backup").contains("begin"));
+        assert!(listed[0].header.as_ref().expect_err("no backup").to_string().contains("begin"));
         assert_eq!(place.read("b.pgb").expect("read"), b"no backup either");
         place.remove("b.pgb").expect("removed");
         place.remove("b.pgb").expect("ignored");

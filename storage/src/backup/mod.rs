@@ -9,6 +9,7 @@
 
 mod bucket;
 mod chain;
+mod error;
 mod file;
 mod folder;
 mod retention;
@@ -17,9 +18,10 @@ mod retention;
 pub(crate) use bucket::fuzz as fuzz_bucket;
 pub use bucket::{BucketConfig, BucketPlace};
 pub use chain::{Chain, Point, chain};
+pub use error::{ChainError, FileError, HeaderError};
 pub(crate) use file::PEEK_LEN;
 #[cfg(any(test, fuzzing))]
 pub(crate) use file::fuzz as fuzz_file;
-pub use file::{Content, FORGED, Header, Key, Kind, Opened, Segment, open, peek, peek_recovery_key, seal};
+pub use file::{Content, Header, Key, Kind, Opened, Segment, open, peek, peek_recovery_key, seal};
 pub use folder::{BackupFolder, Copies, Listed};
 pub use retention::{Retention, superfluous};

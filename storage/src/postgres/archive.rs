@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     StorageError,
-    backup::{Header, peek},
+    backup::{Header, HeaderError, peek},
 };
 
 /// Number of copies of the whole state that are kept, with the log after them: a day of hourly ones.
@@ -98,10 +98,10 @@ impl Postgres {
             let rows = client.query_typed(LIST, &[(&all, Type::BOOL)]).await?;
             rows.iter().map(|row| Ok((row.try_get(0)?, peek(row.try_get(1)?)))).collect()
         });
-        let files: Vec<(String, Result<Header, String>)> = files.await?;
-        let checked = |(name, header): (String, Result<Header, String>)| match header {
+        let files: Vec<(String, Result<Header, HeaderError>)> = files.await?;
+        let checked = |(name, header): (String, Result<Header, HeaderError>)| match header {
             Ok(header) => Ok((name, header)),
-            Err(found) => Err(StorageError::Backup { name: format!("{name:?}"), found }),
+            Err(error) => Err(StorageError::Backup { name: format!("{name:?}"), found: error.to_string() }),
         };
         files.into_iter().map(checked).collect()
     }

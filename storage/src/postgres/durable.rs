@@ -62,6 +62,49 @@ pub(super) fn unsigned(row: &Row, column: usize) -> Result<u64, tokio_postgres::
     Ok(row.try_get::<_, Option<i64>>(column)?.and_then(|value| value.try_into().ok()).unwrap_or_default())
 }
 
+/// Why this node must not use the data in a database.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HeadConflict {
+    /// The data belongs to another cluster.
+    #[error(
+        "it contains the data of another cluster, {name:?} with the ID {id:?}: use another database, or delete \
+         that data with DROP SCHEMA {READABLE}, {PRIVATE} CASCADE"
+    )]
+    OtherCluster {
+        /// Name of that cluster.
+        name: String,
+        /// ID of that cluster.
+        id: String,
+    },
+    /// The data belongs to another recovery, and has this revision.
+    #[error(
+        "it contains the data of another recovery of this cluster, at revision {0}: use another database, or \
+         delete that data with DROP SCHEMA {READABLE}, {PRIVATE} CASCADE"
+    )]
+    OtherRecovery(Revision),
+    /// The data is newer than the state of this node.
+    #[error(
+        "it contains revision {stored}, but this node has only {own}. If this lasts, {}",
+        Head::rollback_remedy()
+    )]
+    Ahead {
+        /// Revision of the data.
+        stored: Revision,
+        /// Revision of this node.
+        own: Revision,
+    },
+    /// The earlier lineage has written after the recovery.
+    #[error(
+        "the cluster from before the recovery has written to it since then. If this is a test, run `pangolinctl \
+         postgres disconnect`. To take the database, stop that cluster and run: UPDATE {READABLE}.revision SET \
+         confirmed_at = 'epoch'"
+    )]
+    StillWritten,
+    /// The earlier lineage might still run.
+    #[error("waiting until the cluster from before the recovery has not written for {} s", TAKEOVER_AFTER.as_secs())]
+    RecentlyWritten,
+}
+
 /// Identifies the state that the database contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
@@ -93,22 +136,16 @@ impl Head {
     ///
     /// # Errors
     /// The data belongs to another cluster or recovery. The message says what to do.
-    pub fn check_origin(own: Option<&Self>, stored: &Self) -> Result<(), String> {
+    pub fn check_origin(own: Option<&Self>, stored: &Self) -> Result<(), HeadConflict> {
         let is_other_recovery = |own: &Self| match stored.revision.lineage.cmp(&own.revision.lineage) {
             Ordering::Equal => stored.began_at != own.began_at,
             order => order.is_gt(),
         };
-        let content = match own.filter(|own| own.cluster == stored.cluster) {
-            None => format!("another cluster, {:?} with the ID {:?}", stored.name, stored.cluster),
-            Some(own) if is_other_recovery(own) => {
-                format!("another recovery of this cluster, at revision {}", stored.revision)
-            }
-            Some(_) => return Ok(()),
-        };
-        Err(format!(
-            "it contains the data of {content}: use another database, or delete that data with DROP SCHEMA {READABLE}, \
-             {PRIVATE} CASCADE"
-        ))
+        match own.filter(|own| own.cluster == stored.cluster) {
+            None => Err(HeadConflict::OtherCluster { name: stored.name.clone(), id: stored.cluster.clone() }),
+            Some(own) if is_other_recovery(own) => Err(HeadConflict::OtherRecovery(stored.revision)),
+            Some(_) => Ok(()),
+        }
     }
 
     /// Says what to do if the database has changes that the cluster has lost.
@@ -124,32 +161,20 @@ impl Head {
     ///
     /// # Errors
     /// The stored data must stay. The message says why.
-    pub fn check_replaces(&self, stored: &Self, age: Duration, now: Timestamp) -> Result<(), String> {
+    pub fn check_replaces(&self, stored: &Self, age: Duration, now: Timestamp) -> Result<(), HeadConflict> {
         Self::check_origin(Some(self), stored)?;
         if stored.revision > self.revision {
-            return Err(format!(
-                "it contains revision {}, but this node has only {}. If this lasts, {}",
-                stored.revision,
-                self.revision,
-                Self::rollback_remedy()
-            ));
+            return Err(HeadConflict::Ahead { stored: stored.revision, own: self.revision });
         }
         if stored.revision.lineage == self.revision.lineage {
             return Ok(());
         }
         // The age is rounded to seconds.
         if now > self.began_at + age + Duration::from_secs(2) {
-            return Err(format!(
-                "the cluster from before the recovery has written to it since then. If this is a test, run `pangolinctl \
-                 postgres disconnect`. To take the database, stop that cluster and run: UPDATE {READABLE}.revision SET \
-                 confirmed_at = 'epoch'"
-            ));
+            return Err(HeadConflict::StillWritten);
         }
         if age < TAKEOVER_AFTER {
-            let seconds = TAKEOVER_AFTER.as_secs();
-            return Err(format!(
-                "waiting until the cluster from before the recovery has not written for {seconds} s"
-            ));
+            return Err(HeadConflict::RecentlyWritten);
         }
         Ok(())
     }
@@ -316,14 +341,17 @@ mod tests {
             (head("a", 9, 3, 10), 99, Some("another recovery")),
             (head("b", 7, 2, 10), 99, Some("another cluster")),
         ] {
-            let found = own.check_replaces(&stored, Duration::from_secs(seconds), Timestamp(7)).err();
+            let found = own
+                .check_replaces(&stored, Duration::from_secs(seconds), Timestamp(7))
+                .err()
+                .map(|error| error.to_string());
             assert_eq!(found.is_some(), problem.is_some(), "{stored:?}");
             assert!(found.unwrap_or_default().contains(problem.unwrap_or_default()), "{stored:?}");
         }
         // An hour after the recovery.
         let check =
             |age| own.check_replaces(&head("a", 1, 1, 90), Duration::from_secs(age), Timestamp(3_600_007));
-        assert!(check(600).is_err_and(|error| error.contains("since then")), "it ran after the recovery");
+        assert_eq!(check(600), Err(HeadConflict::StillWritten), "it ran after the recovery");
         assert_eq!(check(3600), Ok(()));
     }
 }

@@ -320,7 +320,7 @@ impl Postgres {
                 return Ok(Err("it contains no events yet".to_owned()));
             };
             if let Err(problem) = Head::check_origin(Some(own), &head) {
-                return Ok(Err(problem));
+                return Ok(Err(problem.to_string()));
             }
             let range = transaction.query_typed_one(RANGE, &[]).await?;
             let missing_up_to = Revision { lineage: unsigned(&range, 0)?, index: unsigned(&range, 1)? };

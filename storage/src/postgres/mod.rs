@@ -29,7 +29,7 @@ use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, SslNegotiation, Ta
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 pub use copies::PostgresCopies;
-pub use durable::{Created, Head, Update};
+pub use durable::{Created, Head, HeadConflict, Update};
 pub use events::{EventFilter, EventRow, EventSelection, FoundEvents};
 pub use journal::{JournalRow, LastRow};
 pub use requests::request_row;
@@ -37,7 +37,7 @@ pub use rows::RowChanges;
 pub use usage::{HoursOnNode, usage_row};
 
 use self::tls::TlsOptions;
-use crate::{StorageError, connection::Credentials};
+use crate::{StorageError, UrlError, connection::Credentials};
 
 /// One connection each for the tables, the journal, copies of backups, requests and their cleanup, and three for queries.
 const CONNECTIONS: usize = 8;
@@ -75,7 +75,7 @@ impl PostgresConfig {
     ///
     /// # Errors
     /// The connection string can't be used. The message says why.
-    pub fn new(url: &str, password_file: Option<PathBuf>, authorities: PathBuf) -> Result<Self, String> {
+    pub fn new(url: &str, password_file: Option<PathBuf>, authorities: PathBuf) -> Result<Self, UrlError> {
         Self::parse(url, Credentials::Files { password: password_file, authorities })
     }
 
@@ -83,12 +83,12 @@ impl PostgresConfig {
     ///
     /// # Errors
     /// The connection string can't be used. The message says why.
-    pub fn from_spec(spec: &PostgresSpec, password: Option<&str>) -> Result<Self, String> {
+    pub fn from_spec(spec: &PostgresSpec, password: Option<&str>) -> Result<Self, UrlError> {
         let config = Self::parse(&spec.url, Credentials::stored(password, &spec.roots))?;
         // The default is the user of the process, which can differ between commands and nodes.
         match config.server.get_user() {
             Some(_) => Ok(config),
-            None => Err("it has no user: use postgres://USER@HOST/DATABASE".to_owned()),
+            None => Err(UrlError::NoUser),
         }
     }
 
@@ -116,18 +116,18 @@ impl PostgresConfig {
         self.credentials.warn_if_public();
     }
 
-    fn parse(typed: &str, credentials: Credentials) -> Result<Self, String> {
+    fn parse(typed: &str, credentials: Credentials) -> Result<Self, UrlError> {
         let (tls, url) = TlsOptions::take(typed)?;
-        let mut server: tokio_postgres::Config = url.parse().map_err(|error| error_text(&error))?;
+        let mut server: tokio_postgres::Config = url.parse().map_err(UrlError::Postgres)?;
         if server.get_password().is_some() {
             return Err(credentials.password_in_url("postgres"));
         }
         if server.get_hosts().is_empty() && server.get_hostaddrs().is_empty() {
-            return Err("it has no host".to_owned());
+            return Err(UrlError::NoHost);
         }
         let needs_tls = tls.is_required || server.get_ssl_negotiation() == SslNegotiation::Direct;
         if needs_tls && server.get_ssl_mode() == SslMode::Disable {
-            return Err("it has sslmode=disable, and an option that needs TLS: remove one of them".to_owned());
+            return Err(UrlError::TlsConflict);
         }
         // The default `prefer` would accept connections without TLS.
         if server.get_ssl_mode() == SslMode::Prefer {
@@ -301,7 +301,7 @@ impl Postgres {
 mod tests {
     use super::*;
 
-    fn config(url: &str) -> Result<PostgresConfig, String> {
+    fn config(url: &str) -> Result<PostgresConfig, UrlError> {
         PostgresConfig::new(url, None, "/ca.pem".into())
     }
 
@@ -333,7 +333,7 @@ mod tests {
             ("postgres://db/pangolin?sslrootcert=/ca.pem", "--roots"),
             ("postgres://db/pangolin?sslrootcert=system&sslmode=disable", "needs TLS"),
         ] {
-            let error = config(url).expect_err("refused");
+            let error = config(url).expect_err("refused").to_string();
             assert!(error.contains(reason) && !error.contains("secret"), "{url}: {error}");
         }
     }

@@ -12,6 +12,7 @@ use rustls::{
 use tokio_postgres::config::{SslMode, SslNegotiation};
 
 use super::PostgresConfig;
+use crate::UrlError;
 
 /// The options about TLS in a connection string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub(super) struct TlsOptions {
 
 impl TlsOptions {
     /// Returns the options, and the connection string without them.
-    pub(super) fn take(url: &str) -> Result<(Self, String), String> {
+    pub(super) fn take(url: &str) -> Result<(Self, String), UrlError> {
         let mut options = Self::default();
         let mut url = url.to_owned();
         if take_option(&mut url, "sslmode", "verify-ca") {
@@ -33,9 +34,7 @@ impl TlsOptions {
         options.is_required |= take_option(&mut url, "sslmode", "verify-full");
         options.is_required |= take_option(&mut url, "sslrootcert", "system");
         if url.contains("sslrootcert") {
-            return Err("sslrootcert can only be `system`: remove it, and provide the file with --roots, \
-                        --postgres-ca-file or postgres.ca_file"
-                .to_owned());
+            return Err(UrlError::RootCertificate);
         }
         Ok((options, url))
     }
@@ -115,8 +114,8 @@ mod tests {
             ("host=db sslmode=verify-cat", false, false, "host=db sslmode=verify-cat"),
         ] {
             assert_eq!(
-                TlsOptions::take(url),
-                Ok((TlsOptions { ignores_name, is_required }, rest.to_owned()))
+                TlsOptions::take(url).ok(),
+                Some((TlsOptions { ignores_name, is_required }, rest.to_owned()))
             );
         }
     }
