@@ -6,7 +6,7 @@ use domain::{
     base::{Message, MessageBuilder, Name, Rtype, iana::Rcode},
     rdata::Txt,
 };
-use pangolin_core::HostName;
+use pangolin_core::{HostName, values::BoxError};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpStream, UdpSocket},
@@ -20,6 +20,52 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Buffer size for UDP. Without EDNS, replies have at most 512 bytes (RFC 1035 §4.2.1).
 const DATAGRAM_MAX: usize = 4096;
 
+/// Why the TXT records of a node are unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum TxtError {
+    /// The name can't be in a query.
+    #[error("can't query {name}: {source}")]
+    InvalidName {
+        /// The name.
+        name: HostName,
+        /// The reason.
+        source: BoxError,
+    },
+    /// The query can't be built.
+    #[error(transparent)]
+    InvalidQuery(BoxError),
+    /// The socket has failed.
+    #[error("{server} ({protocol}): {source}")]
+    Io {
+        /// The server.
+        server: SocketAddr,
+        /// The transport.
+        protocol: Protocol,
+        /// The error of the system.
+        source: std::io::Error,
+    },
+    /// There was no answer in time.
+    #[error("{server} did not answer over {protocol} within {} s", TIMEOUT.as_secs())]
+    Timeout {
+        /// The server.
+        server: SocketAddr,
+        /// The transport.
+        protocol: Protocol,
+    },
+    /// The answer can't be parsed.
+    #[error("invalid answer: {0}")]
+    InvalidAnswer(#[source] BoxError),
+    /// The answer does not match the query.
+    #[error("the answer is for another question")]
+    OtherQuestion,
+    /// The answer is incomplete.
+    #[error("the answer is truncated")]
+    Truncated,
+    /// The server answers with an error.
+    #[error("the answer is {0}")]
+    Refused(Rcode),
+}
+
 /// Returns the values of the TXT records of a name at `server`, or nothing if there are none.
 ///
 /// # Errors
@@ -28,7 +74,7 @@ pub async fn ask_txt(
     server: SocketAddr,
     name: &HostName,
     protocol: Protocol,
-) -> Result<Vec<Vec<u8>>, String> {
+) -> Result<Vec<Vec<u8>>, TxtError> {
     let question = question(name)?;
     let asked = async {
         match protocol {
@@ -38,8 +84,8 @@ pub async fn ask_txt(
     };
     match timeout(TIMEOUT, asked).await {
         Ok(Ok(bytes)) => values(bytes, &question),
-        Ok(Err(error)) => Err(format!("{server} ({protocol}): {error}")),
-        Err(_) => Err(format!("{server} did not answer over {protocol} within {} s", TIMEOUT.as_secs())),
+        Ok(Err(source)) => Err(TxtError::Io { server, protocol, source }),
+        Err(_) => Err(TxtError::Timeout { server, protocol }),
     }
 }
 
@@ -64,35 +110,36 @@ async fn query_tcp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u
     Ok(answer)
 }
 
-fn question(name: &HostName) -> Result<Vec<u8>, String> {
-    let name: Name<Vec<u8>> =
-        name.as_str().parse().map_err(|error| format!("can't query {name}: {error}"))?;
+fn question(name: &HostName) -> Result<Vec<u8>, TxtError> {
+    let name = name
+        .as_str()
+        .parse::<Name<Vec<u8>>>()
+        .map_err(|error| TxtError::InvalidName { name: name.clone(), source: error.into() })?;
     let mut message = MessageBuilder::new_vec();
     message.header_mut().set_random_id();
     let mut message = message.question();
-    message.push((name, Rtype::TXT)).map_err(|error| error.to_string())?;
+    message.push((name, Rtype::TXT)).map_err(|error| TxtError::InvalidQuery(error.into()))?;
     Ok(message.finish())
 }
 
 /// Returns the sorted values of the TXT records in an answer.
-pub(crate) fn values(answer: Vec<u8>, question: &[u8]) -> Result<Vec<Vec<u8>>, String> {
-    let bad = |error: &dyn std::fmt::Display| format!("invalid answer: {error}");
-    let answer = Message::from_octets(answer).map_err(|error| bad(&error))?;
-    let question = Message::from_octets(question).map_err(|error| bad(&error))?;
+pub(crate) fn values(answer: Vec<u8>, question: &[u8]) -> Result<Vec<Vec<u8>>, TxtError> {
+    let answer = Message::from_octets(answer).map_err(|error| TxtError::InvalidAnswer(error.into()))?;
+    let question = Message::from_octets(question).map_err(|error| TxtError::InvalidAnswer(error.into()))?;
     let header = answer.header();
     if !answer.is_answer(&question) {
-        return Err("the answer is for another question".to_owned());
+        return Err(TxtError::OtherQuestion);
     }
     match header.rcode() {
-        Rcode::NOERROR if header.tc() => return Err("the answer is truncated".to_owned()),
+        Rcode::NOERROR if header.tc() => return Err(TxtError::Truncated),
         Rcode::NOERROR => {}
         Rcode::NXDOMAIN => return Ok(Vec::new()),
-        other => return Err(format!("the answer is {other}")),
+        other => return Err(TxtError::Refused(other)),
     }
-    let section = answer.answer().map_err(|error| bad(&error))?;
+    let section = answer.answer().map_err(|error| TxtError::InvalidAnswer(error.into()))?;
     let mut found = Vec::new();
     for record in section.limit_to::<Txt<_>>() {
-        let record = record.map_err(|error| bad(&error))?;
+        let record = record.map_err(|error| TxtError::InvalidAnswer(error.into()))?;
         found.push(record.data().iter().flatten().copied().collect());
     }
     found.sort_unstable();

@@ -23,6 +23,7 @@ use pangolin_core::{
 };
 
 use crate::{
+    error::QueryError,
     exchange::{ReplyMessage, build_query, parsed_records, query_tcp, query_udp, send_query},
     resolvers::{Resolvers, has_route},
     sign::{delegation_signer, ds_data_for},
@@ -48,6 +49,8 @@ pub struct Checked {
     pub uses_addresses: bool,
     /// The A and AAAA records that can replace `enter`. Empty if a delegation or an alias is in use.
     pub address_records: Vec<String>,
+    /// Whether a name server of the parent has not answered, or has no delegation. `bad` contains the reason.
+    pub has_parent_error: bool,
 }
 
 /// CNAME records that point a single name to the cluster, as an alternative to a delegation.
@@ -152,7 +155,7 @@ pub(crate) async fn server_addresses(
 }
 
 /// Resolves a name outside of the cluster's zones. Returns only addresses to which this host has a route.
-async fn resolve_addresses(name: &HostName) -> Result<BTreeSet<IpAddr>, String> {
+async fn resolve_addresses(name: &HostName) -> Result<BTreeSet<IpAddr>, QueryError> {
     let addresses = Resolvers::default().addresses(name).await?;
     Ok(addresses.into_iter().filter(|address| has_route(*address)).collect())
 }
@@ -223,7 +226,7 @@ pub async fn check_zone(
     resting: &[IpAddr],
     floating: &[IpAddr],
     alias: Option<&Alias>,
-    parents: Result<Vec<SocketAddr>, String>,
+    parents: Result<Vec<SocketAddr>, QueryError>,
     listening: impl Fn(IpAddr) -> SocketAddr,
 ) -> Checked {
     let required = required_records(zone);
@@ -273,11 +276,14 @@ pub async fn check_zone(
                         }
                         checked.bad.extend(bad.into_iter().map(at));
                     }
-                    Err(why) => checked.bad.push(format!("the parent's server {parent}: {why}")),
+                    Err(why) => {
+                        checked.has_parent_error = true;
+                        checked.bad.push(format!("the parent's server {parent}: {why}"));
+                    }
                 }
             }
         }
-        Err(why) => checked.bad.push(why),
+        Err(why) => checked.bad.push(why.to_string()),
     }
     if is_alias {
         // Resolvers don't query the zone's name servers for an alias.
@@ -331,13 +337,13 @@ async fn compare_alias(
         )),
         // Without this alias, the cluster proves control over HTTP.
         Ok(_) => {}
-        Err(why) => bad.push(why),
+        Err(why) => bad.push(why.to_string()),
     }
     bad
 }
 
 /// Returns the target of a name's CNAME record at this server.
-async fn alias_of(name: &str, server: SocketAddr) -> Result<Option<HostName>, String> {
+async fn alias_of(name: &str, server: SocketAddr) -> Result<Option<HostName>, QueryError> {
     let reply = send_query(server, name, Rtype::CNAME, false).await?;
     let found = parsed_records(&reply).find_map(|(owner, data)| match data {
         AllRecordData::Cname(cname) if owner.as_str() == name => cname.cname().to_string().parse().ok(),
@@ -347,7 +353,7 @@ async fn alias_of(name: &str, server: SocketAddr) -> Result<Option<HostName>, St
 }
 
 /// Returns the records of a zone at a name server of its parent.
-async fn delegation(apex: &HostName, server: SocketAddr) -> Result<Delegation, String> {
+async fn delegation(apex: &HostName, server: SocketAddr) -> Result<Delegation, QueryError> {
     let mut found = Delegation::default();
     let reply = send_query(server, apex.as_str(), Rtype::NS, false).await?;
     for (owner, data) in parsed_records(&reply) {
@@ -373,11 +379,11 @@ async fn delegation(apex: &HostName, server: SocketAddr) -> Result<Delegation, S
     }
     match reply.header().rcode() {
         Rcode::NOERROR => {}
-        Rcode::NXDOMAIN => return Err(format!("{apex} does not exist there: the zone is not delegated")),
-        rcode => return Err(format!("it answers {rcode}")),
+        Rcode::NXDOMAIN => return Err(QueryError::MissingName(apex.clone())),
+        rcode => return Err(QueryError::Refused(rcode)),
     }
     if found.servers.is_empty() {
-        return Err(format!("it has no NS records for {apex}: the zone is not delegated"));
+        return Err(QueryError::NotDelegated(apex.clone()));
     }
     let reply = send_query(server, apex.as_str(), Rtype::DS, false).await?;
     found.ds = ds_records(&reply).map(|(data, _)| data).collect();
@@ -398,11 +404,11 @@ pub(crate) fn ds_records(reply: &ReplyMessage) -> impl Iterator<Item = (Vec<u8>,
 ///
 /// # Errors
 /// A name server does not answer, or is not authoritative for the parent zone.
-pub async fn ask_parent(zone: &ZonePlan, parents: &[SocketAddr]) -> Result<ParentRecords, String> {
+pub async fn ask_parent(zone: &ZonePlan, parents: &[SocketAddr]) -> Result<ParentRecords, QueryError> {
     let mut answers = Vec::new();
     for &parent in parents {
         let ds = query_ds(&zone.apex, parent).await;
-        answers.push(ds.map_err(|why| format!("the parent's server {parent}: {why}"))?);
+        answers.push(ds.map_err(|why| QueryError::ParentServer { server: parent, source: Box::new(why) })?);
     }
     let has = |key: Option<&ZoneKey>| {
         let data = key.map(|key| ds_data_for(&zone.apex, &key.public));
@@ -417,14 +423,11 @@ pub async fn ask_parent(zone: &ZonePlan, parents: &[SocketAddr]) -> Result<Paren
 }
 
 /// Returns DS data of a zone at a name server of its parent, with the TTL.
-async fn query_ds(apex: &HostName, server: SocketAddr) -> Result<BTreeMap<Vec<u8>, u32>, String> {
+async fn query_ds(apex: &HostName, server: SocketAddr) -> Result<BTreeMap<Vec<u8>, u32>, QueryError> {
     let reply = send_query(server, apex.as_str(), Rtype::DS, false).await?;
     let header = reply.header();
     if header.rcode() != Rcode::NOERROR || !header.aa() {
-        return Err(format!(
-            "it is not a name server of the zone above {apex}: it answers {}",
-            header.rcode()
-        ));
+        return Err(QueryError::NotParent { apex: apex.clone(), code: header.rcode() });
     }
     let ds: BTreeMap<Vec<u8>, u32> = ds_records(&reply).collect();
     // An empty answer must contain the SOA record of the parent zone (RFC 2308 §2.2).
@@ -432,14 +435,14 @@ async fn query_ds(apex: &HostName, server: SocketAddr) -> Result<BTreeMap<Vec<u8
         matches!(data, AllRecordData::Soa(_)) && owner != *apex && apex.is_within(&owner)
     };
     if ds.is_empty() && !parsed_records(&reply).any(above) {
-        return Err(format!("it is not a name server of the zone above {apex}"));
+        return Err(QueryError::OtherZone(apex.clone()));
     }
     Ok(ds)
 }
 
 /// Queries the SOA record over UDP and TCP. Returns the serial, or the problem.
 async fn query_serial(apex: &HostName, server: SocketAddr) -> Result<u32, String> {
-    let query = build_query(apex.as_str(), Rtype::SOA, false)?;
+    let query = build_query(apex.as_str(), Rtype::SOA, false).map_err(|error| error.to_string())?;
     let mut serial = 0;
     for (protocol, reply) in
         [("UDP", query_udp(server, &query).await), ("TCP", query_tcp(server, &query).await)]

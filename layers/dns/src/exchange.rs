@@ -13,6 +13,8 @@ use tokio::{
     time::timeout,
 };
 
+use crate::error::QueryError;
+
 /// Maximum time for one exchange.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -32,9 +34,9 @@ pub(crate) fn parsed_records(
 }
 
 /// Builds a query with EDNS.
-pub(crate) fn build_query(name: &str, kind: Rtype, recurse: bool) -> Result<Vec<u8>, String> {
-    let bad = |_| format!("{name} is not a valid query name");
-    let name: Name<Vec<u8>> = name.parse().map_err(|_| format!("{name} is not a domain name"))?;
+pub(crate) fn build_query(name: &str, kind: Rtype, recurse: bool) -> Result<Vec<u8>, QueryError> {
+    let bad = |_| QueryError::InvalidQuery(name.to_owned());
+    let name: Name<Vec<u8>> = name.parse().map_err(|_| QueryError::InvalidName(name.to_owned()))?;
     let mut builder = MessageBuilder::new_vec();
     builder.header_mut().set_random_id();
     builder.header_mut().set_rd(recurse);
@@ -55,14 +57,14 @@ pub(crate) async fn send_query(
     name: &str,
     kind: Rtype,
     recurse: bool,
-) -> Result<ReplyMessage, String> {
+) -> Result<ReplyMessage, QueryError> {
     let query = build_query(name, kind, recurse)?;
     let reply = query_udp(server, &query).await?;
     if reply.header().tc() { query_tcp(server, &query).await } else { Ok(reply) }
 }
 
 /// Sends a query over UDP.
-pub(crate) async fn query_udp(server: SocketAddr, query: &[u8]) -> Result<ReplyMessage, String> {
+pub(crate) async fn query_udp(server: SocketAddr, query: &[u8]) -> Result<ReplyMessage, QueryError> {
     let exchange = async {
         let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         let socket = UdpSocket::bind(any).await?;
@@ -83,7 +85,7 @@ pub(crate) async fn query_udp(server: SocketAddr, query: &[u8]) -> Result<ReplyM
 }
 
 /// Sends a query over TCP.
-pub(crate) async fn query_tcp(server: SocketAddr, query: &[u8]) -> Result<ReplyMessage, String> {
+pub(crate) async fn query_tcp(server: SocketAddr, query: &[u8]) -> Result<ReplyMessage, QueryError> {
     let exchange = async {
         let mut stream = TcpStream::connect(server).await?;
         // Fits: a query has only one question, and an update has a limit.
@@ -98,10 +100,10 @@ pub(crate) async fn query_tcp(server: SocketAddr, query: &[u8]) -> Result<ReplyM
 
 async fn with_timeout(
     exchange: impl Future<Output = std::io::Result<ReplyMessage>>,
-) -> Result<ReplyMessage, String> {
+) -> Result<ReplyMessage, QueryError> {
     match timeout(TIMEOUT, exchange).await {
-        Ok(reply) => reply.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("it did not answer within {} s", TIMEOUT.as_secs())),
+        Ok(reply) => reply.map_err(QueryError::Io),
+        Err(_) => Err(QueryError::Timeout(TIMEOUT)),
     }
 }
 

@@ -13,6 +13,7 @@ use pangolin_core::{HostName, plan::ZonePlan};
 
 use crate::{
     check::{PORT, required_records, server_addresses},
+    error::QueryError,
     exchange::{parsed_records, send_query},
 };
 
@@ -37,11 +38,11 @@ pub async fn external_servers(
 ///
 /// # Errors
 /// The server does not answer in time, or does not serve the zone. Resolvers query another server then.
-pub async fn ask_external_txt(server: SocketAddr, name: &HostName) -> Result<Vec<Vec<u8>>, String> {
+pub async fn ask_external_txt(server: SocketAddr, name: &HostName) -> Result<Vec<Vec<u8>>, QueryError> {
     let reply = send_query(server, name.as_str(), Rtype::TXT, false).await?;
     let header = reply.header();
     if !header.aa() || !matches!(header.rcode(), Rcode::NOERROR | Rcode::NXDOMAIN) {
-        return Err(format!("it does not serve the zone: it answers {}", header.rcode()));
+        return Err(QueryError::NotAuthoritative(header.rcode()));
     }
     let values = parsed_records(&reply).filter_map(|(_, data)| match data {
         AllRecordData::Txt(text) => Some(text.iter().flatten().copied().collect()),

@@ -67,13 +67,13 @@ mod wire_set;
 mod zonefile;
 
 pub use answer::{Answered, Context, Outcome, Policy, Transport, answer};
-pub use ask::ask_txt;
+pub use ask::{TxtError, ask_txt};
 pub use check::{Alias, Checked, ask_parent, check_zone};
 pub use config::{CookieSecret, DnsConfig, RateLimit};
 pub use counters::DnsCounters;
 pub use device_query::DeviceQuery;
 pub use distance::has_position;
-pub use error::{DnsError, Protocol};
+pub use error::{DnsError, Protocol, QueryError};
 pub use external::{ask_external_txt, external_servers};
 pub use geo::{GeoDatabase, GeoError, GeoFiles};
 pub use inspect::ReplyText;

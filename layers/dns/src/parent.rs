@@ -12,6 +12,7 @@ use domain::{
 use pangolin_core::{HostName, model::delegation::ParentAnswer};
 
 use crate::{
+    error::QueryError,
     exchange::{ReplyMessage, parsed_records, send_query},
     resolvers::{Resolvers, addresses_of, answered_addresses, name_servers},
 };
@@ -59,7 +60,7 @@ pub async fn follow_answer(
     resolvers: &Resolvers,
     name: &HostName,
     answer: &ParentAnswer,
-) -> Result<BTreeSet<IpAddr>, String> {
+) -> Result<BTreeSet<IpAddr>, QueryError> {
     match answer {
         ParentAnswer::Alias(target) => resolvers.addresses(target).await,
         ParentAnswer::Servers(servers) => {
@@ -109,7 +110,7 @@ pub async fn query_resolvers(
     })
 }
 
-async fn ask_addresses(server: SocketAddr, name: &HostName) -> Result<BTreeSet<IpAddr>, String> {
+async fn ask_addresses(server: SocketAddr, name: &HostName) -> Result<BTreeSet<IpAddr>, QueryError> {
     let mut addresses = BTreeSet::new();
     for kind in [Rtype::A, Rtype::AAAA] {
         let reply = send_query(server, name.as_str(), kind, false).await?;
@@ -127,7 +128,7 @@ struct Query<'a> {
 
 impl Query<'_> {
     async fn run(&self, zone: &HostName) -> Result<ParentAnswer, String> {
-        let unknown = |reason| format!("can't find the parent's servers: {reason}");
+        let unknown = |reason: QueryError| format!("can't find the parent's servers: {reason}");
         let mut servers = self.resolvers.parent_servers(zone).await.map_err(unknown)?;
         for _ in 0..=REFERRALS_MAX {
             match self.ask_all(&servers).await? {
@@ -154,7 +155,7 @@ impl Query<'_> {
         first.map(Ok).ok_or(error)
     }
 
-    async fn ask(&self, server: SocketAddr) -> Result<Result<ParentAnswer, Servers>, String> {
+    async fn ask(&self, server: SocketAddr) -> Result<Result<ParentAnswer, Servers>, QueryError> {
         let reply = send_query(server, self.name.as_str(), Rtype::NS, false).await?;
         Ok(Ok(match read_reply(self.name, &reply)? {
             Reply::Referral(servers) => return Ok(Err(servers)),
@@ -170,7 +171,7 @@ impl Query<'_> {
     }
 
     /// Adds the addresses of the servers for which resolvers don't use glue.
-    async fn with_addresses(&self, mut servers: Servers, is_served: bool) -> Result<Servers, String> {
+    async fn with_addresses(&self, mut servers: Servers, is_served: bool) -> Result<Servers, QueryError> {
         let mut error = None;
         for (server, addresses) in &mut servers {
             if server.is_within(self.name) && !(is_served && addresses.is_empty()) {
@@ -191,7 +192,7 @@ impl Query<'_> {
 }
 
 /// Reads the reply to a query for the NS records of a name.
-pub(crate) fn read_reply(name: &HostName, reply: &ReplyMessage) -> Result<Reply, String> {
+pub(crate) fn read_reply(name: &HostName, reply: &ReplyMessage) -> Result<Reply, QueryError> {
     let header = reply.header();
     let alias = parsed_records(reply).find_map(|(owner, data)| match data {
         AllRecordData::Cname(cname) if owner == *name => cname.cname().to_string().parse().ok(),
@@ -214,8 +215,8 @@ pub(crate) fn read_reply(name: &HostName, reply: &ReplyMessage) -> Result<Reply,
             let mut above =
                 std::iter::successors(name.parent(), HostName::parent).map(|zone| with_glue(&zone));
             let referral = above.find(|servers| !servers.is_empty());
-            referral.map(Reply::Referral).ok_or_else(|| "it does not serve the parent zone".to_owned())
+            referral.map(Reply::Referral).ok_or(QueryError::NoReferral)
         }
-        other => Err(format!("it answers {other}")),
+        other => Err(QueryError::Refused(other)),
     }
 }

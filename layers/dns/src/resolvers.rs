@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use crate::{
     check::PORT,
+    error::QueryError,
     exchange::{ReplyMessage, parsed_records, send_query},
 };
 
@@ -27,7 +28,7 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(300);
 /// Most answers that are kept: enough for thousands of zones.
 const CACHE_MAX: usize = 20_000;
 /// Lists the system's resolvers.
-const RESOLV_CONF: &str = "/etc/resolv.conf";
+pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// The answer of a resolver.
 #[derive(Clone, Debug)]
@@ -64,7 +65,7 @@ impl Resolvers {
     ///
     /// # Errors
     /// No resolver answers, or no server has an address that this host can use.
-    pub async fn parent_servers(&self, name: &HostName) -> Result<Vec<SocketAddr>, String> {
+    pub async fn parent_servers(&self, name: &HostName) -> Result<Vec<SocketAddr>, QueryError> {
         for above in std::iter::successors(name.parent(), HostName::parent) {
             let Lookup { servers, authority, .. } = self.lookup(&above, Rtype::NS).await?;
             if !servers.is_empty() {
@@ -77,14 +78,14 @@ impl Resolvers {
                 };
             }
         }
-        Err("no parent zone has name servers".to_owned())
+        Err(QueryError::NoParent)
     }
 
     /// Returns one address for every name server of the zone that contains a name.
     ///
     /// # Errors
     /// As for [`Self::parent_servers`].
-    pub async fn all_servers(&self, name: &HostName) -> Result<Vec<SocketAddr>, String> {
+    pub async fn all_servers(&self, name: &HostName) -> Result<Vec<SocketAddr>, QueryError> {
         for zone in std::iter::successors(Some(name.clone()), HostName::parent) {
             let Lookup { servers, authority, .. } = self.lookup(&zone, Rtype::NS).await?;
             let mut found = Vec::from_iter(authority.filter(|_| !servers.is_empty()));
@@ -95,16 +96,16 @@ impl Resolvers {
                 return Ok(found);
             }
         }
-        Err(format!("no zone above {name} has name servers"))
+        Err(QueryError::NoZone(name.clone()))
     }
 
     /// Returns one address for each of some servers. Resolves the names of those without addresses.
     pub(crate) async fn reachable(
         &self,
         servers: BTreeMap<HostName, BTreeSet<IpAddr>>,
-    ) -> Result<Vec<SocketAddr>, String> {
+    ) -> Result<Vec<SocketAddr>, QueryError> {
         let mut found = Vec::new();
-        let mut error = "this host has no route to any of their addresses".to_owned();
+        let mut error = QueryError::NoRoute;
         for (name, mut addresses) in servers.into_iter().take(SERVERS_MAX) {
             if addresses.is_empty() {
                 match self.addresses(&name).await {
@@ -121,7 +122,7 @@ impl Resolvers {
     ///
     /// # Errors
     /// No resolver answers.
-    pub async fn addresses(&self, name: &HostName) -> Result<BTreeSet<IpAddr>, String> {
+    pub async fn addresses(&self, name: &HostName) -> Result<BTreeSet<IpAddr>, QueryError> {
         let mut addresses = self.lookup(name, Rtype::A).await?.addresses;
         addresses.extend(self.lookup(name, Rtype::AAAA).await?.addresses);
         Ok(addresses)
@@ -143,13 +144,13 @@ impl Resolvers {
         None
     }
 
-    async fn lookup(&self, name: &HostName, kind: Rtype) -> Result<Lookup, String> {
+    async fn lookup(&self, name: &HostName, kind: Rtype) -> Result<Lookup, QueryError> {
         let key = (name.clone(), kind);
         let known = self.cache.lock().get(&key).filter(|known| known.at.elapsed() < CACHE_LIFETIME).cloned();
         if let Some(known) = known {
             return Ok(known);
         }
-        let mut error = format!("{RESOLV_CONF} contains no resolver");
+        let mut error = QueryError::NoResolver;
         for resolver in self.all() {
             let reply = send_query(resolver, name.as_str(), kind, true).await;
             match reply.and_then(|reply| read_lookup(name, resolver, &reply)) {
@@ -161,17 +162,19 @@ impl Resolvers {
                     cache.insert(key, lookup.clone());
                     return Ok(lookup);
                 }
-                Err(reason) => error = format!("the resolver {resolver}, for {name}: {reason}"),
+                Err(reason) => {
+                    error = QueryError::Resolver { resolver, name: name.clone(), source: Box::new(reason) }
+                }
             }
         }
         Err(error)
     }
 }
 
-fn read_lookup(name: &HostName, resolver: SocketAddr, reply: &ReplyMessage) -> Result<Lookup, String> {
+fn read_lookup(name: &HostName, resolver: SocketAddr, reply: &ReplyMessage) -> Result<Lookup, QueryError> {
     let header = reply.header();
     if !matches!(header.rcode(), Rcode::NOERROR | Rcode::NXDOMAIN) {
-        return Err(format!("it answers {}", header.rcode()));
+        return Err(QueryError::Refused(header.rcode()));
     }
     Ok(Lookup {
         at: Instant::now(),

@@ -14,8 +14,8 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use pangolin_core::model::rules::PlaceQuery;
 use pangolin_core::{HostName, Revision, model::record::Sealed, plan::DnsPlan};
+use pangolin_core::{model::rules::PlaceQuery, values::BoxError};
 use pangolin_host::connections::ConnectionLimiter;
 use parking_lot::Mutex;
 use socket2::Socket;
@@ -77,7 +77,7 @@ pub enum Secret<'a> {
 }
 
 /// Decrypts a secret, or returns the reason why it can't.
-pub type Open<'a> = &'a dyn Fn(Secret<'_>) -> Result<Vec<u8>, String>;
+pub type Open<'a> = &'a dyn Fn(Secret<'_>) -> Result<Vec<u8>, BoxError>;
 
 /// Handle to update the server's data. Cheap to clone.
 #[derive(Clone)]
@@ -269,13 +269,12 @@ impl AppliedPlan {
             let known = self.signers.get(apex).filter(|signer| signer.has_keys(zone.keys()));
             let opened = || {
                 let private = open(Secret::ZoneKey(apex, &key.private))?;
-                let mut signer = ZoneSigner::new(apex, &private, &key.public).map_err(|e| e.to_string())?;
+                let mut signer = ZoneSigner::new(apex, &private, &key.public)?;
                 if let Some(next) = &zone.next_key {
                     let private = open(Secret::ZoneKey(apex, &next.private))?;
-                    signer =
-                        signer.with_key(apex, &private, &next.public).map_err(|error| error.to_string())?;
+                    signer = signer.with_key(apex, &private, &next.public)?;
                 }
-                Ok::<ZoneSigner, String>(signer)
+                Ok::<ZoneSigner, BoxError>(signer)
             };
             match known.cloned().map_or_else(|| opened().map(Arc::new), Ok) {
                 Ok(signer) => {
@@ -294,7 +293,7 @@ impl AppliedPlan {
                 continue;
             }
             let opened = open(Secret::TransferKey(name, sealed));
-            match opened.and_then(|secret| TransferKey::new(name, &secret).map_err(|e| e.to_string())) {
+            match opened.and_then(|secret| TransferKey::new(name, &secret).map_err(BoxError::from)) {
                 Ok(key) => {
                     self.transfer_keys.insert(name.clone(), (sealed.clone(), key));
                 }

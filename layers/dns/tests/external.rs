@@ -39,7 +39,9 @@ fn only_answers_for_own_zones_count() {
     let ours =
         OurServer::start(&DnsPlan { zones: vec![zone::zone("z.test", 1, &records)], ..DnsPlan::default() });
     let runtime = Runtime::new().expect("a runtime");
-    let ask = |name: &str| runtime.block_on(ask_external_txt(ours.address(), &host(name)));
+    let ask = |name: &str| {
+        runtime.block_on(ask_external_txt(ours.address(), &host(name))).map_err(|error| error.to_string())
+    };
     assert_eq!(ask("a.z.test"), Ok(vec![b"one".to_vec(), b"two".to_vec()]));
     assert_eq!(ask("b.z.test"), Ok(vec![]));
     let refused = ask("a.other.test").expect_err("not in its zones");

@@ -218,5 +218,5 @@ fn ask_parent_reports_known_keys_and_rejects_other_servers() {
     }
     let ours = OurServer::start(&plan);
     let error = runtime.block_on(ask_parent(&child, &[ours.address()])).expect_err("no parent");
-    assert!(error.contains("is not a name server of the zone above"), "{error}");
+    assert!(error.to_string().contains("is not a name server of the zone above"), "{error}");
 }

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use pangolin_core::{CertificateId, HostName, plan::PlannedCertificate};
+use pangolin_core::{CertificateId, HostName, plan::PlannedCertificate, values::BoxError};
 use rustls::{
     crypto::aws_lc_rs::sign::any_supported_type,
     pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer},
@@ -13,10 +13,10 @@ use rustls::{
 };
 use zeroize::Zeroizing;
 
-use crate::error::EdgeProblem;
+use crate::error::{EdgeProblem, KeyPairError};
 
 /// Decrypts the private key of a planned certificate (PKCS #8, DER), or returns the reason why it can't.
-pub type OpenKey<'a> = dyn Fn(&PlannedCertificate) -> Result<Zeroizing<Vec<u8>>, String> + 'a;
+pub type OpenKey<'a> = dyn Fn(&PlannedCertificate) -> Result<Zeroizing<Vec<u8>>, BoxError> + 'a;
 
 /// A certificate with its private key.
 #[derive(Clone, Debug)]
@@ -85,25 +85,25 @@ impl LoadedCertificates {
 
 fn certified_key(certificate: &PlannedCertificate, open: &OpenKey<'_>) -> Result<CertifiedKey, EdgeProblem> {
     let PlannedCertificate { id, generation, .. } = *certificate;
-    let pkcs8 = open(certificate).map_err(|reason| EdgeProblem::KeyNotOpened {
+    let pkcs8 = open(certificate).map_err(|error| EdgeProblem::KeyNotOpened {
         certificate: id,
         generation,
-        reason,
+        reason: error.to_string(),
     })?;
-    parse_key_pair(&certificate.chain, &pkcs8).map_err(|reason| EdgeProblem::NotUsable {
+    parse_key_pair(&certificate.chain, &pkcs8).map_err(|error| EdgeProblem::NotUsable {
         certificate: id,
         generation,
-        reason,
+        reason: error.to_string(),
     })
 }
 
 /// Checks a chain and its private key (PKCS #8), both DER. Returns the reason if they can't be used.
-pub(crate) fn parse_key_pair(chain: &[Vec<u8>], pkcs8: &[u8]) -> Result<CertifiedKey, String> {
+pub(crate) fn parse_key_pair(chain: &[Vec<u8>], pkcs8: &[u8]) -> Result<CertifiedKey, KeyPairError> {
     let key = any_supported_type(&PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pkcs8)))
-        .map_err(|e| format!("the private key is not PKCS #8 of a supported type: {e}"))?;
+        .map_err(KeyPairError::UnsupportedKey)?;
     let chain = chain.iter().cloned().map(CertificateDer::from).collect();
     let key = CertifiedKey::new(chain, key);
-    key.keys_match().map_err(|e| format!("certificate and key do not belong together: {e}"))?;
+    key.keys_match().map_err(KeyPairError::Mismatch)?;
     Ok(key)
 }
 
@@ -160,7 +160,7 @@ mod tests {
         }
     }
 
-    fn open(certificate: &PlannedCertificate) -> Result<Zeroizing<Vec<u8>>, String> {
+    fn open(certificate: &PlannedCertificate) -> Result<Zeroizing<Vec<u8>>, BoxError> {
         Ok(certificate.key.content.clone().into())
     }
 
@@ -197,7 +197,7 @@ mod tests {
         assert!(matches!(problems[..], [EdgeProblem::NotUsable { generation: 2, .. }]), "{problems:?}");
         let garbage = TestCertificate { chain: vec![1, 2, 3], key: vec![4, 5] };
         assert_eq!(loaded.update(&[planned(1, 2, "a.example", &garbage)], &open).len(), 1);
-        let sealed = |_: &PlannedCertificate| Err("no KEK 1 in the keyring".to_owned());
+        let sealed = |_: &PlannedCertificate| Err("no KEK 1 in the keyring".into());
         let problems = loaded.update(&[planned(1, 2, "a.example", &other)], &sealed);
         assert!(matches!(problems[..], [EdgeProblem::KeyNotOpened { .. }]), "{problems:?}");
         assert_eq!(leaf(&loaded.index(), "a.example"), Some(first.chain));

@@ -42,7 +42,7 @@ use crate::{
     context::EdgeContext,
     counters::EdgeCounters,
     dial::{BoxedIo, Dialer, Via},
-    error::{EdgeError, EdgeProblem},
+    error::{EdgeError, EdgeProblem, KeyPairError, TargetTlsError},
     floating::FloatingListeners,
     gate::Gate,
     http3::{self, Http3},
@@ -147,7 +147,7 @@ impl BoundEdge {
     ///
     /// # Errors
     /// The reason why the certificate can't be used.
-    pub fn set_own_certificate(&mut self, chain: &[Vec<u8>], pkcs8: &[u8]) -> Result<(), String> {
+    pub fn set_own_certificate(&mut self, chain: &[Vec<u8>], pkcs8: &[u8]) -> Result<(), KeyPairError> {
         let own = Some(Arc::new(parse_key_pair(chain, pkcs8)?));
         self.tls.cert_resolver = Arc::new(Resolver { snapshot: Arc::clone(&self.snapshot), own });
         self.has_own_certificate = true;
@@ -426,8 +426,13 @@ impl Edge {
         host: &str,
         verification: Option<&Verification>,
         io: BoxedIo,
-    ) -> Result<BoxedIo, String> {
-        self.0.context.connector.secure(host, verification, Protocol::Http1, io).await
+    ) -> Result<BoxedIo, TargetTlsError> {
+        self.0
+            .context
+            .connector
+            .secure(host, verification, Protocol::Http1, io)
+            .await
+            .map_err(|error| TargetTlsError(error.into()))
     }
 
     /// Remembers in a file, and so across restarts, which ports other programs use. Call this before the first plan.

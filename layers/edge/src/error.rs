@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr};
 
-use pangolin_core::CertificateId;
+use pangolin_core::{CertificateId, values::BoxError};
 
 /// Why an edge did not start, or why it ended.
 #[derive(Debug, thiserror::Error)]
@@ -91,3 +91,19 @@ pub enum EdgeProblem {
         reason: String,
     },
 }
+
+/// Why a certificate and its key can't be served.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyPairError {
+    /// The private key can't be read.
+    #[error("the private key is not PKCS #8 of a supported type: {0}")]
+    UnsupportedKey(#[source] rustls::Error),
+    /// The certificate is invalid, or has another key.
+    #[error("certificate and key do not belong together: {0}")]
+    Mismatch(#[source] rustls::Error),
+}
+
+/// TLS to a target can't be started.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct TargetTlsError(pub(crate) BoxError);

@@ -89,7 +89,7 @@ pub use cookies::cookie_values;
 pub use counters::EdgeCounters;
 pub use dial::{BoxedDatagrams, BoxedIo, Cause, Datagrams, DialError, Dialed, Dialer, Via};
 pub use edge::{BoundEdge, Edge, EdgeTask, LocalAddresses, TargetState};
-pub use error::{EdgeError, EdgeProblem};
+pub use error::{EdgeError, EdgeProblem, KeyPairError, TargetTlsError};
 pub use gate::{
     ClientPlace, Gate, GateVersion, OWN_PATHS, PasswordCheck, PlaceQuery, SIGN_IN_PATH, SessionGuard,
     SessionState, SignedInUser, UserVisit, Visit, Visitor,

@@ -234,9 +234,9 @@ fn split_record<'t, 'a>(
 
 /// Parses a type name, including types that operators can't create.
 fn parse_kind(word: &str) -> Result<RecordKind, String> {
-    word.parse().or_else(|error| match word.parse::<Rtype>() {
+    word.parse::<RecordKind>().or_else(|error| match word.parse::<Rtype>() {
         Ok(known) => Ok(RecordKind::from_number(known.to_int())),
-        Err(_) => Err(error),
+        Err(_) => Err(error.to_string()),
     })
 }
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 use domain::base::{Message, MessageBuilder, Name, Rtype, iana::Class};
-use pangolin_core::plan::DnsPlan;
+use pangolin_core::{plan::DnsPlan, values::BoxError};
 use pangolin_dns::{DnsConfig, DnsServer, Secret};
 use tokio::{runtime::Runtime, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -183,7 +183,7 @@ impl Drop for OurServer {
 }
 
 /// Opens secrets, which these tests do not encrypt.
-pub(crate) fn unsealed(secret: Secret<'_>) -> Result<Vec<u8>, String> {
+pub(crate) fn unsealed(secret: Secret<'_>) -> Result<Vec<u8>, BoxError> {
     match secret {
         Secret::ZoneKey(_, sealed) | Secret::TransferKey(_, sealed) => Ok(sealed.content.clone()),
     }

@@ -15,6 +15,7 @@ use pangolin_core::{
         record::{RecordData, Sealed},
     },
     plan::{DnsPlan, PlannedSet, RecordSets, ZonePlan},
+    values::BoxError,
 };
 use pangolin_dns::{
     Context, CookieSecret, Outcome, Policy, Secret, Signers, Store, Transport, answer, delegation_signer,
@@ -151,8 +152,8 @@ pub(crate) fn signed(serial: u32) -> (DnsPlan, String) {
 }
 
 /// For plans without keys.
-pub(crate) fn no_keys(secret: Secret<'_>) -> Result<Vec<u8>, String> {
-    Err(format!("there is no key for {secret:?}"))
+pub(crate) fn no_keys(secret: Secret<'_>) -> Result<Vec<u8>, BoxError> {
+    Err(format!("there is no key for {secret:?}").into())
 }
 
 pub(crate) fn store() -> Store {

@@ -48,7 +48,7 @@ impl AccessControl {
             // Programs can send a token as the Basic password.
             Ok(policy) => Some(AccessPolicy { basic: policy.basic || has_tokens, ..policy }),
             Err(error) => {
-                tracing::warn!(%resource, error, "nobody has access to this resource: a rule is invalid");
+                tracing::warn!(%resource, error = error.to_string(), "nobody has access to this resource: a rule is invalid");
                 None
             }
         };

@@ -80,7 +80,7 @@ impl Traefik {
         };
         let server = issue(&[REQUESTS_NAME, PASSTHROUGH_NAME])?;
         let client = issue(&["traefik.internal"])?;
-        let key = parse_key_pair(&server.chain, &server.key_pkcs8)?;
+        let key = parse_key_pair(&server.chain, &server.key_pkcs8).map_err(|error| error.to_string())?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let verifier =
             AnyCertificate { issuers: Vec::new(), algorithms: provider.signature_verification_algorithms };

@@ -10,6 +10,7 @@ use pangolin_core::{
     Timestamp,
     decide::health::{Streak, Thresholds},
     model::observation::TargetHealth,
+    values::BoxError,
 };
 pub use pangolin_http::BoxConnection;
 use tokio::{
@@ -33,12 +34,12 @@ const START_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Opens connections to targets.
 pub trait Dial: Clone + Send + Sync + 'static {
-    /// Connects to the address of a check, with TLS if required. The error is a readable message.
+    /// Connects to the address of a check, with TLS if required. The text of the error is shown to operators.
     fn dial<'a>(
         &'a self,
         check: &'a Check,
         url: &'a CheckUrl,
-    ) -> BoxFuture<'a, Result<BoxConnection, String>>;
+    ) -> BoxFuture<'a, Result<BoxConnection, BoxError>>;
 }
 
 /// Health of a target.
@@ -188,12 +189,16 @@ mod tests {
     }
 
     impl Dial for BlockedDial {
-        fn dial<'a>(&'a self, _: &'a Check, _: &'a CheckUrl) -> BoxFuture<'a, Result<BoxConnection, String>> {
+        fn dial<'a>(
+            &'a self,
+            _: &'a Check,
+            _: &'a CheckUrl,
+        ) -> BoxFuture<'a, Result<BoxConnection, BoxError>> {
             Box::pin(async move {
                 self.waiting.send_modify(|waiting| *waiting += 1);
                 let _ = self.open.clone().wait_for(|open| *open).await;
                 self.waiting.send_modify(|waiting| *waiting -= 1);
-                Err("no target".to_owned())
+                Err("no target".into())
             })
         }
     }

@@ -29,7 +29,7 @@ pub(super) async fn probe(
     let result = async {
         if check.hc_mode == "tcp" {
             let url = CheckUrl { tls: false, ..CheckUrl::of(check) };
-            return dial.dial(check, &url).await.map(drop);
+            return dial.dial(check, &url).await.map(drop).map_err(|error| error.to_string());
         }
         http(check, dial, agent).await
     };
@@ -39,7 +39,7 @@ pub(super) async fn probe(
 async fn http(check: &Check, dial: &impl Dial, agent: &'static str) -> Result<(), String> {
     let mut url = CheckUrl::of(check);
     for _ in 0..=REDIRECTS_MAX {
-        let stream = dial.dial(check, &url).await?;
+        let stream = dial.dial(check, &url).await.map_err(|error| error.to_string())?;
         let head = send_for_head(stream, build_request(check, &url, agent)?, Some(HEAD_MAX)).await;
         let Parts { status, headers, .. } = head.map_err(|error| error.to_string())?;
         let location = headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
@@ -194,10 +194,10 @@ mod tests {
             &'a self,
             _: &'a Check,
             at: &'a CheckUrl,
-        ) -> BoxFuture<'a, Result<BoxConnection, String>> {
+        ) -> BoxFuture<'a, Result<BoxConnection, pangolin_core::values::BoxError>> {
             Box::pin(async move {
                 let stream = TcpStream::connect((at.host.as_str(), at.port)).await;
-                stream.map(|stream| Box::new(stream) as _).map_err(|error| error.to_string())
+                stream.map(|stream| Box::new(stream) as BoxConnection).map_err(Into::into)
             })
         }
     }

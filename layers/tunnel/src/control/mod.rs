@@ -41,6 +41,7 @@ use pangolin_core::{
         record::{Digest, TunnelKey},
     },
     plan::TunnelPlan,
+    values::BoxError,
 };
 use tokio::sync::{mpsc, watch};
 use zeroize::Zeroizing;
@@ -120,7 +121,7 @@ pub trait SiteControl: Send + Sync + 'static {
         &'a self,
         _connector_id: &'a str,
         _secret: &'a str,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(async { Ok(()) })
     }
 

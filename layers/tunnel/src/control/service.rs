@@ -382,7 +382,7 @@ impl ControlService {
             if let Err(reason) =
                 self.site_control.accept_imported(&credentials.newt_id, &credentials.secret).await
             {
-                return error_response(StatusCode::SERVICE_UNAVAILABLE, &reason);
+                return error_response(StatusCode::SERVICE_UNAVAILABLE, &reason.to_string());
             }
             signed_in = sign_in();
         }
