@@ -44,7 +44,7 @@ impl<E: Endpoint> CallTo<E> {
     pub(crate) fn body(&self) -> Result<E::Body, ApiFailure> {
         let bytes = &self.call.request.body;
         check_values(body::without_mark(bytes), E::DECLARATION.options.body_max)
-            .map_err(|reason| ApiFailure::new(Code::TooLarge, reason))?;
+            .map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
         let parsed = body::parse(bytes);
         if !E::DECLARATION.options.optional_body && parsed.is_ok() {
             body::reject_empty(bytes)?;

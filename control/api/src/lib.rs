@@ -51,7 +51,7 @@ pub use certificates::{CertificatePort, CheckedCertificate, NewDevice};
 pub use failure::ApiFailure;
 pub use identity::{IdentityPort, ProviderTest};
 pub use keyring::KeyringPort;
-pub use node_port::{LastCheck, NewToken, NodePort};
+pub use node_port::{LastCheck, NewToken, NodePort, ReportsError, TrafficError};
 pub use routes::blocked_methods;
 pub use routes::manifest::planning::{check_manifest_secret, hash_to_store};
 pub use served::Confirmations;

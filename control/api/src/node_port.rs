@@ -8,7 +8,6 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use pangolin_core::model::rules::PlaceQuery;
 use pangolin_core::{
     Cause, ClusterState, InvitationText, NodeId, RequestId, ResourceId, Revision, SiteId, Slug, Timestamp,
     UserId,
@@ -27,6 +26,7 @@ use pangolin_core::{
     },
     values::SessionId,
 };
+use pangolin_core::{model::rules::PlaceQuery, values::BoxError};
 use pangolin_storage::postgres::Postgres;
 use pangolin_wire::{
     ApiWrite, ClusterStatus, Code, CreatedToken, JournalPage, Package, SessionUse, TargetState,
@@ -62,6 +62,49 @@ pub struct LastCheck {
     pub at: Option<Timestamp>,
     /// Whether it still counts.
     pub is_recent: bool,
+}
+
+/// Why the leader has not sent the reports of the agents.
+#[derive(Debug, thiserror::Error)]
+pub enum ReportsError {
+    /// There is no leader, or the request to it has failed.
+    #[error(transparent)]
+    NoResponse(BoxError),
+    /// The leader has refused the request, for this reason.
+    #[error("{0}")]
+    Refused(String),
+    /// The response has another type.
+    #[error("the leader sent a response to another request")]
+    UnexpectedResponse,
+}
+
+/// Why a node has not answered a query about its traffic. In the texts, "it" is the node.
+#[derive(Debug, thiserror::Error)]
+pub enum TrafficError {
+    /// The node has no request log.
+    #[error("it records no traffic")]
+    NotRecorded,
+    /// This node has not finished its own query in time.
+    #[error("it has too many queries")]
+    Busy,
+    /// The node is probably down, so the query was not sent.
+    #[error("it does not respond")]
+    NotResponding,
+    /// The node does not know this query.
+    #[error("it has an earlier version")]
+    Unsupported,
+    /// The request to the node has failed.
+    #[error(transparent)]
+    Peer(BoxError),
+    /// The response can't be parsed.
+    #[error("invalid response: {0}")]
+    InvalidResponse(#[source] serde_json::Error),
+    /// The response belongs to another type of query.
+    #[error("unexpected response")]
+    UnexpectedResponse,
+    /// A step on this node has failed.
+    #[error(transparent)]
+    Local(BoxError),
 }
 
 /// What the API needs from the node, in addition to the state and the log of the cluster.
@@ -192,7 +235,7 @@ pub trait NodePort: Send + Sync + 'static {
     }
 
     /// Returns the recent reports of the agents of a database, or why the leader has not sent them.
-    fn database_reports(&self, _kind: Kind) -> BoxFuture<'_, Result<Reports, String>> {
+    fn database_reports(&self, _kind: Kind) -> BoxFuture<'_, Result<Reports, ReportsError>> {
         Box::pin(async { Ok(Reports::new()) })
     }
 
@@ -283,8 +326,12 @@ pub trait NodePort: Send + Sync + 'static {
     }
 
     /// Sends a query about its traffic to a node, which can be this one. The error says why it has not responded.
-    fn traffic(&self, _node: NodeId, _query: TrafficQuery) -> BoxFuture<'_, Result<TrafficReply, String>> {
-        Box::pin(async { Err("it records no traffic".to_owned()) })
+    fn traffic(
+        &self,
+        _node: NodeId,
+        _query: TrafficQuery,
+    ) -> BoxFuture<'_, Result<TrafficReply, TrafficError>> {
+        Box::pin(async { Err(TrafficError::NotRecorded) })
     }
 
     /// The database with the durable data, if the cluster is connected to one.

@@ -6,8 +6,8 @@ use pangolin_core::{
     ClusterState,
     model::{Key, MailOAuth, MailSpec, access::MailEncryption, observation::SignInService},
 };
-use pangolin_identity::mail::{Encryption, Mail, MailServer, OAuth, Outgoing};
-use pangolin_peer::keys::Keyring;
+use pangolin_identity::mail::{ComposeError, Encryption, Mail, MailError, MailServer, OAuth, Outgoing};
+use pangolin_peer::keys::{Keyring, KeyringError};
 use tokio::{sync::Semaphore, time::sleep};
 
 use crate::{health::SignInHealth, seal};
@@ -21,6 +21,26 @@ const PENDING_MAX: usize = 200;
 
 static PENDING: Semaphore = Semaphore::const_new(PENDING_MAX);
 
+/// Why the cluster has not sent a message.
+#[derive(Debug, thiserror::Error)]
+pub enum DeliveryError {
+    /// Too many messages are being sent or repeated.
+    #[error("{PENDING_MAX} messages are already waiting")]
+    Busy,
+    /// The operator has configured no server.
+    #[error("the cluster has no mail server")]
+    NoServer,
+    /// The password or the refresh token can't be decrypted.
+    #[error(transparent)]
+    Secret(#[from] KeyringError),
+    /// The message is invalid.
+    #[error(transparent)]
+    Message(ComposeError),
+    /// The server can't be reached, or does not accept the message.
+    #[error(transparent)]
+    Server(MailError),
+}
+
 /// Sends a message, and repeats this after temporary failures. It can take minutes.
 ///
 /// # Errors
@@ -30,8 +50,8 @@ pub async fn send(
     keyring: &Keyring,
     health: &SignInHealth,
     mail: &Mail<'_>,
-) -> Result<(), String> {
-    let _permit = PENDING.try_acquire().map_err(|_| format!("{PENDING_MAX} messages are already waiting"))?;
+) -> Result<(), DeliveryError> {
+    let _permit = PENDING.try_acquire().map_err(|_| DeliveryError::Busy)?;
     let outgoing = prepare(state, keyring, mail)?;
     let mut pauses = PAUSES.into_iter();
     loop {
@@ -39,7 +59,7 @@ pub async fn send(
         health.record(SignInService::Mail, &sent);
         match (sent, pauses.next()) {
             (Err(error), Some(pause)) if error.is_temporary => sleep(Duration::from_secs(pause)).await,
-            (sent, _) => return sent.map_err(|error| error.reason),
+            (sent, _) => return sent.map_err(DeliveryError::Server),
         }
     }
 }
@@ -54,18 +74,18 @@ pub async fn send_once(
     health: &SignInHealth,
     mail: &Mail<'_>,
     limit: Duration,
-) -> Result<(), String> {
+) -> Result<(), DeliveryError> {
     let sent = prepare(state, keyring, mail)?.send(limit).await;
     health.record(SignInService::Mail, &sent);
-    sent.map_err(|error| error.reason)
+    sent.map_err(DeliveryError::Server)
 }
 
 /// Prepares a message for the mail server of the cluster.
 ///
 /// # Errors
 /// There is no mail server, its secrets can't be decrypted, or an address is invalid.
-pub fn prepare(state: &ClusterState, keyring: &Keyring, mail: &Mail<'_>) -> Result<Outgoing, String> {
-    let spec: &MailSpec = state.get(&Key::Mail).ok_or("the cluster has no mail server")?;
+pub fn prepare(state: &ClusterState, keyring: &Keyring, mail: &Mail<'_>) -> Result<Outgoing, DeliveryError> {
+    let spec: &MailSpec = state.get(&Key::Mail).ok_or(DeliveryError::NoServer)?;
     let credentials = spec.credentials.as_ref().map(|account| {
         seal::open_text(keyring, &account.password.0, seal::MAIL_SERVER)
             .map(|password| (account.user.clone(), password))
@@ -89,5 +109,5 @@ pub fn prepare(state: &ClusterState, keyring: &Keyring, mail: &Mail<'_>) -> Resu
         from: spec.from.clone(),
         hello: state.settings().map(|settings| settings.control_host.to_string()).unwrap_or_default(),
     };
-    Outgoing::new(server, mail)
+    Outgoing::new(server, mail).map_err(DeliveryError::Message)
 }

@@ -12,9 +12,9 @@ use pangolin_core::{
     values::feature,
 };
 use pangolin_identity::oidc::{
-    AddressProblem, AddressTrust, Answer, ClaimProblem, Claims, OidcClient, OidcSettings,
+    AddressProblem, AddressTrust, Answer, ClaimProblem, Claims, OidcClient, OidcError, OidcSettings,
 };
-use pangolin_peer::keys::Keyring;
+use pangolin_peer::keys::{Keyring, KeyringError};
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -22,6 +22,17 @@ use crate::{gate::records::printable, seal};
 
 /// Shortest time between two equal warnings about a provider, because anyone can cause them.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Why there is no client for the settings of a provider.
+#[derive(Debug, thiserror::Error)]
+pub enum ProviderSetupError {
+    /// The client secret can't be decrypted.
+    #[error(transparent)]
+    Secret(#[from] KeyringError),
+    /// The settings are invalid.
+    #[error(transparent)]
+    Settings(#[from] OidcError),
+}
 
 /// Clients of the identity providers. They remember the configuration of each provider.
 #[derive(Default)]
@@ -52,7 +63,7 @@ impl Providers {
         keyring: &Keyring,
         id: &Slug,
         provider: &ProviderSpec,
-    ) -> Result<Arc<OidcClient>, String> {
+    ) -> Result<Arc<OidcClient>, ProviderSetupError> {
         let secret = provider.client_secret.as_ref();
         let secret = secret.map(|secret| seal::open_text(keyring, &secret.0, &seal::identity_provider(id)));
         let settings = OidcSettings {
@@ -70,7 +81,7 @@ impl Providers {
         if let Some(client) = clients.get(id).filter(|client| *client.settings() == settings) {
             return Ok(Arc::clone(client));
         }
-        let client = Arc::new(OidcClient::new(settings).map_err(|error| error.to_string())?);
+        let client = Arc::new(OidcClient::new(settings)?);
         clients.insert(id.clone(), Arc::clone(&client));
         Ok(client)
     }

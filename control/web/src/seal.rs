@@ -5,7 +5,7 @@ use pangolin_core::{
     model::{Key, record::Sealed},
     values::SessionId,
 };
-use pangolin_peer::keys::Keyring;
+use pangolin_peer::keys::{Keyring, KeyringError};
 
 /// The password for the mail server.
 pub const MAIL_SERVER: &str = "mail server";
@@ -38,7 +38,7 @@ pub fn password(key: &Key) -> String {
 ///
 /// # Errors
 /// This node lacks the key, or the secret has another purpose.
-pub fn open_text(keyring: &Keyring, sealed: &Sealed, purpose: &str) -> Result<String, String> {
-    let bytes = keyring.open(sealed, purpose).map_err(|error| error.to_string())?;
+pub fn open_text(keyring: &Keyring, sealed: &Sealed, purpose: &str) -> Result<String, KeyringError> {
+    let bytes = keyring.open(sealed, purpose)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -1,7 +1,7 @@
 //! Access settings of resources.
 
 use pangolin_core::{
-    ClusterState, ResourceId, Slug,
+    ClusterState, InvalidValue, ResourceId, Slug,
     access::{
         sign_in::needs_second_factor,
         summary::{AccessSummary, Reach, Work, changed_dead_rules},
@@ -217,16 +217,16 @@ pub(super) async fn hash(org: &Slug, secret: &str) -> Result<String, ApiFailure>
     })
 }
 
-pub(super) fn check_pin(pin: &str) -> Result<(), String> {
+pub(super) fn check_pin(pin: &str) -> Result<(), InvalidValue> {
     if PIN_DIGITS.contains(&pin.len()) && pin.bytes().all(|b| b.is_ascii_digit()) {
         return Ok(());
     }
-    Err(format!("invalid PIN: use {} to {} digits", PIN_DIGITS.start(), PIN_DIGITS.end()))
+    Err(InvalidValue::new(format!("invalid PIN: use {} to {} digits", PIN_DIGITS.start(), PIN_DIGITS.end())))
 }
 
-pub(super) fn check_password(password: &str) -> Result<(), String> {
+pub(super) fn check_password(password: &str) -> Result<(), InvalidValue> {
     if password.chars().count() < PASSWORD_MIN {
-        return Err(format!("invalid password: use at least {PASSWORD_MIN} characters"));
+        return Err(InvalidValue::new(format!("invalid password: use at least {PASSWORD_MIN} characters")));
     }
     Ok(())
 }

@@ -60,7 +60,7 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         port,
     } = call.query()?;
     let port: Option<PortKind> = port
-        .map(|port| port.parse().map_err(|error: String| ApiFailure::invalid(error).field("port")))
+        .map(|port| port.parse::<PortKind>().map_err(|error| ApiFailure::invalid(error).field("port")))
         .transpose()?;
     if vpn == Some(true) && user.is_none() {
         return Err(ApiFailure::invalid("a VPN profile belongs to a person: name the user").field("vpn"));
@@ -69,7 +69,8 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     let settings = call.state.edge_settings_of(resource.id);
     let sign_in = PlannedSignIn::of(&call.state, resource);
     let guests = call.state.access_of(resource.id).guests.iter().cloned().collect();
-    let policy = settings.policy(sign_in.as_ref()).map_err(ApiFailure::internal)?;
+    let policy =
+        settings.policy(sign_in.as_ref()).map_err(|error| ApiFailure::internal(error.to_string()))?;
     let policy =
         AccessPolicy { mail: guests, second_factor: needs_second_factor(&call.state, resource), ..policy };
     let AccessSpec { device: needs_device, rule_limits, vpn: profiles, admit_seconds, .. } =

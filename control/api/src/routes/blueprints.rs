@@ -103,7 +103,9 @@ async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
     for id in named.union(&others) {
         match blueprint::hand_over(state, site, *id, &mut batch) {
             Ok(()) => handed.extend(state.resource_spec(*id)),
-            Err(reason) if named.contains(id) => return Err(ApiFailure::invalid(reason).field("resourceIds")),
+            Err(reason) if named.contains(id) => {
+                return Err(ApiFailure::invalid(reason.to_string()).field("resourceIds"));
+            }
             Err(reason) => warnings.push(format!("not handed over: {reason}")),
         }
     }

@@ -55,7 +55,7 @@ pub(super) async fn status(call: &Call, kind: Kind) -> DatabaseStatus {
     if !call.state.databases().contains_key(&kind) {
         return DatabaseStatus::unsupervised(kind);
     }
-    let reports = call.app.node.database_reports(kind).await;
+    let reports = call.app.node.database_reports(kind).await.map_err(|error| error.to_string());
     let situation = call.app.node.situation();
     match situation.state.databases().get(&kind) {
         Some(record) => {

@@ -79,7 +79,7 @@ fn check(wanted: &CreateApplication) -> Result<(), ApiFailure> {
     } else if wanted.targets.len() > TARGETS_MAX {
         ("targets", format!("too many targets: the limit is {TARGETS_MAX}"))
     } else if let Some(Err(reason)) = wanted.pin.as_deref().map(access::check_pin) {
-        ("pin", reason)
+        ("pin", reason.to_string())
     } else {
         return Ok(());
     };

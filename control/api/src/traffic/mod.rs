@@ -27,7 +27,7 @@ use pangolin_storage::{
 use pangolin_wire::{HistoryRange, Moment};
 use tokio::{sync::Semaphore, time::timeout};
 
-use crate::{call::Call, failure::ApiFailure, routes::now};
+use crate::{TrafficError, call::Call, failure::ApiFailure, routes::now};
 
 /// How long a search in Postgres can take. Postgres ends it after 4 s, the nodes can take 3 s, and clients wait 10 s.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(4500);
@@ -71,12 +71,17 @@ impl Call {
         let mut replies = Vec::new();
         let mut unavailable = BTreeMap::new();
         for (node, reply) in nodes.into_iter().zip(join_all(requests).await) {
-            match reply.and_then(|reply| expected(reply).ok_or_else(|| "unexpected response".to_owned())) {
+            match reply.and_then(|reply| expected(reply).ok_or(TrafficError::UnexpectedResponse)) {
                 Ok(reply) => replies.push((node, reply)),
-                Err(reason) => {
-                    // Errors of connections contain the ID of the node.
+                Err(error) => {
                     let name = self.node_name(node);
-                    let reason = reason.replacen(&format!("node {node}"), &format!("node {name}"), 1);
+                    let reason = match error {
+                        // Errors of connections contain the ID of the node.
+                        TrafficError::Peer(error) => {
+                            error.to_string().replacen(&format!("node {node}"), &format!("node {name}"), 1)
+                        }
+                        other => other.to_string(),
+                    };
                     unavailable.insert(name, self.without_addresses(reason));
                 }
             }

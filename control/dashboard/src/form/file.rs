@@ -124,7 +124,11 @@ impl Object {
             notes.push("Set the environment variables that are named after env.".to_owned());
         }
         notes.push(format!("pangolinctl apply -f {name}.yaml{}", if needs_adopt { " --adopt" } else { "" }));
-        Ok(format!("# {}\n{}", notes.join("\n# "), yaml::write(&document)?))
+        Ok(format!(
+            "# {}\n{}",
+            notes.join("\n# "),
+            yaml::write(&document).map_err(|error| error.to_string())?
+        ))
     }
 
     fn section(&self) -> String {

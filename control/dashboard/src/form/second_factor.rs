@@ -37,6 +37,7 @@ pub(super) async fn check(ctx: &PageContext, values: &Values) -> Result<(), Stri
             ctx.peer.ip(),
         )
         .await
+        .map_err(|error| error.to_string())
 }
 
 /// `sign_in` is the address for a whole sign-in.

@@ -16,7 +16,10 @@ use lettre::{
     },
 };
 use oauth2::{AuthType, ClientSecret, RefreshToken, Scope, TokenResponse as _, TokenUrl, basic::BasicClient};
-use pangolin_core::values::{error_text::error_text, typed::host_name};
+use pangolin_core::{
+    InvalidValue,
+    values::{error_text::error_text, typed::host_name},
+};
 use pangolin_http::HttpsClient;
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -139,14 +142,17 @@ pub struct Mail<'a> {
 ///
 /// # Errors
 /// The address is invalid.
-pub fn check_sender(text: &str) -> Result<(), String> {
+pub fn check_sender(text: &str) -> Result<(), InvalidValue> {
     mailbox(text).map(drop)
 }
 
 /// Parses an address. Its name needs no quotes, and its domain is converted to ASCII, which all servers accept.
-fn mailbox(text: &str) -> Result<Mailbox, String> {
-    let invalid =
-        || format!("invalid address {text:?}: use a form such as lab@example.com or Lab <lab@example.com>");
+fn mailbox(text: &str) -> Result<Mailbox, InvalidValue> {
+    let invalid = || {
+        InvalidValue::new(format!(
+            "invalid address {text:?}: use a form such as lab@example.com or Lab <lab@example.com>"
+        ))
+    };
     let parts = text.trim().strip_suffix('>').and_then(|rest| rest.rsplit_once('<'));
     let (name, address) = parts.unwrap_or(("", text));
     let name = match text.parse::<Mailbox>() {
@@ -164,6 +170,17 @@ fn mailbox(text: &str) -> Result<Mailbox, String> {
     }
 }
 
+/// Why a message can't be prepared.
+#[derive(Debug, thiserror::Error)]
+pub enum ComposeError {
+    /// The address of the sender or the recipient is invalid.
+    #[error(transparent)]
+    Address(#[from] InvalidValue),
+    /// The header or the text is invalid.
+    #[error("invalid message: {0}")]
+    Build(#[source] lettre::error::Error),
+}
+
 /// A message with its header. All attempts send the same one, so that recipients can recognise a duplicate.
 pub struct Outgoing {
     server: MailServer,
@@ -175,7 +192,7 @@ impl Outgoing {
     ///
     /// # Errors
     /// An address is invalid.
-    pub fn new(server: MailServer, mail: &Mail<'_>) -> Result<Self, String> {
+    pub fn new(server: MailServer, mail: &Mail<'_>) -> Result<Self, ComposeError> {
         let message = Message::builder()
             .from(mailbox(&server.from)?)
             .to(mailbox(mail.to)?)
@@ -184,7 +201,7 @@ impl Outgoing {
             .header(MIME_VERSION_1_0)
             .header(ContentType::TEXT_PLAIN)
             .body(mail.text.clone())
-            .map_err(|error| format!("invalid message: {error}"))?;
+            .map_err(ComposeError::Build)?;
         Ok(Self { server, message })
     }
 

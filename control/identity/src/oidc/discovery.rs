@@ -90,10 +90,8 @@ fn signing_keys(published: &Value) -> Result<JwkSet, OidcError> {
     let keys: Vec<Jwk> = usable.filter(is_public).collect();
     match (keys.is_empty(), all.is_empty()) {
         (false, _) => Ok(JwkSet { keys }),
-        (true, true) => Err(OidcError::response("it publishes no signing key: select one at the provider")),
-        (true, false) => Err(OidcError::response(
-            "none of its signing keys is supported: use RSA, ES256, ES384 or Ed25519 at the provider",
-        )),
+        (true, true) => Err(OidcError::NoSigningKey),
+        (true, false) => Err(OidcError::UnsupportedSigningKeys),
     }
 }
 

@@ -55,6 +55,12 @@ pub enum OidcError {
     /// The provider can't answer at the moment.
     #[error("{0}")]
     Busy(String),
+    /// The provider has no keys with which its tokens can be verified.
+    #[error("it publishes no signing key: select one at the provider")]
+    NoSigningKey,
+    /// The provider only has keys of unsupported types.
+    #[error("none of its signing keys is supported: use RSA, ES256, ES384 or Ed25519 at the provider")]
+    UnsupportedSigningKeys,
     /// A token is not valid.
     #[error("invalid token: {0}")]
     Token(String),

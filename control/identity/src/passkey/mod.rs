@@ -26,6 +26,49 @@ const BACKUP_ELIGIBLE: u8 = 1 << 3;
 /// … and was copied.
 const BACKED_UP: u8 = 1 << 4;
 
+/// Why the response of a browser is not accepted.
+#[derive(Debug, thiserror::Error)]
+pub enum PasskeyError {
+    /// The client data can't be parsed.
+    #[error("invalid client data: {0}")]
+    ClientData(#[source] serde_json::Error),
+    /// The response answers another type of request.
+    #[error("the response is for {found:?}, not {expected:?}")]
+    OtherPurpose {
+        /// The type in the response.
+        found: String,
+        /// The type of the request.
+        expected: &'static str,
+    },
+    /// The response comes from this other origin, or from a frame.
+    #[error("the response comes from another page, {0:?}")]
+    OtherOrigin(String),
+    /// The authenticator data ends too early.
+    #[error("the authenticator data is incomplete")]
+    IncompleteData,
+    /// The flags of the authenticator data contradict each other.
+    #[error("the authenticator data is invalid")]
+    InvalidData,
+    /// The passkey was created for another host name.
+    #[error("the passkey belongs to another host")]
+    OtherHost,
+    /// The user was not present, or not verified.
+    #[error("the passkey was not unlocked")]
+    Locked,
+    /// The ID or the key is missing or too long.
+    #[error("the browser sent no passkey")]
+    Missing,
+    /// The algorithm with this number in COSE is not supported.
+    #[error("unknown signature algorithm {0}")]
+    UnknownAlgorithm(i32),
+    /// The public key can't be parsed.
+    #[error("its public key is invalid")]
+    InvalidKey,
+    /// The signature does not match the key.
+    #[error("the signature is wrong")]
+    WrongSignature,
+}
+
 /// What a response must match.
 #[derive(Clone, Copy, Debug)]
 pub struct Expected<'a> {
@@ -78,31 +121,34 @@ fn algorithm(number: i32) -> Option<&'static dyn VerificationAlgorithm> {
 ///
 /// # Errors
 /// The response is invalid, or for another site or purpose.
-fn challenge(client_data: &[u8], purpose: &str, expected: Expected<'_>) -> Result<String, String> {
-    let data: ClientData =
-        serde_json::from_slice(client_data).map_err(|error| format!("invalid client data: {error}"))?;
+fn challenge(
+    client_data: &[u8],
+    purpose: &'static str,
+    expected: Expected<'_>,
+) -> Result<String, PasskeyError> {
+    let data: ClientData = serde_json::from_slice(client_data).map_err(PasskeyError::ClientData)?;
     if data.r#type != purpose {
-        return Err(format!("the response is for {:?}, not {purpose:?}", data.r#type));
+        return Err(PasskeyError::OtherPurpose { found: data.r#type, expected: purpose });
     }
     if data.origin != expected.origin || data.cross_origin {
-        return Err(format!("the response comes from another page, {:?}", data.origin));
+        return Err(PasskeyError::OtherOrigin(data.origin));
     }
     Ok(data.challenge)
 }
 
-fn authenticator_data<'a>(bytes: &'a [u8], host: &str) -> Result<AuthenticatorData<'a>, String> {
-    let (site, rest) = bytes.split_at_checked(32).ok_or("the authenticator data is incomplete")?;
+fn authenticator_data<'a>(bytes: &'a [u8], host: &str) -> Result<AuthenticatorData<'a>, PasskeyError> {
+    let (site, rest) = bytes.split_at_checked(32).ok_or(PasskeyError::IncompleteData)?;
     if site != digest(&SHA256, host.as_bytes()).as_ref() {
-        return Err("the passkey belongs to another host".to_owned());
+        return Err(PasskeyError::OtherHost);
     }
-    let (&flags, rest) = rest.split_first().ok_or("the authenticator data is incomplete")?;
+    let (&flags, rest) = rest.split_first().ok_or(PasskeyError::IncompleteData)?;
     if flags & (PRESENT | VERIFIED) != PRESENT | VERIFIED {
-        return Err("the passkey was not unlocked".to_owned());
+        return Err(PasskeyError::Locked);
     }
     if flags & (BACKUP_ELIGIBLE | BACKED_UP) == BACKED_UP {
-        return Err("the authenticator data is invalid".to_owned());
+        return Err(PasskeyError::InvalidData);
     }
-    let (counter, rest) = rest.split_first_chunk().ok_or("the authenticator data is incomplete")?;
+    let (counter, rest) = rest.split_first_chunk().ok_or(PasskeyError::IncompleteData)?;
     let credential = (flags & HAS_CREDENTIAL != 0).then(|| {
         // The model of the authenticator, then the length of the ID.
         let (length, rest) = rest.get(16..)?.split_first_chunk()?;
@@ -130,17 +176,17 @@ pub fn register(
     data: &[u8],
     from_browser: PublicKey<'_>,
     expected: Expected<'_>,
-) -> Result<(NewPasskey, String), String> {
+) -> Result<(NewPasskey, String), PasskeyError> {
     let challenge = challenge(client_data, "webauthn.create", expected)?;
     let AuthenticatorData { counter, credential } = authenticator_data(data, expected.host)?;
     let (id, key) = credential.unwrap_or_default();
     let (number, public_key) =
         cose::read_key(key).unwrap_or_else(|| (from_browser.algorithm, from_browser.bytes.to_vec()));
     if id.is_empty() || id.len() > CREDENTIAL_MAX || public_key.is_empty() || public_key.len() > KEY_MAX {
-        return Err("the browser sent no passkey".to_owned());
+        return Err(PasskeyError::Missing);
     }
-    let algorithm = algorithm(number).ok_or_else(|| format!("unknown signature algorithm {number}"))?;
-    ParsedPublicKey::new(algorithm, &public_key).map_err(|_| "its public key is invalid")?;
+    let algorithm = algorithm(number).ok_or(PasskeyError::UnknownAlgorithm(number))?;
+    ParsedPublicKey::new(algorithm, &public_key).map_err(|_| PasskeyError::InvalidKey)?;
     Ok((NewPasskey { id: id.to_vec(), algorithm: number, public_key, signatures: counter }, challenge))
 }
 
@@ -155,14 +201,14 @@ pub fn verify(
     signature: &[u8],
     PublicKey { algorithm: number, bytes: public_key }: PublicKey<'_>,
     expected: Expected<'_>,
-) -> Result<(String, u32), String> {
+) -> Result<(String, u32), PasskeyError> {
     let challenge = challenge(client_data, "webauthn.get", expected)?;
     let counter = authenticator_data(data, expected.host)?.counter;
-    let algorithm = algorithm(number).ok_or_else(|| format!("unknown signature algorithm {number}"))?;
+    let algorithm = algorithm(number).ok_or(PasskeyError::UnknownAlgorithm(number))?;
     let mut signed = data.to_vec();
     signed.extend_from_slice(digest(&SHA256, client_data).as_ref());
     let key = UnparsedPublicKey::new(algorithm, public_key);
-    key.verify(&signed, signature).map_err(|_| "the signature is wrong")?;
+    key.verify(&signed, signature).map_err(|_| PasskeyError::WrongSignature)?;
     Ok((challenge, counter))
 }
 

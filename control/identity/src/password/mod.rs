@@ -51,9 +51,9 @@ pub fn is_obvious(password: &str) -> bool {
 /// # Errors
 /// The password is empty or longer than [`LENGTH_MAX`], or the pool is busy.
 pub async fn create(caller: Caller, password: &str) -> Result<String, HashError> {
-    check_length(password).map_err(HashError::Invalid)?;
+    check_length(password)?;
     let password = Zeroizing::new(password.to_owned());
-    POOL.run(caller, move || hash(&password)).await?.map_err(HashError::Invalid)
+    POOL.run(caller, move || hash(&password)).await?
 }
 
 /// Returns whether a password has this hash, computed by the pool. Without a hash, the password is wrong, but the check
@@ -75,10 +75,11 @@ pub async fn check(caller: Caller, password: &str, hash: Option<&str>) -> Result
 ///
 /// # Errors
 /// The password is empty or longer than [`LENGTH_MAX`].
-pub fn hash(password: &str) -> Result<String, String> {
+pub fn hash(password: &str) -> Result<String, HashError> {
     check_length(password)?;
     let hash = Argon2::default().hash_password(password.as_bytes());
-    hash.map(|hash| hash.to_string()).map_err(|error| format!("failed to hash the password: {error}"))
+    hash.map(|hash| hash.to_string())
+        .map_err(|error| HashError::Invalid(format!("failed to hash the password: {error}")))
 }
 
 /// Returns whether a password has this hash. Blocks the calling thread as long as [`hash`].
@@ -87,9 +88,9 @@ pub fn verify(password: &str, hash: &str) -> bool {
     password.len() <= LENGTH_MAX && Argon2::default().verify_password(password.as_bytes(), hash).is_ok()
 }
 
-fn check_length(password: &str) -> Result<(), String> {
+fn check_length(password: &str) -> Result<(), HashError> {
     if password.is_empty() || password.len() > LENGTH_MAX {
-        return Err(format!("invalid password: use 1 to {LENGTH_MAX} bytes"));
+        return Err(HashError::Invalid(format!("invalid password: use 1 to {LENGTH_MAX} bytes")));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 use std::{collections::HashMap, net::IpAddr};
 
 use pangolin_core::{
-    Body, Timestamp, UserId,
+    Body, InvalidValue, Refusal, Timestamp, UserId,
     model::access::PeopleChange,
     state::credential_list::RECENT_SIGN_IN,
     values::{SessionId, feature},
@@ -17,6 +17,26 @@ use crate::{clock, form::Form};
 
 /// Until when each session is confirmed.
 pub(super) type Confirmations = Mutex<HashMap<(UserId, SessionId), Timestamp>>;
+
+/// Why a session was not confirmed. The text is a sentence for the user.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfirmationError {
+    /// The user has no second factor that can confirm a session.
+    #[error("Sign in again.")]
+    NoFactor,
+    /// The code is wrong or used, or there were too many attempts.
+    #[error(transparent)]
+    Code(InvalidValue),
+    /// The signature of the passkey is not valid for this user.
+    #[error("This passkey was not accepted. Try again.")]
+    Passkey,
+    /// The cluster refused to record the use of the factor.
+    #[error("{}", sentence(.0))]
+    Refused(Refusal),
+    /// The use of the factor can't be recorded now.
+    #[error("The cluster has no leader. Try again.")]
+    NoLeader,
+}
 
 /// The second factors of a user.
 pub struct Factors {
@@ -47,7 +67,7 @@ impl AccountPages {
     /// Checks the field `code` of a form, or the signature of a passkey.
     ///
     /// # Errors
-    /// A sentence for the user.
+    /// The factor is not accepted, or its use can't be stored.
     pub async fn confirm_session(
         &self,
         user: UserId,
@@ -55,23 +75,24 @@ impl AccountPages {
         form: Form,
         authority: String,
         peer: IpAddr,
-    ) -> Result<(), String> {
+    ) -> Result<(), ConfirmationError> {
         let state = self.cluster.state();
         let request = PageRequest::of_form(form, authority, peer);
-        self.factors(user).ok_or("Sign in again.")?;
+        self.factors(user).ok_or(ConfirmationError::NoFactor)?;
         let (factor, proved) = if request.form.find("code").is_some() {
-            (self.second_factor(&state, user, &request)?, state.revision())
+            let factor = self.second_factor(&state, user, &request).map_err(InvalidValue::new);
+            (factor.map_err(ConfirmationError::Code)?, state.revision())
         } else {
             let signed = self.verify_passkey(&request).filter(|(owner, ..)| *owner == user);
             let signed = signed
                 .and_then(|(_, challenge, factor)| Some((factor, self.answered(&challenge, user)?.revision)));
-            signed.ok_or("This passkey was not accepted. Try again.")?
+            signed.ok_or(ConfirmationError::Passkey)?
         };
         let body = Body::People(Box::new(PeopleChange::FactorUsed(user, session, factor)));
         self.commit_proved(user, proved, "confirmed a session", None, body).await.map_err(|failure| {
             match failure {
-                ChangeFailure::Refused(refusal) => sentence(&refusal),
-                ChangeFailure::Unavailable => "The cluster has no leader. Try again.".to_owned(),
+                ChangeFailure::Refused(refusal) => ConfirmationError::Refused(refusal),
+                ChangeFailure::Unavailable => ConfirmationError::NoLeader,
             }
         })?;
         let mut confirmations = self.confirmations.lock();

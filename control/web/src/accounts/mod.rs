@@ -27,7 +27,7 @@ mod vpn;
 
 use std::{net::SocketAddr, sync::Arc};
 
-pub use confirmation::Factors;
+pub use confirmation::{ConfirmationError, Factors};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 pub use launcher::ReadStates;
 use pangolin_core::{

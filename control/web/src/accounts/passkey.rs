@@ -159,7 +159,7 @@ impl AccountPages {
         );
         let (challenge, signatures) = match verified {
             Ok(verified) => verified,
-            Err(reason) => return refuse(&reason),
+            Err(error) => return refuse(&error.to_string()),
         };
         let handle = bytes(request, "user");
         if !handle.is_empty() && handle != known.user.to_string().as_bytes() {

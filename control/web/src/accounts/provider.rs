@@ -104,8 +104,8 @@ impl AccountPages {
         };
         let client = match self.providers.client(&self.cluster.state(), &self.keys.now(), &id, &provider) {
             Ok(client) => client,
-            Err(reason) => {
-                self.providers.warn(&id, "an identity provider can't be used", &reason);
+            Err(error) => {
+                self.providers.warn(&id, "an identity provider can't be used", &error.to_string());
                 return unavailable();
             }
         };

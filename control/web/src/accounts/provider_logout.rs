@@ -27,7 +27,10 @@ impl AccountPages {
             );
         };
         let logout = async {
-            let client = self.providers.client(&self.cluster.state(), &self.keys.now(), &id, &provider)?;
+            let client = self
+                .providers
+                .client(&self.cluster.state(), &self.keys.now(), &id, &provider)
+                .map_err(|error| error.to_string())?;
             client.logout(request.form.get("logout_token")).await.map_err(|error| error.to_string())
         };
         let (subject, session) = match logout.await {

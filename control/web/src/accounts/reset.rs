@@ -100,7 +100,7 @@ impl AccountPages {
             user.name
         );
         let mail = Mail { to: &user.email, subject: "Your new password", text };
-        mail::send(&state, &self.keys.now(), &self.health, &mail).await
+        mail::send(&state, &self.keys.now(), &self.health, &mail).await.map_err(|error| error.to_string())
     }
 
     /// Creates a link, and returns its address. No part of the address comes from the request, which anyone can send.

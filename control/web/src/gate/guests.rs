@@ -69,7 +69,7 @@ impl NodeGate {
             tokio::spawn(async move {
                 let mail = Mail { to: &to, subject: &subject, text };
                 if let Err(reason) = mail::send(&state, &keyring, &health, &mail).await {
-                    warn!(reason = printable(&reason), "failed to send a code to a guest");
+                    warn!(reason = printable(&reason.to_string()), "failed to send a code to a guest");
                 }
             });
         }

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
 use pangolin_core::{
-    ClusterState, HostName,
+    ClusterState, HostName, InvalidValue,
     edit::manifest::{self, Manifest, ManifestPlan, PlanOptions, SecretKind, Services},
     model::record::{RecordData, RecordKind},
 };
@@ -29,7 +29,7 @@ struct NodeServices {
 }
 
 impl Services for NodeServices {
-    fn check_secret(&self, kind: SecretKind, secret: &str) -> Result<(), String> {
+    fn check_secret(&self, kind: SecretKind, secret: &str) -> Result<(), InvalidValue> {
         check_manifest_secret(kind, secret)
     }
 
@@ -41,8 +41,8 @@ impl Services for NodeServices {
         random_id()
     }
 
-    fn record(&self, origin: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, String> {
-        self.node.dns().read_value(origin, kind, value).map_err(|failure| failure.message)
+    fn record(&self, origin: &HostName, kind: RecordKind, value: &str) -> Result<RecordData, InvalidValue> {
+        self.node.dns().read_value(origin, kind, value).map_err(|failure| InvalidValue::new(failure.message))
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn plan(
 ///
 /// # Errors
 /// A text that does not contain the secret.
-pub fn check_manifest_secret(kind: SecretKind, secret: &str) -> Result<(), String> {
+pub fn check_manifest_secret(kind: SecretKind, secret: &str) -> Result<(), InvalidValue> {
     match kind {
         SecretKind::Pin => check_pin(secret),
         SecretKind::Password => check_password(secret),

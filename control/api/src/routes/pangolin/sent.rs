@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use pangolin_core::{
+    InvalidValue,
     edit::pangolin::{Converted, Row},
     model::{Key, OfKind, SentValues},
     values::feature,
@@ -32,7 +33,7 @@ impl Sent {
 
     pub(super) fn write(&self) -> Result<SentValues, ApiFailure> {
         let text = if self.0.is_empty() { String::new() } else { json!(self.0).to_string() };
-        text.try_into().map_err(ApiFailure::limit)
+        text.try_into().map_err(|error: InvalidValue| ApiFailure::limit(error.into()))
     }
 
     pub(super) fn get(&self, name: &str, basis: &Value) -> Option<&Value> {

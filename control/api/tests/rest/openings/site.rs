@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
-    Actor, Body, Cause, HostName, SiteId,
+    Actor, Body, Cause, HostName, InvalidValue, SiteId,
     edit::{
         blueprint::{self, Container, Input, Request},
         manifest::{SecretKind, Services},
@@ -22,7 +22,7 @@ use crate::server::proposal;
 struct PlainHashes;
 
 impl Services for PlainHashes {
-    fn check_secret(&self, _: SecretKind, _: &str) -> Result<(), String> {
+    fn check_secret(&self, _: SecretKind, _: &str) -> Result<(), InvalidValue> {
         Ok(())
     }
 
@@ -34,8 +34,8 @@ impl Services for PlainHashes {
         String::new()
     }
 
-    fn record(&self, _: &HostName, _: RecordKind, _: &str) -> Result<RecordData, String> {
-        Err("no records".to_owned())
+    fn record(&self, _: &HostName, _: RecordKind, _: &str) -> Result<RecordData, InvalidValue> {
+        Err(InvalidValue::new("no records"))
     }
 }
 

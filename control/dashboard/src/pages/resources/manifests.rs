@@ -39,7 +39,8 @@ pub(super) async fn export(ctx: PageContext) -> Shown {
         let org: Slug = org.parse().map_err(|_| PageError::NotFound)?;
         let reply = ctx.call(ApiCall::to(&GetExport(org.clone()), &())).await?;
         let document: ManifestDocument = reply.data()?;
-        let file = yaml::write(&document.0.into()).map_err(|reason| failure(Code::Internal, reason))?;
+        let file =
+            yaml::write(&document.0.into()).map_err(|error| failure(Code::Internal, error.to_string()))?;
         let notes: String = reply.warnings().iter().flat_map(|warning| ["# ", warning, "\n"]).collect();
         return Err(PageError::download(&format!("{org}.yaml"), notes + &file));
     }
@@ -94,7 +95,9 @@ pub(super) fn form(has_plan: bool) -> Result<ChangeForm, Failure> {
 
 /// Returns the only document in a text as JSON, with its endpoint.
 fn read(text: &str) -> Result<(String, PutManifest), String> {
-    let Ok([mut document]) = <[Value; 1]>::try_from(yaml::read_untrusted(text)?) else {
+    let Ok([mut document]) =
+        <[Value; 1]>::try_from(yaml::read_untrusted(text).map_err(|error| error.to_string())?)
+    else {
         return Err("enter or upload exactly one manifest".to_owned());
     };
     let json = document.to_string();

@@ -91,7 +91,7 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
                 .errors_of("ip")
                 .value(ctx.filter("address"))
                 .required()
-                .parsed(|text| Address::with_any_method(text).map(|_| text.to_owned())),
+                .parsed(|text| Address::with_any_method(text).map(|_| text.to_owned()).map_err(String::from)),
             Field::number("port", "Port for visitors")
                 .hint("Only for TCP and UDP. Empty: the port of the address. Outside the VPN, the firewalls of all nodes must allow it.")
                 .errors_of("ports")

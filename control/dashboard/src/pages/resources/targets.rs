@@ -50,7 +50,9 @@ fn address_field(current: Option<&Address>, scheme: &'static str) -> Field {
         .hint(format!("As the connector of the site reaches it. {hint}"))
         .errors_of("ip")
         .required()
-        .parsed(move |text| Address::with_usual_scheme(text, scheme).map(|address| address.to_string()))
+        .parsed(move |text| {
+            Address::with_usual_scheme(text, scheme).map(|address| address.to_string()).map_err(String::from)
+        })
 }
 
 /// Returns the changes of the settings `before` for the values of a form.
