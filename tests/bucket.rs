@@ -13,7 +13,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo},
     server::conn::auto,
 };
-use pangolin_storage::backup::{BucketConfig, BucketPlace, Copies, Listed};
+use pangolin_storage::backup::{BucketConfig, BucketPlace, Copies, HeaderError, Listed};
 use rustls::pki_types::PrivateKeyDer;
 use s3s::{auth::SimpleAuth, service::S3ServiceBuilder};
 use tokio::{net::TcpListener, time::sleep};
@@ -112,7 +112,7 @@ async fn copies_are_written_listed_and_removed_and_a_wrong_key_is_reported() {
             place.write("b.pgb", b"no backup either").expect("replaced");
             place.write("a.pgb", &vec![7; 3 << 20]).expect("a large one");
             let both = place.list(&[]).expect("listed");
-            let known = [Listed { header: Err("known".into()), ..both[0].clone() }];
+            let known = [Listed { header: Err(HeaderError::Archived), ..both[0].clone() }];
             let again = place.list(&known).expect("listed");
             assert_eq!(again[0].header, known[0].header, "known headers are not read again");
             place.remove("a.pgb").expect("removed");
@@ -123,7 +123,7 @@ async fn copies_are_written_listed_and_removed_and_a_wrong_key_is_reported() {
     assert!(empty.is_empty());
     assert_eq!(names(&both), ["a.pgb", "b.pgb"]);
     assert_eq!((both[0].size, both[1].size), (3 << 20, 16));
-    assert!(both[1].header.as_ref().expect_err("no backup").contains("begin"));
+    assert!(both[1].header.as_ref().expect_err("no backup").to_string().contains("begin"));
     assert_eq!(names(&left), ["b.pgb"]);
     let refused = store.with("wrong", |place| place.write("c.pgb", b"x").expect_err("refused")).await;
     let message = refused.to_string();
@@ -165,7 +165,7 @@ async fn buckets_with_object_lock_versions_and_archives_work() {
     provider
         .with(|place| {
             let archived = place.list(&[]).expect("listed").remove(0);
-            let reason = archived.header.expect_err("not readable");
+            let reason = archived.header.expect_err("not readable").to_string();
             assert!(reason.contains("GLACIER") && reason.contains("restore the object"), "{reason}");
             place.write("d.pgb", b"no backup").expect("new files are still copied");
         })

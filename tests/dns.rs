@@ -295,7 +295,7 @@ async fn dnssec_keys_change_only_if_the_parent_has_the_right_ds_records() {
     let mut set_ds_records = |ds_records: &[String]| {
         revision.index += 1;
         let plan = parent(revision.index as u32, ds_records);
-        parent_server.apply(revision, &plan, &|_| Err("there are no keys".to_owned())).expect("a plan");
+        parent_server.apply(revision, &plan, &|_| Err("there are no keys".into())).expect("a plan");
     };
     let at = parent_server.local_addrs()[0].to_string();
     // The parent answers on another thread while this one waits for `pangolinctl`.

@@ -72,7 +72,7 @@ pub(super) fn certify_addresses(edge: &mut BoundEdge, core: &Core, keyring: &Key
         let addresses: Vec<IpAddr> = addresses.into_iter().collect();
         let issued = issuer.issue_for_addresses(&addresses, SystemTime::now(), OWN_CERTIFICATE_LIFETIME);
         let issued = issued.map_err(|error| error.to_string())?;
-        edge.set_own_certificate(&issued.chain, &issued.key_pkcs8)
+        edge.set_own_certificate(&issued.chain, &issued.key_pkcs8).map_err(|error| error.to_string())
     };
     if let Err(reason) = certify() {
         warn!(reason, "visitors who use this node's address over HTTPS get a TLS error");

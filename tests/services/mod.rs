@@ -304,7 +304,7 @@ async fn copies_are_written_listed_and_removed_and_errors_are_reported() {
     let names = |listed: &[Listed]| listed.iter().map(|file| file.name.clone()).collect::<Vec<_>>();
     assert_eq!((names(&both), names(&left)), (vec!["a.pgb".into(), "b.pgb".into()], vec!["b.pgb".into()]));
     assert_eq!((both[0].size, both[1].size), (3 << 20, 16));
-    assert!(both[1].header.as_ref().expect_err("no backup").contains("begin"));
+    assert!(both[1].header.as_ref().expect_err("no backup").to_string().contains("begin"));
 
     let other = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     std::fs::write(postgres.file("other.pem"), other.cert.pem()).expect("written");

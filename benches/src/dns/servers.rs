@@ -52,7 +52,7 @@ pub(crate) fn serve(options: &Options) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let (server, task) = DnsServer::bind(config)?;
-        let no_keys = |_: pangolin_dns::Secret<'_>| Err("there are no keys".to_owned());
+        let no_keys = |_: pangolin_dns::Secret<'_>| Err("there are no keys".into());
         server.apply(Revision { lineage: 1, index: 1 }, &zone::plan(options.names), &no_keys)?;
         Ok(task.run(CancellationToken::new()).await?)
     })

@@ -147,7 +147,8 @@ async fn read_file(path: &Path) -> Result<FromConnector, String> {
 /// Returns a blueprint as JSON.
 pub(crate) fn parse_file(bytes: &[u8]) -> Result<String, String> {
     let text = decode_text(bytes).map_err(|error| error.to_string())?;
-    let documents = yaml::read::<Value>(&insert_variables(&text, |name| std::env::var(name).ok())?)?;
+    let text = insert_variables(&text, |name| std::env::var(name).ok()).map_err(|error| error.to_string())?;
+    let documents = yaml::read::<Value>(&text).map_err(|error| error.to_string())?;
     let [document] = &documents[..] else { return Err("it must contain one YAML document".to_owned()) };
     Some(document.to_string())
         .filter(|json| json.len() <= BLUEPRINT_MAX)

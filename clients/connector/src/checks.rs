@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
+use pangolin_core::values::BoxError;
 use pangolin_tunnel::{
     checks::{BoxConnection, CheckUrl, Checker, Dial, Healths},
     control::messages::Check,
@@ -32,13 +33,13 @@ impl Dial for SiteDial {
         &'a self,
         check: &'a Check,
         url: &'a CheckUrl,
-    ) -> BoxFuture<'a, Result<BoxConnection, String>> {
+    ) -> BoxFuture<'a, Result<BoxConnection, BoxError>> {
         Box::pin(async move {
-            let stream = tcp(&url.host, url.port).await.map_err(|error| error.to_string())?;
+            let stream = tcp(&url.host, url.port).await?;
             if !url.tls {
                 return Ok(Box::new(stream) as BoxConnection);
             }
-            self.0.unverified(stream, url.server_name(check)).await.map_err(|error| error.to_string())
+            self.0.unverified(stream, url.server_name(check)).await.map_err(BoxError::from)
         })
     }
 }

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pangolin_api::{
     ApiFailure, BackupPort, CertificatePort, Confirmations, DnsPort, IdentityPort, KeyringPort, LastCheck,
-    NewToken, NodePort, PortFindings, TrafficQuery, TrafficReply, blocked_methods,
+    NewToken, NodePort, PortFindings, ReportsError, TrafficError, TrafficQuery, TrafficReply,
+    blocked_methods,
 };
 use pangolin_core::{
     Cause, ClusterState, NodeId, RequestId, ResourceId, Revision, SiteId, Slug, UserId,
@@ -303,7 +304,7 @@ impl NodePort for ApiBackend {
         self.ctx.situation()
     }
 
-    fn database_reports(&self, kind: Kind) -> BoxFuture<'_, Result<Reports, String>> {
+    fn database_reports(&self, kind: Kind) -> BoxFuture<'_, Result<Reports, ReportsError>> {
         Box::pin(self.databases.reports(kind))
     }
 
@@ -467,7 +468,11 @@ impl NodePort for ApiBackend {
         })
     }
 
-    fn traffic(&self, node: NodeId, query: TrafficQuery) -> BoxFuture<'_, Result<TrafficReply, String>> {
+    fn traffic(
+        &self,
+        node: NodeId,
+        query: TrafficQuery,
+    ) -> BoxFuture<'_, Result<TrafficReply, TrafficError>> {
         Box::pin(self.traffic.ask(node, query))
     }
 

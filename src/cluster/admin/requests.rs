@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pangolin_api::ApiFailure;
 use pangolin_core::{
     Cause, NodeId, Revision, Slug, Timestamp,
-    decide::{check_promotion, check_removal},
+    decide::{VoterError, check_promotion, check_removal},
     explain::problems::summary::Overview,
     model::{
         record::{Digest, Node, NodeRole},
@@ -156,8 +156,8 @@ impl ApiBackend {
     async fn handle_as_leader(&self, request: &AdminRequest) -> AdminResponse {
         let state = self.ctx.cluster.state();
         let voting = self.leader_tasks.voting();
-        let checked = |checked: Result<(), String>| {
-            checked.map_or_else(AdminResponse::Refused, |()| AdminResponse::Fine)
+        let checked = |checked: Result<(), VoterError>| {
+            checked.map_or_else(|error| AdminResponse::Refused(error.to_string()), |()| AdminResponse::Fine)
         };
         match request {
             AdminRequest::CheckRemoval(node) | AdminRequest::CheckPromotion(node)
@@ -186,7 +186,7 @@ impl ApiBackend {
     ///
     /// # Errors
     /// None of them issued one. Contains the reason of the last one.
-    pub async fn request_certificate(&self, csr: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) async fn request_certificate(&self, csr: &[u8]) -> Result<Vec<u8>, String> {
         let state = self.ctx.cluster.state();
         let request = serde_json::to_vec(&AdminRequest::Certify { csr: csr.to_vec() })
             .map_err(|error| error.to_string())?;

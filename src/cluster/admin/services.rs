@@ -30,7 +30,10 @@ impl Handler for ConnectionTester {
     fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
             let connection = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-            let result = ServiceConfig::open(&connection, &self.0.now())?.test().await;
+            let result = ServiceConfig::open(&connection, &self.0.now())
+                .map_err(|error| error.to_string())?
+                .test()
+                .await;
             serde_json::to_vec(&result).map(Bytes::from).map_err(|error| error.to_string())
         })
     }
@@ -45,7 +48,7 @@ impl ApiBackend {
     pub(super) async fn test_everywhere(&self, connection: Connection) -> Result<Vec<String>, ApiFailure> {
         let keyring = require_keys(self.keyring.as_ref())?.now();
         let config = ServiceConfig::open(&connection, &keyring)
-            .map_err(|reason| ApiFailure::invalid(reason).field("url"))?;
+            .map_err(|error| ApiFailure::invalid(error.to_string()).field("url"))?;
         let body = Bytes::from(
             serde_json::to_vec(&connection).map_err(|error| ApiFailure::internal(error.to_string()))?,
         );

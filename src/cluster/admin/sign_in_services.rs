@@ -25,7 +25,6 @@ fn unusable(id: &Slug, reason: &str) -> ApiFailure {
         true => {
             "Check the host name. To trust a private authority or a self-signed certificate, add --roots FILE."
         }
-        false if reason.contains("signing key") => "Change the settings of the client at the provider.",
         false => "Check the issuer. Its configuration must be at ISSUER/.well-known/openid-configuration.",
     };
     ApiFailure::new(Code::Conflict, format!("the identity provider {id} can't be used: {reason}")).hint(hint)
@@ -52,12 +51,20 @@ impl IdentityPort for ApiBackend {
         Box::pin(async move {
             let keyring = require_keys(self.keyring.as_ref())?.now();
             let state = self.ctx.cluster.state();
-            let client = Providers::default().client(&state, &keyring, (id, provider));
-            let client = client.map_err(|reason| unusable(id, &reason))?;
+            let client = Providers::default().client(&state, &keyring, id, provider);
+            let client = client.map_err(|error| unusable(id, &error.to_string()))?;
             let tests = async { Ok::<_, OidcError>((client.check().await?, client.check_secret().await)) };
             let timed_out = |_| unusable(id, &format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()));
             let tested = timeout(RESPONSE_TIMEOUT, Box::pin(tests)).await.map_err(timed_out)?;
-            let (can_end_sessions, secret) = tested.map_err(|error| unusable(id, &error.to_string()))?;
+            let (can_end_sessions, secret) = tested.map_err(|error| {
+                let failure = unusable(id, &error.to_string());
+                match error {
+                    OidcError::NoSigningKey | OidcError::UnsupportedSigningKeys => {
+                        failure.hint("Change the settings of the client at the provider.")
+                    }
+                    _ => failure,
+                }
+            })?;
             // A failure might concern only the new settings, which are then not stored.
             if secret.is_ok() {
                 self.ctx.sign_in_health.record(SignInService::Discovery(id.clone()), &secret);

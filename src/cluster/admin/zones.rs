@@ -24,8 +24,8 @@ use pangolin_core::{
     plan::{ZonePlan, challenge_names, dns_of},
 };
 use pangolin_dns::{
-    Alias, Checked, DnsError, DnsServer, Imported, Resolvers, ask_parent, check_zone, delegation_signer,
-    new_zone_key, print_zone,
+    Alias, Checked, DnsError, DnsServer, Imported, QueryError, Resolvers, ask_parent, check_zone,
+    delegation_signer, new_zone_key, print_zone,
 };
 use pangolin_peer::keys::Keyring;
 use pangolin_raft::Cluster;
@@ -102,14 +102,16 @@ impl Zones {
     }
 
     /// The name servers of the zone above `zone`, unless the caller has chosen one.
-    async fn parents(&self, zone: &HostName, chosen: Option<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
+    async fn parents(
+        &self,
+        zone: &HostName,
+        chosen: Option<SocketAddr>,
+    ) -> Result<Vec<SocketAddr>, QueryError> {
         if let Some(server) = chosen {
             return Ok(vec![server]);
         }
         let found = Resolvers::new(self.resolvers.clone()).parent_servers(zone).await;
-        found.map_err(|why| {
-            format!("can't find the parent's servers: {why}; set one of them with --server ADDRESS:53")
-        })
+        found.map_err(|error| QueryError::UnknownParents(Box::new(error)))
     }
 
     fn keyring(&self) -> Result<Arc<Keyring>, ApiFailure> {
@@ -150,12 +152,11 @@ fn with_leader_findings(
     if checked.bad.is_empty() || checked.uses_addresses || found.state != DelegationState::Direct {
         return checked;
     }
-    let is_unanswered = checked.bad.iter().any(|line| line.starts_with("the parent's server"));
     let good = match answers.iter().find(|(name, seen)| seen.is_proxied() && name.is_within(zone)) {
         Some((name, _)) => {
             format!("{name} reaches the cluster through a proxy; `pangolinctl status` lists names that don't")
         }
-        None if is_unanswered && delegations.uses_addresses(zone) => {
+        None if checked.has_parent_error && delegations.uses_addresses(zone) => {
             format!(
                 "this node can't query the parent's servers, but the leader has found that {}",
                 found.cause
@@ -236,7 +237,7 @@ impl DnsPort for Zones {
                 None => with_leader_findings(checked, &state, &self.parent_answers(), &zone),
                 Some(_) => checked,
             };
-            let Checked { good, mut bad, enter, uses_addresses, address_records } = checked;
+            let Checked { good, mut bad, enter, uses_addresses, address_records, .. } = checked;
             for moved in new_addresses(&state, &self.reports.snapshot(), clock::steady()) {
                 if moved.evidence == Evidence::OnlyDns && !bad.is_empty() {
                     let old = moved.old;
@@ -262,7 +263,7 @@ impl DnsPort for Zones {
     ) -> BoxFuture<'_, Result<ParentRecords, ApiFailure>> {
         Box::pin(async move {
             let plan = self.plan(&zone)?;
-            let cannot = |why| {
+            let cannot = |why: QueryError| {
                 ApiFailure::new(Code::Conflict, format!("can't query the parent zone of {zone}: {why}"))
             };
             let parents = self.parents(&zone, parent).await.map_err(cannot)?;

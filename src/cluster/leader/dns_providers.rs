@@ -32,7 +32,7 @@ pub(crate) fn open_token(
 ) -> Result<String, ProviderError> {
     let purpose = seal::password(&Key::DnsProvider(zone.clone()));
     let token = spec.token.as_ref().map(|token| seal::open_text(&keys.now(), &token.0, &purpose));
-    Ok(token.transpose().map_err(ProviderError::Failed)?.unwrap_or_default())
+    Ok(token.transpose().map_err(|error| ProviderError::Failed(error.to_string()))?.unwrap_or_default())
 }
 
 impl LeaderTasks {

@@ -213,7 +213,7 @@ impl SessionChecks {
         }
         if has_probe
             && let Ok(client) =
-                self.providers.client(&self.ctx.cluster.state(), &self.keys.now(), (&id, &provider))
+                self.providers.client(&self.ctx.cluster.state(), &self.keys.now(), &id, &provider)
         {
             self.ctx.sign_in_health.record(SignInService::Discovery(id.clone()), &client.check().await);
         }
@@ -227,8 +227,12 @@ impl SessionChecks {
         }
         let keyring = self.keys.now();
         let purpose = seal::refresh_token(due.session.1);
-        let client = self.providers.client(&self.ctx.cluster.state(), &keyring, (id, provider))?;
-        let used = seal::open_text(&keyring, &due.token.token, &purpose)?;
+        let client = self
+            .providers
+            .client(&self.ctx.cluster.state(), &keyring, id, provider)
+            .map_err(|error| error.to_string())?;
+        let used =
+            seal::open_text(&keyring, &due.token.token, &purpose).map_err(|error| error.to_string())?;
         let answer = match client.refresh(&used, &due.subject).await {
             Ok(answer) => answer,
             Err(OidcError::Refused(reason)) => {

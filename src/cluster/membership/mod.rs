@@ -37,7 +37,8 @@ use pangolin_core::{
 pub(crate) use recover::finish as finish_recovery;
 pub(crate) use recover::is_interrupted;
 pub use recover::{Recovery, interrupted_recovery, recover, recovery_of};
-pub use renew::{Renewal, certify};
+pub use renew::Renewal;
+pub(crate) use renew::certify;
 pub use restore::{Restoration, RestoreOptions, RestoreSource, restore};
 use serde::{Deserialize, Serialize};
 

@@ -154,7 +154,7 @@ fn is_due(certificate: &[u8], now: SystemTime) -> Result<bool, String> {
 ///
 /// # Errors
 /// The node is not a member, the signing request is for another key, or the key of the authority can't be decrypted.
-pub fn certify(
+pub(crate) fn certify(
     state: &ClusterState,
     keyring: &Keyring,
     id: NodeId,

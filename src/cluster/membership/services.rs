@@ -32,7 +32,7 @@ async fn without_password(Connection { kind, url, roots, .. }: Connection) -> Fi
             .err()
             .filter(|failure| !failure.needs_password)
             .map(|failure| failure.to_string()),
-        Err(reason) => Some(reason),
+        Err(error) => Some(error.to_string()),
     };
     Finding::of(format!("from here to {kind}, {}", url.escape_debug()), problem)
 }

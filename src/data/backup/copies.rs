@@ -155,7 +155,12 @@ impl Inner {
         let there = copies.list(here)?;
         let mut unreadable = there.iter().filter_map(|file| Some((&file.name, file.header.as_ref().err()?)));
         if let Some((file, reason)) = unreadable.next() {
-            warn!(file, reason, others = unreadable.count(), "can't read copies of backups");
+            warn!(
+                file,
+                reason = reason.to_string(),
+                others = unreadable.count(),
+                "can't read copies of backups"
+            );
         }
         for file in here.iter().filter(|file| file.header.is_ok()) {
             if !there.iter().any(|other| other.name == file.name && other.header == file.header) {

@@ -352,7 +352,7 @@ impl Inner {
                 }
                 .into());
             }
-            Err(found) => return Err(StorageError::Backup { name, found }.into()),
+            Err(error) => return Err(StorageError::Backup { name, found: error.to_string() }.into()),
         }
         self.copier.file(name);
         Ok(())

@@ -54,7 +54,7 @@ fn read(place: &BackupFolder, name: &str, key: Key<'_>) -> Result<(Opened, Optio
     let bytes = place.read(name)?;
     let opened = backup::open(&bytes, key);
     let (_, opened, keyring) =
-        opened.map_err(|found| StorageError::Backup { name: name.to_owned(), found })?;
+        opened.map_err(|error| StorageError::Backup { name: name.to_owned(), found: error.to_string() })?;
     Ok((opened, keyring))
 }
 
@@ -124,7 +124,11 @@ pub fn state_at(
             && recovery.proof().is_some()
             && known.numbers().all(|number| known.fingerprint(number) != later.fingerprint(number))
         {
-            return Err(StorageError::Backup { name: name.clone(), found: backup::FORGED.to_owned() }.into());
+            return Err(StorageError::Backup {
+                name: name.clone(),
+                found: backup::FileError::Forged.to_string(),
+            }
+            .into());
         }
         // The segment can contain a key rotation.
         keyring = keyring.zip(later).map(|(earlier, later)| earlier.merged(later));
@@ -165,7 +169,7 @@ pub(super) fn state_from(
 /// Returns the files that lead to a point.
 pub(super) fn chain_to(files: &[(String, Header)], point: Point) -> Result<Chain, BackupError> {
     let headers: Vec<Header> = files.iter().map(|(_, header)| header.clone()).collect();
-    chain(&headers, point).map_err(BackupError::NoSuchPoint)
+    chain(&headers, point).map_err(|error| BackupError::NoSuchPoint(error.to_string()))
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use pangolin_core::{
 use pangolin_raft::Cluster;
 use pangolin_storage::{postgres::Postgres, valkey::ValkeyConfig};
 use postgres::{PostgresExport, check_postgres};
-pub use service_config::ServiceConfig;
+pub use service_config::{ServiceConfig, ServiceConfigError};
 use status::Part;
 pub use status::ServiceStatus;
 use tokio::{runtime::Handle, sync::watch};
@@ -275,8 +275,8 @@ impl Connections {
             }
             (Ok(None), ServiceKind::Postgres) => self.postgres.set(None, None),
             (Ok(None), ServiceKind::Valkey) => self.valkey.set(None, None),
-            (Err(error), ServiceKind::Postgres) => self.postgres.fail(url, error),
-            (Err(error), ServiceKind::Valkey) => self.valkey.fail(url, error),
+            (Err(error), ServiceKind::Postgres) => self.postgres.fail(url, &error.to_string()),
+            (Err(error), ServiceKind::Valkey) => self.valkey.fail(url, &error.to_string()),
         }
         opened.is_ok()
     }

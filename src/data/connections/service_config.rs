@@ -3,15 +3,34 @@
 use std::time::Duration;
 
 use pangolin_core::model::{Connection, Der, PostgresSpec, ServiceKind, ValkeySpec};
-use pangolin_peer::keys::Keyring;
+use pangolin_peer::keys::{Keyring, KeyringError};
 use pangolin_storage::{
-    TestFailure,
+    TestFailure, UrlError,
     postgres::{Head, Postgres, PostgresConfig},
     valkey::{Valkey, ValkeyConfig},
 };
 use tokio::{runtime::Handle, time::timeout};
 
 use crate::node::seal;
+
+/// Why the settings of a connection can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ServiceConfigError {
+    /// The URL of this service contains a control character.
+    #[error("invalid URL of {0}: it contains a control character")]
+    ControlCharacter(ServiceKind),
+    /// The client does not accept the URL.
+    #[error("invalid URL of {kind}: {source}")]
+    Url {
+        /// The service.
+        kind: ServiceKind,
+        /// The reason.
+        source: UrlError,
+    },
+    /// This node can't decrypt the password.
+    #[error("can't decrypt the password: {0}")]
+    Password(#[source] KeyringError),
+}
 
 /// The settings of a client for Postgres or Valkey.
 #[derive(Clone, Debug)]
@@ -30,11 +49,16 @@ impl ServiceConfig {
     ///
     /// # Errors
     /// The URL can't be used. The message does not repeat it, because it might contain a password.
-    pub fn new(kind: ServiceKind, url: &str, password: Option<&str>, roots: &[Der]) -> Result<Self, String> {
+    pub fn new(
+        kind: ServiceKind,
+        url: &str,
+        password: Option<&str>,
+        roots: &[Der],
+    ) -> Result<Self, ServiceConfigError> {
         let url = url.to_owned();
         let roots = roots.to_vec();
         let config = match kind {
-            _ if url.contains(char::is_control) => Err("it contains a control character".to_owned()),
+            _ if url.contains(char::is_control) => return Err(ServiceConfigError::ControlCharacter(kind)),
             ServiceKind::Postgres => {
                 let config = PostgresConfig::from_spec(
                     &PostgresSpec { url, roots, ..PostgresSpec::default() },
@@ -47,18 +71,17 @@ impl ServiceConfig {
                     .map(Self::Valkey)
             }
         };
-        config.map_err(|reason| format!("invalid URL of {kind}: {reason}"))
+        config.map_err(|source| ServiceConfigError::Url { kind, source })
     }
 
     /// Like [`Self::new`], with an encrypted password.
     ///
     /// # Errors
     /// The password can't be decrypted, or the URL can't be used.
-    pub fn open(connection: &Connection, keyring: &Keyring) -> Result<Self, String> {
+    pub fn open(connection: &Connection, keyring: &Keyring) -> Result<Self, ServiceConfigError> {
         let Connection { kind, url, password, roots } = connection;
         let password = password.as_ref().map(|sealed| keyring.open(sealed, &seal::password(&kind.key())));
-        let password =
-            password.transpose().map_err(|error| format!("can't decrypt the password: {error}"))?;
+        let password = password.transpose().map_err(ServiceConfigError::Password)?;
         let password = password.as_ref().map(|bytes| String::from_utf8_lossy(bytes));
         Self::new(*kind, url, password.as_deref(), roots)
     }

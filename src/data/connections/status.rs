@@ -87,7 +87,7 @@ impl ServiceStatus {
     }
 
     /// Notes the result of a request. The beginning and the end of an outage are logged, and are events in the journal.
-    pub fn note(&self, outcome: Result<(), String>) {
+    pub(crate) fn note(&self, outcome: Result<(), String>) {
         let mut state = self.state.lock();
         let now = clock::now();
         let Some(url) = state.url.clone() else { return };

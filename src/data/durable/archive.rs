@@ -61,7 +61,8 @@ pub(super) async fn read_files(
 /// Decrypts a state, and applies the log segments after it up to a point. Blocks the thread.
 pub(super) fn rebuild(files: Vec<(String, Vec<u8>)>, key: Key<'_>, point: Point) -> anyhow::Result<Past> {
     let open = |name: &str, bytes: &[u8], key: Key<'_>| {
-        backup::open(bytes, key).map_err(|found| StorageError::Backup { name: format!("{name:?}"), found })
+        backup::open(bytes, key)
+            .map_err(|error| StorageError::Backup { name: format!("{name:?}"), found: error.to_string() })
     };
     let ((first, bytes), segments) = files.split_first().context("there is no backup")?;
     let (base, Opened::State(mut state), keyring) = open(first, bytes, key)? else {

@@ -7,7 +7,7 @@ mod trackers;
 use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
-use pangolin_api::ApiFailure;
+use pangolin_api::{ApiFailure, ReportsError};
 use pangolin_core::{
     Actor, Body, Cause, Fence, NodeId, Revision,
     decide::database::{
@@ -74,10 +74,12 @@ impl Databases {
     ///
     /// # Errors
     /// There is no leader, or it does not respond.
-    pub async fn reports(&self, kind: Kind) -> Result<Reports, String> {
-        match self.ask_leader(LeaderRequest::Reports(kind), RESPONSE_TIMEOUT).await? {
+    pub async fn reports(&self, kind: Kind) -> Result<Reports, ReportsError> {
+        let response = self.ask_leader(LeaderRequest::Reports(kind), RESPONSE_TIMEOUT).await;
+        match response.map_err(|error| ReportsError::NoResponse(error.into()))? {
             LeaderResponse::Reports(reports) => Ok(reports),
-            other => Err(reason_of(other)),
+            LeaderResponse::Refused(reason) => Err(ReportsError::Refused(reason)),
+            _ => Err(ReportsError::UnexpectedResponse),
         }
     }
 
@@ -86,7 +88,7 @@ impl Databases {
     ///
     /// # Errors
     /// No leader has confirmed it.
-    pub async fn operate(
+    pub(crate) async fn operate(
         &self,
         kind: Kind,
         mut operation: Operation,
@@ -130,7 +132,7 @@ impl Databases {
     /// Handles a request as the leader. After an error, it can be repeated.
     async fn handle(&self, from: NodeId, request: LeaderRequest) -> Result<LeaderResponse, String> {
         let leader = self.ctx.cluster.lead().ok_or("the leader is changing")?;
-        leader.confirm().await?;
+        leader.confirm().await.map_err(|error| error.to_string())?;
         let trackers = &self.ctx.trackers;
         let cluster = &self.ctx.cluster;
         match request {
@@ -149,7 +151,10 @@ impl Databases {
                 });
                 trackers.wake.notify_one();
                 let reply = reply.ok_or("the leader is changing")?;
-                Ok(reply.map_or_else(LeaderResponse::Refused, |reply| LeaderResponse::Reply(Box::new(reply))))
+                Ok(match reply {
+                    Ok(reply) => LeaderResponse::Reply(Box::new(reply)),
+                    Err(error) => LeaderResponse::Refused(error.to_string()),
+                })
             }
             LeaderRequest::Operate { kind, operation, cause } => {
                 let reports = self.complete_reports(&leader, kind).await?;
@@ -164,7 +169,7 @@ impl Databases {
                 let context =
                     Context { kind, hosts: &hosts, reports: &reports, contacts: &contacts, lease_s, clock };
                 match operate(record, &operation, &context) {
-                    Err(reason) => Ok(LeaderResponse::Refused(reason)),
+                    Err(error) => Ok(LeaderResponse::Refused(error.to_string())),
                     Ok(after) if after.as_ref() == record => Ok(LeaderResponse::Done(state.revision())),
                     Ok(after) => commit(&leader, kind, record, after, cause).await.map(LeaderResponse::Done),
                 }

@@ -9,6 +9,7 @@ use std::{
 use pangolin_core::Slug;
 use pangolin_edge::Limits;
 use pangolin_storage::{
+    UrlError,
     backup::{BucketConfig, Retention},
     postgres::PostgresConfig,
     valkey::ValkeyConfig,
@@ -136,8 +137,8 @@ impl ServiceSection {
     /// Converts the settings of a service.
     fn checked_by<T>(
         self,
-        config: fn(&str, Option<PathBuf>, PathBuf) -> Result<T, String>,
-    ) -> Result<T, String> {
+        config: fn(&str, Option<PathBuf>, PathBuf) -> Result<T, UrlError>,
+    ) -> Result<T, UrlError> {
         let authorities = self.ca_file.unwrap_or_else(|| PathBuf::from(SYSTEM_AUTHORITIES));
         config(&self.url, self.password_file, authorities)
     }
@@ -276,9 +277,9 @@ impl V1 {
         let local_targets = LocalTargets::new(allow, deny).map_err(|reason| bad("local_targets", reason))?;
         let backup = self.backup.check(&self.node.state_dir).map_err(|(key, reason)| bad(key, reason))?;
         let postgres = self.postgres.map(|section| section.checked_by(PostgresConfig::new)).transpose();
-        let postgres = postgres.map_err(|reason| bad("postgres.url", reason))?;
+        let postgres = postgres.map_err(|error| bad("postgres.url", error.to_string()))?;
         let valkey = self.valkey.map(|section| section.checked_by(ValkeyConfig::new)).transpose();
-        let valkey = valkey.map_err(|reason| bad("valkey.url", reason))?;
+        let valkey = valkey.map_err(|error| bad("valkey.url", error.to_string()))?;
         if self.floating.command.as_ref().is_some_and(|program| program.is_relative()) {
             return Err(bad(
                 "floating.command",

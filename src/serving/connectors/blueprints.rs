@@ -13,7 +13,7 @@ use std::{
 
 use pangolin_api::{check_manifest_secret, hash_to_store};
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, FeatureLevel, Fence, HostName, SiteId, Slug,
+    Actor, Body, Cause, ClusterState, FeatureLevel, Fence, HostName, InvalidValue, SiteId, Slug,
     edit::{
         blueprint::{self, Container, Input, Outcome, Request},
         manifest::{SecretKind, Services},
@@ -55,9 +55,12 @@ struct Hashes {
 }
 
 impl Services for Hashes {
-    fn check_secret(&self, kind: SecretKind, secret: &str) -> Result<(), String> {
+    fn check_secret(&self, kind: SecretKind, secret: &str) -> Result<(), InvalidValue> {
         if secret.len() > password::LENGTH_MAX {
-            return Err(format!("invalid password: use at most {} bytes", password::LENGTH_MAX));
+            return Err(InvalidValue::new(format!(
+                "invalid password: use at most {} bytes",
+                password::LENGTH_MAX
+            )));
         }
         check_manifest_secret(kind, secret)
     }
@@ -73,8 +76,8 @@ impl Services for Hashes {
         random_id()
     }
 
-    fn record(&self, _: &HostName, _: RecordKind, _: &str) -> Result<RecordData, String> {
-        Err("blueprints can't contain DNS records".to_owned())
+    fn record(&self, _: &HostName, _: RecordKind, _: &str) -> Result<RecordData, InvalidValue> {
+        Err(InvalidValue::new("blueprints can't contain DNS records"))
     }
 }
 

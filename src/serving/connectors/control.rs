@@ -16,7 +16,7 @@ use pangolin_core::{
         record::{Digest, TunnelKey},
     },
     plan::TunnelPlan,
-    values::feature,
+    values::{BoxError, feature},
 };
 use pangolin_raft::Proposal;
 use pangolin_tunnel::control::{
@@ -101,7 +101,7 @@ impl SiteControl for ConnectorBackend {
         &'a self,
         connector_id: &'a str,
         secret: &'a str,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), BoxError>> {
         Box::pin(super::imported::accept(&self.ctx, connector_id, secret))
     }
 
@@ -120,7 +120,7 @@ impl SiteControl for ConnectorBackend {
         Box::pin(async move {
             let failed = |reason: String, later| ProvisionError::Site { reason, later };
             let secret = Zeroizing::new(secret.unwrap_or_else(random_secret));
-            check_secret(&secret).map_err(|reason| failed(reason, false))?;
+            check_secret(&secret).map_err(|error| failed(error.to_string(), false))?;
             let connector_secret = principal::digest(&secret);
             let invitation = key.parse::<InvitationText>().ok();
             let change = || match &invitation {

@@ -6,6 +6,7 @@ use pangolin_core::{
     Actor, Body, Cause, Fence,
     access::principal,
     model::{Batch, Key, Secret, SiteSpec},
+    values::BoxError,
 };
 use pangolin_identity::password::{self, Caller};
 use pangolin_raft::Proposal;
@@ -16,7 +17,7 @@ use crate::node::NodeContext;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Replaces the imported hash of a site with the digest of this secret, if they match. So only one sign-in is slow.
-pub(super) async fn accept(ctx: &NodeContext, connector_id: &str, secret: &str) -> Result<(), String> {
+pub(super) async fn accept(ctx: &NodeContext, connector_id: &str, secret: &str) -> Result<(), BoxError> {
     let state = ctx.cluster.state();
     let Some(id) = state.site_of_connector(connector_id).map(|site| site.id) else { return Ok(()) };
     let site = state.site_spec(id).filter(|site| site.enabled && site.connector_secret.is_none());
@@ -24,7 +25,7 @@ pub(super) async fn accept(ctx: &NodeContext, connector_id: &str, secret: &str) 
     else {
         return Ok(());
     };
-    if !password::check(Caller::Connectors, secret, Some(hash)).await.map_err(|error| error.to_string())? {
+    if !password::check(Caller::Connectors, secret, Some(hash)).await? {
         return Ok(());
     }
     let connector_secret = Some(Secret(principal::digest(secret)));
@@ -41,6 +42,6 @@ pub(super) async fn accept(ctx: &NodeContext, connector_id: &str, secret: &str) 
         body: Body::Batch(Box::new(batch)),
     };
     // The batch is refused if the site has changed since. The caller then checks the secret against the new state.
-    let committed = ctx.cluster.propose(proposal).await.map_err(|error| error.to_string())?;
-    ctx.cluster.wait_applied(committed.revision, APPLY_TIMEOUT).await.map_err(|error| error.to_string())
+    let committed = ctx.cluster.propose(proposal).await?;
+    ctx.cluster.wait_applied(committed.revision, APPLY_TIMEOUT).await.map_err(BoxError::from)
 }

@@ -79,7 +79,7 @@ impl Router {
                     api: Api::Hetzner,
                     zone: zone.ok_or_else(|| ProviderError::Failed("there is no cluster yet".to_owned()))?,
                     url: url.clone(),
-                    token: token.map_err(ProviderError::Failed)?,
+                    token: token.map_err(|error| ProviderError::Failed(error.to_string()))?,
                     roots: Vec::new(),
                 };
                 let mut client =

@@ -11,6 +11,7 @@ use pangolin_core::{
     ClusterState, NodeId, Revision, SiteId, TargetId,
     model::{Kind, observation::TargetHealth},
     plan::{EdgePlan, Plan, PlannedCertificate, Planner, TunnelPlan},
+    values::BoxError,
 };
 use pangolin_dns::{CookieSecret, DnsServer, Secret};
 use pangolin_edge::Edge;
@@ -152,19 +153,19 @@ impl Layers {
         is_applied
     }
 
-    fn open_dns(&self, secret: Secret<'_>) -> Result<Vec<u8>, String> {
+    fn open_dns(&self, secret: Secret<'_>) -> Result<Vec<u8>, BoxError> {
         let opened = match secret {
             Secret::ZoneKey(zone, sealed) => self.keyring.now().open(sealed, &seal::zone_key(zone)),
             Secret::TransferKey(name, sealed) => self.keyring.now().open(sealed, &seal::transfer_key(name)),
         };
-        opened.map(|secret| secret.to_vec()).map_err(|error| error.to_string())
+        opened.map(|secret| secret.to_vec()).map_err(BoxError::from)
     }
 
-    fn open(&self, certificate: &PlannedCertificate) -> Result<Zeroizing<Vec<u8>>, String> {
+    fn open(&self, certificate: &PlannedCertificate) -> Result<Zeroizing<Vec<u8>>, BoxError> {
         self.keyring
             .now()
             .open(&certificate.key, &seal::certificate(&certificate.names))
-            .map_err(|error| error.to_string())
+            .map_err(BoxError::from)
     }
 }
 

@@ -47,7 +47,7 @@ impl LocalTargets {
     ///
     /// # Errors
     /// The lists are invalid.
-    pub fn new(allow: Vec<IpNet>, deny: Vec<IpNet>) -> Result<Self, String> {
+    pub(crate) fn new(allow: Vec<IpNet>, deny: Vec<IpNet>) -> Result<Self, String> {
         if allow.len() > NETWORKS_MAX || deny.len() > NETWORKS_MAX {
             return Err(format!("{NETWORKS_MAX} networks are allowed and denied at most"));
         }

@@ -44,7 +44,7 @@ impl PublishedServices {
     ///
     /// # Errors
     /// The file can't be read. Without it, its sites would reach other addresses.
-    pub fn open(file: PathBuf) -> Result<Self, String> {
+    pub(crate) fn open(file: PathBuf) -> Result<Self, String> {
         let read = match private_file::read(&file) {
             Ok(bytes) => decode(&bytes),
             Err(error) if error.is_not_found() => Ok(Allowed::new()),

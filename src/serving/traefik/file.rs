@@ -37,7 +37,7 @@ impl TraefikFile {
     ///
     /// # Errors
     /// It is not the file of this node, or can't be deleted.
-    pub fn remove(&self) -> Result<(), String> {
+    pub(crate) fn remove(&self) -> Result<(), String> {
         match self.read()? {
             Some(_) => fs::remove_file(&self.path).map_err(|error| self.explain("delete", &error)),
             None => Ok(()),

@@ -111,7 +111,8 @@ impl Sender<'_> {
     async fn post(&self, sealed: &Sealed, message: &Message<'_>) -> Result<(), SendFailure> {
         let unusable = |reason: String| SendFailure::new(&reason, "Add the channel again.");
         let purpose = seal::password(&Key::AlertChannel(self.name.clone()));
-        let text = seal::open_text(&self.keys.now(), sealed, &purpose).map_err(unusable)?;
+        let text = seal::open_text(&self.keys.now(), sealed, &purpose)
+            .map_err(|error| unusable(error.to_string()))?;
         let webhook: Webhook =
             serde_json::from_str(&text).map_err(|_| unusable("the stored webhook is invalid".to_owned()))?;
         let request =
@@ -162,7 +163,9 @@ impl Sender<'_> {
             let outgoing =
                 mail::prepare(state, &keyring, &Mail { to, subject: &subject, text: text.clone() });
             let limit = self.limit;
-            attempts.push(async move { outgoing.map_err(MailError::permanent)?.send(limit).await });
+            attempts.push(async move {
+                outgoing.map_err(|error| MailError::permanent(error.to_string()))?.send(limit).await
+            });
         }
         let mut errors = Vec::new();
         for (to, result) in waiting.into_iter().zip(join_all(attempts).await) {

@@ -15,6 +15,7 @@ use pangolin_core::{
     NodeId, Revision, SiteId, TargetId,
     model::observation::TargetHealth,
     plan::{EdgePlan, SiteTunnel, TunnelPlan, TunnelTarget, Verification},
+    values::BoxError,
 };
 use pangolin_edge::{BoxedIo, Edge};
 use pangolin_tunnel::{
@@ -252,7 +253,7 @@ impl Dial for CheckDialer {
         &'a self,
         check: &'a Check,
         place: &'a CheckUrl,
-    ) -> BoxFuture<'a, Result<BoxConnection, String>> {
+    ) -> BoxFuture<'a, Result<BoxConnection, BoxError>> {
         Box::pin(async move {
             let only_connects = check.hc_mode == "tcp";
             // A target must not be able to direct this node to other hosts.
@@ -260,7 +261,8 @@ impl Dial for CheckDialer {
                 return Err(format!(
                     "redirected to {}, another host: health checks don't follow this",
                     place.authority()
-                ));
+                )
+                .into());
             }
             let destination = self.destinations.load().get(&check.id).cloned();
             let Destination { site, port, verification } =

@@ -85,7 +85,7 @@ impl MetricsConfig {
     ///
     /// # Errors
     /// An address is public, and there is no token.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         let public = self.listen.iter().find(|address| !is_private(address.ip()));
         match public {
             Some(address) if self.token_file.is_none() => Err(format!(

@@ -104,7 +104,7 @@ impl ProblemWatch {
 
     /// Returns the current problems. With thousands of resources this takes milliseconds, so it uses another thread, and
     /// requests share a recent result.
-    pub async fn overview(&self) -> Result<Overview, String> {
+    pub(crate) async fn overview(&self) -> Result<Overview, String> {
         let mut recent = self.recent.lock().await;
         if let Some((_, overview)) = recent.as_ref().filter(|(until, _)| Instant::now() < *until) {
             return Ok(overview.clone());

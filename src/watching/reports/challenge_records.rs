@@ -43,7 +43,7 @@ impl OwnProofs {
     ///
     /// # Errors
     /// One of them does not respond.
-    pub async fn answers(&self, names: &[HostName]) -> Result<Answered, String> {
+    pub(crate) async fn answers(&self, names: &[HostName]) -> Result<Answered, String> {
         let mut answered = Answered::new();
         for name in names {
             if name.as_str().split('.').next() != Some(CHALLENGE_LABEL) {
@@ -55,7 +55,7 @@ impl OwnProofs {
             let mut common: Option<Vec<Vec<u8>>> = None;
             for address in &self.listen {
                 for protocol in [Protocol::Udp, Protocol::Tcp] {
-                    let found = ask_txt(*address, name, protocol).await?;
+                    let found = ask_txt(*address, name, protocol).await.map_err(|error| error.to_string())?;
                     common = Some(match common {
                         Some(known) => known.into_iter().filter(|value| found.contains(value)).collect(),
                         None => found,

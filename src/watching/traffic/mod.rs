@@ -23,7 +23,7 @@ use bytes::Bytes;
 use disk::Disk;
 use load::LoadSamples;
 use log::RequestLog;
-use pangolin_api::{FoundRequests, FoundTunnel, TrafficQuery, TrafficReply};
+use pangolin_api::{FoundRequests, FoundTunnel, TrafficError, TrafficQuery, TrafficReply};
 use pangolin_core::{
     ClusterState, NodeId, ResourceId, SiteId, Timestamp,
     model::request_log::{Counts, LoggedRequest, Step},
@@ -244,23 +244,23 @@ impl Traffic {
     ///
     /// # Errors
     /// The node does not respond, or its version does not support this.
-    pub async fn ask(&self, node: NodeId, query: TrafficQuery) -> Result<TrafficReply, String> {
+    pub async fn ask(&self, node: NodeId, query: TrafficQuery) -> Result<TrafficReply, TrafficError> {
         let NodeContext { node: own, peers, .. } = &self.0.ctx;
         if node == *own {
             let reply = timeout(QUERY_TIMEOUT, self.reply(query)).await;
-            return reply.map_err(|_| "it has too many queries".to_owned())?;
+            return reply.map_err(|_| TrafficError::Busy)?.map_err(|error| TrafficError::Local(error.into()));
         }
         if peers.is_suspect(node) {
-            return Err("it does not respond".to_owned());
+            return Err(TrafficError::NotResponding);
         }
-        let body = serde_json::to_vec(&query).map_err(|error| error.to_string())?;
+        let body = serde_json::to_vec(&query).map_err(|error| TrafficError::Local(error.into()))?;
         let reply = peers.request(node, Service::Traffic, body.into(), QUERY_TIMEOUT).await;
-        let reply = reply.map_err(|error| match error.to_string() {
-            text if text.contains("unknown variant") => "it has an earlier version".to_owned(),
-            text => text,
+        let reply = reply.map_err(|error| match error.is_unsupported() {
+            true => TrafficError::Unsupported,
+            false => TrafficError::Peer(error.into()),
         })?;
         let decoded = spawn_blocking(move || serde_json::from_slice(&reply)).await;
-        decoded.map_err(|error| error.to_string())?.map_err(|error| format!("invalid response: {error}"))
+        decoded.map_err(|error| TrafficError::Local(error.into()))?.map_err(TrafficError::InvalidResponse)
     }
 
     async fn reply(&self, query: TrafficQuery) -> Result<TrafficReply, String> {

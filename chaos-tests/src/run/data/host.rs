@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result};
 use nix::unistd::{User, getegid};
 use pangolin_core::{decide::database::check::peer_port, model::database::Kind};
-use pangolin_storage::supervised::LocalPostgres;
+use pangolin_storage::supervised::{LocalPostgres, LocalServerError};
 
 use super::supervisor::{Launcher, Part, Unit, UnitId};
 use crate::{
@@ -277,7 +277,7 @@ impl DatabaseHost {
     }
 
     /// Connects to the socket of its Postgres. Commits of this connection don't wait for standbys.
-    pub(super) async fn postgres(&self) -> Result<LocalPostgres, String> {
+    pub(super) async fn postgres(&self) -> Result<LocalPostgres, LocalServerError> {
         LocalPostgres::connect(&self.dir.join("run/sockets"), POSTGRES_PORT, "root").await
     }
 

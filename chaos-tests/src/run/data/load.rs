@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Result, anyhow};
 use pangolin_core::model::database::Kind;
-use pangolin_storage::supervised::LocalValkey;
+use pangolin_storage::supervised::{LocalServerError, LocalValkey};
 use parking_lot::Mutex;
 use tokio::{
     task::spawn_local,
@@ -213,8 +213,8 @@ async fn probe_valkey(host: &DatabaseHost, record: &impl Fn(Instant, Option<&Str
 }
 
 /// Waits for a request to a server, at most for `limit`.
-async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, String>>) -> Result<T> {
-    timeout(limit, request).await?.map_err(|error| anyhow!(error))
+async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, LocalServerError>>) -> Result<T> {
+    timeout(limit, request).await?.map_err(|error| anyhow!("{error}"))
 }
 
 /// Sends a statement, or a command with spaces between its words, directly to a server. Returns all values.

@@ -46,7 +46,7 @@ pub(crate) fn run(session: &Session, args: &Args) -> Result<(), Failure> {
     if session.is_json() {
         return print::json(&document);
     }
-    print::line(yaml::write(&document).map_err(Failure::new)?.trim_end())
+    print::line(yaml::write(&document).map_err(|error| Failure::new(error.to_string()))?.trim_end())
 }
 
 fn read(args: &Args) -> io::Result<Vec<u8>> {
@@ -62,11 +62,13 @@ fn read(args: &Args) -> io::Result<Vec<u8>> {
 /// Returns the manifest, and remarks for the operator. Without a refused resource, `apply` would delete it: so that is an error.
 fn convert(bytes: &[u8], args: &Args, org: &Slug) -> Result<(Value, Vec<String>), String> {
     let text = decode_text(bytes).map_err(|error| error.to_string())?;
-    let documents =
-        yaml::read::<Value>(&blueprint::insert_variables(&text, |name| std::env::var(name).ok())?)?;
+    let text = blueprint::insert_variables(&text, |name| std::env::var(name).ok())
+        .map_err(|error| error.to_string())?;
+    let documents = yaml::read::<Value>(&text).map_err(|error| error.to_string())?;
     let [document] = &documents[..] else { return Err("it must contain one YAML document".to_owned()) };
     let converted =
-        blueprint::convert(document, Defaults { site: args.site.as_ref(), domain: args.domain.as_ref() })?;
+        blueprint::convert(document, Defaults { site: args.site.as_ref(), domain: args.domain.as_ref() })
+            .map_err(|error| error.to_string())?;
     let mut resources = Map::new();
     let mut remarks = [converted.mistakes, converted.warnings].concat();
     let mut errors = Vec::new();
@@ -78,10 +80,10 @@ fn convert(bytes: &[u8], args: &Args, org: &Slug) -> Result<(Value, Vec<String>)
                 }
                 resources.insert(name.into(), entry);
             }
-            Err(error) if error.ends_with("missing field site") => {
+            Err(blueprint::EntryError::MissingSite(error)) => {
                 errors.push(format!("{error}: add --site SITE"))
             }
-            Err(error) => errors.push(error),
+            Err(error) => errors.push(error.to_string()),
         }
     }
     if !errors.is_empty() {

@@ -95,7 +95,7 @@ pub(crate) async fn export(session: &Session, args: Export) -> Result<(), Failur
     if session.is_json() {
         print::json(&document)
     } else {
-        print::line(yaml::write(&document).map_err(Failure::new)?.trim_end())
+        print::line(yaml::write(&document).map_err(|error| Failure::new(error.to_string()))?.trim_end())
     }
 }
 

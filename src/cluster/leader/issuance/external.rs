@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use futures_util::future::join_all;
 use pangolin_core::{ClusterState, HostName, model::record::RecordKind, plan::dns_of};
-use pangolin_dns::{ask_external_txt, external_servers};
+use pangolin_dns::{QueryError, ask_external_txt, external_servers};
 use tokio::time::{Instant, sleep};
 
 /// How long a server can return old records. Notified servers transfer a zone within seconds, but some providers update their
@@ -81,7 +81,7 @@ pub(super) async fn wait_for(
 async fn first_missing<'a>(
     server: SocketAddr,
     wanted: &[&'a (HostName, String)],
-) -> Result<Option<&'a HostName>, String> {
+) -> Result<Option<&'a HostName>, QueryError> {
     for (name, value) in wanted {
         if !ask_external_txt(server, name).await?.iter().any(|found| found == value.as_bytes()) {
             return Ok(Some(name));

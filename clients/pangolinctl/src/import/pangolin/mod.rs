@@ -231,7 +231,10 @@ impl Import {
             (credentials::FILE.to_owned(), format!("{:#}\n", session::json(&self.credentials)?)),
         ];
         for (org, manifest) in &self.manifests {
-            files.push((format!("{org}.yaml"), yaml::write(manifest).map_err(Failure::new)?));
+            files.push((
+                format!("{org}.yaml"),
+                yaml::write(manifest).map_err(|error| Failure::new(error.to_string()))?,
+            ));
         }
         fs::DirBuilder::new().mode(0o700).create(folder).map_err(|error| {
             Failure::usage(format!("can't create {}: {error}", folder.display()))
