@@ -42,7 +42,7 @@ use crate::{
     context::EdgeContext,
     counters::EdgeCounters,
     dial::{BoxedIo, Dialer, Via},
-    error::{EdgeError, EdgeProblem},
+    error::{EdgeError, EdgeProblem, KeyPairError},
     floating::FloatingListeners,
     gate::Gate,
     http3::{self, Http3},
@@ -147,7 +147,7 @@ impl BoundEdge {
     ///
     /// # Errors
     /// The reason why the certificate can't be used.
-    pub fn set_own_certificate(&mut self, chain: &[Vec<u8>], pkcs8: &[u8]) -> Result<(), String> {
+    pub fn set_own_certificate(&mut self, chain: &[Vec<u8>], pkcs8: &[u8]) -> Result<(), KeyPairError> {
         let own = Some(Arc::new(parse_key_pair(chain, pkcs8)?));
         self.tls.cert_resolver = Arc::new(Resolver { snapshot: Arc::clone(&self.snapshot), own });
         self.has_own_certificate = true;

@@ -30,7 +30,8 @@ impl Handler for ConnectionTester {
     fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let connection = serde_json::from_slice(&body).map_err(Refusal::unknown_request)?;
-            let result = ServiceConfig::open(&connection, &self.0.now())?.test().await;
+            let result =
+                ServiceConfig::open(&connection, &self.0.now()).map_err(Refusal::because)?.test().await;
             serde_json::to_vec(&result).map(Bytes::from).map_err(Refusal::because)
         })
     }
@@ -45,7 +46,7 @@ impl ApiBackend {
     pub(super) async fn test_everywhere(&self, connection: Connection) -> Result<Vec<String>, ApiFailure> {
         let keyring = require_keys(self.keyring.as_ref())?.now();
         let config = ServiceConfig::open(&connection, &keyring)
-            .map_err(|reason| ApiFailure::invalid(reason).field("url"))?;
+            .map_err(|error| ApiFailure::invalid(error.to_string()).field("url"))?;
         let body = Bytes::from(
             serde_json::to_vec(&connection).map_err(|error| ApiFailure::internal(error.to_string()))?,
         );
