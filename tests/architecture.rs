@@ -242,7 +242,7 @@ const EARLIER_COMMANDS: &str = "legacy::commands legacy::object legacy::routing 
     IssuerSet IssuerRemoved";
 
 /// Returns the source files in some folders with their content, without those of tests.
-fn product_files(mut paths: Vec<PathBuf>) -> Vec<(PathBuf, String)> {
+pub(crate) fn product_files(mut paths: Vec<PathBuf>) -> Vec<(PathBuf, String)> {
     let mut files = Vec::new();
     while let Some(path) = paths.pop() {
         if path.file_stem().is_some_and(|name| name == "tests") {

@@ -37,6 +37,7 @@ mod relay;
 mod releases;
 mod rollback;
 mod secrecy;
+mod sentences;
 mod services;
 mod three_nodes;
 mod traefik;

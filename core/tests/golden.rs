@@ -8,7 +8,7 @@ use std::{
     fmt::Write as _,
 };
 
-use pangolin_core::model::problems::{Action, Advice, TargetCorrection};
+use pangolin_core::model::problems::{Advice, RemedyAction, TargetCorrection};
 use pangolin_core::{
     Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Epoch, FeatureLevel, Fence, NodeId,
     Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId, UserId,
@@ -308,7 +308,7 @@ fn all_commands() -> Vec<Command> {
             Body::Floating(Box::new(FloatingChange { address: [192, 0, 2, 100].into(), step })),
         ));
     }
-    let action = Action::EditTarget {
+    let action = RemedyAction::EditTarget {
         resource: ResourceId(4),
         target: TargetId(5),
         correction: TargetCorrection::Host,

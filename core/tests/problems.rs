@@ -1,7 +1,9 @@
 //! Problems of a small cluster: which ones the reports show, and when the leader records them.
 
+mod actions;
 mod addresses;
 mod databases;
+mod path;
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -12,7 +12,7 @@ use openraft::{
     raft::{VoteRequest, VoteResponse},
 };
 use pangolin_core::{ClusterState, NodeId};
-use pangolin_peer::Service;
+use pangolin_peer::{Refusal, Service};
 use pangolin_storage::SnapshotStore;
 
 use crate::{
@@ -173,7 +173,7 @@ impl Inner {
 mod tests {
     use std::time::Duration;
 
-    use pangolin_peer::{BoxFuture, PeerError, Refusal};
+    use pangolin_peer::{BoxFuture, PeerError};
     use pangolin_storage::{RaftStore, simulated::Disk};
     use tokio::time::Instant;
 

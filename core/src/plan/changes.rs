@@ -85,6 +85,7 @@ impl ClusterState {
             people: _,
             devices: _,
             problems: _,
+            problem_advice: _,
             alerts: _,
             dns_providers: _,
             databases: _,

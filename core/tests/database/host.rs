@@ -122,7 +122,7 @@ impl Host {
         // A released standby keeps its `standby.signal`.
         let is_released = self.disk.record.is_some() && self.disk.supervised().is_none();
         let starts_as_standby = !self.server.is_foreign && (self.disk.starts_as_standby() || is_released);
-        self.server.run(self.clock, time + self.node.0, starts_as_standby, random)
+        self.server.run((self.clock, time + self.node.0), starts_as_standby, random)
     }
 
     /// Runs the agent for one tick. `source` is the log of the primary of its epoch, if it can reach that.

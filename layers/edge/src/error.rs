@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr};
 
-use pangolin_core::{CertificateId, values::BoxError};
+use pangolin_core::CertificateId;
 
 /// Why an edge did not start, or why it ended.
 #[derive(Debug, thiserror::Error)]

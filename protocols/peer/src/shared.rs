@@ -163,14 +163,14 @@ impl Shared {
         let only_compares = match check {
             Some(check) if is_newer => check.check(node, key).await? == Admission::Comparison,
             Some(check) => check.is_of_another_history(node).await,
-            None if is_newer => return Err(format!("node {node} is not known here yet")),
+            None if is_newer => return Err(format!("node {node} is not known here yet").into()),
             None => false,
         };
         let unconfirmed = &mut self.membership.lock().unconfirmed;
         unconfirmed.remove(&node);
         if only_compares {
             if unconfirmed.len() >= UNCONFIRMED_MAX {
-                return Err(format!("node {node} is not known here yet"));
+                return Err(format!("node {node} is not known here yet").into());
             }
             unconfirmed.insert(node);
         }

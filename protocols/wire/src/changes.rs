@@ -118,8 +118,9 @@ impl EventChange {
     /// Returns the changes without the first values of new objects, which follow their creation.
     #[must_use]
     pub fn without_first_values(changes: &[Self]) -> Vec<&Self> {
-        let is_new =
-            |subject| changes.iter().any(|change| change.kind == Self::CREATED && change.subject == *subject);
+        let is_new = |subject: &EventSubject| {
+            changes.iter().any(|change| change.kind == Self::CREATED && change.subject == *subject)
+        };
         changes.iter().filter(|change| change.kind != Self::EDITED || !is_new(&change.subject)).collect()
     }
 }

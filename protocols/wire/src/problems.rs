@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use pangolin_core::{
     ClusterState, HostName, ResourceId, Slug,
     explain::problems::summary::NodeSummary,
-    model::problems::{Action, ClusterProblem, Severity},
+    model::problems::{ClusterProblem, RemedyAction, Severity},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -117,35 +117,35 @@ impl ProblemAction {
     }
 
     /// Names of organisations, sites and nodes need no escaping in a path.
-    fn new(action: &Action) -> Self {
+    fn new(action: &RemedyAction) -> Self {
         let mut addresses = Vec::new();
         let (kind, title, form) = match action {
-            Action::AddTarget { resource, .. } => {
+            RemedyAction::AddTarget { resource, .. } => {
                 ("addTarget", "Add a target", Some(format!("/resources/id/{resource}/targets/new")))
             }
-            Action::EditTarget { resource, target, .. } => (
+            RemedyAction::EditTarget { resource, target, .. } => (
                 "editTarget",
                 "Edit the target",
                 Some(format!("/resources/id/{resource}/targets/{target}/edit")),
             ),
-            Action::EnableSite { org, site } => {
+            RemedyAction::EnableSite { org, site } => {
                 ("enableSite", "Enable the site", Some(format!("/sites/{org}/{site}/enable")))
             }
-            Action::InviteConnector { org, site } => {
+            RemedyAction::InviteConnector { org, site } => {
                 ("inviteConnector", "Invite a connector", Some(format!("/sites/{org}/{site}/invite")))
             }
-            Action::DrainNode { node } => {
+            RemedyAction::DrainNode { node } => {
                 ("drainNode", "Drain the node", Some(format!("/nodes/{node}/drain")))
             }
-            Action::ReplaceNode { node } => {
+            RemedyAction::ReplaceNode { node } => {
                 ("replaceNode", "Replace the node", Some(format!("/nodes/{node}/replace")))
             }
-            Action::RenewCertificate { certificate } => (
+            RemedyAction::RenewCertificate { certificate } => (
                 "renewCertificate",
                 "Renew the certificate",
                 Some(format!("/certificates/{certificate}/renew")),
             ),
-            Action::SetAddresses { addresses: new, .. } => {
+            RemedyAction::SetAddresses { addresses: new, .. } => {
                 addresses.clone_from(new);
                 (Self::SET_ADDRESSES, "Set the addresses of the node", None)
             }

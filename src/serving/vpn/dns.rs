@@ -102,7 +102,7 @@ impl DeviceDns {
             return query.reply(private);
         }
         let _permit =
-            admit_with_reserve(&self.forwarded, device.address, (FORWARDED_MAX, DEVICE_FORWARDED_MAX))?;
+            admit_with_reserve(&self.forwarded, device.address, FORWARDED_MAX, DEVICE_FORWARDED_MAX)?;
         query.forward(&self.resolvers, transport, private).await
     }
 }

@@ -12,8 +12,7 @@ use futures_util::future::BoxFuture;
 use pangolin_core::{HostName, NodeId, state::zones::CHALLENGE_LABEL};
 use pangolin_dns::{Protocol, ask_txt};
 use pangolin_edge::Edge;
-use pangolin_peer::Handler;
-use pangolin_peer::Refusal;
+use pangolin_peer::{Handler, Refusal};
 
 /// Most names in a request: two for each name of a certificate.
 const NAMES_MAX: usize = 200;

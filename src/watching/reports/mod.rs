@@ -20,8 +20,7 @@ use pangolin_core::{
     model::observation::{ConnectorSeen, TargetHealth},
     values::codec,
 };
-use pangolin_peer::Handler;
-use pangolin_peer::Refusal;
+use pangolin_peer::{Handler, Refusal};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 

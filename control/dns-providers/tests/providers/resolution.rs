@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
-use domain::{base::Rtype, rdata::A};
+use domain::base::Rtype;
 use pangolin_core::{
     decide::dns_provider::Gap,
     model::record::{AdminState, NodeHealth},
@@ -44,7 +44,14 @@ async fn stepwise_providers() -> Vec<StandIn> {
 
 /// Returns the names that had no address in any state since the last call.
 fn names_without_address<'a>(lab: &Lab, names: &[&'a str]) -> BTreeSet<&'a str> {
-    let states = std::mem::take(&mut lab.server.state.lock().published);
+    let found = names_without(lab, Rtype::A, names);
+    lab.server.state.lock().published.clear();
+    found
+}
+
+/// Returns the names that had no record of this type in any of the recorded states.
+fn names_without<'a>(lab: &Lab, kind: Rtype, names: &[&'a str]) -> BTreeSet<&'a str> {
+    let states = lab.server.state.lock().published.clone();
     assert!(!states.is_empty());
     let mut zone = String::new();
     for (number, (_, records)) in states.iter().enumerate() {
@@ -54,8 +61,8 @@ fn names_without_address<'a>(lab: &Lab, names: &[&'a str]) -> BTreeSet<&'a str> 
     }
     let knot = DnsProcess::knot(&zone, "");
     let has_address = |name: &str, number| {
-        let reply = ask(knot.address, &query(&format!("{name}.s{number}.test"), Rtype::A, false, 0));
-        reply.answer().unwrap().limit_to::<A>().next().is_some()
+        let reply = ask(knot.address, &query(&format!("{name}.s{number}.test"), kind, false, 0));
+        reply.answer().unwrap().any(|record| record.unwrap().rtype() == kind)
     };
     names.iter().copied().filter(|name| !(0..states.len()).all(|number| has_address(name, number))).collect()
 }
@@ -144,6 +151,30 @@ async fn a_domain_and_the_names_below_it_have_one_announced_gap_at_most() {
         lab.disconnect(LAB).await;
         assert_eq!(names_without_address(&lab, &names), BTreeSet::new(), "{:?}", lab.server.api);
         assert_eq!(lab.count(APPS, NODES[0]), 2 * usize::from(has_gaps));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn visitors_without_ipv4_have_a_gap_only_where_it_is_announced() {
+    if !is_installed("knotd") {
+        return;
+    }
+    let names = [WIKI, BELOW_APPS];
+    let atomic = atomic_providers().await.into_iter().map(|server| (server, false));
+    for (server, has_gap) in atomic.chain([(hetzner::start_slow().await, true)]) {
+        server.add("*", "A", NODES[0], "");
+        server.add("*", "AAAA", "2001:db8::3", "");
+        let lab = Lab::new(server);
+        lab.publish(&names);
+        assert_eq!(lab.connect(LAB, &[], true).await.contains(&Gap::Ipv6), has_gap, "{:?}", lab.server.api);
+        lab.settle().await;
+        // Only the name that gets its own records loses the wildcard above it.
+        let expected = |name| BTreeSet::from_iter(has_gap.then_some(name));
+        assert_eq!(names_without(&lab, Rtype::AAAA, &[WIKI]), expected(WIKI), "{:?}", lab.server.api);
+        assert_eq!(names_without_address(&lab, &names), BTreeSet::new(), "{:?}", lab.server.api);
+        renew(&lab, &[APPS]).await;
+        assert_eq!(names_without(&lab, Rtype::AAAA, &names), expected(BELOW_APPS), "{:?}", lab.server.api);
+        assert_eq!(names_without_address(&lab, &names), BTreeSet::new(), "{:?}", lab.server.api);
     }
 }
 

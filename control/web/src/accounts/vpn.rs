@@ -50,7 +50,7 @@ impl AccountPages {
         networks.retain(|known| matches!(known.id, CredentialId::Network(..)) && known.until > Some(now));
         let admitting = state.admitting_resources_of(user).map(|(resource, seconds)| {
             let until = now + Duration::from_secs(seconds.into());
-            let limit = state.access_end((user.id, login.id), resource);
+            let limit = state.access_end(user.id, login.id, resource);
             (resource, limit.filter(|end| *end > now).map_or(until, |end| end.min(until)))
         });
         let page = Devices {
@@ -91,7 +91,7 @@ impl AccountPages {
     fn ended_by_limits(&self, login: &Login) -> Vec<bool> {
         let state = self.cluster.state();
         let has_ended = |resource| {
-            state.access_end((login.user.id, login.id), resource).is_some_and(|end| end <= clock::now())
+            state.access_end(login.user.id, login.id, resource).is_some_and(|end| end <= clock::now())
         };
         state.vpn_resources_of(&login.user).map(has_ended).collect()
     }
@@ -162,7 +162,7 @@ impl AccountPages {
         let found = state.admitting_resources_of(user).find(|(resource, _)| Some(resource.id) == id);
         let (resource, _) =
             found.ok_or_else(|| Failure::text("You can't allow a network for this application."))?;
-        match state.access_end((user.id, login.id), resource) {
+        match state.access_end(user.id, login.id, resource) {
             None => {
                 return Err(Failure::text("This application needs a second factor. Sign in with one first."));
             }

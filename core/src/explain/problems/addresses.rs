@@ -4,19 +4,19 @@ use super::Situation;
 use crate::{
     decide::new_address::{Evidence, NewAddress},
     model::{
-        problems::{Action, Advice, ClusterProblem, ProblemKind},
+        problems::{Advice, ClusterProblem, ProblemKind, RemedyAction},
         record::Node,
     },
     state::changes::Record as _,
 };
 
 /// Returns the action that stores all new addresses of a node.
-fn action(node: &Node, found: &[NewAddress]) -> Action {
+fn action(node: &Node, found: &[NewAddress]) -> RemedyAction {
     let addresses = node.spec.public_addresses.iter().map(|address| {
         let moved = found.iter().find(|moved| (moved.node, moved.old) == (node.id, *address));
         moved.map_or(*address, |moved| moved.new)
     });
-    Action::SetAddresses { node: node.spec.name.to_string(), addresses: addresses.collect() }
+    RemedyAction::SetAddresses { node: node.spec.name.to_string(), addresses: addresses.collect() }
 }
 
 /// Adds a problem for each new address. If it is uncertain, the advice to use the old one gets a condition instead.

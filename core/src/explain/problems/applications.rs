@@ -10,7 +10,7 @@ use crate::{
         TargetSpec,
         legacy::texts::target_fault,
         observation::{TargetFailure, TargetFault, TargetHealth},
-        problems::{Action, Advice, ClusterProblem, ProblemKind, TargetCorrection},
+        problems::{Advice, ClusterProblem, ProblemKind, RemedyAction, TargetCorrection},
         record::{Method, NodeRole, Resource, Site, Target},
         routing::PathRule,
     },
@@ -160,7 +160,7 @@ fn remedy(target: &Target, site: &Site, fault: TargetFault) -> (String, Option<A
             return (remedy, None);
         }
     };
-    let action = Action::EditTarget { resource: target.resource, target: target.id, correction };
+    let action = RemedyAction::EditTarget { resource: target.resource, target: target.id, correction };
     let command = format!("`{}`", action.command());
     let with_scheme = |scheme| {
         (format!("Run {command}."), format!("Let the address of the target begin with {scheme}://."))
@@ -222,17 +222,17 @@ fn without_target(state: &ClusterState, resource: &Resource) -> Option<ClusterPr
         None => (
             "none was added".to_owned(),
             "Add a target, or disable the application.",
-            Action::AddTarget { org: org.clone(), resource: resource.id, host: host.clone() },
+            RemedyAction::AddTarget { org: org.clone(), resource: resource.id, host: host.clone() },
         ),
         Some((target, Some(site))) if target.enabled => (
             format!("the site {}/{} is disabled", site.org, site.nice_id),
             "Enable the site, or disable the application.",
-            Action::EnableSite { org: site.org.clone(), site: site.nice_id.clone() },
+            RemedyAction::EnableSite { org: site.org.clone(), site: site.nice_id.clone() },
         ),
         Some((target, _)) => (
             "all of them are disabled".to_owned(),
             "Enable a target, or disable the application.",
-            Action::EditTarget {
+            RemedyAction::EditTarget {
                 resource: resource.id,
                 target: target.id,
                 correction: TargetCorrection::Enable,
@@ -346,7 +346,7 @@ fn offline_sites(situation: &Situation) -> BTreeMap<SiteId, ClusterProblem> {
                     .to_owned(),
             ),
             None => {
-                let action = Action::InviteConnector { org: site.org.clone(), site: site.nice_id.clone() };
+                let action = RemedyAction::InviteConnector { org: site.org.clone(), site: site.nice_id.clone() };
                 let remedy = format!("Install the connector: `{}` prints the command.", action.command());
                 advice = Some(Advice::new("Invite a connector, and run the line of the invitation on a host in the site.", action));
                 ("no connector has connected yet with its current secret".to_owned(), remedy)

@@ -17,7 +17,7 @@ use crate::{
         Object,
         certificates::{Issuer, RenewalState, Source},
         decision::Subject,
-        problems::{Action, Advice, ClusterProblem, ProblemKind, Severity, Texts},
+        problems::{Advice, ClusterProblem, ProblemKind, RemedyAction, Severity, Texts},
         record::Certificate,
     },
     state::{ClusterState, changes::Record as _, is_direct, validated_name, zones::CHALLENGE_LABEL},
@@ -192,7 +192,7 @@ fn problem(
                 }
                 false => "Correct the cause.",
             };
-            let action = Action::RenewCertificate { certificate: id };
+            let action = RemedyAction::RenewCertificate { certificate: id };
             (
                 query_error + &status_of(state, &certificate.names, renewal, Some(certificate), now).reason,
                 format!("{check} `{}` then orders the certificate immediately.", action.command()),

@@ -8,7 +8,7 @@ use crate::{
         cluster::tunnels::probe_rule,
         decision::Subject,
         observation::{DiskWarning, Report},
-        problems::{Action, Advice, ClusterProblem, ProblemKind},
+        problems::{Advice, ClusterProblem, ProblemKind, RemedyAction},
         record::{AdminState, Node, UpgradeStep},
     },
     state::changes::Record as _,
@@ -122,7 +122,7 @@ pub(super) fn connections(situation: &Situation) -> Vec<ClusterProblem> {
                 (", although it runs and reaches them", unreached_remedy(node), None)
             } else {
                 let check = "Check the host, its network, its clock and `systemctl status pangolin` there. If it is lost,";
-                let action = Action::ReplaceNode { node: name.to_string() };
+                let action = RemedyAction::ReplaceNode { node: name.to_string() };
                 let remedy = format!("{check} use `{}`.", action.command());
                 ("", remedy, Some(Advice::new(format!("{check} replace the node."), action)))
             };
@@ -215,7 +215,7 @@ fn blocked_remedy(
             None,
         ),
         AdminState::Active if !has_fixed_records => {
-            let action = Action::DrainNode { node: node.spec.name.to_string() };
+            let action = RemedyAction::DrainNode { node: node.spec.name.to_string() };
             let remedy =
                 format!("{open} Until then, `{}` removes the node from DNS answers.", action.command());
             let advice = format!("{open} Until then, drain the node to remove it from DNS answers.");

@@ -4,7 +4,7 @@ use super::{Situation, nodes::is_cut_off};
 use crate::{
     model::{
         observation::BEHIND_AFTER,
-        problems::{Action, Advice, ClusterProblem, ProblemKind, Texts},
+        problems::{Advice, ClusterProblem, ProblemKind, RemedyAction, Texts},
         record::{AdminState, Node},
     },
     state::changes::Record as _,
@@ -63,7 +63,7 @@ pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
 
 fn describe(situation: &Situation, node: &Node) -> Option<(&'static str, Texts, Option<Advice>)> {
     let name = &node.spec.name;
-    let replace = Action::ReplaceNode { node: name.to_string() };
+    let replace = RemedyAction::ReplaceNode { node: name.to_string() };
     let command = replace.command();
     if situation.is_forked(node.id) {
         // The last leader might be this node itself.

@@ -15,13 +15,13 @@ pub struct Advice {
     /// What to do, as whole sentences. It has no command for an action that has a form.
     pub text: String,
     /// The changes that the text suggests.
-    pub actions: Vec<Action>,
+    pub actions: Vec<RemedyAction>,
 }
 
 impl Advice {
     /// Returns advice with one action.
     #[must_use]
-    pub fn new(text: impl Into<String>, action: Action) -> Self {
+    pub fn new(text: impl Into<String>, action: RemedyAction) -> Self {
         Self { text: text.into(), actions: vec![action] }
     }
 }
@@ -29,7 +29,7 @@ impl Advice {
 /// A change that can end a problem. Actions are stored, so new variants are only appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the names say it")]
-pub enum Action {
+pub enum RemedyAction {
     AddTarget { org: Slug, resource: ResourceId, host: HostName },
     EditTarget { resource: ResourceId, target: TargetId, correction: TargetCorrection },
     EnableSite { org: Slug, site: Slug },
@@ -53,7 +53,7 @@ pub enum TargetCorrection {
     Enable,
 }
 
-impl Action {
+impl RemedyAction {
     /// Returns the command, in which values that only the operator knows are in capitals.
     #[must_use]
     pub fn command(&self) -> String {

@@ -4,7 +4,7 @@ mod actions;
 mod recorded;
 
 pub use self::{
-    actions::{Action, Advice, TargetCorrection},
+    actions::{Advice, RemedyAction, TargetCorrection},
     recorded::*,
 };
 

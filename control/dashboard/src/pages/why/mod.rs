@@ -4,7 +4,7 @@ mod history;
 mod path;
 mod what_if;
 
-use maud::{Markup, html};
+use maud::html;
 use pangolin_core::values::{shell_word, typed::visited_host};
 use pangolin_wire::{
     Code, EventSubject, Explanation, Failure, Finding, PathStep,

@@ -1,0 +1,102 @@
+//! No code decides by searching the product's own sentences, because a rewording would change its behaviour.
+//!
+//! Words count as our own if the product also writes them somewhere. Only folders named `legacy` can search them, for
+//! released formats that have a text instead of data.
+
+use std::path::Path;
+
+use crate::architecture::product_files;
+
+/// The methods of `str` that search.
+const SEARCHES: &str = "contains starts_with ends_with strip_prefix strip_suffix split split_once rsplit_once find rfind replace \
+    replacen trim_start_matches trim_end_matches";
+
+/// Words that the product writes, but that it searches in something else: the file, and the words.
+const ALLOWED: &[(&str, &str)] = &[];
+
+/// Returns the code of a file without comments and tests.
+fn product_code(file: &str) -> String {
+    let code = file
+        .split("#[cfg(test)]\nmod ")
+        .next()
+        .and_then(|code| code.split("\n#[test]").next())
+        .unwrap_or_default();
+    code.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the words that code searches, also if they are in one of its constants.
+fn searched_words<'a>(code: &'a str, constants: &'a str) -> Vec<&'a str> {
+    let literal = |text: &'a str| text.strip_prefix('"')?.split('"').next();
+    let mut found = Vec::new();
+    for method in SEARCHES.split_whitespace() {
+        for argument in code.split(&format!(".{method}(")).skip(1).map(str::trim_start) {
+            let name =
+                argument.split(|c: char| !c.is_ascii_uppercase() && c != '_').next().unwrap_or_default();
+            let constant = || constants.split_once(&format!("const {name}: &str ="))?.1.trim_start().into();
+            let formatted = || argument.strip_prefix("&format!(");
+            found.extend(literal(argument).or_else(|| literal(formatted().or_else(constant)?)));
+        }
+    }
+    found.retain(|words| words.contains(' ') && words.matches(char::is_alphabetic).count() >= 3);
+    found
+}
+
+#[test]
+fn only_legacy_code_searches_own_sentences() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let folders = ["src", "core/src", "host", "control", "clients", "layers", "protocols", "raft", "storage"];
+    let files = product_files(folders.map(|dir| root.join(dir)).to_vec());
+    let files: Vec<_> = files
+        .iter()
+        .map(|(path, file)| (path.strip_prefix(root).expect("below the root"), product_code(file)))
+        .collect();
+    let all: String = files.iter().map(|(_, code)| code.as_str()).collect();
+    let constants: String = all
+        .split("const ")
+        .skip(1)
+        .filter_map(|rest| Some(format!("const {};", rest.split_once(";\n")?.0)))
+        .collect();
+    let searches: Vec<(&Path, &str)> = files
+        .iter()
+        .flat_map(|(path, code)| searched_words(code, &constants).into_iter().map(|words| (*path, words)))
+        .collect();
+    let is_own = |words: &str| {
+        let is_constant = constants.contains(&format!("\"{words}\""));
+        is_constant
+            || all.matches(words).count() > searches.iter().filter(|(_, other)| other.contains(words)).count()
+    };
+    let mut found: Vec<(&str, &str)> = searches
+        .iter()
+        .filter(|(path, words)| !path.iter().any(|part| part == "legacy") && is_own(words))
+        .map(|(path, words)| (path.to_str().expect("a plain path"), *words))
+        .collect();
+    found.sort_unstable();
+    found.dedup();
+    let unused: Vec<_> = ALLOWED.iter().filter(|allowed| !found.contains(allowed)).collect();
+    found.retain(|search| !ALLOWED.contains(search));
+    assert!(
+        found.is_empty(),
+        "pass a code, a variant or a field instead of searching these words: {found:#?}"
+    );
+    assert!(unused.is_empty(), "remove these from ALLOWED: {unused:#?}");
+}
+
+#[test]
+fn each_form_of_a_search_is_found() {
+    let constants = "const GONE: &str =\n    \"is gone\";";
+    for (code, expected) in [
+        (r#"reason.contains("is not a member")"#, Some("is not a member")),
+        (
+            r#"text.split_once(
+" since ")"#,
+            Some(" since "),
+        ),
+        ("remedy.ends_with(GONE)", Some("is gone")),
+        (r#"remedy.contains(&format!("use {name}"))"#, Some("use {name}")),
+        (r#"path.starts_with("/api/")"#, None),
+        (r#"list.split(", ")"#, None),
+        ("ids.contains(&id)", None),
+    ] {
+        assert_eq!(searched_words(code, constants).first().copied(), expected, "{code}");
+    }
+}
