@@ -7,12 +7,48 @@ use std::path::Path;
 
 use crate::architecture::product_files;
 
+/// The folders with the code of the product.
+const FOLDERS: [&str; 9] =
+    ["src", "core/src", "host", "control", "clients", "layers", "protocols", "raft", "storage"];
+
 /// The methods of `str` that search.
 const SEARCHES: &str = "contains starts_with ends_with strip_prefix strip_suffix split split_once rsplit_once find rfind replace \
     replacen trim_start_matches trim_end_matches";
 
 /// Words that the product writes, but that it searches in something else: the file, and the words.
-const ALLOWED: &[(&str, &str)] = &[];
+const ALLOWED: &[(&str, &str)] = &[
+    // Errors of libraries and other servers.
+    ("clients/pangolinctl/src/args.rs", "error: "),
+    ("control/identity/src/mail/mod.rs", "invalid peer certificate"),
+    ("control/identity/src/oidc/endpoint.rs", "invalid client"),
+    ("core/src/values/toml_error.rs", ", expected "),
+    ("core/src/values/toml_error.rs", "missing field "),
+    ("src/cluster/admin/sign_in_services.rs", "invalid peer certificate"),
+    ("src/watching/alerts/send.rs", "invalid peer certificate"),
+    ("storage/src/connection.rs", "invalid peer certificate"),
+    // The syntax of rules, times, files and messages between nodes.
+    ("clients/pangolinctl/src/import/pangolin/access.rs", " asn "),
+    ("clients/pangolinctl/src/import/pangolin/access.rs", " country "),
+    ("control/dashboard/src/local_time.rs", " UTC"),
+    ("control/dashboard/src/pages/access/conditions.rs", " and "),
+    ("control/dashboard/src/pages/access/conditions.rs", " not"),
+    ("core/src/edit/pangolin/rules.rs", " net "),
+    ("core/src/values/pem.rs", "-----BEGIN "),
+    ("core/src/values/pem.rs", "-----END "),
+    ("core/src/values/pem.rs", "PRIVATE KEY"),
+    ("protocols/peer/src/keys/escrow.rs", "pangolin-keyring-escrow 1"),
+    ("protocols/peer/src/keys/keyring_text.rs", "checksum "),
+    ("protocols/peer/src/keys/keyring_text.rs", "pangolin-keyring "),
+    ("src/cluster/membership/check.rs", "could not be tried: "),
+    ("src/cluster/membership/invitation.rs", "-----BEGIN "),
+    // Doc comments and nouns, from which the names and help texts of settings follow.
+    ("protocols/wire/src/settings/description.rs", " Empty: "),
+    ("protocols/wire/src/settings/description.rs", " Null: "),
+    ("protocols/wire/src/settings/object.rs", " connection"),
+    // These only add the name of a file or a node to a message.
+    ("clients/pangolinctl/src/dns/import.rs", "line "),
+    ("control/api/src/traffic/mod.rs", "node {node}"),
+];
 
 /// Returns the code of a file without comments and tests.
 fn product_code(file: &str) -> String {
@@ -44,8 +80,7 @@ fn searched_words<'a>(code: &'a str, constants: &'a str) -> Vec<&'a str> {
 #[test]
 fn only_legacy_code_searches_own_sentences() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folders = ["src", "core/src", "host", "control", "clients", "layers", "protocols", "raft", "storage"];
-    let files = product_files(folders.map(|dir| root.join(dir)).to_vec());
+    let files = product_files(FOLDERS.map(|dir| root.join(dir)).to_vec());
     let files: Vec<_> = files
         .iter()
         .map(|(path, file)| (path.strip_prefix(root).expect("below the root"), product_code(file)))
@@ -79,6 +114,26 @@ fn only_legacy_code_searches_own_sentences() {
         "pass a code, a variant or a field instead of searching these words: {found:#?}"
     );
     assert!(unused.is_empty(), "remove these from ALLOWED: {unused:#?}");
+}
+
+#[test]
+fn no_public_function_has_a_text_as_its_error() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut found = Vec::new();
+    for (path, file) in product_files(FOLDERS.map(|dir| root.join(dir)).to_vec()) {
+        let code = product_code(&file);
+        let functions = ["pub fn ", "pub async fn "].into_iter().flat_map(|start| code.split(start).skip(1));
+        let signatures = functions.filter_map(|rest| rest.split(" {").next());
+        let returns_text = |signature: &&str| {
+            signature
+                .rsplit_once(" -> ")
+                .is_some_and(|(_, result)| result.starts_with("Result<") && result.ends_with(", String>"))
+        };
+        found.extend(
+            signatures.filter(returns_text).map(|signature| format!("{}: {signature}", path.display())),
+        );
+    }
+    assert!(found.is_empty(), "return an error type whose variants callers can match: {found:#?}");
 }
 
 #[test]

@@ -1,4 +1,8 @@
 //! Operations of operators, through the API or the local socket: status, membership, keys, certificates, zones.
+//!
+//! The API reaches all of this through `backend`, whether a request comes from the control host or from `socket`. An
+//! operation that only the leader or another node can do is sent there as one of the `requests`, whose handler calls
+//! the same function on that node.
 
 mod alerts;
 pub mod backend;

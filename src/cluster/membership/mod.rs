@@ -1,4 +1,9 @@
 //! Creates, extends and recovers clusters: `init`, `join`, `leave`, `recover` and `init --restore`.
+//!
+//! These commands run while the node is stopped, and only write its state directory. `init` creates keys and the
+//! command that creates the cluster, which the node proposes at its first start. `join` reads an `invitation`, tries
+//! the ports with `check`, and asks any node, whose `join_handler` commits the admission. `recover` and `restore` begin
+//! a new lineage from a log or a backup. Only `join_handler`, `join_checks` and `renew` run inside a node.
 
 pub(crate) mod check;
 mod first_settings;

@@ -1,4 +1,8 @@
 //! Connectors: their requests to this node, moves of their tunnels, and their saved addresses.
+//!
+//! The tunnel layer speaks the protocol, and asks `control` about credentials and registrations, which become commands.
+//! The node with the control socket of a connector also acts for it: `moves` sends it to another node before the leader
+//! has decided anything, and `blueprints` publishes what it declares.
 
 mod blueprints;
 pub mod control;

@@ -1,4 +1,8 @@
 //! Delivers alerts. Each channel has its own task, so that a failing channel delays no other.
+//!
+//! The state says which alerts are due for a channel (`pangolin_core::explain::alerts`). `channel` commits that plan,
+//! lets `send` make each attempt with the text from `message`, and then commits that the alerts are sent. So a new
+//! leader repeats an alert with the same ID instead of losing it.
 
 mod channel;
 pub(crate) mod message;

@@ -1,4 +1,11 @@
 //! Finds problems: the checks of this node, and the list that the leader keeps and records.
+//!
+//! Three parts share the probing of targets. `uptime::checks` knows the last check of each target, and so which regular
+//! probes are due. `targets` starts those, and others after failed requests, and writes lasting failures into the
+//! findings of this node. The edge (`pangolin_edge::Edge::probe_target`) opens the connection and judges the response.
+//! `ports` and `udp_ports` add findings in the same way. All findings reach the leader in reports, where
+//! [`ProblemWatch`] derives the problems from them, and commits those that last. Other nodes ask the leader for the
+//! list, and `shared` lets their callers share that request.
 
 pub mod ports;
 mod shared;

@@ -1,4 +1,8 @@
 //! Exchanges observations between the nodes: each one sends reports to all others.
+//!
+//! Checks write their results to `findings`, and the layers publish theirs in watch channels. `reporter` combines both
+//! into one report, and sends it to every node. [`Reports`] keeps the latest report of each node, from which decisions,
+//! problems and the status follow. `agreement`, `clocks`, `locations` and `nearest` only read them.
 
 pub mod agreement;
 pub mod challenge_records;

@@ -1,4 +1,8 @@
 //! `pangolinctl publish`: from nothing to an application that answers under its name.
+//!
+//! `find` reads what exists, and `targets` decides what has to change, so that a refusal comes before any write.
+//! `create` or `changes` then sends the request. After that, `wait` tries the application through every node, with
+//! `connect` for ports and `name` for DNS and the certificate.
 
 mod changes;
 mod connect;

@@ -1,4 +1,9 @@
 //! Decides which certificates the cluster needs, and what the leader does next for each.
+//!
+//! `needed` derives the sets of names from the published ones, and `direct` replaces a wildcard by single names where
+//! there is no delegation. For each set, `next` returns one step: `turns` chooses the issuer, and `first`, `retry` and
+//! `budget` say when the order can start. The leader commits the step before it contacts the issuer. `status` explains
+//! the same state to people.
 
 mod budget;
 mod direct;

@@ -15,8 +15,6 @@ use crate::{
 const ACCEPTS_WRITES: &str = "accepts writes";
 /// The state of a primary whose commits require a standby, while none follows.
 const BLOCKED: &str = "commits are blocked";
-/// A part of the obstacle if no host can return with newer data.
-const REMOVED: &str = "was removed from the cluster";
 
 /// The state of a database whose primary the cluster can choose.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -225,7 +223,7 @@ impl DatabaseStatus {
     /// Returns what an operator can do about the obstacle.
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
-        let start = match self.obstacle.as_ref()?.contains(REMOVED) {
+        let start = match crate::model::legacy::texts::is_about_removed_node(self.obstacle.as_ref()?) {
             true => "Run",
             false => "Start the missing hosts. If their data is lost, run",
         };

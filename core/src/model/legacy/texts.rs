@@ -39,6 +39,14 @@ pub(crate) fn primary_change(text: &str) -> Option<PrimaryChange> {
     text.ends_with("is no longer the primary").then_some(PrimaryChange::Lost)
 }
 
+/// Is in the `obstacle` of a database's status if its primary has left the cluster.
+pub(crate) const REMOVED: &str = "was removed from the cluster";
+
+/// Returns whether the `obstacle` of a database's status is such a one.
+pub(crate) fn is_about_removed_node(obstacle: &str) -> bool {
+    obstacle.contains(REMOVED)
+}
+
 /// Begins the stored warning about a source of blueprints that the connector can't read.
 pub(crate) const UNREADABLE: &str = "the connector can't read";
 

@@ -1,4 +1,8 @@
 //! Compresses the responses of resources that have this setting (RFC 9110 §8.4 and §12.5.3).
+//!
+//! `decision` selects a coding from the header fields of request and response. The response then gets a `body` that
+//! passes its data through the encoder of this `coding`. `tags` marks the entity tag of such a response, and removes
+//! the mark from conditional requests, so that the target recognises its own tag.
 
 mod body;
 mod coding;

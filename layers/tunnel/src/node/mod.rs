@@ -1,4 +1,9 @@
 //! The node's side of the tunnels.
+//!
+//! `backend` opens one WireGuard device, and `peers` adapts it to each plan. The loop in `run` decides which tunnels
+//! are alive: from the probes of connectors, or with `connection_tests` for those that send none. `dial` opens
+//! connections only through live tunnels. `endpoints` and `handshakes` bring Newts back after a restart, and
+//! `missing_probes` and `network_test` detect a firewall on this host.
 
 mod backend;
 mod connection_tests;

@@ -1,4 +1,8 @@
 //! The WireGuard device at one side of a tunnel, with all its implementations.
+//!
+//! A device is either that of the `kernel`, with `link` and `firewall`, or in `userspace`, with its own `socket`. Both
+//! restrict what a site can send to a node: the first with nftables, the second with `packet_filter`. Only a device in
+//! userspace needs `handshakes` to limit the work that strangers can cause.
 
 mod firewall;
 mod handshakes;

@@ -2,7 +2,7 @@
 
 use super::{
     ACCEPTS_WRITES, BLOCKED, DatabaseEpoch, DatabaseFinding, DatabaseMember, DatabasePhase, DatabaseRole,
-    DatabaseStatus, REMOVED,
+    DatabaseStatus,
 };
 use crate::{
     decide::database::{
@@ -12,6 +12,7 @@ use crate::{
         report::{Activity, Server},
     },
     model::database::{Database, Durability, Kind, Pause, Phase, position_text, size_text},
+    model::legacy::texts::REMOVED,
     values::{Moment, NodeId},
 };
 
