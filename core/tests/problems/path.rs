@@ -51,6 +51,9 @@ impl Lab {
     }
 }
 
+/// Name, fault, what is known about the targets, and the verdicts.
+type PathCase = (&'static str, fn(&mut Lab), TargetEvidence, &'static str);
+
 #[test]
 fn a_fault_marks_its_step_and_only_checked_steps_work() {
     use TargetEvidence::{Maintenance, Responded, Unknown, Waiting};
@@ -64,7 +67,7 @@ fn a_fault_marks_its_step_and_only_checked_steps_work() {
         lab.import_certificate(NOW - Duration::from_secs(1));
     }
     // DNS, certificate, node, access, tunnel, application.
-    let cases: [(&str, fn(&mut Lab), TargetEvidence, &str); 10] = [
+    let cases: [PathCase; 10] = [
         ("nobody has asked DNS", |_| {}, Responded, "?wwwww"),
         ("a correct delegation", delegate, Responded, "wwwwww"),
         ("a missing record", |lab| lab.parent_answers(ParentAnswer::Missing), Responded, "Fwwwww"),

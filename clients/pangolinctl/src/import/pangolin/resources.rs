@@ -59,7 +59,7 @@ impl Import {
                 continue;
             }
             let mut notes = Vec::new();
-            let targets = self.targets(database, org, *row, &mut notes);
+            let targets = self.targets(database, org, row, &mut notes);
             let converted = check_known(database, row, &args.ignore).and_then(|()| {
                 targets.as_ref().map_err(String::clone)?;
                 self.resource(database, named, &mut ports, &mut notes)
@@ -138,7 +138,7 @@ impl Import {
         spec.enabled = row.flag("enabled") != Some(false);
         let mut access = Access::default();
         if mode(row) == "http" {
-            access = self.access(database, org, *row, notes)?;
+            access = self.access(database, org, row, notes)?;
             set_http(&mut spec, row, notes)?;
             spec.sign_in_provider = access.provider.or(spec.sign_in_provider);
             if spec.sign_in_provider.is_some() {
