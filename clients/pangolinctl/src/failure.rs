@@ -149,7 +149,8 @@ impl From<ClientError> for Failure {
         };
         let hint = match &error {
             ClientError::Refused(failure)
-                if crate::legacy::lacks_field(&failure.message) || failure.message == "unknown route" =>
+                if crate::legacy::lacks_field(&failure.message)
+                    || crate::legacy::lacks_route(&failure.message) =>
             {
                 Some(EARLIER_NODE.to_owned())
             }

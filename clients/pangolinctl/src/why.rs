@@ -43,7 +43,8 @@ pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the verdict, the way of a request, the problems and the facts. Programs find the problems right after the verdict.
+/// Returns the verdict, the way of a request, the problems and the facts. Programs get no steps, because they
+/// search this text for words such as `works`.
 fn document(mut explanation: Explanation, history: bool, on_terminal: bool) -> String {
     let mut parts = Vec::from_iter(explanation.verdict.as_deref().map(escape::line));
     let partial = explanation.partial.as_deref();
@@ -53,9 +54,10 @@ fn document(mut explanation: Explanation, history: bool, on_terminal: bool) -> S
     let position =
         explanation.problems.iter().position(|problem| on_terminal && Some(&problem.id) == decisive);
     let decisive = position.map(|position| explanation.problems.remove(position));
-    let path = (!explanation.path.is_empty()).then(|| path(&explanation.path, decisive.as_ref()));
+    let path =
+        (on_terminal && !explanation.path.is_empty()).then(|| path(&explanation.path, decisive.as_ref()));
     let problems = (!explanation.problems.is_empty()).then(|| problems::paragraphs(&explanation.problems));
-    parts.extend(if on_terminal { [path, problems] } else { [problems, path] }.into_iter().flatten());
+    parts.extend(path.into_iter().chain(problems));
     parts.push(match history {
         true => text(explanation),
         false => {
@@ -162,7 +164,7 @@ mod tests {
         );
         let piped = document(explanation, false, false);
         assert!(piped.starts_with("fails\n\nCRITICAL: site lab/home is offline"), "{piped}");
-        assert!(piped.ends_with(&format!("Start it.\n\n{steps}\nhost a.test")), "{piped}");
+        assert!(piped.ends_with("Start it.\n\nhost a.test"), "{piped}");
     }
 
     #[test]

@@ -205,7 +205,8 @@ pub struct Edit {
 }
 
 impl Edit {
-    /// Ends the field of an edit that adds one entry to a list, or removes one. Such edits exist from feature level 6 on.
+    /// Ends the field of an edit that adds one entry to a list, or removes one. From feature level 6 on, such edits
+    /// follow the edit of the whole list, whose values can be cut.
     pub(crate) const ENTRY: &str = ".[]";
 
     /// Returns the field of the list, if the edit adds or removes one entry.
@@ -351,11 +352,6 @@ impl fmt::Display for Subject {
 
 impl fmt::Display for Edit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.list(), self.after.as_str()) {
-            (Some(list), "") => return write!(f, "{} removed from {list}", self.before),
-            (Some(list), after) => return write!(f, "{after} added to {list}"),
-            (None, _) => {}
-        }
         match (self.before.as_str(), self.after.as_str()) {
             ("", "") => write!(f, "{} replaced", self.field),
             ("", after) => write!(f, "{} = {after}", self.field),
@@ -416,7 +412,8 @@ impl Change {
                     (Object::User(_), "yes", "no") => format!("{} removed", edit.field),
                     _ => edit.to_string(),
                 };
-                let edits: Vec<String> = edits.iter().map(text).collect();
+                let edits: Vec<String> =
+                    edits.iter().filter(|edit| edit.list().is_none()).map(text).collect();
                 write!(f, "{subject}: {}", edits.join(", "))
             }
             (ChangeKind::Judged(NodeHealth::Up), _) => write!(f, "{subject} is up"),

@@ -16,7 +16,7 @@ pub enum RefusalCode {
     Superseded = 2,
     /// Another program runs as the connecting node.
     SameIdentity = 3,
-    /// The receiver can't read the request, probably because it has an earlier version.
+    /// The receiver does not know this kind of request, because it has an earlier version.
     UnknownRequest = 4,
 }
 
@@ -50,9 +50,18 @@ impl Refusal {
         Self::new(RefusalCode::Other, reason.to_string())
     }
 
-    /// Returns the refusal of a request that can't be decoded.
-    pub fn unknown_request(error: impl std::fmt::Display) -> Self {
-        Self::new(RefusalCode::UnknownRequest, error.to_string())
+    /// Returns the refusal of a request that can't be decoded. Only a kind of request that this version lacks gets a code,
+    /// and serde reports that only in its text.
+    pub fn undecodable(error: impl std::fmt::Display) -> Self {
+        let reason = error.to_string();
+        Self::new(
+            if reason.starts_with("unknown variant") {
+                RefusalCode::UnknownRequest
+            } else {
+                RefusalCode::Other
+            },
+            reason,
+        )
     }
 
     /// Returns the body of the response to a request, with at most `reason_max` bytes of the text.
@@ -95,9 +104,9 @@ impl From<&str> for Refusal {
 fn a_refused_request_keeps_its_code() {
     use RefusalCode::{Other, UnknownRequest};
     for (sent, code, reason) in [
-        (Refusal::unknown_request("any words").encode(100), UnknownRequest, "any words"),
-        (Refusal::unknown_request("any words").encode(3), UnknownRequest, "any"),
-        (Refusal::because("no key").encode(100), Other, "no key"),
+        (Refusal::new(UnknownRequest, "any words").encode(100), UnknownRequest, "any words"),
+        (Refusal::new(UnknownRequest, "any words").encode(3), UnknownRequest, "any"),
+        (Refusal::undecodable("missing field `a`").encode(100), Other, "missing field `a`"),
         (Refusal::because("no key \0\x04").encode(100), Other, "no key \x04"),
         (Bytes::from_static(b"later\0\x63"), Other, "later"),
         // From 0.5.0.

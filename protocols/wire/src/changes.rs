@@ -12,6 +12,7 @@ use pangolin_core::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::{EventSubject, Setting};
 
@@ -140,7 +141,9 @@ impl ChangedField {
                 is_entry: edit.list().is_some(),
             }
         };
-        edits.iter().map(field).collect()
+        // The entries say more than the whole list before them.
+        let has_entries = |edit: &Edit| edits.iter().any(|entry| entry.list() == Some(&edit.field));
+        edits.iter().filter(|edit| !has_entries(edit)).map(field).collect()
     }
 
     /// Returns changed fields as a part of a sentence, without those that only keep the IDs of rules.
@@ -165,7 +168,14 @@ pub fn describe_edits(edited: &EditedObject) -> String {
 
 /// Returns the name of a field of an object. What is not a setting already has such a name.
 fn label(kind: Option<Kind>, field: &str) -> String {
-    let Some(kind) = kind else { return field.to_owned() };
+    let Some(kind) = kind else {
+        // The fields of a record set begin with its type.
+        return match field.split_once('.') {
+            Some((record, "values")) => format!("{record} records"),
+            Some((record, "ttl")) => format!("TTL of the {record} records"),
+            _ => field.to_owned(),
+        };
+    };
     if let Some((_, label)) = LABELS.iter().find(|(path, _)| *path == field) {
         return (*label).to_owned();
     }
@@ -196,23 +206,52 @@ fn label(kind: Option<Kind>, field: &str) -> String {
     PARTS.iter().find_map(of_part).unwrap_or_else(|| field.to_owned())
 }
 
+/// Returns an object, which is stored as JSON, as its fields with their values.
+fn readable(value: &str) -> String {
+    let Ok(Value::Object(fields)) = serde_json::from_str(value) else { return value.to_owned() };
+    let field = |(name, value): (&String, &Value)| match value {
+        Value::String(text) => format!("{name} {text}"),
+        other => format!("{name} {other}"),
+    };
+    fields.iter().map(field).collect::<Vec<_>>().join(", ")
+}
+
+impl ChangedField {
+    /// Returns the new position, if the field is a switch.
+    fn switched_on(&self) -> Option<bool> {
+        match (self.before.as_deref()?, self.after.as_deref()?) {
+            ("false", "true") | ("no", "yes") => Some(true),
+            ("true", "false") | ("yes", "no") => Some(false),
+            _ => None,
+        }
+    }
+
+    fn write_entry(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let label = &self.label;
+        let (verb, preposition) = if self.after.is_some() { ("added", "to") } else { ("removed", "from") };
+        let entry = readable(self.after.as_deref().or(self.before.as_deref()).unwrap_or_default());
+        match label.strip_suffix('s').filter(|_| !label.ends_with("ses") && !label.ends_with("ss")) {
+            Some(singular) => write!(f, "{verb} the {singular} '{entry}'"),
+            None => write!(f, "{verb} '{entry}' {preposition} the {label}"),
+        }
+    }
+}
+
 impl fmt::Display for ChangedField {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let label = &self.label;
-        let entry = label.strip_suffix('s').unwrap_or(label);
-        match (self.before.as_deref(), self.after.as_deref()) {
-            (_, Some(added)) if self.is_entry => write!(f, "added the {entry} '{added}'"),
-            (Some(removed), _) if self.is_entry => write!(f, "removed the {entry} '{removed}'"),
-            (None, None) => write!(f, "replaced the {label}"),
-            (_, Some("true" | "yes")) if self.field == "enabled" => f.write_str("enabled"),
-            (_, Some("false" | "no")) if self.field == "enabled" => f.write_str("disabled"),
-            (_, Some("true" | "yes")) => write!(f, "{label} turned on"),
-            (_, Some("false" | "no")) => write!(f, "{label} turned off"),
-            (None, Some(STORED | "{}")) => write!(f, "added the {label}"),
-            (None, Some(after)) => write!(f, "{label} set to {after}"),
-            (Some(STORED | "{}"), None) => write!(f, "removed the {label}"),
-            (Some(before), None) => write!(f, "removed the {label} ({before})"),
-            (Some(before), Some(after)) => write!(f, "{label} {before} → {after}"),
+        match (self.switched_on(), self.before.as_deref(), self.after.as_deref()) {
+            _ if self.is_entry => self.write_entry(f),
+            (Some(is_on), ..) if self.field == "enabled" => {
+                f.write_str(if is_on { "enabled" } else { "disabled" })
+            }
+            (Some(is_on), ..) => write!(f, "{label} turned {}", if is_on { "on" } else { "off" }),
+            (_, None, None) => write!(f, "replaced the {label}"),
+            (_, None, Some(STORED | "{}")) => write!(f, "added the {label}"),
+            (_, None, Some(after)) => write!(f, "{label} set to {}", readable(after)),
+            (_, Some(STORED | "{}"), None) => write!(f, "removed the {label}"),
+            (_, Some(before), None) => write!(f, "removed the {label} ({})", readable(before)),
+            (_, Some(before), Some(after)) => write!(f, "{label} {} → {}", readable(before), readable(after)),
         }
     }
 }
@@ -233,6 +272,21 @@ fn edits_have_the_words_of_the_forms() {
         (&resource, "access.pin", "", "stored", "added the PIN"),
         (&resource, "access.pin", "", "", "replaced the PIN"),
         (&resource, "access.public", "false", "true", "public access turned on"),
+        (&resource, "name", "shop", "no", "name shop → no"),
+        (
+            &resource,
+            "requestHeaders.[]",
+            "",
+            r#"{"name":"x-a","value":"stored"}"#,
+            "added the request header 'name x-a, value stored'",
+        ),
+        (
+            &Object::RecordSet("a.test".parse().expect("a name")),
+            "A.values.[]",
+            "",
+            "192.0.2.1",
+            "added the A record '192.0.2.1'",
+        ),
         (&resource, "niceId", "a", "b", "short name a → b"),
         (&Object::Cluster, "mail.port", "25", "587", "port of the mail server 25 → 587"),
         (&Object::Cluster, "providers.id.name", "a", "b", "name of the identity provider id a → b"),

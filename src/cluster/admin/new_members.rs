@@ -67,7 +67,8 @@ impl NewMembers {
 fn confirms(answer: &Result<Bytes, PeerError>) -> bool {
     match answer {
         Ok(body) => matches!(serde_json::from_slice(body), Ok(AdminResponse::Fine)),
-        Err(error) => error.is_unsupported(),
+        Err(PeerError::Refused { refusal, .. }) => refusal.code == pangolin_peer::RefusalCode::UnknownRequest,
+        Err(_) => false,
     }
 }
 
@@ -84,7 +85,7 @@ mod tests {
         for (answer, expected) in [
             (response(AdminResponse::Fine), true),
             (response(AdminResponse::NotFound), false),
-            (refused(Refusal::unknown_request(error)), true),
+            (refused(Refusal::undecodable(error)), true),
             (refused("it failed".into()), false),
             (Err(PeerError::UnknownNode(NodeId(1))), false),
         ] {

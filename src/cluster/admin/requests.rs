@@ -284,7 +284,7 @@ impl Handler for AdminHandler {
                 let status = self.0.own_status().ok_or("the cluster has not been initialised")?;
                 return serde_json::to_vec(&status).map(Bytes::from).map_err(Refusal::because);
             }
-            let request: AdminRequest = serde_json::from_slice(&body).map_err(Refusal::unknown_request)?;
+            let request: AdminRequest = serde_json::from_slice(&body).map_err(Refusal::undecodable)?;
             let is_witness = self.0.ctx.is_witness(from);
             let response = match &request {
                 _ if is_witness && !request.is_open_to_witness(from) => AdminResponse::Refused(format!(

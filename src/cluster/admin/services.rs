@@ -29,7 +29,7 @@ pub struct ConnectionTester(pub Keys);
 impl Handler for ConnectionTester {
     fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            let connection = serde_json::from_slice(&body).map_err(Refusal::unknown_request)?;
+            let connection = serde_json::from_slice(&body).map_err(Refusal::undecodable)?;
             let result =
                 ServiceConfig::open(&connection, &self.0.now()).map_err(Refusal::because)?.test().await;
             serde_json::to_vec(&result).map(Bytes::from).map_err(Refusal::because)

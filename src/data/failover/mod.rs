@@ -257,7 +257,7 @@ async fn commit(
 impl Handler for Databases {
     fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            let request = serde_json::from_slice(&body).map_err(Refusal::unknown_request)?;
+            let request = serde_json::from_slice(&body).map_err(Refusal::undecodable)?;
             let response = self.handle(from, request).await?;
             serde_json::to_vec(&response).map(Bytes::from).map_err(Refusal::because)
         })

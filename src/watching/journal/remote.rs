@@ -34,7 +34,7 @@ pub async fn read(
 impl Handler for Journal {
     fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            let (after, limit) = serde_json::from_slice(&body).map_err(Refusal::unknown_request)?;
+            let (after, limit) = serde_json::from_slice(&body).map_err(Refusal::undecodable)?;
             let page = self.read(after, limit).await.map_err(|failure| failure.message)?;
             serde_json::to_vec(&page).map(Bytes::from).map_err(Refusal::because)
         })

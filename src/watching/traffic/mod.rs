@@ -339,7 +339,7 @@ fn has_unlogged_name(state: &ClusterState, entry: &LoggedRequest) -> bool {
 impl Handler for Traffic {
     fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            let reply = self.reply(serde_json::from_slice(&body).map_err(Refusal::unknown_request)?).await?;
+            let reply = self.reply(serde_json::from_slice(&body).map_err(Refusal::undecodable)?).await?;
             let encoded = spawn_blocking(move || serde_json::to_vec(&reply)).await;
             encoded.map_err(Refusal::because)?.map(Bytes::from).map_err(Refusal::because)
         })

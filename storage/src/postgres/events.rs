@@ -155,6 +155,7 @@ impl EventRow<'_> {
                 let edits = if let ChangeKind::Edited(edits) = &change.what { &edits[..] } else { &[] };
                 let fields = edits
                     .iter()
+                    .filter(|edit| edit.list().is_none())
                     .map(|edit| (&edit.field, json!({ "before": edit.before, "after": edit.after })));
                 json!({
                     "lineage": revision.lineage, "log_index": revision.index, "number": number, "at": at.to_string(),

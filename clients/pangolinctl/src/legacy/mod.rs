@@ -1,4 +1,4 @@
-//! Reads what nodes of earlier versions say only in a text.
+//! Reads what nodes of earlier versions, and released fields of the API, say only in a text.
 
 use pangolin_wire::{Fact, Problem};
 
@@ -8,7 +8,17 @@ pub(crate) fn lacks_field(message: &str) -> bool {
         || (message.starts_with("invalid request") && names_unknown_field(message))
 }
 
-/// The same, also for a field of a nested object.
+/// Returns whether a node has refused a request because it does not know its route.
+pub(crate) fn lacks_route(message: &str) -> bool {
+    message == "unknown route"
+}
+
+/// Returns the reason of an untrusted certificate without its first part, which says that it is untrusted.
+pub(crate) fn order_state(reason: &str) -> &str {
+    reason.split_once("; ").map_or(reason, |(_, rest)| rest)
+}
+
+/// Like [`lacks_field`], also for a field of a nested object.
 pub(crate) fn names_unknown_field(message: &str) -> bool {
     message.contains("unknown field `")
 }

@@ -83,7 +83,8 @@ pub(super) async fn warning(check: &Check<'_>, patience: Duration) -> Result<Opt
         // Without a delegation, no wildcard is ordered.
         let is_final = certificate.state == CertificateStatus::Parked || (is_idle && host.is_wildcard());
         if is_final || start.elapsed() >= patience {
-            return Ok(Some(format!("there is no public certificate yet: {}", certificate.reason)));
+            let reason = crate::legacy::order_state(&certificate.reason);
+            return Ok(Some(format!("browsers do not trust the certificate yet: {reason}")));
         }
         if !std::mem::replace(&mut is_announced, true) {
             print::remark("waiting: the application answers, but has no public certificate yet");

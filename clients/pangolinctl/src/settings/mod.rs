@@ -90,7 +90,7 @@ pub(crate) async fn run(session: &Session, Verb { kind, name, options }: Verb) -
     let object =
         object.ok_or_else(|| Failure::usage(format!("invalid {} {name:?}: see --help", kind.as_str())))?;
     let explain = |failure: Failure| {
-        if failure.message() == "unknown route" {
+        if crate::legacy::lacks_route(failure.message()) {
             return failure.hint(
                 "This node has an earlier version. Use the commands of the kind, such as `resource update`.",
             );

@@ -2,7 +2,10 @@
 
 use pangolin_core::{
     access::summary::{AccessSummary, Work},
-    explain::problems::summary::{ApplicationState, Doubts, Effects, sentence},
+    explain::problems::{
+        complete_failure,
+        summary::{ApplicationState, Doubts, Effects, sentence},
+    },
     model::{
         problems::{ClusterProblem, ProblemRecord},
         record::Resource,
@@ -116,8 +119,7 @@ pub(super) fn partial_for(call: &Call, reason: Option<String>) -> Option<String>
 
 /// Describes a problem that affects an object, as far as the caller can read it.
 pub(super) fn reason(call: &Call, problem: &ClusterProblem, resource: Option<&Resource>) -> String {
-    let repeats_the_name =
-        resource.is_some_and(|resource| problem.summary == format!("{} fails", resource.host));
+    let repeats_the_name = resource.is_some_and(|resource| problem.summary == complete_failure(resource));
     match problem.is_visible_to(&call.principal) {
         true if repeats_the_name => problem.cause.clone(),
         true => format!("{}: {}", problem.summary, problem.cause),

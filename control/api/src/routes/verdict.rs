@@ -57,13 +57,17 @@ pub(super) async fn verdict(call: &Call, about: &About) -> Verdict {
         problems.extend(overview.problems.iter().filter(|problem| problem.kind == ProblemKind::Quorum));
     }
     let path = application.map(|(name, resource)| path(call, name, resource, &problems, targets.clone()));
-    if matches!(targets, TargetEvidence::Maintenance(_)) {
-        problems.clear();
+    let path: Vec<PathStep> = path.unwrap_or_default();
+    // In maintenance, only problems that also affect its page count, and they don't change the verdict.
+    let is_paused = matches!(targets, TargetEvidence::Maintenance(_));
+    if is_paused {
+        let failing = path.iter().filter(|step| step.verdict == Finding::FAILS);
+        problems.retain(|problem| failing.clone().any(|step| step.problem_id.as_ref() == Some(&problem.id)));
     }
     let is_blocked =
         |problem: &&ClusterProblem| matches!(about, About::Host(_)) && effects.blocked().contains(problem);
     let mut since = String::new();
-    if let Some(first) = problems.first() {
+    if let Some(first) = problems.first().filter(|_| !is_paused) {
         let fails = match resource {
             Some(resource) => first.fails.contains(&resource.id),
             None if first.kind == ProblemKind::Quorum || is_blocked(first) => false,
@@ -90,7 +94,7 @@ pub(super) async fn verdict(call: &Call, about: &About) -> Verdict {
     Verdict {
         text: format!("{}{since}{because}", found.words),
         finding: found,
-        path: path.unwrap_or_default(),
+        path,
         problems: visible.map(|problem| shown(call, problem)).collect(),
         partial: partial_for(call, partial),
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Reversal, Wanted, is_replaced, sealed};
 use crate::{
     model::{AccessSpec, Key, Object, Spec, access::AccessKeyKind, decision::Edit},
-    state::{ClusterState, SpecChange, changes::settings::edits_by_entry, edits, kind_and_name},
+    state::{ClusterState, SpecChange, changes::settings::edits_with_entries, edits, kind_and_name},
     values::{HostName, UserId},
 };
 
@@ -82,7 +82,7 @@ impl Reversal {
             position,
             name: kind_and_name(change.key, now, &self.after),
             object: change.key.object(),
-            edits: edits_by_entry(change, now, &self.after),
+            edits: edits_with_entries(change, now, &self.after),
         };
         edited.map(describe).collect()
     }

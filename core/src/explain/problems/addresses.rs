@@ -42,7 +42,9 @@ pub(super) fn add_new_addresses(
             Evidence::OnlyDns => {
                 // These problems advise records with the old address.
                 let is_about_records = |problem: &&mut ClusterProblem| {
-                    problem.kind == ProblemKind::Delegation && !super::hidden_names::is_hidden_name(problem)
+                    problem.kind == ProblemKind::Delegation
+                        && !super::hidden_names::is_hidden_name(problem)
+                        && !problem.id.ends_with(super::delegation::LOST)
                 };
                 for problem in problems.iter_mut().filter(is_about_records) {
                     problem.remedy = format!(

@@ -21,6 +21,15 @@ use crate::{
 /// Most targets that the cause of a problem describes.
 const TARGETS_SHOWN: usize = 3;
 
+/// The effect if no target of a resource works.
+const FAILS: &str = "fails";
+
+/// Returns the summary of such a problem, which adds nothing to the state of the resource.
+#[must_use]
+pub fn complete_failure(resource: &Resource) -> String {
+    format!("{} {FAILS}", resource.host)
+}
+
 /// The requests that a target receives: the protocol and the number of a port, or a path. Targets can replace each other within a group.
 type Group = (Option<(Method, Option<u16>)>, Option<PathRule>);
 
@@ -79,7 +88,7 @@ pub(super) fn sites_and_applications(situation: &Situation) -> Vec<ClusterProble
         let needed = failing.iter().find(|(target, _)| is_needed(target));
         let effect = match needed.map(|(target, _)| group(state, target)) {
             None => format!("has lost {} of {} targets", failing.len(), targets.len()),
-            Some(_) if served.is_empty() => "fails".to_owned(),
+            Some(_) if served.is_empty() => FAILS.to_owned(),
             Some((_, Some(rule))) => format!("fails for {rule}"),
             Some((Some((Method::Udp, Some(port))), _)) => format!("fails on port {port}/udp"),
             Some((Some((_, Some(port))), _)) => format!("fails on port {port}/tcp"),

@@ -29,6 +29,15 @@ const ORDER_PATIENCE: Duration = Duration::from_secs(120);
 /// Most certificates that are examined in detail, which takes time. One problem counts the others that have failed.
 const EXAMINED_MAX: usize = 200;
 
+/// Ends the ID of the problem of a name for which the cluster can't order a certificate.
+const WITHOUT_PROOF: &str = ":proof";
+
+/// Returns whether a problem with DNS records is one because it prevents a certificate.
+pub(crate) fn prevents_certificate(problem: &ClusterProblem) -> bool {
+    problem.kind == ProblemKind::Delegation
+        && (matches!(problem.subject.object, Object::Certificate(_)) || problem.id.ends_with(WITHOUT_PROOF))
+}
+
 /// Why a certificate needs a closer look, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Concern {
@@ -249,8 +258,12 @@ fn names_without_proof(
         };
         let resource = state.resource_for(name).filter(|resource| resource.host == *name);
         let subject = resource.map_or_else(Subject::cluster, |resource| resource.subject(state));
-        let problem =
-            ClusterProblem::warning(ProblemKind::Delegation, format!("{name}:proof"), subject, texts);
+        let problem = ClusterProblem::warning(
+            ProblemKind::Delegation,
+            format!("{name}{WITHOUT_PROOF}"),
+            subject,
+            texts,
+        );
         let fails = resource.iter().map(|resource| resource.id).collect();
         Some(ClusterProblem { fails, ..problem }.critical_if(resource.is_some()))
     };

@@ -16,6 +16,8 @@ use crate::{
 
 /// Most zones that one remark names.
 const ZONES_NAMED: usize = 5;
+/// Ends the ID of the problem of a zone whose records lead to nodes that are down.
+pub(super) const LOST: &str = ":lost";
 
 pub(super) fn zones(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
@@ -145,7 +147,7 @@ fn lost_addresses(
         format!("Start {names}. Or, at your DNS provider, remove {}{add}.", quoted(&remove)),
     );
     let problem =
-        ClusterProblem::warning(ProblemKind::Delegation, format!("{zone}:lost"), Subject::cluster(), texts);
+        ClusterProblem::warning(ProblemKind::Delegation, format!("{zone}{LOST}"), Subject::cluster(), texts);
     Some(problem.critical_if(is_unreachable))
 }
 

@@ -32,6 +32,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+pub use applications::complete_failure;
+pub(crate) use certificates::prevents_certificate;
 pub use clocks::CLOCK_DIFFERENCE_MAX;
 pub use delegation::failover_note;
 pub use dns_providers::provider_notes;

@@ -10,7 +10,7 @@ use crate::{
         certificates::{is_fallback, served_certificate, uses_certificate},
         delegation::{DelegationState, Delegations},
     },
-    explain::problems::Situation,
+    explain::problems::{Situation, prevents_certificate},
     model::{
         Object,
         problems::{ClusterProblem, ProblemKind},
@@ -112,6 +112,9 @@ pub fn request_path<'a>(evidence: &PathEvidence<'a>) -> Vec<PathStep<'a>> {
                 "the application is disabled, so the cluster does not serve its name".to_owned(),
             ),
             _ if !evidence.resource.enabled => (StageVerdict::NotChecked, String::new()),
+            (Some(problem), Dns) if prevents_certificate(problem) => {
+                (StageVerdict::Fails, format!("no DNS record leads {} to the nodes", evidence.name))
+            }
             (Some(problem), _) if problem.fails.contains(&evidence.resource.id) => {
                 (StageVerdict::Fails, problem.summary.clone())
             }
@@ -134,11 +137,7 @@ pub fn request_path<'a>(evidence: &PathEvidence<'a>) -> Vec<PathStep<'a>> {
 fn stage_of(problem: &ClusterProblem, lacks_record: bool) -> Stage {
     match problem.kind {
         // Records that only an order needs don't affect the answers for the name.
-        ProblemKind::Delegation
-            if matches!(problem.subject.object, Object::Certificate(_)) && !lacks_record =>
-        {
-            Stage::Certificate
-        }
+        _ if prevents_certificate(problem) && !lacks_record => Stage::Certificate,
         ProblemKind::Delegation | ProblemKind::DnsProvider => Stage::Dns,
         ProblemKind::Certificate => Stage::Certificate,
         ProblemKind::Rule | ProblemKind::Vpn | ProblemKind::Provider | ProblemKind::Mail => Stage::Access,
@@ -173,29 +172,28 @@ impl PathEvidence<'_> {
     fn dns(&self, delegations: &Delegations<'_>) -> Finding {
         let name = self.name;
         let zone = delegations.zone_of(name);
-        let wildcard = zone.and_then(|zone| zone.wildcard().ok());
-        let leads_to_nodes = |name: &HostName| delegations.leads_to_nodes(name).is_some();
-        match zone.map(|zone| (zone, delegations.compare(zone).state)) {
-            Some((zone, DelegationState::Correct | DelegationState::Differs))
-                if delegations.is_delegated(zone) =>
-            {
-                (StageVerdict::Works, format!("{zone} is delegated to the nodes"))
-            }
-            _ if leads_to_nodes(name) => {
+        let is_delegated = |zone: &&HostName| {
+            delegations.is_delegated(zone) && delegations.compare(zone).state != DelegationState::Missing
+        };
+        match zone.filter(is_delegated) {
+            Some(zone) => (StageVerdict::Works, format!("{zone} is delegated to the nodes")),
+            None if delegations.leads_to_nodes(name).is_some() => {
                 (StageVerdict::Works, "your DNS provider leads the name to the nodes".to_owned())
             }
-            _ if delegations.leads_elsewhere(name) => {
-                (StageVerdict::Warning, "your DNS provider does not lead the name to the nodes".to_owned())
+            None if delegations.reaches_cluster(name).is_some() => {
+                (StageVerdict::Works, "the name leads to a proxy, which reaches the nodes".to_owned())
             }
-            _ => match wildcard.filter(leads_to_nodes) {
-                Some(wildcard) => {
-                    (StageVerdict::Works, format!("your DNS provider leads {wildcard} to the nodes"))
-                }
-                None => (
-                    StageVerdict::NotChecked,
-                    "the cluster has no answer of public DNS for this name".to_owned(),
-                ),
-            },
+            None if delegations.leads_elsewhere(name) => {
+                let records = list_in_words(&delegations.records_for(name));
+                (
+                    StageVerdict::Warning,
+                    format!("public DNS does not lead the name to the nodes: add {records} at your provider"),
+                )
+            }
+            // A record of its own would hide a wildcard.
+            None => {
+                (StageVerdict::NotChecked, "the cluster has no answer of public DNS for this name".to_owned())
+            }
         }
     }
 
@@ -245,7 +243,11 @@ impl PathEvidence<'_> {
 
     fn access(&self) -> Finding {
         let summary = AccessSummary::of(self.state(), self.resource, &mut Work::for_resource());
-        (StageVerdict::Works, format!("who can get in: {summary}"))
+        let is_denied = summary.web.as_ref().is_some_and(|web| web.denies_all);
+        (
+            if is_denied { StageVerdict::Warning } else { StageVerdict::Works },
+            format!("who can get in: {summary}"),
+        )
     }
 
     fn tunnels(&self) -> Finding {

@@ -14,7 +14,7 @@ use crate::{
     values::{cut, feature},
 };
 
-/// If more entries of a list differ, its edit has the list as a whole.
+/// If more entries of a list differ, only the edit of the whole list is stored.
 const ENTRIES_MAX: usize = 8;
 
 impl Changes<'_> {
@@ -44,11 +44,16 @@ impl Changes<'_> {
                     continue;
                 }
             }
-            let mut edits = match before.feature_level >= feature::SIXTH {
-                true => edits_by_entry(change, before, after),
-                false => edits(change, before, after),
-            };
-            edits.truncate(EDITS_MAX);
+            let values = changed_values(change, before, after);
+            let has_entries = before.feature_level >= feature::SIXTH;
+            let entries: Vec<Edit> =
+                values.iter().filter(|_| has_entries).flat_map(ChangedValue::entries).collect();
+            let mut edits: Vec<Edit> =
+                values.into_iter().take(EDITS_MAX).map(ChangedValue::into_edit).collect();
+            // Some of the entries alone would hide the others.
+            if edits.len() + entries.len() <= EDITS_MAX {
+                edits.extend(entries);
+            }
             if !edits.is_empty() {
                 self.found.push(|| Change { subject, what: ChangeKind::Edited(edits) });
             }
@@ -122,14 +127,15 @@ pub fn edits(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState
     changed_values(change, before, after).into_iter().map(ChangedValue::into_edit).collect()
 }
 
-/// The same, but with one edit for each entry that is added to a list of an existing object, or removed from it.
-pub(crate) fn edits_by_entry(
+/// The same, followed by one edit for each entry that is added to a list of an existing object, or removed from it.
+pub(crate) fn edits_with_entries(
     change: SpecChange<'_>,
     before: &ClusterState,
     after: &ClusterState,
 ) -> Vec<Edit> {
-    let values = changed_values(change, before, after).into_iter();
-    values.flat_map(|value| value.entries().unwrap_or_else(|| vec![value.into_edit()])).collect()
+    let values = changed_values(change, before, after);
+    let entries: Vec<Edit> = values.iter().flat_map(ChangedValue::entries).collect();
+    values.into_iter().map(ChangedValue::into_edit).chain(entries).collect()
 }
 
 /// A field with its values as people can see them.
@@ -145,20 +151,29 @@ impl ChangedValue {
         Edit { field: self.field, before, after }
     }
 
-    /// Returns `None` if it is not a list, or if only the order, hidden parts or very many entries differ.
-    fn entries(&self) -> Option<Vec<Edit>> {
-        let entries = |list: &Value| Some(list.as_array()?.iter().map(text).collect::<BTreeSet<_>>());
-        let before = entries(&self.before)?;
-        let after = entries(&self.after)?;
+    /// Returns no edits if it is not a list, if the order of its entries differs, or if very many do.
+    fn entries(&self) -> Vec<Edit> {
+        let (Value::Array(before), Value::Array(after)) = (&self.before, &self.after) else {
+            return Vec::new();
+        };
+        let [before, after] = [before, after].map(|list| list.iter().map(text).collect::<Vec<_>>());
+        let [in_before, in_after] = [&before, &after].map(BTreeSet::from_iter);
+        let (kept_before, removed): (Vec<_>, Vec<_>) =
+            before.iter().partition(|entry| in_after.contains(entry));
+        let (kept_after, added): (Vec<_>, Vec<_>) = after.iter().partition(|entry| in_before.contains(entry));
+        if kept_before != kept_after || removed.len() + added.len() > ENTRIES_MAX {
+            return Vec::new();
+        }
         let edit = |before: &str, after: &str| Edit {
             field: format!("{}{}", self.field, Edit::ENTRY),
             before: cut(before, VALUE_MAX),
             after: cut(after, VALUE_MAX),
         };
-        let removed = before.difference(&after).map(|entry| edit(entry, ""));
-        let added = after.difference(&before).map(|entry| edit("", entry));
-        let edits: Vec<Edit> = removed.chain(added).take(ENTRIES_MAX + 1).collect();
-        (1..=ENTRIES_MAX).contains(&edits.len()).then_some(edits)
+        removed
+            .into_iter()
+            .map(|entry| edit(entry, ""))
+            .chain(added.into_iter().map(|entry| edit("", entry)))
+            .collect()
     }
 }
 

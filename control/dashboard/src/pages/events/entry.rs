@@ -35,10 +35,15 @@ pub(in crate::pages) fn subject_address(ctx: &PageContext, subject: &EventSubjec
 /// Returns a text about an object as a sentence, in which its name links to its page.
 fn linked(ctx: &PageContext, subject: &EventSubject, text: &str) -> Markup {
     let sentence = text::sentence(&readable(text));
-    // The author can have the same name, but stands before the object.
-    let end =
-        sentence.find(':').filter(|end| sentence[..*end].contains(&subject.name)).unwrap_or(sentence.len());
-    let position = sentence[..end].rfind(&subject.name).filter(|_| !subject.name.is_empty());
+    let is_whole = |at: &usize| {
+        let after = sentence[at + subject.name.len()..].chars().next();
+        (*at == 0 || sentence[..*at].ends_with(' ')) && after.is_none_or(|next| " :.,".contains(next))
+    };
+    let position = sentence
+        .match_indices(&subject.name)
+        .map(|(at, _)| at)
+        .find(is_whole)
+        .filter(|_| !subject.name.is_empty());
     html! {
         @if let Some((at, address)) = position.zip(subject_address(ctx, subject)) {
             (sentence[..at]) a href=(address) { (subject.name) } (sentence[at + subject.name.len()..])

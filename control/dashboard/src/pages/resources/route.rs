@@ -76,10 +76,10 @@ async fn dns(ctx: &PageContext, resource: &Resource) -> Markup {
         return step(Tone::Bad, "DNS has no address", link, &content);
     };
     let addresses: Vec<String> = records.iter().map(|(_, address)| address.to_string()).collect();
-    let content = html! { p { (addresses.join(", ")) ". Resolvers cache this for " (text::count(ttl, "second", "seconds")) "." } };
+    let content = html! { p { (addresses.join(", ")) ". Resolvers cache this for " (text::count(ttl, "second", "seconds")) ". " a href=(text::address("/why", &[("name", resource.full_domain.as_str())])) { "Check whether public DNS leads there" } "." } };
     step(
         Tone::Good,
-        &format!("DNS answers with {}", text::count(addresses.len(), "address", "addresses")),
+        &format!("The cluster's DNS answers with {}", text::count(addresses.len(), "address", "addresses")),
         link,
         &content,
     )
