@@ -41,6 +41,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("protocols/peer/src/keys/keyring_text.rs", "pangolin-keyring "),
     ("src/cluster/membership/check.rs", "could not be tried: "),
     ("src/cluster/membership/invitation.rs", "-----BEGIN "),
+    ("src/commands/host.rs", "# Written by pangolinctl."),
     // Doc comments and nouns, from which the names and help texts of settings follow.
     ("protocols/wire/src/settings/description.rs", " Empty: "),
     ("protocols/wire/src/settings/description.rs", " Null: "),
@@ -60,7 +61,7 @@ fn product_code(file: &str) -> String {
     code.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the words that code searches, also if they are in one of its constants.
+/// Returns the words that code searches, also if they are in a constant: its own, or else one of `constants`.
 fn searched_words<'a>(code: &'a str, constants: &'a str) -> Vec<&'a str> {
     let literal = |text: &'a str| text.strip_prefix('"')?.split('"').next();
     let mut found = Vec::new();
@@ -68,7 +69,9 @@ fn searched_words<'a>(code: &'a str, constants: &'a str) -> Vec<&'a str> {
         for argument in code.split(&format!(".{method}(")).skip(1).map(str::trim_start) {
             let name =
                 argument.split(|c: char| !c.is_ascii_uppercase() && c != '_').next().unwrap_or_default();
-            let constant = || constants.split_once(&format!("const {name}: &str ="))?.1.trim_start().into();
+            let defined_in =
+                |code: &'a str| Some(code.split_once(&format!("const {name}: &str ="))?.1.trim_start());
+            let constant = || defined_in(code).or_else(|| defined_in(constants));
             let formatted = || argument.strip_prefix("&format!(");
             found.extend(literal(argument).or_else(|| literal(formatted().or_else(constant)?)));
         }
@@ -80,7 +83,8 @@ fn searched_words<'a>(code: &'a str, constants: &'a str) -> Vec<&'a str> {
 #[test]
 fn only_legacy_code_searches_own_sentences() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let files = product_files(FOLDERS.map(|dir| root.join(dir)).to_vec());
+    let mut files = product_files(FOLDERS.map(|dir| root.join(dir)).to_vec());
+    files.sort();
     let files: Vec<_> = files
         .iter()
         .map(|(path, file)| (path.strip_prefix(root).expect("below the root"), product_code(file)))

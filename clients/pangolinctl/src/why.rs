@@ -43,7 +43,7 @@ pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the verdict, the way of a request, the problems and the facts. Programs get no steps, because they
+/// Returns the verdict, the path of a request, the problems and the facts. Programs get no steps, because they
 /// search this text for words such as `works`.
 fn document(mut explanation: Explanation, history: bool, on_terminal: bool) -> String {
     let mut parts = Vec::from_iter(explanation.verdict.as_deref().map(escape::line));

@@ -25,7 +25,7 @@ pub const NO_PROFILE: &str = "VPN required";
 /// The reason for refusing a profile that its person must unlock or replace.
 pub const LOCKED_PROFILE: &str = "VPN profile locked or expired";
 
-/// What the way of a request proves.
+/// What the path of a request proves.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NetworkFacts<'a> {
     /// The person whose tunnel it has come through.

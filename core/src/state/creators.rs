@@ -119,7 +119,7 @@ mod tests {
     /// Nothing in these gives access.
     const OTHERS: &str = "revision time sequence settings leadership orgs users roles domains resources targets record_sets \
         placements connectors certificates requests feature_level upgrade epoch_floor staged autopilot decisions traffic \
-        tenancy former_targets routing proxies problems alerts direct_names databases replaced_secrets dns_providers \
+        tenancy former_targets routing proxies problems problem_advice alerts direct_names databases replaced_secrets dns_providers \
         second_name removed_control_hosts specs unusual long_objects counters index tunnels.capacities tunnels.regions \
         accounts.resources accounts.orgs identity.guests people.accounts people.origins devices.revoked vpn.is_enabled \
         vpn.offsets vpn.resources vpn.last_offset connector_records";

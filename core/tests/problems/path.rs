@@ -1,4 +1,4 @@
-//! The way of a request: which step a fault marks.
+//! The path of a request: which step a fault marks.
 
 use pangolin_core::{
     explain::why::{PathEvidence, StageVerdict, TargetEvidence, request_path},

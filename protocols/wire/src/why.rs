@@ -34,7 +34,7 @@ pub struct Explanation {
     /// The parts of the verdict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finding: Option<Finding>,
-    /// For an application: the way of a request.
+    /// For an application: the path of a request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub path: Vec<PathStep>,
     /// With `candidates=true`, if the name is ambiguous: the names of the objects. Nothing is explained then.
@@ -64,7 +64,7 @@ impl Finding {
     pub const GONE: &str = "gone";
 }
 
-/// A step on the way of a request.
+/// A step on the path of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PathStep {

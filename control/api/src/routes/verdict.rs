@@ -182,7 +182,7 @@ fn of_other<'a>(
     }
 }
 
-/// Returns the way of a request, as far as the caller can read it.
+/// Returns the path of a request, as far as the caller can read it.
 fn path(
     call: &Call,
     name: &HostName,

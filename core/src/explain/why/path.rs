@@ -1,4 +1,4 @@
-//! The way of a request to an application, with a verdict for each step.
+//! The path of a request to an application, with a verdict for each step.
 //!
 //! A step fails only because of a problem or an observation, and works only if something has checked it.
 
@@ -10,7 +10,7 @@ use crate::{
         certificates::{is_fallback, served_certificate, uses_certificate},
         delegation::{DelegationState, Delegations},
     },
-    explain::problems::{Situation, prevents_certificate},
+    explain::problems::{Situation, complete_failure, prevents_certificate},
     model::{
         Object,
         problems::{ClusterProblem, ProblemKind},
@@ -23,7 +23,7 @@ use crate::{
 /// Most sites or targets that a step names.
 const NAMES_MAX: usize = 3;
 
-/// A step on the way of a request, in its order.
+/// A step on the path of a request, in its order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Stage {
@@ -115,6 +115,9 @@ pub fn request_path<'a>(evidence: &PathEvidence<'a>) -> Vec<PathStep<'a>> {
             (Some(problem), Dns) if prevents_certificate(problem) => {
                 (StageVerdict::Fails, format!("no DNS record leads {} to the nodes", evidence.name))
             }
+            (Some(problem), Application) if problem.summary == complete_failure(evidence.resource) => {
+                (StageVerdict::Fails, "no target works".to_owned())
+            }
             (Some(problem), _) if problem.fails.contains(&evidence.resource.id) => {
                 (StageVerdict::Fails, problem.summary.clone())
             }
@@ -192,7 +195,7 @@ impl PathEvidence<'_> {
             }
             // A record of its own would hide a wildcard.
             None => {
-                (StageVerdict::NotChecked, "the cluster has no answer of public DNS for this name".to_owned())
+                (StageVerdict::NotChecked, "the cluster has not looked up this name in public DNS".to_owned())
             }
         }
     }

@@ -72,7 +72,7 @@ async fn show(ctx: PageContext) -> Shown {
     let main = html! {
         (title(&heading, summary.unwrap_or_default(), buttons))
         (partial_note(partial.as_deref()))
-        @if !path.is_empty() { (section("The way of a request", "", path::steps(&ctx, &path, cause.as_ref()))) }
+        @if !path.is_empty() { (section("Request path", "", path::steps(&ctx, &path, cause.as_ref()))) }
         (signs(&ctx, &problems))
         @if path.is_empty() { (section("Facts", "", &statements)) }
         .folded {

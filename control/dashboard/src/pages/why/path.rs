@@ -1,4 +1,4 @@
-//! The way of a request, in which the step that needs attention stands out.
+//! The path of a request, in which the step that needs attention stands out.
 
 use maud::{Markup, html};
 use pangolin_wire::{Finding, PathStep, Problem};
