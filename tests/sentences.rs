@@ -40,7 +40,6 @@ const ALLOWED: &[(&str, &str)] = &[
     ("protocols/peer/src/keys/keyring_text.rs", "checksum "),
     ("protocols/peer/src/keys/keyring_text.rs", "pangolin-keyring "),
     ("src/cluster/membership/check.rs", "could not be tried: "),
-    ("src/cluster/membership/invitation.rs", "-----BEGIN "),
     ("src/commands/host.rs", "# Written by pangolinctl."),
     // Doc comments and nouns, from which the names and help texts of settings follow.
     ("protocols/wire/src/settings/description.rs", " Empty: "),

@@ -343,6 +343,20 @@ fn decisions_name_fields_and_objects_but_no_secrets() {
         commit(&mut after, edit(&state, &[(key, change)])).expect("accepted");
         assert!(last_decision(&after).ends_with(expected), "{}", last_decision(&after));
     }
+    for (change, expected) in [
+        (json!({ "access": { "signIn": { "roles": [] } } }), vec![("access.signIn.roles", "staff", "")]),
+        (json!({ "name": "no list" }), vec![]),
+    ] {
+        let mut after = state.clone();
+        commit(&mut after, edit(&state, &[(&wiki, change)])).expect("accepted");
+        let decision = after.decisions().all().pop().expect("a decision");
+        let pangolin_core::model::decision::ChangeKind::Edited(edits) = &decision.changes[0].what else {
+            panic!("{decision:?}")
+        };
+        let entries =
+            edits.iter().filter_map(|edit| Some((edit.list()?, edit.before.as_str(), edit.after.as_str())));
+        assert_eq!(entries.collect::<Vec<_>>(), expected);
+    }
     let created = last_decision(&state);
     assert!(created.contains("secondFactor = true") && !created.contains("[7,7"), "{created}");
 }

@@ -26,7 +26,7 @@ test('the failing step has its cause and its action, and changes have the words 
   const wrongPort = await waitForFailure(page, 'application');
   assert.deepEqual(wrongPort, { dns: 'unchecked', certificate: 'works', node: 'works', access: 'works', tunnel: 'works', application: 'fails' });
   assert.match(await page.innerText('.decisive'), /refused.*edit the target/s);
-  assert.doesNotMatch(await page.innerText('main'), /pangolinctl|niceId|epoch/);
+  assert.doesNotMatch(await page.innerText('main'), /target update|niceId|epoch/);
   await axe(page);
   await page.getByRole('link', { name: /^Edit the target/ }).click();
   await page.getByRole('heading', { name: 'Edit the target http://127.0.0.1:9' }).waitFor();

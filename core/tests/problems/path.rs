@@ -77,7 +77,7 @@ fn a_fault_marks_its_step_and_only_checked_steps_work() {
         ("a wrong port", |lab| lab.fail_target(2, TARGET, "refused"), Unknown, "?wwwwF"),
         ("a target that hangs", |_| {}, Waiting, "?wwww!"),
         ("a target that can't be probed", |_| {}, Unknown, "?wwww?"),
-        ("maintenance", |_| {}, Maintenance("from now on".to_owned()), "?wwww?"),
+        ("maintenance", |_| {}, Maintenance("from now on".to_owned()), "?wwww!"),
     ];
     for (name, fault, targets, expected) in cases {
         let mut lab = Lab::new();

@@ -72,7 +72,7 @@ pub struct ChangedField {
     pub before: Option<String>,
     /// The new value.
     pub after: Option<String>,
-    /// Whether the field is a list, and the value is an entry that was removed or added.
+    /// Whether the field is a list, and the value is an entry that was removed or added. With both values, a hidden part of it has changed.
     pub is_entry: bool,
 }
 
@@ -143,7 +143,21 @@ impl ChangedField {
         };
         // The entries say more than the whole list before them.
         let has_entries = |edit: &Edit| edits.iter().any(|entry| entry.list() == Some(&edit.field));
-        edits.iter().filter(|edit| !has_entries(edit)).map(field).collect()
+        let mut fields: Vec<Self> = Vec::new();
+        for next in edits.iter().filter(|edit| !has_entries(edit)).map(field) {
+            // An entry in which only a hidden part differs is removed and added with the same text.
+            let is_removal = |known: &&mut Self| {
+                known.is_entry
+                    && known.field == next.field
+                    && known.after.is_none()
+                    && known.before == next.after
+            };
+            match fields.iter_mut().find(is_removal) {
+                Some(removal) => removal.after = next.after,
+                None => fields.push(next),
+            }
+        }
+        fields
     }
 
     /// Returns changed fields as a part of a sentence, without those that only keep the IDs of rules.
@@ -173,7 +187,8 @@ fn label(kind: Option<Kind>, field: &str) -> String {
         return match field.split_once('.') {
             Some((record, "values")) => format!("{record} records"),
             Some((record, "ttl")) => format!("TTL of the {record} records"),
-            _ => field.to_owned(),
+            Some((record, other)) => format!("{other} of the {record} records"),
+            None => field.to_owned(),
         };
     };
     if let Some((_, label)) = LABELS.iter().find(|(path, _)| *path == field) {
@@ -189,7 +204,16 @@ fn label(kind: Option<Kind>, field: &str) -> String {
     {
         let label =
             LABELS.iter().find(|(path, _)| *path == setting.path).map_or(&*setting.label, |(_, label)| label);
-        return format!("{label} {}", rest.trim_start_matches('.')).trim_end().to_owned();
+        return match (setting.path.as_str(), rest.trim_start_matches('.')) {
+            (_, "") => label.to_owned(),
+            ("ports" | "privatePorts", below) => match below.split_once('.') {
+                Some((port, "allow")) => format!("allowed networks of the port {port}"),
+                Some((port, "deny")) => format!("denied networks of the port {port}"),
+                Some((port, other)) => format!("{other} of the port {port}"),
+                None => format!("{} {below}", label.trim_end_matches('s')),
+            },
+            (_, below) => format!("{label} {below}"),
+        };
     }
     let of_part = |(prefix, part): &(&str, Kind)| {
         let rest = field.strip_prefix(prefix).filter(|rest| rest.starts_with('.'))?;
@@ -228,9 +252,16 @@ impl ChangedField {
 
     fn write_entry(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let label = &self.label;
-        let (verb, preposition) = if self.after.is_some() { ("added", "to") } else { ("removed", "from") };
+        let (verb, preposition) = match (&self.before, &self.after) {
+            (Some(_), Some(_)) => ("replaced", "in"),
+            (None, _) => ("added", "to"),
+            (_, None) => ("removed", "from"),
+        };
         let entry = readable(self.after.as_deref().or(self.before.as_deref()).unwrap_or_default());
-        match label.strip_suffix('s').filter(|_| !label.ends_with("ses") && !label.ends_with("ss")) {
+        match label
+            .strip_suffix('s')
+            .filter(|_| !label.ends_with("ses") && !label.ends_with("ss") && !label.contains(" of "))
+        {
             Some(singular) => write!(f, "{verb} the {singular} '{entry}'"),
             None => write!(f, "{verb} '{entry}' {preposition} the {label}"),
         }
@@ -287,6 +318,14 @@ fn edits_have_the_words_of_the_forms() {
             "192.0.2.1",
             "added the A record '192.0.2.1'",
         ),
+        (
+            &resource,
+            "ports.2222/tcp.deny.[]",
+            "",
+            "192.0.2.0/24",
+            "added '192.0.2.0/24' to the denied networks of the port 2222/tcp",
+        ),
+        (&resource, "ports.2222/tcp", "", "{}", "added the port 2222/tcp"),
         (&resource, "niceId", "a", "b", "short name a → b"),
         (&Object::Cluster, "mail.port", "25", "587", "port of the mail server 25 → 587"),
         (&Object::Cluster, "providers.id.name", "a", "b", "name of the identity provider id a → b"),
@@ -295,4 +334,21 @@ fn edits_have_the_words_of_the_forms() {
         let edit = Edit { field: field.to_owned(), before: before.to_owned(), after: after.to_owned() };
         assert_eq!(ChangedField::list(&ChangedField::all(object, &[edit])), expected);
     }
+}
+
+#[test]
+fn entries_replace_the_edit_of_their_list() {
+    let edit = |field: &str, before: &str, after: &str| Edit {
+        field: field.to_owned(),
+        before: before.to_owned(),
+        after: after.to_owned(),
+    };
+    let edits = [
+        edit("middlewares", "a, b", "a, c"),
+        edit("middlewares.[]", "a", ""),
+        edit("middlewares.[]", "b", ""),
+        edit("middlewares.[]", "", "a"),
+    ];
+    let fields = ChangedField::all(&Object::Resource(pangolin_core::ResourceId(1)), &edits);
+    assert_eq!(ChangedField::list(&fields), "replaced the middleware 'a', removed the middleware 'b'");
 }

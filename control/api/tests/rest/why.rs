@@ -146,7 +146,7 @@ async fn decisions_and_observations_of_nodes_are_one_list() {
     let texts: Vec<&str> = next.events.iter().map(|event| event.what.as_str()).collect();
     assert_eq!(texts, ["org lab: name lab -> Lab 2", "POST /api/v1/org/lab was answered 200"]);
 
-    // Without `node`, the fields are those of version 0.1.0, and `history`.
+    // Without `node`, the fields are those of version 0.1.0, and those that were added since.
     let plain = server.send(Method::GET, "/events?limit=1", "").await.body["data"].clone();
     let fields = |value: &serde_json::Value| {
         value.as_object().expect("an object").keys().cloned().collect::<Vec<_>>().join(" ")
@@ -154,7 +154,7 @@ async fn decisions_and_observations_of_nodes_are_one_list() {
     assert_eq!(fields(&plain), "events history missingUpTo more next");
     assert_eq!(
         fields(&plain["events"][0]),
-        "actor at automatic because reason revision subjects term undoable what"
+        "actor at automatic because changes reason revision subjects term undoable what"
     );
 
     for (query, code, text) in [

@@ -172,7 +172,10 @@ fn remedy(target: &Target, site: &Site, fault: TargetFault) -> (String, Option<A
     let action = RemedyAction::EditTarget { resource: target.resource, target: target.id, correction };
     let command = format!("`{}`", action.command());
     let with_scheme = |scheme| {
-        (format!("Run {command}."), format!("Let the address of the target begin with {scheme}://."))
+        (
+            format!("Run {command}."),
+            format!("Change the address of the target so that it begins with {scheme}://."),
+        )
     };
     let (remedy, advice) = match fault {
         TargetFault::NeedsHttps => with_scheme("https"),

@@ -14,7 +14,7 @@ use crate::{
     model::{
         Object,
         problems::{ClusterProblem, ProblemKind},
-        record::{Resource, Site, Target},
+        record::{Method, Resource, Site, Target},
     },
     state::{ClusterState, url},
     values::{HostName, list_in_words},
@@ -107,13 +107,12 @@ pub fn request_path<'a>(evidence: &PathEvidence<'a>) -> Vec<PathStep<'a>> {
         let problem =
             evidence.problems.iter().copied().find(|problem| stage_of(problem, lacks_record) == stage);
         let (verdict, summary) = match (problem, stage) {
-            (_, Dns) if !evidence.resource.enabled => (
-                StageVerdict::Fails,
-                "the application is disabled, so the cluster does not serve its name".to_owned(),
-            ),
+            (_, Application) if !evidence.resource.enabled => {
+                (StageVerdict::Fails, "it is disabled: to serve visitors again, enable it".to_owned())
+            }
             _ if !evidence.resource.enabled => (StageVerdict::NotChecked, String::new()),
             (Some(problem), Dns) if prevents_certificate(problem) => {
-                (StageVerdict::Fails, format!("no DNS record leads {} to the nodes", evidence.name))
+                (StageVerdict::Fails, format!("no DNS record of {} points to the nodes", evidence.name))
             }
             (Some(problem), Application) if problem.summary == complete_failure(evidence.resource) => {
                 (StageVerdict::Fails, "no target works".to_owned())
@@ -181,21 +180,26 @@ impl PathEvidence<'_> {
         match zone.filter(is_delegated) {
             Some(zone) => (StageVerdict::Works, format!("{zone} is delegated to the nodes")),
             None if delegations.leads_to_nodes(name).is_some() => {
-                (StageVerdict::Works, "your DNS provider leads the name to the nodes".to_owned())
+                (StageVerdict::Works, "the records at your DNS provider point to the nodes".to_owned())
             }
             None if delegations.reaches_cluster(name).is_some() => {
-                (StageVerdict::Works, "the name leads to a proxy, which reaches the nodes".to_owned())
+                (StageVerdict::Works, "the name points to a proxy, which reaches the nodes".to_owned())
             }
             None if delegations.leads_elsewhere(name) => {
                 let records = list_in_words(&delegations.records_for(name));
                 (
                     StageVerdict::Warning,
-                    format!("public DNS does not lead the name to the nodes: add {records} at your provider"),
+                    format!("public DNS does not point to the nodes: add {records} at your provider"),
                 )
             }
             // A record of its own would hide a wildcard.
             None => {
-                (StageVerdict::NotChecked, "the cluster has not looked up this name in public DNS".to_owned())
+                let check =
+                    zone.map(|zone| format!(": `pangolinctl dns check {zone}` does")).unwrap_or_default();
+                (
+                    StageVerdict::NotChecked,
+                    format!("the cluster has not looked up this name in public DNS{check}"),
+                )
             }
         }
     }
@@ -279,7 +283,7 @@ impl PathEvidence<'_> {
         let names = first_names(self.used_targets().map(|(target, _)| url(target)));
         match &self.targets {
             TargetEvidence::Maintenance(period) => {
-                (StageVerdict::NotChecked, format!("visitors get the maintenance page {period}"))
+                (StageVerdict::Warning, format!("visitors get the maintenance page {period}"))
             }
             _ if count == 0 => (StageVerdict::NotUsed, "requests are only redirected".to_owned()),
             _ if lacks_tunnel => (StageVerdict::NotChecked, "this needs the tunnel".to_owned()),
@@ -290,9 +294,14 @@ impl PathEvidence<'_> {
             TargetEvidence::Waiting => {
                 (StageVerdict::Warning, "a target has not responded yet: it is slow, or fails".to_owned())
             }
+            TargetEvidence::Unknown
+                if self.used_targets().all(|(target, _)| target.method == Method::Udp) =>
+            {
+                (StageVerdict::NotChecked, "the cluster can't test targets that use UDP".to_owned())
+            }
             TargetEvidence::Unknown => (
                 StageVerdict::NotChecked,
-                "its targets use UDP, have no open port, or can't be tried from this node".to_owned(),
+                "its targets have no open port, or can't be tried from this node".to_owned(),
             ),
         }
     }

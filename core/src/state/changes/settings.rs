@@ -143,6 +143,8 @@ struct ChangedValue {
     field: String,
     before: Value,
     after: Value,
+    /// The entries of a list before and after, with their hidden parts.
+    whole_entries: Option<[Vec<String>; 2]>,
 }
 
 impl ChangedValue {
@@ -153,15 +155,19 @@ impl ChangedValue {
 
     /// Returns no edits if it is not a list, if the order of its entries differs, or if very many do.
     fn entries(&self) -> Vec<Edit> {
-        let (Value::Array(before), Value::Array(after)) = (&self.before, &self.after) else {
+        let (Some([whole_before, whole_after]), Value::Array(before), Value::Array(after)) =
+            (&self.whole_entries, &self.before, &self.after)
+        else {
             return Vec::new();
         };
-        let [before, after] = [before, after].map(|list| list.iter().map(text).collect::<Vec<_>>());
-        let [in_before, in_after] = [&before, &after].map(BTreeSet::from_iter);
+        let [in_before, in_after] = [whole_before, whole_after].map(BTreeSet::from_iter);
         let (kept_before, removed): (Vec<_>, Vec<_>) =
-            before.iter().partition(|entry| in_after.contains(entry));
-        let (kept_after, added): (Vec<_>, Vec<_>) = after.iter().partition(|entry| in_before.contains(entry));
-        if kept_before != kept_after || removed.len() + added.len() > ENTRIES_MAX {
+            whole_before.iter().zip(before).partition(|(whole, _)| in_after.contains(whole));
+        let (kept_after, added): (Vec<_>, Vec<_>) =
+            whole_after.iter().zip(after).partition(|(whole, _)| in_before.contains(whole));
+        let has_same_order =
+            kept_before.iter().map(|(whole, _)| whole).eq(kept_after.iter().map(|(whole, _)| whole));
+        if !has_same_order || removed.len() + added.len() > ENTRIES_MAX {
             return Vec::new();
         }
         let edit = |before: &str, after: &str| Edit {
@@ -171,8 +177,8 @@ impl ChangedValue {
         };
         removed
             .into_iter()
-            .map(|entry| edit(entry, ""))
-            .chain(added.into_iter().map(|entry| edit("", entry)))
+            .map(|(_, entry)| edit(&text(entry), ""))
+            .chain(added.into_iter().map(|(_, entry)| edit("", &text(entry))))
             .collect()
     }
 }
@@ -192,7 +198,10 @@ fn changed_values(change: SpecChange<'_>, before: &ClusterState, after: &Cluster
     };
     let value = |FieldChange { path, shape, before: old, after: new }| {
         let field = prefix.iter().cloned().chain::<Vec<String>>(path).collect::<Vec<_>>().join(".");
+        let entries =
+            |list: &Option<Value>| Some(list.as_ref()?.as_array()?.iter().map(Value::to_string).collect());
         ChangedValue {
+            whole_entries: entries(&old).zip(entries(&new)).map(Into::into),
             field: cut(&field, 4 * VALUE_MAX),
             before: shown(shape, old, before),
             after: shown(shape, new, after),

@@ -28,7 +28,7 @@ pub(super) fn steps(ctx: &PageContext, path: &[PathStep], cause: Option<&Problem
                 h3 { (step.label) }
                 (state(tone, step.verdict_words(), None))
                 div {
-                    p.found { (text::sentence(&readable(&step.summary))) }
+                    p.found { (with_code(&text::sentence(&readable(&step.summary)))) }
                     @if let Some(problem) = cause.filter(|_| is_decisive) {
                         p { (with_code(&text::sentence(&readable(&problem.cause)))) " Since " (time(problem.since)) "." }
                         (advice(problem))
