@@ -108,7 +108,7 @@ async fn channels_get_starts_and_ends_although_a_receiver_and_the_leader_fail() 
     assert_contains(title, &["[demo] warning: ", " has no target (and 1 more)"]);
     assert_contains(
         slack.wait(200, &failing).await.json()["text"].as_str().expect("a text"),
-        &["Remedy: Run `pangolinctl target create"],
+        &["Remedy: Add a target", "\nAdd a target: https://control.demo.test", "/targets/new\n"],
     );
     mail.message_with("ops@example.com", "has no target (and 1 more)").await;
     let short = strict.wait(200, &["has no target (and 1 more)", "sent by node"]).await;
