@@ -128,6 +128,8 @@ struct Usage {
 pub(crate) struct Account {
     limits: Vec<Limit>,
     usage: Mutex<Usage>,
+    /// Each request holds a clone until its response has arrived.
+    pub(crate) open_requests: Arc<()>,
 }
 
 impl Account {
@@ -189,8 +191,14 @@ impl Accounts {
 
     /// Returns the account of a connection.
     pub(crate) fn of(&self, spec: &DnsProviderSpec) -> Arc<Account> {
-        let new = || Arc::new(Account { limits: limits_of(spec.provider), usage: Mutex::default() });
+        let new = || Arc::new(Account { limits: limits_of(spec.provider), ..Account::default() });
         self.0.lock().entry(Self::key(spec)).or_insert_with(new).clone()
+    }
+
+    /// Returns whether a request waits for its response. Simulated time must not advance then.
+    #[must_use]
+    pub fn have_open_request(&self) -> bool {
+        self.0.lock().values().any(|account| Arc::strong_count(&account.open_requests) > 1)
     }
 
     /// Sets the zones for which the accounts keep a reserve.
@@ -208,7 +216,11 @@ mod tests {
 
     fn desec(zones: usize) -> Account {
         let zones = (0..zones).map(|n| format!("z{n}.test").parse().unwrap()).collect();
-        Account { limits: limits_of(DnsApi::Desec), usage: Mutex::new(Usage { zones, ..Usage::default() }) }
+        Account {
+            limits: limits_of(DnsApi::Desec),
+            usage: Mutex::new(Usage { zones, ..Usage::default() }),
+            ..Account::default()
+        }
     }
 
     /// Returns how many requests are admitted within half a minute.

@@ -95,6 +95,7 @@ impl Transport {
         }
         self.requests = self.requests.wrapping_add(1);
         let request = self.request(method, url, body).map_err(failed)?;
+        let _open = Arc::clone(&self.account.open_requests);
         let response = async {
             match &self.https {
                 Some(https) => https.send(request).await,

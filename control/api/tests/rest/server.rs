@@ -142,6 +142,17 @@ impl Server {
         send_request(&self.socket, method, path, &[], body.into()).await
     }
 
+    /// Sends a change that can be repeated until its outcome is known. Among many others on a busy host, it can time out.
+    pub(crate) async fn send_until_known(&self, method: Method, path: &str, body: String) -> TestResponse {
+        for _ in 0..20 {
+            let response = self.send(method.clone(), path, body.clone()).await;
+            if !matches!(response.status.as_u16(), 503 | 504) {
+                return response;
+            }
+        }
+        panic!("the outcome of {method} {path} stays unknown")
+    }
+
     /// Sends a request with these headers, and no other credentials.
     pub(crate) async fn send_as_client(
         &self,

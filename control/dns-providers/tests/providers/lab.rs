@@ -172,7 +172,8 @@ impl Lab {
                 for _ in 0..6 {
                     yield_now().await;
                 }
-                if !self.server.state.lock().is_busy {
+                // On a busy host, a packet can need longer than a simulated timeout.
+                if !self.server.state.lock().is_busy && !self.accounts.have_open_request() {
                     advance(self.step).await;
                     self.server.state.lock().finish_action();
                 }
