@@ -3,6 +3,7 @@
 
 mod credentials;
 pub mod device;
+pub mod oidc;
 pub mod planned;
 pub mod ports;
 pub mod preview;

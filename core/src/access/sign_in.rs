@@ -24,6 +24,13 @@ impl PlannedSignIn {
     /// Returns who can access a resource. `None`: accounts give no access.
     #[must_use]
     pub fn of(state: &ClusterState, resource: &Resource) -> Option<Self> {
+        // A public resource has users only for its tokens.
+        if state.access_of(resource.id).public { None } else { Self::for_tokens(state, resource) }
+    }
+
+    /// Like [`Self::of`], but also for a public resource: who gets its tokens of OpenID Connect.
+    #[must_use]
+    pub fn for_tokens(state: &ClusterState, resource: &Resource) -> Option<Self> {
         let UsersSpec { members, users, roles, .. } = state.access_of(resource.id).sign_in.as_ref()?;
         let fixed = [Some(ADMINISTRATORS), members.then_some(MEMBERS)].into_iter().flatten();
         let roles = fixed.map(str::to_owned).chain(roles.iter().map(ToString::to_string)).map(Member::Role);
@@ -32,7 +39,7 @@ impl PlannedSignIn {
             .filter(|id| state.counts_in(**id, &resource.org))
             .filter_map(|id| state.users().get(id));
         let users = roles.chain(users.map(|user| Member::User(user.email.clone()))).collect();
-        Some(Self { users, second_factor: needs_second_factor(state, resource) })
+        Some(Self { users, second_factor: asks_for_second_factor(state, resource) })
     }
 
     /// Returns whether a user with these roles has access. `email` is the user's name.
@@ -46,10 +53,12 @@ impl PlannedSignIn {
 /// password, Basic credentials and codes of guests give no access. Share links and access tokens still do.
 #[must_use]
 pub fn needs_second_factor(state: &ClusterState, resource: &Resource) -> bool {
-    let access = state.access_of(resource.id);
-    let is_required = access.sign_in.as_ref().is_some_and(|users| users.second_factor)
-        || state.org_spec(&resource.org).is_some_and(|org| org.second_factor);
-    is_required && !access.public
+    asks_for_second_factor(state, resource) && !state.access_of(resource.id).public
+}
+
+fn asks_for_second_factor(state: &ClusterState, resource: &Resource) -> bool {
+    state.access_of(resource.id).sign_in.as_ref().is_some_and(|users| users.second_factor)
+        || state.org_spec(&resource.org).is_some_and(|org| org.second_factor)
 }
 
 /// Returns the roles of a user in an organisation, as access policies name them.

@@ -11,7 +11,8 @@ use crate::{
     model::{
         Batch,
         access::{
-            AccessChange, AccountChange, Confirmation, DeviceChange, IdentityChange, PeopleChange, VpnChange,
+            AccessChange, AccountChange, Confirmation, DeviceChange, IdentityChange, OidcChange,
+            PeopleChange, VpnChange,
         },
         alerts::AlertsChange,
         certificates::CertificatesChange,
@@ -339,6 +340,8 @@ pub enum Body {
     Floating(Box<FloatingChange>),
     /// Like [`Self::Problems`], with the actions that alerts offer.
     AdvisedProblems(Box<super::problems::AdvisedProblems>),
+    /// An application has got or revoked tokens of OpenID Connect, or the key for them was replaced.
+    Oidc(Box<OidcChange>),
 }
 
 impl Body {
@@ -408,6 +411,7 @@ impl Body {
             Self::Vpn(_) => "Vpn",
             Self::Floating(_) => "Floating",
             Self::AdvisedProblems(_) => "AdvisedProblems",
+            Self::Oidc(change) => change.name(),
             Self::Database(_) => "Database",
             Self::RecoveryKeyCreated { .. } => "RecoveryKeyCreated",
             Self::TimeReset { .. } => "TimeReset",
@@ -438,7 +442,7 @@ impl Body {
             | Self::DnsProvider(_)
             | Self::ControlHost(_) => feature::FIFTH,
             Self::Vpn(change) => change.feature_level(),
-            Self::Floating(_) | Self::AdvisedProblems(_) => feature::SIXTH,
+            Self::Floating(_) | Self::AdvisedProblems(_) | Self::Oidc(_) => feature::SIXTH,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

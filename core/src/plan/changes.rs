@@ -62,6 +62,7 @@ impl ClusterState {
             // These follow from the records and `specs`.
             index: _,
             unusual: _,
+            oidc_client_ids: _,
             long_objects: _,
             counters: _,
             // Plans do not read these.
@@ -95,6 +96,7 @@ impl ClusterState {
             connector_records: _,
             pending_memberships: _,
             recovery_proofs: _,
+            oidc: _,
         } = self;
         if *settings != after.settings
             || *second_name != after.second_name

@@ -317,10 +317,11 @@ impl ClusterState {
     /// Removes references to resources, users, roles and organisations that do not exist any more.
     pub(crate) fn tidy_sign_in(&mut self) {
         let Self { resources, users, roles, orgs, accesses, .. } = &*self;
-        let is_protected =
-            |id: &ResourceId| accesses.settings.get(id).is_some_and(|settings| !settings.public);
+        let has_users = |id: &ResourceId| {
+            accesses.settings.get(id).is_some_and(|settings| !settings.public) || self.stores_oidc_client(*id)
+        };
         let kept =
-            self.accounts.resources.iter().filter(|(id, _)| resources.contains_key(*id) && is_protected(id));
+            self.accounts.resources.iter().filter(|(id, _)| resources.contains_key(*id) && has_users(id));
         let kept: OrdMap<ResourceId, SignIn> = kept
             .map(|(id, sign_in)| {
                 let mut sign_in = sign_in.clone();

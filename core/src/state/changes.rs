@@ -12,6 +12,7 @@ mod floating;
 mod issuance;
 mod keyring;
 mod memberships;
+mod oidc;
 mod problems;
 pub(crate) mod settings;
 mod tunnels;
@@ -91,6 +92,7 @@ impl ClusterState {
         changes.vpn();
         changes.pending_memberships();
         changes.floating();
+        changes.oidc_keys();
         changes.found
     }
 

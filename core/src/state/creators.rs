@@ -112,17 +112,17 @@ mod tests {
         accounts.links people.tokens devices.issued vpn.profiles pending_memberships";
     /// Credentials that only their own person can create. They have the current rights of that person.
     const PERSONAL: &str = "accounts.credentials accounts.sessions identity.subjects identity.sessions identity.passkeys \
-        people.refresh_tokens vpn.admissions";
+        people.refresh_tokens vpn.admissions oidc.sessions";
     /// Secrets that are settings, or belong to the cluster. Operators replace them: see "Remove a person" in docs/people.md.
     const SHARED: &str = "cluster nodes recovery recovery_proofs keys dns issuance rollovers authority_replacement \
-        accesses.settings identity.providers identity.mail named_fields restrictions set_aside vpn.setup floating";
+        accesses.settings identity.providers identity.mail named_fields restrictions set_aside vpn.setup floating oidc.keys";
     /// Nothing in these gives access.
     const OTHERS: &str = "revision time sequence settings leadership orgs users roles domains resources targets record_sets \
         placements connectors certificates requests feature_level upgrade epoch_floor staged autopilot decisions traffic \
         tenancy former_targets routing proxies problems problem_advice alerts direct_names databases replaced_secrets dns_providers \
         second_name removed_control_hosts specs unusual long_objects counters index tunnels.capacities tunnels.regions \
         accounts.resources accounts.orgs identity.guests people.accounts people.origins devices.revoked vpn.is_enabled \
-        vpn.offsets vpn.resources vpn.last_offset connector_records";
+        vpn.offsets vpn.resources vpn.last_offset connector_records oidc.used_codes oidc.logouts oidc_client_ids";
 
     #[test]
     fn every_table_has_a_decision_about_its_credentials() {

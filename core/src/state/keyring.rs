@@ -88,6 +88,7 @@ impl ClusterState {
             FloatingDriver::Hetzner { token, .. } => Some((SealedPlace::FloatingToken(address), token)),
             FloatingDriver::Link | FloatingDriver::Command => None,
         }));
+        found.extend(self.oidc.keys.iter().map(|key| (SealedPlace::OidcKey(key.id.clone()), &key.private)));
         let tokens = self.people.refresh_tokens.iter();
         found.extend(tokens.map(|((user, id), known)| (SealedPlace::RefreshToken(*user, *id), &known.token)));
         found
@@ -140,6 +141,9 @@ impl ClusterState {
                 credentials.map(|(_, password)| password)
             }
             SealedPlace::Password(_) => None,
+            SealedPlace::OidcKey(id) => {
+                self.oidc.keys.iter_mut().find(|key| key.id == *id).map(|key| &mut key.private)
+            }
             SealedPlace::FloatingToken(address) => {
                 match &mut self.floating.addresses.get_mut(address)?.driver {
                     FloatingDriver::Hetzner { token, .. } => Some(token),

@@ -35,6 +35,7 @@ mod names;
 mod narrow;
 mod node_authority;
 pub(crate) mod nodes;
+mod oidc;
 mod order_limits;
 mod origins;
 mod people;
@@ -84,7 +85,9 @@ pub(crate) use staging::Staged;
 use crate::{
     model::{
         Actor, Batch, Body, Cause, Command, Fence, Key, Limits, Outcome, Refusal, Spec,
-        access::{Accesses, AccountRefusal, Accounts, Devices, Identity, PendingMembership, People, Vpn},
+        access::{
+            Accesses, AccountRefusal, Accounts, Devices, Identity, Oidc, PendingMembership, People, Vpn,
+        },
         alerts::ChannelProgress,
         certificates::Issuance,
         cluster::{
@@ -193,10 +196,13 @@ pub struct ClusterState {
     pub(crate) floating: crate::model::floating::Floating,
     /// For the open problems that have some, by their IDs.
     pub(crate) problem_advice: OrdMap<String, crate::model::problems::Advice>,
+    pub(crate) oidc: Oidc,
     /// Derived from the tables and `named_fields`.
     pub(crate) specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
     pub(crate) unusual: UnusualResources,
+    /// Derived from `specs`.
+    pub(crate) oidc_client_ids: OrdSet<(String, ResourceId)>,
     /// Derived from `specs`.
     pub(crate) long_objects: LongObjects,
     /// Derived from `specs`.
@@ -265,6 +271,8 @@ impl ClusterState {
         devices: Devices;
         /// Gateways, VPN profiles and admitted networks.
         vpn: Vpn;
+        /// Keys, sessions and waiting logouts of OpenID Connect.
+        oidc: Oidc;
         /// The digests of the secrets of spare connectors, by site.
         spare_secrets: OrdMap<SiteId, Vec<crate::model::record::Digest>>;
         /// Problems that the leader has recorded.
@@ -460,6 +468,8 @@ impl ClusterState {
         self.remove_certificates_of_deleted_domains(before, &changed);
         self.follow_vpn(before, &changed)?;
         self.forget_ended_profiles(before);
+        self.check_client_ids(before)?;
+        self.end_withdrawn_oidc_sessions(before, command);
         tenancy::check(before, self, command)?;
         Ok(made)
     }
@@ -601,6 +611,7 @@ impl ClusterState {
             Body::ControlHost(change) => self.change_control_host(change),
             Body::Vpn(change) => self.change_vpn(change, &command.cause.actor),
             Body::Floating(change) => self.change_floating(change),
+            Body::Oidc(change) => self.change_oidc(change),
             Body::Alerts(change) => self.change_alerts(change),
             Body::Database(change) => self.change_database(change),
             Body::Batch(batch) => self.apply_batch(&self.clone(), batch),

@@ -268,6 +268,9 @@ impl ClusterState {
             if spec.is_some() && spec.as_ref() == self.specs.get(&key) {
                 continue;
             }
+            if let Key::Resource(id) = &key {
+                self.index_oidc_client(*id, spec.as_ref());
+            }
             sizes::measure(&mut self.long_objects, &key, spec.as_ref());
             match (&key, &spec) {
                 (Key::Resource(id), Some(Spec::Resource(spec))) if is_unusual(spec) => {

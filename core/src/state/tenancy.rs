@@ -320,6 +320,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::ControlHost(_)
         | Body::Vpn(_)
         | Body::Floating(_)
+        | Body::Oidc(_)
         | Body::CatalogReplaced { .. }
         | Body::LineageBegun(_)
         | Body::NodePromoted(_)

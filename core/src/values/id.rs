@@ -128,6 +128,8 @@ hex_id! {
     TokenId(8);
     /// A session of a user.
     SessionId(16);
+    /// The session of a user at an application that uses OpenID Connect.
+    OidcSessionId(16);
     /// A client that sends requests: one run of a program, or one request ID of the REST API.
     ClientId(16);
     /// A request or connection of a visitor.

@@ -6,10 +6,13 @@ mod identity;
 mod imported;
 mod limits;
 mod membership;
+mod oidc;
 mod people;
+mod redirect_address;
 mod stored;
 mod vpn;
 
 pub use self::{
-    account::*, device::*, identity::*, imported::*, limits::*, membership::*, people::*, stored::*, vpn::*,
+    account::*, device::*, identity::*, imported::*, limits::*, membership::*, oidc::*, people::*,
+    redirect_address::*, stored::*, vpn::*,
 };

@@ -117,6 +117,8 @@ pub enum SealedPlace {
     Gateway(usize),
     /// API token with which nodes move a floating address.
     FloatingToken(std::net::IpAddr),
+    /// The key with this ID for tokens of OpenID Connect.
+    OidcKey(String),
 }
 
 /// A secret whose data key was encrypted with another KEK.

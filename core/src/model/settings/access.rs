@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    InvalidSetting, Secret,
+    InvalidSetting, OidcSpec, Secret,
     invalid::{Checked, at_most, in_field, in_range},
 };
 use crate::{
@@ -74,6 +74,9 @@ pub struct AccessSpec {
     /// Maximum number of requests per minute of one client at all nodes together. Null: unlimited.
     #[schemars(range(min = 1), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "lower"))]
     pub cluster_requests_per_minute: Option<u32>,
+    /// Lets the application sign people in with OpenID Connect. `signIn` decides who gets a token, also if it is public.
+    #[schemars(title = "OpenID Connect", extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "access oidc"))]
+    pub oidc: Option<OidcSpec>,
 }
 
 /// Which users have access after signing in. Administrators of the organisation and of the cluster always do.
@@ -113,6 +116,7 @@ impl Default for AccessSpec {
             isolated_grace_seconds: Some(ISOLATED_GRACE.as_secs()),
             requests_per_minute: None,
             cluster_requests_per_minute: None,
+            oidc: None,
         }
     }
 }
@@ -204,15 +208,20 @@ impl AccessSpec {
 
     fn prepare_people(&mut self, before: Option<&Self>) -> Checked {
         self.guests = self.guests.iter().map(|guest| guest.trim().to_lowercase()).collect();
-        if self.public && (self.sign_in.is_some() || !self.guests.is_empty()) {
-            if before.is_none_or(|before| (&before.sign_in, &before.guests) != (&self.sign_in, &self.guests))
-            {
+        if self.public {
+            // With OpenID Connect, the users are those who get tokens.
+            let has_unused_users = self.sign_in.is_some() && self.oidc.is_none();
+            let is_new = |before: &Self| {
+                before.guests != self.guests || (self.oidc.is_none() && before.sign_in != self.sign_in)
+            };
+            if (has_unused_users || !self.guests.is_empty()) && before.is_none_or(is_new) {
                 return Err(InvalidSetting::new(
                     "public",
                     "a public resource needs no users or guests: use one of them",
                 ));
             }
-            (self.sign_in, self.guests) = (None, BTreeSet::new());
+            self.sign_in.take_if(|_| has_unused_users);
+            self.guests.clear();
         }
         let listed = self.sign_in.as_ref().map_or(0, |users| users.users.len() + users.roles.len());
         at_most("signIn", "users and roles with access to the resource", listed, SIGN_IN_LIST_MAX)?;

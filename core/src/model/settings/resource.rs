@@ -322,6 +322,7 @@ impl Settings for ResourceSpec {
         self.aliases.remove(&self.full_domain);
         at_most("aliases", "aliases", self.aliases.len(), ALIASES_MAX)?;
         self.access.prepare(before.map(|before| &before.access)).map_err(|error| error.within("access"))?;
+        self.prepare_oidc(before)?;
         self.prepare_rule_ids(before);
         at_most("ports", "open ports", self.ports.len(), PORTS_MAX)?;
         for (name, port) in &mut self.ports {

@@ -324,12 +324,13 @@ impl ClusterState {
             requests_per_minute: spec.requests_per_minute,
         };
         set(&mut self.accesses.settings, id, (settings != AccessSettings::public()).then_some(settings));
-        let sign_in = spec.sign_in.clone().filter(|_| !spec.public).map(|users| SignIn {
-            members: users.members,
-            users: users.users,
-            roles: users.roles,
-            second_factor: users.second_factor,
-        });
+        let sign_in =
+            spec.sign_in.clone().filter(|_| !spec.public || spec.oidc.is_some()).map(|users| SignIn {
+                members: users.members,
+                users: users.users,
+                roles: users.roles,
+                second_factor: users.second_factor,
+            });
         set(&mut self.accounts.resources, id, sign_in);
         set(&mut self.identity.guests, id, unless_default(spec.guests.clone()).filter(|_| !spec.public));
     }

@@ -1,0 +1,170 @@
+//! Ends the sessions at applications whose access a command has withdrawn, and records a logout for each.
+//!
+//! This compares the states before and after the command, so it covers every way in which access can end. A session that has
+//! only expired withdraws nothing, and neither does a disabled resource.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    access::{oidc::OidcClient, sign_in::PlannedSignIn},
+    model::{
+        Body, Command, Key,
+        access::{AccountChange, Credentials, OidcLogout, OidcSession, OidcSessionKey},
+    },
+    state::{
+        ClusterState,
+        changes::{added_or_removed, differences},
+        retain,
+    },
+    values::{ResourceId, UserId},
+};
+
+/// What a command has changed, as far as it can end a session.
+#[derive(Default)]
+struct Affected {
+    users: BTreeSet<UserId>,
+    resources: BTreeSet<ResourceId>,
+    /// Users who have ended all their sessions, or have a new password. This includes the sessions that have expired.
+    signed_out: BTreeSet<UserId>,
+}
+
+impl Affected {
+    fn of(before: &ClusterState, after: &ClusterState, command: &Command) -> Self {
+        let mut found = Self::default();
+        for change in before.spec_changes(after) {
+            match change.key {
+                Key::User(id) => drop(found.users.insert(*id)),
+                Key::Resource(id) if before.oidc_client(*id).is_some() => {
+                    found
+                        .resources
+                        .extend(Some(*id).filter(|id| before.access_of(*id) != after.access_of(*id)));
+                }
+                Key::Org(org) => {
+                    let own = before.oidc_clients().filter(|client| client.resource.org == *org);
+                    found.resources.extend(own.map(|client| client.resource.id));
+                }
+                _ => {}
+            }
+        }
+        let password = |own: Option<&Credentials>| own.map(|own| own.password.clone()).unwrap_or_default();
+        let credentials = differences(&before.accounts.credentials, &after.accounts.credentials);
+        found
+            .signed_out
+            .extend(credentials.filter(|one| password(one.old) != password(one.new)).map(|one| *one.key));
+        if let Body::Account(change) = &command.body
+            && let AccountChange::SessionsEnded { user, id: None } = &**change
+        {
+            found.signed_out.insert(*user);
+        }
+        let sessions = differences(&before.accounts.sessions, &after.accounts.sessions);
+        found.users.extend(sessions.filter(|one| one.old.is_some()).map(|one| one.key.0));
+        found.users.extend(&found.signed_out);
+        found
+    }
+}
+
+/// What happens to a session at an application.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Stays,
+    /// Its access was withdrawn.
+    Ends,
+    /// Its tokens no longer work, and the application can't receive a logout later.
+    Forgotten,
+}
+
+/// Decides about sessions. It looks up each client once.
+struct Review<'a> {
+    before: &'a ClusterState,
+    after: &'a ClusterState,
+    affected: &'a Affected,
+    /// A recovery ends all sessions at the cluster, but withdraws nobody's access.
+    is_recovery: bool,
+    clients: BTreeMap<ResourceId, Option<(OidcClient<'a>, Option<PlannedSignIn>)>>,
+}
+
+impl Review<'_> {
+    fn fate(&mut self, key: &OidcSessionKey, own: &OidcSession) -> Fate {
+        let after = self.after;
+        let known = self.clients.entry(key.resource).or_insert_with(|| {
+            let client = after.oidc_client(key.resource)?;
+            let audience = client.audience();
+            Some((client, audience))
+        });
+        let Some((client, audience)) = known else { return Fate::Ends };
+        let factors =
+            after.accounts.sessions.get(&(key.user, own.session)).map_or(own.factors, |one| one.factors);
+        if client.spec.client_id != own.client_id
+            || client.check_member(audience.as_ref(), key.user, factors).is_err()
+        {
+            return Fate::Ends;
+        }
+        let is_open = |state: &ClusterState| {
+            state
+                .accounts
+                .sessions
+                .get(&(key.user, own.session))
+                .is_some_and(|session| session.until > after.time)
+        };
+        if is_open(after) {
+            Fate::Stays
+        } else if (is_open(self.before) && !self.is_recovery) || self.affected.signed_out.contains(&key.user)
+        {
+            Fate::Ends
+        } else if client.spec.backchannel_logout.is_some() {
+            Fate::Stays
+        } else {
+            Fate::Forgotten
+        }
+    }
+}
+
+impl ClusterState {
+    /// Completes a command that has changed the state `before`.
+    pub(in crate::state) fn end_withdrawn_oidc_sessions(&mut self, before: &Self, command: &Command) {
+        if self.oidc.sessions.is_empty() && self.oidc.logouts.is_empty() {
+            return;
+        }
+        let affected = Affected::of(before, self, command);
+        for (key, fate) in
+            self.review_sessions(before, &affected, matches!(command.body, Body::LineageBegun(_)))
+        {
+            match fate {
+                Fate::Ends => self.end_oidc_session(before, &key),
+                Fate::Forgotten => drop(self.oidc.sessions.remove(&key)),
+                Fate::Stays => {}
+            }
+        }
+        if added_or_removed(&before.resources, &self.resources).any(|(_, _, is_added)| !is_added) {
+            let resources = &self.resources;
+            retain(&mut self.oidc.logouts, |(resource, _), _| resources.contains_key(resource));
+        }
+        self.limit_logouts();
+    }
+
+    fn review_sessions(
+        &self,
+        before: &Self,
+        affected: &Affected,
+        is_recovery: bool,
+    ) -> Vec<(OidcSessionKey, Fate)> {
+        let of_users = affected.users.iter().flat_map(|user| self.oidc.sessions_of(*user));
+        let all = (!affected.resources.is_empty()).then(|| self.oidc.sessions.iter()).into_iter().flatten();
+        let of_resources = all.filter(|(key, _)| affected.resources.contains(&key.resource));
+        let mut review = Review { before, after: self, affected, is_recovery, clients: BTreeMap::new() };
+        let fates = of_users.chain(of_resources).map(|(key, own)| (*key, review.fate(key, own)));
+        fates.filter(|(_, fate)| *fate != Fate::Stays).collect()
+    }
+
+    /// Ends a session, and records a logout if its application receives them. Its user exists in `before`.
+    pub(super) fn end_oidc_session(&mut self, before: &Self, key: &OidcSessionKey) {
+        let Some(OidcSession { client_id, issuer, .. }) = self.oidc.sessions.remove(key) else { return };
+        let client = self.oidc_client(key.resource).or_else(|| before.oidc_client(key.resource));
+        let path = client.and_then(|client| client.spec.backchannel_logout.clone());
+        if let Some((path, user)) = path.zip(before.users.get(&key.user)) {
+            let logout =
+                OidcLogout { client_id, issuer, subject: before.oidc_subject(user), path, since: self.time };
+            self.oidc.logouts.insert((key.resource, key.id), logout);
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Commands for OpenID Connect: codes, refresh tokens and signing keys.
+//!
+//! These commands check the access of the user again, because it can be withdrawn while they are on their way. After every
+//! command, `endings.rs` ends the sessions that have lost it. `room.rs` keeps the tables within their limits.
+
+mod endings;
+mod room;
+
+use imbl::ordset::DiffItem;
+
+use super::{Applied, ClusterState, access::invalid};
+use crate::{
+    access::oidc::TokenRefusal,
+    model::{
+        BatchRefusal, Fault, Key, Object, Refusal, Spec,
+        access::{KeyStart, OIDC_KEY_DELAY, OidcChange, OidcKey, OidcSession, OidcSessionKey},
+        record::Digest,
+    },
+    values::{ResourceId, SessionId, Timestamp, UserId},
+};
+
+/// The outcomes of these commands are not remembered, so the texts can change.
+fn refused(refusal: TokenRefusal) -> Refusal {
+    invalid(refusal.to_string())
+}
+
+impl ClusterState {
+    pub(super) fn change_oidc(&mut self, change: &OidcChange) -> Applied {
+        match change {
+            OidcChange::CodeRedeemed { key, until, session } => {
+                return self.redeem_code(key, *until, session);
+            }
+            OidcChange::Refreshed { key, used, next } => return self.refresh(key, *used, *next),
+            OidcChange::Revoked(key) => drop(self.oidc.sessions.remove(key)),
+            OidcChange::SessionReplaced { user, from, to } => self.replace_session(*user, *from, *to),
+            OidcChange::KeyAdded { key, start } => self.add_oidc_key(key, *start),
+            OidcChange::LogoutsDone(done) => done.iter().for_each(|key| drop(self.oidc.logouts.remove(key))),
+        }
+        Ok(None)
+    }
+
+    fn redeem_code(&mut self, key: &OidcSessionKey, until: Timestamp, new: &OidcSession) -> Applied {
+        let first_use = Ok(Some(Object::User(key.user)));
+        if self.oidc.sessions.get(key).is_some_and(|known| known.family == new.family) {
+            return first_use;
+        }
+        if until <= self.time {
+            return Err(invalid("the code has expired"));
+        }
+        if self.oidc.used_codes.contains(&(until, key.id)) {
+            self.end_oidc_session(&self.clone(), key);
+            return Ok(None);
+        }
+        let client = self.oidc_client(key.resource).filter(|client| client.spec.client_id == new.client_id);
+        let client = client.ok_or_else(|| refused(TokenRefusal::NoClient))?;
+        let own = client.check_sign_in(key.user, new.session, self.time).map_err(refused)?;
+        let session =
+            OidcSession { signed_in: own.created, factors: own.factors, refreshed: self.time, ..new.clone() };
+        while self.oidc.used_codes.get_min().is_some_and(|(until, _)| *until <= self.time) {
+            self.oidc.used_codes.remove_min();
+        }
+        self.oidc.used_codes.insert((until, key.id));
+        self.make_room_for(key);
+        self.oidc.sessions.insert(*key, session);
+        first_use
+    }
+
+    fn refresh(&mut self, key: &OidcSessionKey, used: Digest, next: Digest) -> Applied {
+        let client = self.oidc_client(key.resource).ok_or_else(|| refused(TokenRefusal::NoClient))?;
+        let known = client.check_session(key, self.time).map_err(refused)?.clone();
+        if known.latest != used && known.latest != next {
+            self.end_oidc_session(&self.clone(), key);
+            return Ok(None);
+        }
+        self.oidc.sessions.insert(*key, OidcSession { latest: next, refreshed: self.time, ..known });
+        Ok(Some(Object::User(key.user)))
+    }
+
+    fn replace_session(&mut self, user: UserId, from: SessionId, to: SessionId) {
+        if !self.accounts.sessions.contains_key(&(user, to)) {
+            return;
+        }
+        let moved = self.oidc.sessions_of(user).filter(|(_, known)| known.session == from);
+        let moved = moved.map(|(key, known)| (*key, OidcSession { session: to, ..known.clone() }));
+        let moved: Vec<_> = moved.collect();
+        self.oidc.sessions.extend(moved);
+    }
+
+    fn add_oidc_key(&mut self, key: &OidcKey, start: KeyStart) {
+        let now = self.time;
+        if self.oidc.keys.iter().any(|known| start == KeyStart::First || known.id == key.id) {
+            return;
+        }
+        // A key that has not signed yet is replaced, which limits the number of keys.
+        let has_signed = |known: &&OidcKey| start == KeyStart::Announced && known.signs_from <= now;
+        let mut keys: Vec<OidcKey> = self.oidc.published_keys(now).filter(has_signed).cloned().collect();
+        let signs_from = if keys.is_empty() { now } else { now + OIDC_KEY_DELAY };
+        keys.push(OidcKey { signs_from, ..key.clone() });
+        self.oidc.keys = keys;
+    }
+
+    /// Updates the index of client IDs, before the settings of a resource are replaced with `new`.
+    pub(super) fn index_oidc_client(&mut self, id: ResourceId, new: Option<&Spec>) {
+        let client_id = |spec: Option<&Spec>| match spec {
+            Some(Spec::Resource(spec)) => spec.access.oidc.as_ref().map(|oidc| oidc.client_id.clone()),
+            _ => None,
+        };
+        let old = client_id(self.specs.get(&Key::Resource(id)));
+        let new = client_id(new);
+        if old != new {
+            old.into_iter().for_each(|old| drop(self.oidc_client_ids.remove(&(old, id))));
+            self.oidc_client_ids.extend(new.map(|new| (new, id)));
+        }
+    }
+
+    /// Checks that no two resources have the same client ID, after a command has changed the state `before`.
+    pub(super) fn check_client_ids(&self, before: &Self) -> Result<(), Refusal> {
+        if before.oidc_client_ids.ptr_eq(&self.oidc_client_ids) {
+            return Ok(());
+        }
+        for item in before.oidc_client_ids.diff(&self.oidc_client_ids) {
+            let DiffItem::Add((client_id, resource)) = item else { continue };
+            if let Some(other) = self.resources_with_client_id(client_id).find(|other| other != resource) {
+                let fault = Fault::Taken(client_id.clone(), Key::Resource(other));
+                let refusal = BatchRefusal::new(&Key::Resource(*resource), "access.oidc.clientId", fault);
+                return Err(Refusal::Batch(refusal));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the fields that are stored by name make a resource a client. Its settings might not be derived yet.
+    pub(super) fn stores_oidc_client(&self, id: ResourceId) -> bool {
+        let fields = self.named_fields.get(&Key::Resource(id));
+        let fields = fields.and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        fields.is_some_and(|fields| fields["access"]["oidc"].is_object())
+    }
+}
