@@ -76,6 +76,7 @@ pub fn place(state: &ClusterState, place: &SealedPlace) -> Option<String> {
         SealedPlace::RefreshToken(_, session) => refresh_token(*session),
         SealedPlace::Gateway(index) => gateway(*index),
         SealedPlace::FloatingToken(address) => floating_token(*address),
+        SealedPlace::OidcKey(_) => pangolin_web::seal::OIDC_KEY.to_owned(),
         SealedPlace::MailServer => MAIL_SERVER.to_owned(),
         SealedPlace::Password(key) => password(key),
         SealedPlace::ZoneKey(zone) | SealedPlace::NextZoneKey(zone) => zone_key(zone),

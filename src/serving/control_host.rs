@@ -48,7 +48,7 @@ impl ControlHost {
         ctx: &NodeContext,
         shutdown: CancellationToken,
     ) -> Self {
-        let accounts = Arc::new(AccountPages::new(gate, states_from(api.clone())));
+        let accounts = Arc::new(AccountPages::new(gate, states_from(api.clone()), Box::new(|_, _, _| {})));
         let dashboard = Arc::new(Dashboard::new(
             ctx.cluster.clone(),
             ctx.peers.clone(),

@@ -5,20 +5,32 @@ use std::collections::BTreeMap;
 use http::{HeaderMap, Uri, header};
 
 /// The fields of a form, or of a query. Of several with the same name, the last one counts.
-pub struct Form(BTreeMap<String, String>);
+pub struct Form {
+    fields: BTreeMap<String, String>,
+    has_repeated_field: bool,
+}
 
 impl Form {
     pub fn read(text: &[u8]) -> Self {
-        Self(form_urlencoded::parse(text).into_owned().collect())
+        let mut form = Self { fields: BTreeMap::new(), has_repeated_field: false };
+        for (name, value) in form_urlencoded::parse(text).into_owned() {
+            form.has_repeated_field |= form.fields.insert(name, value).is_some();
+        }
+        form
     }
 
     pub fn of_query(uri: &Uri) -> Self {
         Self::read(uri.query().unwrap_or_default().as_bytes())
     }
 
+    /// Returns whether a name occurs more than once.
+    pub fn has_repeated_field(&self) -> bool {
+        self.has_repeated_field
+    }
+
     /// Returns a field, if it was sent.
     pub fn find(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.fields.get(name).map(String::as_str)
     }
 
     /// Returns a field. Missing fields are empty.
@@ -28,13 +40,13 @@ impl Form {
 
     /// Returns the names and values of all fields.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        self.fields.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// Returns the fields as a query, with one more.
     pub fn query_with(&self, name: &str, value: &str) -> String {
         form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(&self.0)
+            .extend_pairs(&self.fields)
             .append_pair(name, value)
             .finish()
     }

@@ -10,6 +10,7 @@ pub mod health;
 pub mod icons;
 mod keys;
 pub mod mail;
+pub mod oidc_keys;
 pub mod providers;
 pub mod seal;
 pub mod templates;

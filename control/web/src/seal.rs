@@ -10,6 +10,9 @@ use pangolin_peer::keys::{Keyring, KeyringError};
 /// The password for the mail server.
 pub const MAIL_SERVER: &str = "mail server";
 
+/// A key that signs tokens of OpenID Connect.
+pub const OIDC_KEY: &str = "key for OpenID Connect";
+
 /// The secret of a user's authenticator app.
 #[must_use]
 pub fn totp(user: UserId) -> String {

@@ -69,6 +69,7 @@ const TARGETS: &[(&str, Target)] = &[
     ("tunnel_packets", pangolin_tunnel::fuzz::packets),
     ("tunnel_request_bodies", pangolin_tunnel::fuzz::request_bodies),
     ("tunnel_session_token", pangolin_tunnel::fuzz::session_token),
+    ("web_openid_connect", web_openid_connect),
     ("web_visitor", web_visitor),
 ];
 
@@ -111,6 +112,10 @@ fn raft_snapshot_stream(data: &[u8]) {
 
 fn storage_log_files(data: &[u8]) {
     pangolin_storage::fuzz::log_files(data, directory().path()).expect("files can be written");
+}
+
+fn web_openid_connect(data: &[u8]) {
+    pangolin_web::fuzz::openid_connect(data);
 }
 
 fn web_visitor(data: &[u8]) {

@@ -11,6 +11,7 @@ mod link;
 mod long_path;
 mod memberships;
 mod name;
+pub(crate) mod oidc;
 mod overview;
 mod passkey;
 mod provider;
@@ -31,6 +32,7 @@ pub use confirmation::{ConfirmationError, Factors};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 pub use launcher::ReadStates;
 pub(crate) use launcher::is_in_launcher;
+pub use oidc::RecordVisit;
 use pangolin_core::{
     Actor, Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId,
     model::access::{AccountChange, AccountRefusal},
@@ -99,6 +101,7 @@ pub struct AccountPages {
     records: Arc<AccessRecords>,
     activity: Arc<crate::gate::SessionActivity>,
     confirmations: confirmation::Confirmations,
+    oidc: oidc::OidcEndpoints,
     states: ReadStates,
     routes: routes::Route,
 }
@@ -113,7 +116,7 @@ enum ChangeFailure {
 impl AccountPages {
     /// Prepares the pages. They share the limits for wrong attempts with the gate.
     #[must_use]
-    pub fn new(gate: &NodeGate, states: ReadStates) -> Self {
+    pub fn new(gate: &NodeGate, states: ReadStates, record_visit: RecordVisit) -> Self {
         let cluster = gate.cluster.clone();
         let keys = gate.keys.clone();
         let passwords = gate.passwords.clone();
@@ -124,6 +127,7 @@ impl AccountPages {
         let proofs = SignedVisits::new(keys.clone(), "entered passwords");
         let providers = Providers::default();
         let mailed = Mailed::default();
+        let oidc = oidc::OidcEndpoints::new(keys.clone(), gate.contact.clone(), record_visit);
         let routes = routes::all();
         Self {
             cluster,
@@ -138,6 +142,7 @@ impl AccountPages {
             records,
             activity,
             confirmations: Default::default(),
+            oidc,
             states,
             routes,
         }
@@ -153,12 +158,15 @@ impl AccountPages {
             || is_below(ACCOUNT)
             || path.starts_with(SET_PASSWORD)
             || path == KEYS_PATH
+            || oidc::serves(path)
     }
 
     /// Returns whether the former name of the control host serves a path, instead of redirecting it.
     #[must_use]
     pub fn serves_at_former_name(path: &str) -> bool {
-        [former_name::FORMER_PASSKEY, KEYS_PATH].contains(&path) || path.starts_with(provider_logout::LOGOUT)
+        [former_name::FORMER_PASSKEY, KEYS_PATH].contains(&path)
+            || path.starts_with(provider_logout::LOGOUT)
+            || oidc::serves(path)
     }
 
     /// Returns the session of a valid login cookie, for a request to the API. With `peer`, this counts as a use of the session.

@@ -43,6 +43,8 @@ pub(super) struct PageRequest {
     pub(super) is_same_origin: bool,
     /// The `Origin` field, or nothing.
     pub(super) origin: String,
+    /// The `Authorization` field, or nothing.
+    pub(super) authorization: String,
     /// The client's address.
     pub(super) peer: IpAddr,
     /// Whether that is the address of a proxy that the cluster does not trust.
@@ -93,6 +95,7 @@ impl PageRequest {
             path: head.uri.path().to_owned(),
             is_same_origin: is_same_origin(&authority, &head.headers),
             origin: text(header::ORIGIN).to_owned(),
+            authorization: text(header::AUTHORIZATION).to_owned(),
             peer: peer.ip().to_canonical(),
             is_proxied: head.extensions.get::<UntrustedProxy>().is_some(),
             device: device::name(text(header::USER_AGENT)),
@@ -114,6 +117,7 @@ impl PageRequest {
             form,
             is_same_origin: true,
             origin,
+            authorization: String::new(),
             peer: peer.to_canonical(),
             is_proxied: false,
             device,
@@ -137,6 +141,11 @@ impl PageRequest {
     /// Returns the address of a page at another name of the control host.
     pub(super) fn address_at(&self, host: &HostName, path: &str) -> String {
         format!("https://{host}{}{path}", self.port())
+    }
+
+    /// Returns the name of the control host as the client wrote it.
+    pub(super) fn host(&self) -> &str {
+        self.authority.strip_suffix(self.port()).unwrap_or_default()
     }
 
     /// Returns the port of the control host with its colon, or nothing. Services have the same one.

@@ -12,6 +12,7 @@ use super::{
     SIGN_OUT,
     former_name::FORMER_PASSKEY,
     json, message,
+    oidc::{self, Arrival},
     passkey::SIGN_IN_PASSKEY,
     provider::{RETURN, START},
     provider_logout::LOGOUT,
@@ -35,7 +36,7 @@ enum Handler {
 }
 
 pub(super) fn all() -> Route {
-    // An identity provider sends this, not a browser. So it is the only form without the check of its origin.
+    // An identity provider sends this, not a browser. So its origin is not checked.
     let logout = warp::post().and(below(LOGOUT)).and(warp::ext::get());
     let logout = logout.then(|(pages, request): Call| async move { pages.provider_logout(&request).await });
     let former = warp::post().and(at(FORMER_PASSKEY)).and(warp::ext::get());
@@ -43,6 +44,7 @@ pub(super) fn all() -> Route {
         || message(StatusCode::METHOD_NOT_ALLOWED, "This request is not possible", "Use GET or POST.");
     let show_account = User(|p, r, login| ready(p.show_account(r, login, Ok(""))).boxed());
     let routes = [
+        oidc_routes(),
         get(at(HOME), User(|p, r, login| p.show_applications(r, login).boxed())),
         get(at(APPLICATIONS), User(|p, r, login| p.show_applications(r, login).boxed())),
         get(at(SIGN_IN), Public(|p, r| p.show_sign_in(r).boxed())),
@@ -89,6 +91,28 @@ pub(super) fn all() -> Route {
     routes.into_iter().fold(logout.boxed(), |earlier, route| earlier.or(route).unify().boxed())
 }
 
+/// The endpoints of OpenID Connect. Applications send most of their forms, so only confirmations need the same origin.
+fn oidc_routes() -> Route {
+    let routes = [
+        get(at(oidc::DISCOVERY), Public(|p, r| ready(p.oidc_configuration(r)).boxed())),
+        get(at(oidc::KEYS), Public(|p, _| p.oidc_keys().boxed())),
+        get(at(oidc::AUTHORIZE), Public(|p, r| p.authorize(r, Arrival::Link).boxed())),
+        post_from_anywhere(at(oidc::AUTHORIZE), Public(|p, r| p.authorize(r, Arrival::Form).boxed())),
+        post(at(oidc::CONTINUE), Public(|p, r| p.authorize(r, Arrival::Confirmed).boxed())),
+        post_from_anywhere(at(oidc::TOKEN), Public(|p, r| p.issue_tokens(r).boxed())),
+        post_from_anywhere(at(oidc::REVOKE), Public(|p, r| p.revoke_token(r).boxed())),
+        get(at(oidc::USER_INFO), Public(|p, r| p.user_info(r, false).boxed())),
+        post_from_anywhere(at(oidc::USER_INFO), Public(|p, r| p.user_info(r, true).boxed())),
+        get(at(oidc::LOGOUT), Public(|p, r| p.oidc_sign_out(r, Arrival::Link).boxed())),
+        post_from_anywhere(at(oidc::LOGOUT), Public(|p, r| p.oidc_sign_out(r, Arrival::Form).boxed())),
+        post(at(oidc::CONFIRM_LOGOUT), Public(|p, r| p.oidc_sign_out(r, Arrival::Confirmed).boxed())),
+        warp::any().map(oidc::no_endpoint).boxed(),
+    ];
+    let preflight = warp::options().map(oidc::preflight).boxed();
+    let all = routes.into_iter().fold(preflight, |earlier, route| earlier.or(route).unify().boxed());
+    path_filter(oidc::serves).and(all).boxed()
+}
+
 /// Matches exactly this path. `warp::path!` would also match it with a slash at its end.
 fn at(path: &'static str) -> BoxedFilter<()> {
     path_filter(move |full| full == path)
@@ -123,6 +147,10 @@ fn post(path: BoxedFilter<()>, handler: Handler) -> Route {
         respond((pages, request), handler).await
     };
     warp::post().and(path).and(warp::ext::get()).then(checked).boxed()
+}
+
+fn post_from_anywhere(path: BoxedFilter<()>, handler: Handler) -> Route {
+    warp::post().and(path).and(warp::ext::get()).then(move |call| respond(call, handler)).boxed()
 }
 
 async fn respond((pages, request): Call, handler: Handler) -> Response<String> {

@@ -132,8 +132,11 @@ impl AccountPages {
         self.records.signed_in(email, request.peer, &format!("with {with}, {}", request.device));
         let mut next = Destination::keep(destination, SIGN_IN);
         // Applications still have cookies for the replaced session, and signing out would no longer end it.
-        if let Some(Login { user: earlier, id, .. }) = &request.login {
-            let change = AccountChange::SessionsEnded { user: earlier.id, id: Some(*id) };
+        if let Some(Login { user: earlier, id: replaced, .. }) = &request.login {
+            if earlier.id == user {
+                self.keep_oidc_sessions(user, *replaced, id).await;
+            }
+            let change = AccountChange::SessionsEnded { user: earlier.id, id: Some(*replaced) };
             revision = self.change(Some(earlier.id), "signed in again", change).await.unwrap_or(revision);
             if destination.is_none() {
                 next = ACCOUNT.to_owned();
@@ -152,6 +155,9 @@ impl AccountPages {
         login: &Login,
         destination: Option<&Destination>,
     ) -> Response<String> {
+        if let Some(to) = destination.filter(|to| to.is_authorization()) {
+            return see_other(&request.address(&to.path), None);
+        }
         let state = self.cluster.state();
         if let Some(to) =
             destination.filter(|to| state.settings().is_some_and(|own| own.control_host == to.host))
@@ -199,7 +205,7 @@ impl AccountPages {
         see_other(&format!("https://{host}{port}{ENTER_PATH}?{}", query.finish()), None)
     }
 
-    fn ask_second_factor(
+    pub(super) fn ask_second_factor(
         &self,
         request: &PageRequest,
         login: &Login,
@@ -213,7 +219,7 @@ impl AccountPages {
     }
 
     /// Returns the sessions that a sign-out ends: that of the login cookie, and that of the application.
-    fn sessions_to_end(&self, request: &PageRequest) -> Vec<(UserId, SessionId)> {
+    pub(super) fn sessions_to_end(&self, request: &PageRequest) -> Vec<(UserId, SessionId)> {
         let state = self.cluster.state();
         let mut sessions = Vec::from_iter(request.login.as_ref().map(|login| (login.user.id, login.id)));
         let read =
@@ -258,12 +264,16 @@ impl AccountPages {
         for (user, id) in self.sessions_to_end(request) {
             let change = AccountChange::SessionsEnded { user, id: Some(id) };
             let Ok(revision) = self.change(Some(user), "signed out", change).await else {
-                let text = "The servers of this cluster can't agree on changes at the moment. You are still signed in. \
-                            Try again in a minute.";
-                return super::message(StatusCode::SERVICE_UNAVAILABLE, "You can't sign out right now", text);
+                return cannot_sign_out();
             };
             next = with_field(&page, SIGNED_OUT, &revision.to_string());
         }
         see_other(&request.address(&next), Some(&cookies::write(cookies::LOGIN, "", Some(0))))
     }
+}
+
+/// The page while no session can be ended.
+pub(super) fn cannot_sign_out() -> Response<String> {
+    let text = "The servers of this cluster can't agree on changes at the moment. You are still signed in. Try again in a minute.";
+    super::message(StatusCode::SERVICE_UNAVAILABLE, "You can't sign out right now", text)
 }

@@ -17,7 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STORE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The last contact with the leader.
-pub(super) struct Contact {
+pub(crate) struct Contact {
     cluster: Cluster,
     file: PathBuf,
     lost: Mutex<Lost>,
@@ -44,7 +44,7 @@ impl Contact {
 
     /// Returns the time since the last contact. Zero while there is contact.
     #[must_use]
-    pub(super) fn isolated(&self) -> Duration {
+    pub(crate) fn isolated(&self) -> Duration {
         let Lost { before, at } = *self.lost.lock();
         at.map_or(Duration::ZERO, |at| before + clock::steady().since(at))
     }

@@ -3,7 +3,7 @@
 
 mod activity;
 pub(crate) mod assertions;
-mod contact;
+pub(crate) mod contact;
 mod counters;
 pub(crate) mod failures;
 mod guests;
@@ -73,7 +73,7 @@ pub struct NodeGate {
     guest_codes: SignedVisits,
     pub(crate) keys: Keys,
     pub(crate) passwords: Arc<Passwords>,
-    contact: Contact,
+    pub(crate) contact: Arc<Contact>,
     locate: Locate,
     pub(crate) assertions: Arc<Assertions>,
     pub(crate) records: Arc<AccessRecords>,
@@ -96,7 +96,7 @@ impl NodeGate {
         health: SignInHealth,
     ) -> std::io::Result<Self> {
         let keys = Keys(keyring);
-        let contact = Contact::open(cluster.clone(), contact);
+        let contact = Arc::new(Contact::open(cluster.clone(), contact));
         let passwords = Arc::new(Passwords::start()?);
         let records = Arc::new(AccessRecords::new(note));
         let assertions = Arc::new(Assertions::new(keys.clone()));

@@ -5,6 +5,7 @@ pub mod applications;
 mod edge;
 mod layout;
 pub mod memberships;
+pub mod oidc;
 pub mod own_account;
 mod parts;
 pub mod pictures;
