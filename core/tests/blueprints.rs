@@ -1,6 +1,7 @@
 //! What a site can publish with blueprints and labels, and when it is unpublished.
 
 mod aliases;
+mod oidc;
 mod private;
 mod restrictions;
 mod two_owners;

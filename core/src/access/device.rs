@@ -99,7 +99,7 @@ impl ClusterState {
                 (certificate.emails.iter().find_map(|email| self.user_with_email(email)), certificate.until)
             }
         };
-        let named = self.access_of(resource).sign_in.as_ref().map(|sign_in| &sign_in.users);
+        let named = self.access_of(resource).admitted_users().map(|sign_in| &sign_in.users);
         let user = user.filter(|user| {
             let is_named =
                 named.is_some_and(|users| users.contains(&user.id) && self.counts_in(user.id, org));

@@ -71,16 +71,25 @@ pub fn roles_in(state: &ClusterState, user: &User, org: &Slug) -> Vec<String> {
     fixed.map(str::to_owned).chain(own.into_iter().flatten().map(ToString::to_string)).collect()
 }
 
-/// Returns the enabled resources that a user can open after signing in. Rules and requirements can still refuse a request.
+/// Returns the enabled resources that a user can open after signing in, or gets tokens for. Rules and requirements can still
+/// refuse a request.
 pub fn applications_of<'a>(state: &'a ClusterState, user: &'a User) -> impl Iterator<Item = &'a Resource> {
-    state.resources().values().filter(move |resource| has_access(state, user, resource))
+    state.resources().values().filter(move |resource| is_application_of(state, user, resource))
 }
 
 /// Returns whether a resource is one of the [applications](applications_of) of a user.
 #[must_use]
-pub fn has_access(state: &ClusterState, user: &User, resource: &Resource) -> bool {
+pub fn is_application_of(state: &ClusterState, user: &User, resource: &Resource) -> bool {
     let allows = |sign_in: PlannedSignIn| sign_in.allows(&user.email, &roles_in(state, user, &resource.org));
-    resource.enabled && !state.is_suspended(user.id) && PlannedSignIn::of(state, resource).is_some_and(allows)
+    resource.enabled
+        && !state.is_suspended(user.id)
+        && PlannedSignIn::for_tokens(state, resource).is_some_and(allows)
+}
+
+/// Returns whether a user's account gives access to a resource and its private ports. A list for tokens does not.
+#[must_use]
+pub fn has_access(state: &ClusterState, user: &User, resource: &Resource) -> bool {
+    !state.access_of(resource.id).public && is_application_of(state, user, resource)
 }
 
 /// Returns until when a session counts in an organisation.

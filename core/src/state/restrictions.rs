@@ -113,7 +113,7 @@ impl ClusterState {
         let mut reads_all = false;
         for SpecChange { key, before: old, after: new } in before.changes_among(self, changed) {
             match (key, old) {
-                (_, Some(Spec::Resource(old))) if old.origin.is_some() => {
+                (_, Some(Spec::Resource(old))) if old.origin.is_some() || old.access.oidc.is_some() => {
                     keys.extend([old.restriction_key()])
                 }
                 (Key::Restriction(org, _), _) => orgs.extend([org.clone()]),
@@ -148,6 +148,11 @@ impl ClusterState {
             let hides_members = self.feature_level >= feature::SIXTH && new.hides_members();
             new.end_declaration();
             new.declared.names_people = hides_members;
+            // An operator has moved the client to another name, so a site that publishes this one must not get it.
+            let client = new.added.oidc.as_ref().and_then(|oidc| self.oidc_client_called(&oidc.client_id));
+            if client.is_some_and(|client| client.resource.host != *host) {
+                new.remove_client();
+            }
         }
         (new != *old).then_some((key, new))
     }

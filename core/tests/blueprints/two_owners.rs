@@ -15,9 +15,9 @@ use super::{
 };
 
 const WIKI: &str = "wiki.apps.acme.example";
-const PEOPLE: [&str; 3] = ["ann", "bob", "cy"];
+pub(super) const PEOPLE: [&str; 3] = ["ann", "bob", "cy"];
 
-fn with_people(level: FeatureLevel) -> ClusterState {
+pub(super) fn with_people(level: FeatureLevel) -> ClusterState {
     let mut state = permissive(cluster_at(level));
     let mut batch = Batch::default();
     for name in PEOPLE {
@@ -30,12 +30,12 @@ fn with_people(level: FeatureLevel) -> ClusterState {
     state
 }
 
-fn user(state: &ClusterState, name: &str) -> Key {
+pub(super) fn user(state: &ClusterState, name: &str) -> Key {
     find(state, Kind::User, &format!("{name}@example.com"))
 }
 
 /// Returns the labels for words such as `ann 111111 deny:/a`.
-fn declaration(words: &str) -> String {
+pub(super) fn declaration(words: &str) -> String {
     let (listed, methods): (Vec<&str>, Vec<&str>) =
         words.split_whitespace().partition(|word| word.contains(':'));
     let methods = methods.iter().enumerate().map(|(at, word)| match *word {

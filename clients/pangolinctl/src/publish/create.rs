@@ -2,7 +2,7 @@
 
 use pangolin_core::{HostName, ResourceId, SiteId, Slug, model::ResourceSpec};
 use pangolin_wire::{
-    AccessKeyList, Address, ApplicationTarget, ClusterStatus, CreateApplication, PublishService, Resource,
+    AccessKeyList, AccessMode, Address, ApplicationTarget, ClusterStatus, CreateApplication, PublishService, Resource,
     ResourceAccess, Settings, SettingsChange, SettingsOf, Site, Target,
     endpoints::{
         GetAccess, GetAccessKeys, GetResourceSettings, GetSite, GetStatus, GetTargets, PutNodeService,
@@ -165,7 +165,9 @@ async fn is_protected(
 ) -> Result<bool, Failure> {
     let Some(id) = resource else { return Ok(false) };
     let access: ResourceAccess = session.parse(&session.call(GetAccess(id)).await?)?;
-    let has_method = access.pin || access.password || access.sign_in.is_some() || !access.basic.is_empty();
+    // The users of a public resource only get its tokens.
+    let has_users = access.sign_in.is_some() && access.access == AccessMode::Protected;
+    let has_method = access.pin || access.password || has_users || !access.basic.is_empty();
     if has_method || wanted.pin.is_some() {
         return Ok(has_method);
     }

@@ -220,7 +220,7 @@ pub(super) fn resource_warnings(call: &Call, changed: &AppliedChange, id: Resour
 
 /// Warns if a patch that names nobody has switched the sign-in with accounts on, for example with only `secondFactor`.
 fn unnamed_sign_in(before: &ClusterState, after: &ClusterState, id: ResourceId) -> Option<String> {
-    let sign_in = after.access_of(id).sign_in.as_ref().filter(|_| before.access_of(id).sign_in.is_none())?;
+    let sign_in = after.access_of(id).admitted_users().filter(|_| before.access_of(id).sign_in.is_none())?;
     let names_nobody = !sign_in.members && sign_in.users.is_empty() && sign_in.roles.is_empty();
     let host = &after.resources().get(&id).filter(|_| names_nobody)?.host;
     Some(format!(

@@ -202,7 +202,7 @@ fn summary(
 fn access_settings(state: &ClusterState, resource: &Resource) -> Vec<String> {
     let access = state.access_of(resource.id);
     let settings = [
-        ("signIn", access.sign_in.is_some()),
+        ("signIn", access.admitted_users().is_some()),
         ("guests", !access.guests.is_empty()),
         ("pin", access.pin.is_some()),
         ("password", access.password.is_some()),

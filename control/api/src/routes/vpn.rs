@@ -294,7 +294,7 @@ pub(super) fn warnings(state: &ClusterState, resource: &Resource) -> Vec<String>
     let (host, Some(spec)) = (&resource.host, state.resource_spec(resource.id)) else { return Vec::new() };
     let warnings = [
         (spec.uses_vpn() && !state.vpn().is_enabled).then(|| "the VPN is off: an administrator of the cluster must enable it (`pangolinctl vpn enable`)".to_owned()),
-        ((spec.uses_vpn() || spec.admit_seconds().is_some()) && spec.access.sign_in.is_none()).then(|| {
+        ((spec.uses_vpn() || spec.admit_seconds().is_some()) && spec.access.admitted_users().is_none()).then(|| {
             format!("the VPN and admitted networks need people with an account, but {host} lists none: add them to its access settings (`pangolinctl access set {host} --sign-in`)")
         }),
         (!spec.private_ports.is_empty() && spec.access.device).then(|| format!("the private ports of {host} refuse everyone, because a VPN profile is not a known device")),

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, ResourceId,
-    access::sign_in::{applications_of, has_access, needs_second_factor, roles_in},
+    access::sign_in::{applications_of, is_application_of, needs_second_factor, roles_in},
     model::{
         access::VpnAccess,
         record::{Resource, User},
@@ -87,7 +87,7 @@ fn is_shared(state: &ClusterState, user: &User, resource: &Resource) -> bool {
 
 /// Returns whether a user can see an application in their launcher.
 pub(crate) fn is_in_launcher(state: &ClusterState, user: &User, resource: &Resource) -> bool {
-    has_access(state, user, resource) || is_shared(state, user, resource)
+    is_application_of(state, user, resource) || is_shared(state, user, resource)
 }
 
 impl AccountPages {

@@ -124,10 +124,11 @@ pub fn lift(state: &ClusterState, org: &Slug, host: &HostName) -> Result<Batch, 
 #[must_use]
 pub fn follow_roles(state: &ClusterState) -> Option<Batch> {
     let outdated = state.unusual_resources().filter_map(|(id, spec)| {
-        let served = state.origin_of(spec).and(spec.access.sign_in.as_ref())?;
+        let served = state.origin_of(spec).and(spec.access.admitted_users())?;
         let restriction = state.get::<RestrictionSpec>(&spec.restriction_key());
-        let restriction =
-            restriction.filter(|found| found.limits.grants.is_some() && !found.declared.provisional)?;
+        let restriction = restriction.filter(|found| {
+            (found.limits.grants.is_some() || found.added.token_users.is_some()) && !found.declared.provisional
+        })?;
         let users =
             AccessSpec::with_grants(restriction.served_grants(Members(state, &spec.org_id))).sign_in?.users;
         let mut spec = (users != served.users).then(|| spec.clone())?;

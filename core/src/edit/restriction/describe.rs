@@ -70,6 +70,7 @@ impl RestrictionSpec {
             (added.admit_seconds.is_some(), "admitted networks"),
             (!limits.middlewares.is_empty(), "middlewares"),
             (limits.maintenance.is_set(), "maintenance"),
+            (added.oidc.is_some(), "OpenID Connect client"),
         ]));
         let rules = added.rules.iter().map(|group| &group.rules).chain(&limits.rule_lists).flatten();
         texts.extend(rules.map(|rule| format!("rule {}", ListedRule::new(rule).printed)));

@@ -54,6 +54,11 @@ pub(super) fn differences(
     texts.extend(names(state, taken).map(|people| {
         format!("the access of {people} to {host} is now yours: it stays if the site withdraws it. To let the site decide, run {lift}")
     }));
+    let token_users = restriction.added.token_users.iter().flatten().filter(|_| served.public && !old.public);
+    let taken = token_users.filter(|grant| grant.key().is_some() && declared.contains_key(grant));
+    texts.extend(names(state, taken).map(|people| {
+        format!("the tokens for {people} at {host} are now your decision: they stay if the site withdraws the access")
+    }));
     let [asked, rules] =
         [wanted, served].map(|access| ListedRule::parse_all(&without_numbers(&access.rules)));
     if asked != rules {

@@ -101,15 +101,27 @@ impl AccessSpec {
         }
         let basic = self.basic.iter().map(|(user, hash)| (Grant::Basic(user.clone()), Some(hash.clone())));
         let shared = [(Grant::Pin, self.pin.clone()), (Grant::Password, self.password.clone())];
-        let mut people: Vec<Grant> = self.guests.iter().cloned().map(Grant::Guest).collect();
+        let people = self.guests.iter().cloned().map(Grant::Guest).chain(self.user_grants());
+        let secrets = basic.chain(shared).filter(|(_, hash)| hash.is_some());
+        secrets.chain(people.map(|grant| (grant, None))).collect()
+    }
+
+    /// Returns the users who get access by signing in. A public resource has none: its list is only for tokens.
+    #[must_use]
+    pub fn admitted_users(&self) -> Option<&UsersSpec> {
+        self.sign_in.as_ref().filter(|_| !self.public)
+    }
+
+    /// Returns the entries of `sign_in`, also of a public resource.
+    pub(crate) fn user_grants(&self) -> Vec<Grant> {
+        let mut people = Vec::new();
         if let Some(UsersSpec { members, users, roles, second_factor: _ }) = &self.sign_in {
             people.push(Grant::SignIn);
             people.extend(members.then_some(Grant::Members));
             people.extend(users.iter().copied().map(Grant::User));
             people.extend(roles.iter().copied().map(Grant::Role));
         }
-        let secrets = basic.chain(shared).filter(|(_, hash)| hash.is_some());
-        secrets.chain(people.into_iter().map(|grant| (grant, None))).collect()
+        people
     }
 
     /// Returns the settings with only these methods and people.

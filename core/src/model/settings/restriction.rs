@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Grant, Grants, Key, MaintenanceSpec, PortName, PortSpec, ProxyVersion, ResourceSpec, Settings,
+    Grant, Grants, Key, MaintenanceSpec, OidcSpec, PortName, PortSpec, ProxyVersion, ResourceSpec, Settings,
     invalid::Checked,
 };
 use crate::model::{
@@ -76,6 +76,15 @@ pub struct Additions {
     pub admit_seconds: Option<u32>,
     /// Ports in the VPN.
     pub private_ports: BTreeMap<PortName, PortSpec>,
+    /// The client of OpenID Connect.
+    #[schemars(extend("x-level" = 6))]
+    pub oidc: Option<OidcSpec>,
+    /// The people who were named for its tokens while the resource was public. They don't protect it. Null: none were named.
+    #[schemars(extend("x-level" = 6))]
+    pub token_users: Option<BTreeSet<Grant>>,
+    /// Whether they need a second factor.
+    #[schemars(extend("x-level" = 6))]
+    pub token_second_factor: bool,
 }
 
 /// Consecutive rules of operators.
@@ -209,6 +218,13 @@ impl RestrictionSpec {
         (self.declared, self.added.public) = (Declaration::default(), false);
     }
 
+    /// Removes the client of OpenID Connect, and the people who get its tokens.
+    pub(crate) fn remove_client(&mut self) {
+        self.added.oidc = None;
+        self.added.token_users = None;
+        self.added.token_second_factor = false;
+    }
+
     /// Removes the users and roles that `exists` rejects.
     pub(crate) fn retain_people(&mut self, exists: impl Fn(&Key) -> bool) {
         let was_protected = self.declared.public && !self.added.grants.is_empty();
@@ -217,6 +233,7 @@ impl RestrictionSpec {
             grants.retain(|grant, _| stays(grant));
         }
         self.limits.grants.iter_mut().for_each(|limit| limit.retain(stays));
+        self.added.token_users.iter_mut().for_each(|list| list.retain(stays));
         if was_protected && self.added.grants.is_empty() {
             self.limits.grants.get_or_insert_with(|| [Grant::SignIn].into());
         }

@@ -177,7 +177,9 @@ fn resource_weight(spec: &ResourceSpec) -> u64 {
 
 fn access_weight(settings: &AccessSpec) -> u64 {
     let rules: u64 = settings.rules.iter().map(|rule| units(rule.len())).sum();
-    rules + (settings.basic.len() + settings.origins.len() + settings.guests.len()) as u64
+    let addresses = settings.oidc.iter().flat_map(|oidc| oidc.redirects.iter().chain(&oidc.logout_redirects));
+    let redirects: u64 = addresses.map(|address| units(address.len())).sum();
+    rules + redirects + (settings.basic.len() + settings.origins.len() + settings.guests.len()) as u64
 }
 
 fn weight(data: &RecordData) -> u64 {

@@ -10,7 +10,7 @@ use crate::model::{
 
 impl Members<'_> {
     /// Returns whether everyone whom a grant admits is also admitted by one of `all`.
-    fn is_within<'a>(self, grant: &Grant, all: impl IntoIterator<Item = &'a Grant>) -> bool {
+    pub(super) fn is_within<'a>(self, grant: &Grant, all: impl IntoIterator<Item = &'a Grant>) -> bool {
         all.into_iter().any(|wider| match (grant, wider) {
             (Grant::Role(_), Grant::Members) => true,
             (Grant::User(id), Grant::Members) => self.contains(*id, None),
@@ -37,6 +37,7 @@ impl RestrictionSpec {
 
     pub(crate) fn accepts(&self, members: Members<'_>, grant: &Grant) -> bool {
         self.limits.grants.as_ref().is_none_or(|limit| members.is_within(grant, limit))
+            && self.fits_token_users(members, grant)
     }
 
     /// Returns the grants for the visitors whom the site admits, and the limit does not refuse.
@@ -58,6 +59,7 @@ impl RestrictionSpec {
         let applies = |(grant, _): &(Grant, _)| *grant != Grant::Members || !self.declared.names_people;
         let mut grants = self.accepted_grants(members);
         grants.extend(self.added.grants.clone().into_iter().filter(applies));
+        grants.extend(self.admitted_token_users(members));
         grants
     }
 

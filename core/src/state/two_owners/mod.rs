@@ -8,6 +8,7 @@ mod methods;
 mod private;
 mod rule_edits;
 mod rules;
+mod tokens;
 
 use crate::{
     model::{
@@ -83,6 +84,7 @@ impl RestrictionSpec {
         if limits.second_factor {
             served.access.sign_in.get_or_insert_default().second_factor = true;
         }
+        self.serve_tokens(&mut served.access);
         (served.access.rules, served.access.rule_limits) = self.served_rules(&base.access.rules);
         // Without the port tls, the edge would serve the name to the networks that the port excludes.
         let tls = PortName(PortKind::Tls);
@@ -148,7 +150,13 @@ impl RestrictionSpec {
         let own_vpn = self.limits.vpn;
         let ports_of_site = self.private_ports_of_site();
         self.record_rules(&old.access, access);
+        let own_factor = self.limits.second_factor;
+        self.record_token_users(Members(state, org_id), old, new);
         self.copy_own_settings(new);
+        if self.added.token_users.is_some() && !access.public {
+            // The second factor for tokens must not keep the resource protected.
+            self.limits.second_factor = own_factor;
+        }
         if self.leaves_vpn_to_site(old, new) {
             self.limits.vpn = own_vpn;
         }
@@ -192,7 +200,8 @@ impl RestrictionSpec {
             isolated_grace_seconds,
             requests_per_minute,
             cluster_requests_per_minute,
-            public: _,
+            oidc,
+            public,
             pin: _,
             password: _,
             basic: _,
@@ -202,10 +211,12 @@ impl RestrictionSpec {
         } = &spec.access;
         self.added.origins.clone_from(origins);
         self.added.admit_seconds = *admit_seconds;
+        self.added.oidc.clone_from(oidc);
         self.added.private_ports.clone_from(&spec.private_ports);
         let limits = &mut self.limits;
         limits.vpn = *vpn;
-        limits.second_factor = sign_in.as_ref().is_some_and(|users| users.second_factor);
+        let is_for_tokens = *public && oidc.is_some();
+        limits.second_factor = !is_for_tokens && sign_in.as_ref().is_some_and(|users| users.second_factor);
         limits.device = *device;
         limits.isolated_grace_seconds = *isolated_grace_seconds;
         limits.requests_per_minute = *requests_per_minute;

@@ -53,13 +53,14 @@ fn has_method(access: &AccessSpec) -> bool {
     access.pin.is_some()
         || access.password.is_some()
         || !access.basic.is_empty()
-        || access.sign_in.is_some()
+        || access.admitted_users().is_some()
         || !access.guests.is_empty()
 }
 
 /// Applies `sso` and `emailWhitelistEnabled`.
 pub(super) fn switch(access: &mut AccessSpec, sso: Option<bool>, guests: Option<bool>) {
     let had_method = has_method(access);
+    let token_users = access.sign_in.clone().filter(|_| access.oidc.is_some());
     if let Some(is_on) = sso {
         access.sign_in = is_on.then(|| access.sign_in.take().unwrap_or_default());
     }
@@ -72,6 +73,10 @@ pub(super) fn switch(access: &mut AccessSpec, sso: Option<bool>, guests: Option<
         access.public = false;
     } else if had_method || sso == Some(false) {
         access.public |= !has_method(access);
+    }
+    // Pangolin has no switch for the people who get the tokens of a public resource.
+    if access.public && token_users.is_some() {
+        access.sign_in = token_users;
     }
 }
 

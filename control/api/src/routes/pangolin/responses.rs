@@ -145,7 +145,7 @@ fn resource(call: &Call, id: ResourceId) -> Option<Value> {
         "protocol": raw.map_or("tcp", |(protocol, _)| protocol),
         "proxyPort": raw.map(|(_, number)| number),
         "ssl": raw.is_none(),
-        "sso": spec.access.sign_in.is_some(),
+        "sso": spec.access.admitted_users().is_some(),
         "blockAccess": false,
         "emailWhitelistEnabled": !spec.access.guests.is_empty(),
         "applyRules": applies_rules(&spec.access),

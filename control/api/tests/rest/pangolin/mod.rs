@@ -1,6 +1,7 @@
 //! The requests of Pangolin's integration API.
 
 mod clients;
+mod oidc;
 
 use serde_json::{Value, json};
 
