@@ -6,6 +6,7 @@ mod databases;
 mod headline;
 mod health_checks;
 mod heartbeat;
+mod oidc;
 mod outages;
 mod path;
 mod spares;

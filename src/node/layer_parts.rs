@@ -29,7 +29,7 @@ use super::{
 use crate::{
     cluster::{
         bus::{Bus, BusHandler},
-        leader::{sessions::SessionChecks, unreached::transfer_if_unreached},
+        leader::{logouts::LogoutDelivery, sessions::SessionChecks, unreached::transfer_if_unreached},
         membership::check::{http3_ports, public_ports},
     },
     serving::{
@@ -84,7 +84,8 @@ pub(super) async fn start_layers(
     let direct = direct_dialer(core, &tunnel, &edge_plan);
     let gate = start_gate(core, &keyring, &dns, tasks)?;
     let packages = core.backend.packages.clone();
-    let host = ControlHost::new(control.clone(), &gate, api, packages, &core.ctx, tasks.shutdown());
+    let traffic = core.backend.traffic.clone();
+    let host = ControlHost::new(control.clone(), &gate, api, packages, traffic, &core.ctx, tasks.shutdown());
     let traefik = prepare_edge(core, &keyring, first, &mut edge, &edge_plan)?;
     let dialer = NodeDialer { ctx: core.ctx.clone(), direct: direct.clone(), plan: edge_plan.clone() };
     let icons = Arc::clone(&host.icons);
@@ -259,6 +260,8 @@ impl LayerParts<'_> {
             .serve(Service::Bus, Arc::new(BusHandler { bus: bus.clone(), runtime: tasks.traffic().clone() }));
         let checks = SessionChecks::new(ctx.clone(), self.keyring.clone(), bus.clone());
         tasks.spawn_traffic("sessions", checks.run(stopping.clone(), tasks.shutdown()));
+        let logouts = LogoutDelivery::new(ctx.clone(), self.keyring.clone(), PageFetcher::of(edge));
+        tasks.spawn_traffic("logouts", logouts.run(tasks.shutdown()));
         tasks.spawn_traffic("bus", backend.bus.get_or_init(|| bus).clone().run(tasks.shutdown()));
         let postgres = backend.connections.postgres();
         let logging =

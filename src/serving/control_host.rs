@@ -15,14 +15,14 @@ use pangolin_edge::{EdgeBody, LocalService, RequestBody};
 use pangolin_raft::Cluster;
 use pangolin_tunnel::control::{ControlService, RemoteAddress};
 use pangolin_web::{
-    accounts::{AccountPages, ReadStates},
+    accounts::{AccountPages, ReadStates, RecordVisit},
     gate::NodeGate,
     icons::Icons,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::packages::{DOWNLOAD_PATH, Packages};
-use crate::node::NodeContext;
+use crate::{node::NodeContext, watching::traffic::Traffic};
 
 /// Browsers then use only HTTPS for the control host, for a year. Names below it are not affected.
 const HTTPS_ONLY: HeaderValue = HeaderValue::from_static("max-age=31536000");
@@ -45,10 +45,11 @@ impl ControlHost {
         gate: &NodeGate,
         api: Api,
         packages: Packages,
+        traffic: Traffic,
         ctx: &NodeContext,
         shutdown: CancellationToken,
     ) -> Self {
-        let accounts = Arc::new(AccountPages::new(gate, states_from(api.clone()), Box::new(|_, _, _| {})));
+        let accounts = Arc::new(AccountPages::new(gate, states_from(api.clone()), visits_in(traffic)));
         let dashboard = Arc::new(Dashboard::new(
             ctx.cluster.clone(),
             ctx.peers.clone(),
@@ -120,6 +121,10 @@ impl ControlHost {
         let credentials = session.map_or(Credentials::Bearer, |(user, id)| Credentials::Cookie(user, id));
         self.api.call(request, Caller { credentials, remote: Some(peer) }).await.map(EdgeBody::new)
     }
+}
+
+fn visits_in(traffic: Traffic) -> RecordVisit {
+    Box::new(move |resource, email, client| traffic.record_oidc_sign_in(resource, email, client))
 }
 
 fn states_from(api: Api) -> ReadStates {

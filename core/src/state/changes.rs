@@ -11,6 +11,7 @@ mod dns_providers;
 mod floating;
 mod issuance;
 mod keyring;
+mod logouts;
 mod memberships;
 mod oidc;
 mod problems;
@@ -107,6 +108,7 @@ impl ClusterState {
             }
             Body::Tunnels(change) => return self.tunnels_change(change),
             Body::People(change) => return self.departure(change),
+            Body::Oidc(change) => return self.abandoned_logouts(change),
             Body::CatalogReplaced { from, .. } => ChangeKind::Restored { from: *from },
             Body::Batch(batch) => ChangeKind::Restored { from: batch.restores? },
             _ => return None,

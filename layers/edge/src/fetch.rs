@@ -1,4 +1,4 @@
-//! Requests a page of an application for the node itself, with the routes and the connections that visitors use.
+//! Sends requests of the node itself to an application, with the routes and the connections that visitors use.
 //!
 //! Such a request has no credentials, and passes no access check. It is neither logged nor counted, and its result has no
 //! effect on the state of a target.
@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, header, uri::PathAndQuery};
 use pangolin_core::{Revision, TargetId, model::record::Method};
 use pangolin_http::fields::encode_field;
@@ -31,6 +32,7 @@ use crate::{
 
 /// Pause between two checks for a new plan, which usually follows a change within milliseconds.
 const PLAN_PAUSE: Duration = Duration::from_millis(20);
+const FORM_TYPE: &str = "application/x-www-form-urlencoded";
 
 /// Requests pages through an edge. It does not keep the edge alive, so the service of the control host can own it.
 #[derive(Debug)]
@@ -66,6 +68,22 @@ impl PageFetcher {
 
     /// Returns the response to a `GET`, with any status. None if no target responds. The caller decides how long to wait.
     pub async fn get(&self, request: FetchRequest<'_>) -> Option<Response<Vec<u8>>> {
+        self.fetch(request, None, Selector::RoundRobin(0)).await
+    }
+
+    /// Like [`Self::get`], but posts a URL-encoded form. If a target does not respond, the next one also receives it.
+    pub async fn post_form(&self, request: FetchRequest<'_>, form: Bytes) -> Option<Response<Vec<u8>>> {
+        // The caller repeats a failed request, which must not always reach the same target.
+        self.fetch(request, Some(form), Selector::RoundRobin(rand::random::<u16>().into())).await
+    }
+
+    async fn fetch(
+        &self,
+        request: FetchRequest<'_>,
+        form: Option<Bytes>,
+        selector: Selector,
+    ) -> Option<Response<Vec<u8>>> {
+        let method = if form.is_some() { http::Method::POST } else { http::Method::GET };
         let context = self.0.upgrade()?;
         let whole = Arc::clone(context.snapshot.load().route(request.host)?);
         let path = routing::normalize(PathAndQuery::try_from(request.path).ok()?);
@@ -77,18 +95,21 @@ impl PageFetcher {
         let is_excluded = |index: &usize| !request.targets.contains(&route.targets[*index].target.id);
         let mut skipped: Vec<usize> = (0..route.targets.len()).filter(is_excluded).collect();
         loop {
-            let index =
-                route.choose(&skipped, Selector::RoundRobin(0)).filter(|index| !skipped.contains(index))?;
+            let index = route.choose(&skipped, selector).filter(|index| !skipped.contains(index))?;
             let changes = route.changes(index);
             let mut fields = request_fields(&host);
             let rewritten = changes.and_then(|changes| changes.rewrite(&path, &mut fields));
+            if let Some(form) = &form {
+                fields.insert(header::CONTENT_TYPE, HeaderValue::from_static(FORM_TYPE));
+                fields.insert(header::CONTENT_LENGTH, HeaderValue::from(form.len()));
+            }
             let head = RequestHead {
-                method: &http::Method::GET,
+                method: &method,
                 path: Cow::Owned(rewritten.unwrap_or_else(|| path.clone())),
                 host: changes.and_then(|changes| changes.host.as_ref()).unwrap_or(&host),
                 fields: Cow::Owned(fields),
             };
-            let sending = send(&context.connector, &route.targets[index], head, request.body_max);
+            let sending = send(&context.connector, &route.targets[index], head, form.clone(), request.body_max);
             if let Some(mut response) = Box::pin(sending).await {
                 response.body_mut().truncate(request.body_max);
                 if let Some(changes) = changes {
@@ -117,24 +138,31 @@ async fn send(
     connector: &Connector,
     pool: &TargetPool,
     head: RequestHead<'_>,
+    form: Option<Bytes>,
     body_max: usize,
 ) -> Option<Response<Vec<u8>>> {
     let method = pool.target.method;
     let protocol = Protocol::of(method, pool.needs_http2.load(Relaxed), false);
     let io = connector.open(&pool.target, protocol, &[]).await.ok()?.io;
     match protocol {
-        Protocol::Http1 => send_http1(io, &head, body_max).await,
-        Protocol::Http2 => send_http2(io, head.into_http2(method == Method::Https)?, body_max).await,
+        Protocol::Http1 => send_http1(io, &head, form, body_max).await,
+        Protocol::Http2 => send_http2(io, head.into_http2(method == Method::Https)?, form, body_max).await,
     }
 }
 
-async fn send_http1(mut io: BoxedIo, head: &RequestHead<'_>, body_max: usize) -> Option<Response<Vec<u8>>> {
-    let mut request = format!("GET {} HTTP/1.1\r\n", head.path.as_str()).into_bytes();
+async fn send_http1(
+    mut io: BoxedIo,
+    head: &RequestHead<'_>,
+    form: Option<Bytes>,
+    body_max: usize,
+) -> Option<Response<Vec<u8>>> {
+    let mut request = format!("{} {} HTTP/1.1\r\n", head.method, head.path.as_str()).into_bytes();
     encode_field(&mut request, &header::HOST, head.host);
     for (name, value) in &*head.fields {
         encode_field(&mut request, name, value);
     }
     request.extend_from_slice(b"Connection: close\r\n\r\n");
+    request.extend_from_slice(&form.unwrap_or_default());
     io.write_all(&request).await.ok()?;
     io.flush().await.ok()?;
     let mut connection = http1::Connection::new(io);
@@ -147,9 +175,17 @@ async fn send_http1(mut io: BoxedIo, head: &RequestHead<'_>, body_max: usize) ->
     Some(response.map(|()| body))
 }
 
-async fn send_http2(io: BoxedIo, request: http::Request<()>, body_max: usize) -> Option<Response<Vec<u8>>> {
+async fn send_http2(
+    io: BoxedIo,
+    request: http::Request<()>,
+    form: Option<Bytes>,
+    body_max: usize,
+) -> Option<Response<Vec<u8>>> {
     let (mut sender, connection) = h2::client::handshake(io).await.ok()?;
-    let (response, _) = sender.send_request(request, true).ok()?;
+    let (response, mut stream) = sender.send_request(request, form.is_none()).ok()?;
+    if let Some(form) = form {
+        stream.send_data(form, true).ok()?;
+    }
     let mut reading = pin!(read_http2(response, body_max));
     tokio::select! {
         biased;

@@ -95,8 +95,8 @@ pub struct Problem {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ProblemAction {
-    /// `addTarget`, `editTarget`, `enableSite`, `inviteConnector`, `drainNode`, `replaceNode`, `setAddresses` or
-    /// `renewCertificate`. Later versions can add kinds.
+    /// `addTarget`, `editTarget`, `enableSite`, `inviteConnector`, `drainNode`, `replaceNode`, `setAddresses`,
+    /// `renewCertificate`, `createOidcSecret` or `editLogoutAddress`. Later versions can add kinds.
     pub kind: String,
     /// The text of a button.
     pub title: String,
@@ -148,6 +148,12 @@ impl ProblemAction {
                 "Renew the certificate",
                 Some(format!("/certificates/{certificate}/renew")),
             ),
+            RemedyAction::CreateOidcSecret { resource, .. } => {
+                ("createOidcSecret", "Create a secret", Some(format!("/resources/id/{resource}/access/oidc/secret")))
+            }
+            RemedyAction::EditLogoutAddress { resource, .. } => {
+                ("editLogoutAddress", "Edit the address", Some(format!("/resources/id/{resource}/access/oidc")))
+            }
             RemedyAction::SetAddresses { addresses: new, .. } => {
                 addresses.clone_from(new);
                 (Self::SET_ADDRESSES, "Set the addresses of the node", None)

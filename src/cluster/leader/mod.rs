@@ -7,7 +7,9 @@ mod distance;
 pub(crate) mod dns_providers;
 mod issuance;
 mod keyring;
+pub(crate) mod logouts;
 mod members;
+mod oidc_key;
 pub(crate) mod sessions;
 pub(crate) mod unreached;
 
@@ -128,6 +130,7 @@ impl LeaderTasks {
                     self.keyring_loop(keyring),
                     Box::pin(self.blueprints_loop()),
                     Box::pin(self.dns_providers_loop(keyring)),
+                    Box::pin(self.oidc_key_loop(keyring)),
                 );
             }
             // A witness is the leader only until a data node can replace it.

@@ -12,6 +12,7 @@ mod writer;
 use std::{
     collections::BTreeMap,
     convert::Infallible,
+    net::IpAddr,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -27,6 +28,7 @@ use pangolin_api::{FoundRequests, FoundTunnel, TrafficError, TrafficQuery, Traff
 use pangolin_core::{
     ClusterState, NodeId, ResourceId, SiteId, Timestamp,
     model::request_log::{Counts, LoggedRequest, Step},
+    values::EdgeRequestId,
 };
 use pangolin_edge::{FinishedRequest, RequestQueue};
 use pangolin_peer::{BoxFuture, Handler, Refusal, Service};
@@ -191,6 +193,20 @@ impl Traffic {
         Ok(())
     }
 
+    /// Logs that a user has signed in to an application with OpenID Connect, unless its log is off. Never waits.
+    pub fn record_oidc_sign_in(&self, resource: ResourceId, email: &str, client: IpAddr) {
+        let state = self.0.ctx.cluster.state();
+        let Some(spec) = state.resource_spec(resource).filter(|spec| spec.request_log) else { return };
+        let Some((queue, _)) = self.0.layers.get() else { return };
+        let id = EdgeRequestId(uuid::Uuid::new_v4().into_bytes());
+        let entry = LoggedRequest {
+            at: clock::now(),
+            host: spec.full_domain.as_str().into(),
+            ..LoggedRequest::oidc_sign_in(id, resource, email, client)
+        };
+        queue.add(FinishedRequest { entry, is_logged: true, is_open: false, new_bytes: (0, 0) });
+    }
+
     async fn add(&self, requests: Vec<FinishedRequest>) {
         let this = self.clone();
         if let Err(error) = spawn_blocking(move || this.add_blocking(requests)).await {
@@ -200,16 +216,15 @@ impl Traffic {
 
     fn add_blocking(&self, requests: Vec<FinishedRequest>) {
         let state = self.0.ctx.cluster.state();
+        let counted = || requests.iter().filter(|request| !request.entry.is_oidc_sign_in());
         for table in [&self.0.minutes, &self.0.hours] {
             let mut table = table.lock();
-            requests.iter().for_each(|request| table.count(request));
+            counted().for_each(|request| table.count(request));
         }
         if let Some(totals) = &self.0.totals {
             let mut totals = totals.lock();
             let before = totals.len();
-            for (resource, request) in
-                requests.iter().filter_map(|request| Some((request.entry.resource?, request)))
-            {
+            for (resource, request) in counted().filter_map(|request| Some((request.entry.resource?, request))) {
                 add_request(totals.entry(resource).or_default(), request);
             }
             if totals.len() > before {

@@ -18,6 +18,7 @@ mod floating;
 mod health_checks;
 mod hidden_names;
 mod nodes;
+mod oidc;
 mod outdated;
 mod repeats;
 mod rules;
@@ -175,6 +176,8 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         rules::without_database,
         rules::dead_denials,
         vpn::problems,
+        oidc::missing_secrets,
+        oidc::waiting_logouts,
     ];
     let moved = new_addresses(&situation.state, &situation.seen, situation.now);
     let actual = Situation { state: with_new_addresses(&situation.state, &moved), ..situation.clone() };

@@ -38,6 +38,8 @@ pub enum RemedyAction {
     ReplaceNode { node: String },
     SetAddresses { node: String, addresses: Vec<IpAddr> },
     RenewCertificate { certificate: CertificateId },
+    CreateOidcSecret { resource: ResourceId, host: HostName },
+    EditLogoutAddress { resource: ResourceId, host: HostName },
 }
 
 /// The settings of a target that are probably wrong.
@@ -80,6 +82,10 @@ impl RemedyAction {
                 format!("sudo pangolinctl node set-address {}", addresses.join(" "))
             }
             Self::RenewCertificate { certificate } => format!("pangolinctl cert renew {certificate}"),
+            Self::CreateOidcSecret { host, .. } => format!("pangolinctl access oidc {host} --new-secret"),
+            Self::EditLogoutAddress { host, .. } => {
+                format!("pangolinctl access oidc {host} --backchannel-logout URL")
+            }
         }
     }
 }

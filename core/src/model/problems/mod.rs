@@ -124,6 +124,8 @@ kinds! {
     Floating = "floating",
     /// No node was running. It is recorded after their return, with its start and its end in one command.
     Downtime = "downtime",
+    /// A client of OpenID Connect has no secret, or does not receive its logouts.
+    Oidc = "oidc",
 }
 
 impl ProblemKind {

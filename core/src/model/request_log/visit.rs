@@ -4,13 +4,15 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::LoggedRequest;
-use crate::values::{ResourceId, Timestamp};
+use super::{LoggedRequest, Protocol, RequestOutcome};
+use crate::values::{EdgeRequestId, ResourceId, Timestamp};
 
 /// A longer pause ends a visit.
 const PAUSE_MAX: Duration = Duration::from_secs(30 * 60);
 /// Endings of files that browsers also fetch without a person.
 const ASSETS: [&str; 8] = ["ico", "css", "js", "map", "svg", "woff", "woff2", "webmanifest"];
+/// Marks a sign-in with OpenID Connect. Stored entries have no other field for this, so the text must not change.
+const OIDC_SIGN_IN_REASON: &str = "signed in with OpenID Connect";
 
 /// Who has sent a request, as far as the edge knows.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,6 +32,23 @@ impl LoggedRequest {
         let known =
             self.user.clone().map(Visitor::User).or_else(|| self.access_key.clone().map(Visitor::Key));
         known.unwrap_or(Visitor::Address(self.client))
+    }
+
+    /// Returns the entry for a sign-in with OpenID Connect. It tells who uses an application, even a public one.
+    #[must_use]
+    pub fn oidc_sign_in(id: EdgeRequestId, resource: ResourceId, email: &str, client: IpAddr) -> Self {
+        Self {
+            user: Some(email.into()),
+            outcome: RequestOutcome::Answered,
+            reason: Some(OIDC_SIGN_IN_REASON.into()),
+            ..Self::new(id, Some(resource), Protocol::Http, client.to_canonical())
+        }
+    }
+
+    /// Returns whether it is [such an entry](Self::oidc_sign_in). It is part of a visit, but not of the usage.
+    #[must_use]
+    pub fn is_oidc_sign_in(&self) -> bool {
+        self.outcome == RequestOutcome::Answered && self.reason.as_deref() == Some(OIDC_SIGN_IN_REASON)
     }
 
     /// Returns when it began.
@@ -57,12 +76,13 @@ pub struct Visit {
 }
 
 impl Visit {
-    /// Returns the part that one request adds. `None` for assets, and for requests that were not passed to a target.
+    /// Returns the part that one request or sign-in adds. `None` for assets, and for requests that were not passed to a target.
     #[must_use]
     pub fn of(request: &LoggedRequest) -> Option<Self> {
         let is_asset = request.path.rsplit_once('.').is_some_and(|(_, ending)| ASSETS.contains(&ending))
             || ["/favicon", "/apple-touch-icon"].iter().any(|name| request.path.contains(name));
-        let resource = request.resource.filter(|_| request.target.is_some() && !is_asset)?;
+        let is_use = request.is_oidc_sign_in() || (request.target.is_some() && !is_asset);
+        let resource = request.resource.filter(|_| is_use)?;
         let visitor = request.visitor();
         let client = request.client;
         Some(Self { resource, visitor, client, from: request.start(), until: request.at, requests: 1 })
@@ -111,7 +131,16 @@ impl Visits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::request_log::Protocol, values::EdgeRequestId};
+
+    #[test]
+    fn a_sign_in_with_openid_connect_is_a_visit_of_its_user() {
+        let client = IpAddr::from([192, 0, 2, 1]);
+        let entry = LoggedRequest::oidc_sign_in(EdgeRequestId([0; 16]), ResourceId(1), "kim@a.test", client);
+        let visit = Visit::of(&entry).expect("a visit");
+        assert_eq!(visit.visitor, Visitor::User("kim@a.test".into()));
+        assert_eq!((visit.resource, visit.client), (ResourceId(1), client));
+        assert_eq!(Visit::of(&LoggedRequest { reason: None, ..entry }), None);
+    }
 
     #[test]
     fn requests_of_one_visitor_are_joined_in_any_order() {

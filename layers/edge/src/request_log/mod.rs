@@ -68,7 +68,8 @@ impl Default for RequestQueue {
 }
 
 impl RequestQueue {
-    fn add(&self, request: FinishedRequest) {
+    /// Adds an entry without waiting. A full queue drops and counts it.
+    pub fn add(&self, request: FinishedRequest) {
         if self.sender.try_send(request).is_err() {
             bump(&self.dropped);
         }

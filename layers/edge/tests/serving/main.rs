@@ -7,6 +7,7 @@ mod compression;
 mod connection_auth;
 mod devices;
 mod failover;
+mod fetch;
 mod http2;
 mod http3;
 mod http3_client;

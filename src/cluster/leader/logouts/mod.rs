@@ -1,0 +1,280 @@
+//! Delivers the back-channel logouts of OpenID Connect to the targets of their applications.
+//!
+//! `apply` records a logout when it ends a session at an application. The leader runs one queue for each application that has
+//! logouts, so a slow one delays no other. A queue sends a group, and commits which logouts are finished. `schedule` selects
+//! the groups. A new leader continues from the state, so an application might receive a logout twice.
+//!
+//! This task needs the edge, so it runs with the traffic, and not on a witness. A witness leads only until a data node can.
+
+mod schedule;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use http::StatusCode;
+use pangolin_core::{
+    Actor, Body, Cause, ClusterState, Fence, ResourceId, TargetId, Timestamp,
+    model::access::{LOGOUT_RETRY_TIME, OidcChange},
+    values::OidcSessionId,
+};
+use pangolin_edge::{FetchRequest, PageFetcher};
+use pangolin_identity::oidc_tokens::{Signer, logout_token};
+use pangolin_peer::keys::Keyring;
+use pangolin_raft::Proposal;
+use pangolin_web::oidc_keys;
+use tokio::{
+    sync::Semaphore,
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+
+use self::schedule::{Attempt, BACKOFF, Schedule};
+use super::{RETRY, while_leading};
+use crate::node::{NodeContext, keys::Keys};
+
+/// Time for one request, including the attempts at further targets.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum number of applications that receive requests at the same time. It limits the open connections.
+const APPLICATIONS_MAX: usize = 64;
+/// Maximum number of expired logouts in one command. They need 16 KiB.
+const EXPIRED_MAX: usize = 1000;
+/// How long this node can take to apply a result.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The task that delivers logouts while this node leads.
+pub(crate) struct LogoutDelivery {
+    ctx: NodeContext,
+    keys: Keys,
+    fetcher: PageFetcher,
+    turns: Semaphore,
+}
+
+/// The request for one logout.
+struct SignedLogout {
+    id: OidcSessionId,
+    path: String,
+    form: Bytes,
+}
+
+/// Signs new tokens, because they expire soon. This blocks for milliseconds.
+fn sign(
+    state: &ClusterState,
+    keyring: &Keyring,
+    resource: ResourceId,
+    group: &[OidcSessionId],
+    now: Timestamp,
+) -> anyhow::Result<Vec<SignedLogout>> {
+    let key = state.oidc().signing_key(now).context("the cluster has no key for OpenID Connect")?;
+    let signer = Signer::new(key, &oidc_keys::decrypt(keyring, key)?)?;
+    let current_path = state.oidc_client(resource).and_then(|client| client.spec.backchannel_logout.as_ref());
+    let mut signed = Vec::new();
+    for &id in group {
+        let Some(logout) = state.oidc().logouts.get(&(resource, id)) else { continue };
+        // No character of a token needs escaping.
+        let form = format!("logout_token={}", logout_token(&signer, id, logout, now)?);
+        signed.push(SignedLogout { id, path: current_path.unwrap_or(&logout.path).clone(), form: form.into() });
+    }
+    Ok(signed)
+}
+
+impl LogoutDelivery {
+    pub(crate) fn new(ctx: NodeContext, keys: Keys, fetcher: PageFetcher) -> Self {
+        Self { ctx, keys, fetcher, turns: Semaphore::new(APPLICATIONS_MAX) }
+    }
+
+    /// Runs until shutdown.
+    pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let leadership = self.ctx.cluster.leadership();
+        let serving = while_leading(leadership, |term| self.wait_for_term(term), || self.serve());
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = Box::pin(serving) => {}
+        }
+        Ok(())
+    }
+
+    /// Waits until the state contains all results of the previous leader.
+    async fn wait_for_term(&self, term: u64) {
+        let mut states = self.ctx.cluster.watch();
+        let _ = states.wait_for(|state| state.leadership().is_some_and(|known| known.term == term)).await;
+    }
+
+    /// Runs a queue for each application that has logouts, until it is dropped.
+    async fn serve(&self) {
+        let mut states = self.ctx.cluster.watch();
+        let mut queues = FuturesUnordered::new();
+        let mut running = BTreeSet::new();
+        loop {
+            let resources = states.borrow_and_update().oidc().resources_with_logouts();
+            for resource in resources {
+                if running.insert(resource) {
+                    queues.push(Box::pin(self.run_queue(resource)));
+                }
+            }
+            tokio::select! {
+                Ok(()) = states.changed() => {}
+                Some(resource) = queues.next() => {
+                    running.remove(&resource);
+                }
+                else => std::future::pending::<()>().await,
+            }
+        }
+    }
+
+    /// Sends the logouts of an application until it has none. Returns `resource`.
+    async fn run_queue(&self, resource: ResourceId) -> ResourceId {
+        let mut states = self.ctx.cluster.watch();
+        let mut schedule = Schedule::new(Instant::now());
+        loop {
+            let state = Arc::clone(&states.borrow_and_update());
+            let waiting: BTreeSet<_> = state.oidc().logouts_of(resource).map(|(id, _)| id).collect();
+            if waiting.is_empty() {
+                return resource;
+            }
+            let group = schedule.next_group(&waiting, Instant::now());
+            if group.is_empty() {
+                let known = state.oidc().logouts.clone();
+                drop(state);
+                let change = states.wait_for(|state| !state.oidc().logouts.ptr_eq(&known));
+                let is_closed = matches!(timeout_at(schedule.repeat_at(), change).await, Ok(Err(_)));
+                if is_closed {
+                    sleep(RETRY).await;
+                }
+                continue;
+            }
+            let results = self.send_group(state, resource, &group).await;
+            let failure = results.iter().find_map(|(_, attempt)| match attempt {
+                Attempt::Failed(status) => Some(*status),
+                Attempt::Delivered | Attempt::Refused(_) => None,
+            });
+            if let Some(status) = failure.filter(|_| !schedule.has_failures()) {
+                warn!(%resource, ?status, "failed to deliver a back-channel logout, trying again");
+            }
+            let have_all_failed = schedule.record(&results, Instant::now());
+            self.commit_results(resource, &results).await;
+            if have_all_failed {
+                self.abandon_expired(resource).await;
+                // Otherwise, a long queue would be signed as fast as its requests fail.
+                sleep(BACKOFF.first).await;
+            }
+        }
+    }
+
+    /// Returns a result for each logout of the group.
+    async fn send_group(
+        &self,
+        state: Arc<ClusterState>,
+        resource: ResourceId,
+        group: &[OidcSessionId],
+    ) -> Vec<(OidcSessionId, Attempt)> {
+        let unsent = || group.iter().map(|id| (*id, Attempt::Failed(None))).collect::<Vec<_>>();
+        // The wildcard of another resource can serve the name of a disabled one.
+        let Some(host) = state.resources().get(&resource).filter(|own| own.enabled).map(|own| own.host.clone())
+        else {
+            return unsent();
+        };
+        let targets: Vec<TargetId> = state.targets_of(resource).map(|target| target.id).collect();
+        if timeout(REQUEST_TIMEOUT, self.fetcher.wait_for_routes(state.revision())).await.is_err() {
+            return unsent();
+        }
+        let _turn = self.turns.acquire().await;
+        let keyring = self.keys.now();
+        let now = self.ctx.cluster.corrected_clock();
+        let ids = group.to_vec();
+        let signing = spawn_blocking(move || sign(&state, &keyring, resource, &ids, now)).await;
+        let signed = match signing.unwrap_or_else(|error| Err(error.into())) {
+            Ok(signed) => signed,
+            Err(error) => {
+                warn!(%resource, %error, "failed to sign back-channel logouts, trying again");
+                return unsent();
+            }
+        };
+        let mut requests = Vec::new();
+        for logout in signed {
+            requests.push(self.send(host.as_str(), &targets, logout));
+        }
+        join_all(requests).await
+    }
+
+    async fn send(&self, host: &str, targets: &[TargetId], logout: SignedLogout) -> (OidcSessionId, Attempt) {
+        let request = FetchRequest { host, path: &logout.path, targets, body_max: 0 };
+        let sending = Box::pin(self.fetcher.post_form(request, logout.form));
+        let response = timeout(REQUEST_TIMEOUT, sending).await.ok().flatten();
+        (logout.id, Attempt::of(response.map(|response| response.status())))
+    }
+
+    async fn commit_results(&self, resource: ResourceId, results: &[(OidcSessionId, Attempt)]) {
+        let mut delivered = Vec::new();
+        let mut refused: BTreeMap<StatusCode, Vec<OidcSessionId>> = BTreeMap::new();
+        for &(id, attempt) in results {
+            match attempt {
+                Attempt::Delivered => delivered.push((resource, id)),
+                Attempt::Refused(status) => refused.entry(status).or_default().push(id),
+                Attempt::Failed(_) => {}
+            }
+        }
+        if !delivered.is_empty() {
+            self.commit("delivered back-channel logouts", OidcChange::LogoutsDone(delivered)).await;
+        }
+        for (status, sessions) in refused {
+            let reason = format!(
+                "the application responded with status {}: check its address for back-channel logouts, and its log",
+                status.as_u16()
+            );
+            self.abandon(resource, sessions, &reason).await;
+        }
+    }
+
+    async fn abandon_expired(&self, resource: ResourceId) {
+        let now = self.ctx.cluster.log_time();
+        let state = self.ctx.cluster.state();
+        let expired: Vec<OidcSessionId> = state
+            .oidc()
+            .logouts_of(resource)
+            .filter_map(|(id, logout)| (now.since(logout.since) >= LOGOUT_RETRY_TIME).then_some(id))
+            .collect();
+        drop(state);
+        for sessions in expired.chunks(EXPIRED_MAX) {
+            let reason = format!("all attempts have failed for {} days", LOGOUT_RETRY_TIME.as_secs() / 86_400);
+            self.abandon(resource, sessions.to_vec(), &reason).await;
+        }
+    }
+
+    /// Gives up logouts. The command creates an event of the resource.
+    async fn abandon(&self, resource: ResourceId, sessions: Vec<OidcSessionId>, reason: &str) {
+        let count = sessions.len();
+        warn!(%resource, count, reason, "gave up back-channel logouts; users might still be signed in to the application");
+        self.commit(reason, OidcChange::LogoutsAbandoned { resource, sessions }).await;
+    }
+
+    /// Commits a result, and waits until the state contains it. It is also correct after the term, so it needs no fence.
+    async fn commit(&self, reason: &str, change: OidcChange) {
+        let proposal = Proposal {
+            request: None,
+            cause: Cause::new(Actor::Leader(self.ctx.node), reason),
+            fence: Fence::None,
+            body: Body::Oidc(Box::new(change)),
+        };
+        let committed = loop {
+            match Box::pin(self.ctx.cluster.propose(proposal.clone())).await {
+                Ok(committed) => break committed,
+                Err(error) => debug!(%error, "failed to commit finished logouts, trying again"),
+            }
+            sleep(RETRY).await;
+        };
+        let _ = self.ctx.cluster.wait_applied(committed.revision, APPLY_TIMEOUT).await;
+        if let Err(refusal) = committed.outcome.into_result() {
+            warn!(%refusal, "the cluster rejected finished logouts; they are sent again later");
+            sleep(BACKOFF.max).await;
+        }
+    }
+}
