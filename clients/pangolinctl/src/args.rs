@@ -254,6 +254,9 @@ pub(crate) enum Command {
     /// Manage the keys that encrypt stored secrets
     #[command(subcommand)]
     Keyring(keyring::Verb),
+    /// Manage the keys that sign the tokens of OpenID Connect
+    #[command(subcommand)]
+    OidcKey(crate::oidc_key::Verb),
     /// Print a completion script for a shell
     Completions {
         /// The shell
@@ -284,6 +287,7 @@ impl Command {
                 | Self::Import(_)
                 | Self::Key(_)
                 | Self::Manifest(_)
+                | Self::OidcKey(_)
                 | Self::Org(_)
                 | Self::Port(_)
                 | Self::Provider(_)

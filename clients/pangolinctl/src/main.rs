@@ -36,6 +36,7 @@ mod maintenance;
 mod manifest;
 mod names;
 mod node;
+mod oidc_key;
 mod org;
 mod package;
 mod pagination;
@@ -188,6 +189,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Whoami => whoami::run(session).await,
         Command::Key(verb) => key::run(session, verb).await,
         Command::ProvisioningKey(verb) => provisioning_key::run(session, verb).await,
+        Command::OidcKey(verb) => oidc_key::run(session, verb).await,
         Command::Keyring(verb) => keyring::run(session, verb).await,
     }
 }

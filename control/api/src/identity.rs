@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 use pangolin_core::{
     Slug,
-    model::{ProviderSpec, cluster::keyring::SealedPlace, record::Sealed},
+    model::{ProviderSpec, access::OidcKey, cluster::keyring::SealedPlace, record::Sealed},
 };
 
 use crate::failure::ApiFailure;
@@ -34,6 +34,12 @@ pub trait IdentityPort: Send + Sync {
     fn encrypt_bytes(&self, _place: &SealedPlace, _secret: &[u8]) -> Result<Sealed, ApiFailure> {
         Err(ApiFailure::internal("this node can't encrypt secrets"))
     }
+
+    /// Creates a key that can sign the tokens of OpenID Connect, and encrypts it.
+    ///
+    /// # Errors
+    /// This node has no keys.
+    fn create_oidc_key(&self) -> BoxFuture<'_, Result<OidcKey, ApiFailure>>;
 
     /// Reads the configuration and keys of a provider, and tests the client secret.
     ///

@@ -18,7 +18,7 @@ type ParseObject = fn(&str) -> Option<Key>;
 fn parser(pattern: &str) -> Option<ParseObject> {
     // Access settings and maintenance are part of the `ETag` of their resource.
     let object =
-        ["/access", "/settings", "/maintenance", "/rename"].iter().find_map(|end| pattern.strip_suffix(end));
+        ["/access", "/settings", "/maintenance", "/rename", "/oidc"].iter().find_map(|end| pattern.strip_suffix(end));
     let last = object.unwrap_or(pattern).rsplit('/').next()?;
     Some(match last {
         "{orgId}" => |text| text.parse().ok().map(Key::Org),

@@ -6,12 +6,13 @@ use crate::{
     decide::certificates::served_certificate,
     explain::problems::Situation,
     model::{
+        access::oidc_issuer,
         certificates::Source,
         cluster::control_host::{ControlName, SecondName},
         delegation::{ParentAnswer, ParentAnswers},
     },
     state::ClusterState,
-    values::{HostName, Timestamp, UserId, listed},
+    values::{HostName, ResourceId, Timestamp, UserId, listed},
 };
 
 /// Returns whether clients that trust the control host might refuse the certificate of another name.
@@ -49,6 +50,28 @@ fn sites_with_fixed_name(state: &ClusterState) -> Option<String> {
     listed(sites.map(|site| format!("{}/{}", site.org, site.nice_id)))
 }
 
+/// Names the clients of OpenID Connect for which `is_meant` returns true.
+fn oidc_applications(state: &ClusterState, is_meant: impl Fn(ResourceId) -> bool) -> Option<String> {
+    let resources = state.oidc_clients().map(|client| client.resource);
+    listed(resources.filter(|resource| is_meant(resource.id)).map(|resource| &resource.host))
+}
+
+/// Returns whether an issuer is that of a name of the control host, with any port.
+fn is_issuer_at(issuer: &str, host: &HostName) -> bool {
+    issuer.split(['/', ':']).filter(|part| !part.is_empty()).nth(1) == Some(host.as_str())
+}
+
+/// Names the applications whose sessions all have the issuer of a name. One with another session has changed its issuer.
+fn applications_with_issuer(state: &ClusterState, host: &HostName) -> Option<String> {
+    let resources = |is_at_host: bool| -> BTreeSet<ResourceId> {
+        let sessions = state.oidc().sessions.iter();
+        let sessions = sessions.filter(|(_, session)| is_issuer_at(&session.issuer, host) == is_at_host);
+        sessions.map(|(key, _)| key.resource).collect()
+    };
+    let dependent = &resources(true) - &resources(false);
+    oidc_applications(state, |id| dependent.contains(&id))
+}
+
 /// Returns what is tied to the present name, and what to do about it. `port` is empty, or a colon with the HTTPS port.
 #[must_use]
 pub fn tied_to_name(
@@ -78,6 +101,13 @@ pub fn tied_to_name(
         }),
         Some(format!("Connectors from 0.5 on learn the new name. If their --endpoint or --server-name is {old}, change that.")),
         Some(format!("The issuer of Remote-Assertion becomes https://{host}. Change it in applications that check it.")),
+        oidc_applications(state, |_| true).map(|applications| {
+            format!(
+                "Applications still use the former issuer of OpenID Connect, which works until you remove {old}. Change it to {} \
+                 in these: {applications}.",
+                oidc_issuer(host, port)
+            )
+        }),
         Some(format!(
             "People sign in again at {host}, and keep their access to open applications. API keys and invitations also work at \
              {old} until you remove that name."
@@ -104,6 +134,9 @@ pub fn removal_effects(state: &ClusterState, second: &SecondName) -> Vec<String>
             .map(|users| format!("The passkeys for {host} of these users are deleted: {users}.")),
         sites_with_fixed_name(state)
             .map(|sites| format!("These sites can't reconnect if their endpoint is still {host}: {sites}.")),
+        oidc_applications(state, |_| true).map(|applications| {
+            format!("Nobody can sign in to these applications if their issuer is still at {host}: {applications}.")
+        }),
         Some(format!(
             "Links, invitations, API clients, and the logout addresses at identity providers stop working if they use {host}. \
              So do the --endpoint and --server-name of connectors. Anyone who gets that name later receives their secrets."
@@ -137,6 +170,9 @@ pub fn removal_obstacles(situation: &Situation, second: &SecondName) -> Vec<Stri
         }),
         listed(offline.map(|site| format!("{}/{}", site.org, site.nice_id)))
             .map(|sites| format!("these sites are not connected, and might not know the new name: {sites}")),
+        applications_with_issuer(state, &second.name.host).map(|applications| {
+            format!("these applications still use its issuer of OpenID Connect: {applications}")
+        }),
         dependent_records(state, &situation.seen.delegations(situation.now), &second.name).map(|names| {
             format!("the NS or CNAME records of these names must be replaced, see `pangolinctl dns check`: {names}")
         }),
@@ -181,4 +217,22 @@ pub fn zone_for(state: &ClusterState, host: &HostName) -> Option<HostName> {
     closest
         .cloned()
         .or_else(|| pangolin_suffixes::registered_domain(parent.as_str()).is_some().then_some(parent))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_issuer_belongs_to_exactly_one_name() {
+        let host: HostName = "control.example.com".parse().expect("a name");
+        for (issuer, expected) in [
+            (oidc_issuer(&host, ""), true),
+            (oidc_issuer(&host, ":8443"), true),
+            ("https://control.example.com.example.org/oidc".to_owned(), false),
+            ("https://new.control.example.com/oidc".to_owned(), false),
+        ] {
+            assert_eq!(is_issuer_at(&issuer, &host), expected, "{issuer}");
+        }
+    }
 }

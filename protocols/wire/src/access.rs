@@ -73,6 +73,9 @@ response! {
         /// Users who have access after signing in with their account; none = accounts give no access.
         #[serde(default)]
         sign_in: Option<SignInAccess>,
+        /// The application is a client of OpenID Connect. `signIn` then decides who gets tokens, also if it is public.
+        #[serde(default)]
+        oidc: bool,
         /// People who have access with a code that is sent to them: email addresses, or `*@DOMAIN`.
         #[serde(default)]
         guests: Vec<String>,
@@ -214,7 +217,8 @@ request! {
     /// `POST /resource/{resourceId}/access`, which changes only the given ones.
     #[derive(Default)]
     SetAccess {
-        /// Whether visitors need permission. A new PIN, password or user protects the resource as well.
+        /// Whether visitors need permission. A new PIN, password or user protects the resource as well. Users don't if it has
+        /// a client of OpenID Connect: they then decide who gets tokens.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         access: Option<AccessMode>,
         /// A PIN of 6 to 12 digits; a null removes it.
@@ -300,11 +304,11 @@ request! {
 }
 
 impl SetAccess {
-    /// Returns whether it gives anybody access, which protects a public resource.
+    /// Returns whether it protects a public resource. One with a client of OpenID Connect has users for its tokens.
     #[must_use]
-    pub fn adds_method(&self) -> bool {
+    pub fn protects(&self, has_oidc_client: bool) -> bool {
         self.pin.iter().chain(&self.password).chain(self.basic.values()).any(Option::is_some)
-            || matches!(self.sign_in, Some(Some(_)))
+            || (matches!(self.sign_in, Some(Some(_))) && !has_oidc_client)
             || self.guests.as_ref().is_some_and(|guests| !guests.is_empty())
             || self.vpn.is_some_and(|vpn| vpn != VpnAccess::Off)
             || matches!(self.admit_seconds, Some(Some(_)))

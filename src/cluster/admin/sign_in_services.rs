@@ -6,10 +6,10 @@ use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, IdentityPort, ProviderTest};
 use pangolin_core::{
     Slug,
-    model::{ProviderSpec, cluster::keyring::SealedPlace, observation::SignInService, record::Sealed},
+    model::{ProviderSpec, access::OidcKey, cluster::keyring::SealedPlace, observation::SignInService, record::Sealed},
 };
 use pangolin_identity::{mail::Mail, oidc::OidcError};
-use pangolin_web::{mail, providers::Providers};
+use pangolin_web::{mail, oidc_keys, providers::Providers};
 use pangolin_wire::Code;
 use tokio::time::timeout;
 
@@ -41,6 +41,13 @@ impl IdentityPort for ApiBackend {
         let aad =
             seal::place(&self.ctx.cluster.state(), place).ok_or_else(|| internal("unknown place".into()))?;
         keyring.seal(secret, &aad).map_err(|error| internal(error.to_string()))
+    }
+
+    fn create_oidc_key(&self) -> BoxFuture<'_, Result<OidcKey, ApiFailure>> {
+        Box::pin(async move {
+            let keyring = require_keys(self.keyring.as_ref())?.now();
+            oidc_keys::create(keyring).await.map_err(|error| ApiFailure::internal(error.to_string()))
+        })
     }
 
     fn check_provider<'a>(

@@ -3,8 +3,10 @@
 mod admissions;
 mod explain;
 mod keys;
+mod oidc;
 mod restrictions;
 mod settings;
+mod users;
 
 use std::str::FromStr;
 
@@ -22,6 +24,8 @@ pub(crate) enum Verb {
     },
     /// Change who has access. Settings that are not named stay
     Set(Box<settings::Set>),
+    /// Let an application sign people in with their accounts of the cluster (OpenID Connect)
+    Oidc(Box<oidc::Oidc>),
     /// Explain what happens to a request, and why
     Explain(explain::Explain),
     /// Share links: anyone who opens one has access
@@ -45,6 +49,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Show { resource } => settings::show(session, &resource).await,
         Verb::Set(set) => settings::set(session, *set).await,
+        Verb::Oidc(options) => oidc::run(session, &options).await,
         Verb::Explain(explain) => explain::run(session, &explain).await,
         Verb::Link(keys::Link::Create(link)) => keys::create_link(session, link).await,
         Verb::Token(keys::Token::Create(token)) => keys::create_token(session, token).await,

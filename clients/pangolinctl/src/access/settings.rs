@@ -12,12 +12,15 @@ use pangolin_core::{
     },
 };
 use pangolin_wire::{
-    AccessMode, ResourceAccess, SetAccess, SetSignIn, SignInAccess, User,
-    endpoints::{GetAccess, GetUser, PostAccess, PostAccessPreview},
+    AccessMode, OidcClient, ResourceAccess, SetAccess,
+    endpoints::{GetAccess, GetOidc, PostAccess, PostAccessPreview},
 };
 use serde_json::Value;
 
-use super::Limit;
+use super::{
+    Limit,
+    users::{self, NamedUsers},
+};
 use crate::{
     failure::Failure,
     history::preview_text,
@@ -48,11 +51,12 @@ pub(crate) struct Set {
     /// Change nothing, but show whom the change would have refused or admitted in the last day
     #[arg(long)]
     preview: bool,
-    /// Give everyone access, unless a rule denies it. This removes all users, roles and guests
+    /// Give everyone access, unless a rule denies it. This removes all users, roles and guests. With an OIDC client, users
+    /// and roles stay, and decide who gets tokens
     #[arg(long, conflicts_with_all = ["pin", "pin_file", "password", "password_file", "basic", "sign_in", "user", "role", "guest"])]
     public: bool,
     /// Require PIN, password, Basic credentials, a share link or a token again
-    #[arg(long, conflicts_with = "public")]
+    #[arg(long, visible_alias = "protected", conflicts_with = "public")]
     no_public: bool,
     /// Give all members of the organisation access after signing in with their account
     #[arg(long)]
@@ -174,7 +178,7 @@ impl Set {
                 "two rules have the number {number}: give each rule its own number"
             )));
         }
-        let sign_in = self.users(session, id).await?;
+        let sign_in = self.users().request(session, id).await?;
         let pin = self.pin.choose()?;
         let password = match self.password || self.password_file.is_some() {
             true => Some(secret::choose("password", self.password_file.as_deref(), "--password-file")?),
@@ -218,42 +222,15 @@ impl Set {
         };
         Ok((request, pin))
     }
-}
 
-impl Set {
-    /// The users with access; none if they do not change.
-    async fn users(&self, session: &Session, id: ResourceId) -> Result<Option<SetSignIn>, Failure> {
-        let second_factor = (self.second_factor || self.no_second_factor).then_some(self.second_factor);
-        let names_users = self.sign_in || !self.user.is_empty() || !self.role.is_empty();
-        if !names_users && second_factor.is_none() {
-            return Ok(None);
+    fn users(&self) -> NamedUsers<'_> {
+        NamedUsers {
+            members: self.sign_in,
+            users: &self.user,
+            roles: &self.role,
+            second_factor: (self.second_factor || self.no_second_factor).then_some(self.second_factor),
+            can_be_only_administrators: false,
         }
-        let current: ResourceAccess = session.parse(&session.call(GetAccess(id)).await?)?;
-        if !names_users {
-            let option = if self.second_factor { "--second-factor" } else { "--no-second-factor" };
-            let no_users =
-                || Failure::usage(format!("{option} needs users: add --sign-in, --user or --role"));
-            let SignInAccess { members, users, role_ids, .. } = current.sign_in.ok_or_else(no_users)?;
-            return Ok(Some(SetSignIn { members, users, role_ids, second_factor }));
-        }
-        // A node of version 0.2 removes the requirement if the request does not repeat it.
-        let second_factor =
-            second_factor.or(current.sign_in.filter(|users| users.second_factor).map(|_| true));
-        let mut sign_in = SetSignIn { members: self.sign_in, second_factor, ..SetSignIn::default() };
-        for user in &self.user {
-            // Administrators of an organisation can't read users, but they can name members by address.
-            if user.contains('@') {
-                sign_in.users.push(user.trim().to_owned());
-                continue;
-            }
-            let id = names::user(session, user).await?;
-            let user: User = session.parse_exact(&session.call(GetUser(id)).await?)?;
-            sign_in.users.push(user.email);
-        }
-        for role in &self.role {
-            sign_in.role_ids.push(names::role(session, role).await?);
-        }
-        Ok(Some(sign_in))
     }
 }
 
@@ -306,17 +283,22 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
     let id = names::resource(session, resource).await?;
     let answer = session.call(GetAccess(id)).await?;
     let admitted = super::admissions::line(session, id).await;
+    let mut client_row = None;
+    if !session.is_json() && session.parse::<ResourceAccess>(&answer)?.oidc {
+        let client: OidcClient = session.parse(&session.call(GetOidc(id)).await?)?;
+        client_row = Some(("OIDC client", format!("{}, for the users above", client.client_id)));
+    }
     session.show(&answer, |access: ResourceAccess| {
         let rules: Vec<String> =
             access.rules.iter().map(|(number, rule)| format!("{number} {rule}")).collect();
         let limits: Vec<String> = access.rule_limits.iter().map(|list| list.join("; ")).collect();
         let grace =
             access.isolated_grace_seconds.map_or("unlimited".to_owned(), |seconds| format!("{seconds} s"));
-        print::pairs([
+        let rows = [
             ("host", access.full_domain.to_string()),
             ("who gets in", access.access_summary.to_string()),
             ("access", print::word(access.access)),
-            ("users", access.sign_in.as_ref().map_or_else(|| "-".to_owned(), users)),
+            ("users", access.sign_in.as_ref().map_or_else(|| "-".to_owned(), users::describe)),
             ("people", or_dash(access.sign_in.as_ref().map(|sign_in| &sign_in.people))),
             ("guests", list(&access.guests)),
             ("PIN", yes(access.pin).to_owned()),
@@ -338,28 +320,11 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("cluster rate", or_dash(access.cluster_requests_per_minute)),
             ("managed by", or_dash(access.managed_by)),
             ("restrictions", or_dash(Some(access.restrictions.join(", ")).filter(|text| !text.is_empty()))),
-        ])
+        ];
+        print::pairs(rows.into_iter().chain(client_row))
     })?;
     session.warn(&session.parse::<ResourceAccess>(&answer)?.warnings);
     Ok(())
-}
-
-/// The users with access, as a text.
-fn users(sign_in: &SignInAccess) -> String {
-    let SignInAccess { members, users, role_ids, roles, second_factor, .. } = sign_in;
-    // A node of version 0.2 sends no names.
-    let names =
-        role_ids.iter().enumerate().map(|(at, id)| roles.get(at).cloned().unwrap_or_else(|| id.to_string()));
-    let roles = names.map(|role| format!("role {role}"));
-    let members = members.then(|| "all members of the organisation".to_owned());
-    let mut listed: Vec<String> = members.into_iter().chain(roles).chain(users.iter().cloned()).collect();
-    if listed.is_empty() {
-        listed.push("administrators".to_owned());
-    }
-    if *second_factor {
-        listed.push("with a second factor".to_owned());
-    }
-    listed.join(", ")
 }
 
 #[cfg(test)]

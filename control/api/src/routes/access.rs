@@ -60,8 +60,8 @@ async fn show(call: CallTo<GetAccess>) -> Reply<GetAccess> {
 async fn replace(call: CallTo<PutAccess>) -> Reply<PutAccess> {
     let PutAccess(id) = call.path();
     let wanted = prepare(&call, id, call.body()?, false).await?;
-    let users = sign_in(&call, id, &wanted)?;
-    let changed = change(&call, id, |_| apply_changes(&wanted, &users, AccessSpec::default())).await?;
+    let users = find_users(&call, id, &wanted.sign_in)?;
+    let changed = change(&call, id, |before| replace_settings(&wanted, &users, before)).await?;
     respond(&call, &changed, id, &wanted)
 }
 
@@ -73,7 +73,7 @@ async fn update(call: CallTo<PostAccess>) -> Reply<PostAccess> {
             "nothing to change: set access, pin, password, basic, rules or others",
         ));
     }
-    let users = sign_in(&call, id, &wanted)?;
+    let users = find_users(&call, id, &wanted.sign_in)?;
     let changed = change(&call, id, |before| apply_changes(&wanted, &users, before)).await?;
     respond(&call, &changed, id, &wanted)
 }
@@ -84,7 +84,7 @@ async fn preview(call: CallTo<PostAccessPreview>) -> Reply<PostAccessPreview> {
     let wanted = prepare(&call, id, call.body()?, true).await?;
     let key = Key::Resource(id);
     let mut spec = state.resource_spec(id).ok_or_else(|| ApiFailure::missing(&key))?.clone();
-    spec.access = apply_changes(&wanted, &sign_in(&call, id, &wanted)?, spec.access);
+    spec.access = apply_changes(&wanted, &find_users(&call, id, &wanted.sign_in)?, spec.access);
     let mut batch = batch_for(state, &key, Some(spec.into())).map_err(|failure| failure.inside("access"))?;
     record_changes(state, &mut batch)?;
     let after = state.preview_settings(&batch, call.actor())?;
@@ -97,8 +97,9 @@ async fn preview(call: CallTo<PostAccessPreview>) -> Reply<PostAccessPreview> {
 
 async fn remove(call: CallTo<DeleteAccess>) -> Reply<DeleteAccess> {
     let DeleteAccess(id) = call.path();
-    let changed = change(&call, id, |_| AccessSpec::public()).await?;
-    respond(&call, &changed, id, &SetAccess { access: Some(AccessMode::Public), ..SetAccess::default() })
+    let wanted = SetAccess { access: Some(AccessMode::Public), ..SetAccess::default() };
+    let changed = change(&call, id, |before| replace_settings(&wanted, &None, before)).await?;
+    respond(&call, &changed, id, &wanted)
 }
 
 pub(super) fn respond(
@@ -113,6 +114,7 @@ pub(super) fn respond(
     let mut opened = call.take_warnings(|opening| access_warnings::is_named(named, &opening.kind));
     opened.extend(access_warnings::kept_credentials(&call.state, &changed.state, resource));
     opened.extend(access_warnings::removes_nothing(call.state.access_of(id), named));
+    opened.extend(access_warnings::stays_public(&changed.state, resource, named));
     // The other methods replace all settings.
     if call.request.method == http::Method::POST {
         opened.extend(access_people::dropped(&call.state, &changed.state, resource));
@@ -171,9 +173,13 @@ pub(super) fn user_of<'a>(call: &'a Call, org: &Slug, email: &str) -> Result<&'a
 }
 
 /// Finds the users that a request names.
-fn sign_in(call: &Call, id: ResourceId, wanted: &SetAccess) -> Result<Option<Option<UsersSpec>>, ApiFailure> {
-    let Some(Some(SetSignIn { members, users, role_ids, second_factor })) = &wanted.sign_in else {
-        return Ok(wanted.sign_in.as_ref().map(|_| None));
+pub(super) fn find_users(
+    call: &Call,
+    id: ResourceId,
+    wanted: &Option<Option<SetSignIn>>,
+) -> Result<Option<Option<UsersSpec>>, ApiFailure> {
+    let Some(Some(SetSignIn { members, users, role_ids, second_factor })) = wanted else {
+        return Ok(wanted.as_ref().map(|_| None));
     };
     let org = &call.view().resource(id)?.org;
     // A request repeats the whole list, so users who are already in it can stay even if they are not members.
@@ -199,7 +205,7 @@ pub(super) async fn prepare(
 ) -> Result<SetAccess, ApiFailure> {
     let resource = call.view().resource(id)?;
     let stored = &call.state.access_of(id).rules;
-    check(&wanted)?;
+    check(&wanted, call.state.access_of(id).oidc.is_some())?;
     access_rules::prepare(&mut wanted.rules, stored, keeps_other_rules, call.state.feature_level())?;
     let shared = wanted.pin.iter_mut().chain(&mut wanted.password).flatten();
     let secrets: Vec<&mut String> = shared.chain(wanted.basic.values_mut().flatten()).collect();
@@ -232,9 +238,9 @@ pub(super) fn check_password(password: &str) -> Result<(), InvalidValue> {
 }
 
 /// Checks the request before its secrets are hashed.
-fn check(wanted: &SetAccess) -> Result<(), ApiFailure> {
+fn check(wanted: &SetAccess, has_oidc_client: bool) -> Result<(), ApiFailure> {
     let SetAccess { access, pin, password, basic, .. } = wanted;
-    if *access == Some(AccessMode::Public) && wanted.adds_method() {
+    if *access == Some(AccessMode::Public) && wanted.protects(has_oidc_client) {
         return Err(ApiFailure::invalid(
             "public contradicts a PIN, a password, users or guests: use one of them",
         )
@@ -263,8 +269,8 @@ pub(super) fn apply_changes(
     before: AccessSpec,
 ) -> AccessSpec {
     let mut after = before;
-    after.public =
-        wanted.access.map_or(after.public && !wanted.adds_method(), |access| access == AccessMode::Public);
+    let stays_public = after.public && !wanted.protects(after.oidc.is_some());
+    after.public = wanted.access.map_or(stays_public, |access| access == AccessMode::Public);
     assign(&mut after.pin, &wanted.pin.clone().map(|hash| hash.map(Secret)));
     assign(&mut after.password, &wanted.password.clone().map(|hash| hash.map(Secret)));
     for (user, hash) in &wanted.basic {
@@ -273,17 +279,16 @@ pub(super) fn apply_changes(
             None => after.basic.remove(user),
         };
     }
-    let keeps_factor = matches!(wanted.sign_in, Some(Some(SetSignIn { second_factor: None, .. })))
-        && after.sign_in.as_ref().is_some_and(|users| users.second_factor);
-    assign(&mut after.sign_in, users);
-    after.sign_in.iter_mut().for_each(|users| users.second_factor |= keeps_factor);
+    assign_users(&mut after, &wanted.sign_in, users);
     assign(&mut after.guests, &wanted.guests);
     assign(&mut after.device, &wanted.device);
     assign(&mut after.vpn, &wanted.vpn);
     assign(&mut after.admit_seconds, &wanted.admit_seconds);
-    // A public resource needs neither users nor guests.
+    // A public resource needs no guests, and users only for its tokens.
     if after.public {
-        (after.sign_in, after.vpn, after.admit_seconds) = (None, VpnAccess::Off, None);
+        after.sign_in = after.sign_in.take().filter(|_| after.oidc.is_some());
+        after.vpn = VpnAccess::Off;
+        after.admit_seconds = None;
         after.guests.clear();
     }
     after.rules.retain(|rule| !access_rules::is_named(&wanted.rules, rule));
@@ -293,6 +298,26 @@ pub(super) fn apply_changes(
     assign(&mut after.requests_per_minute, &wanted.requests_per_minute);
     assign(&mut after.cluster_requests_per_minute, &wanted.cluster_requests_per_minute);
     after
+}
+
+/// Like [`apply_changes`], but other settings get their defaults. The client of OpenID Connect has its own routes, so it stays.
+/// So do the users who get its tokens, if the resource is public afterwards and the request doesn't name them.
+fn replace_settings(wanted: &SetAccess, users: &Option<Option<UsersSpec>>, before: AccessSpec) -> AccessSpec {
+    let keeps_users = wanted.access == Some(AccessMode::Public) && users.is_none();
+    let sign_in = before.sign_in.filter(|_| keeps_users);
+    apply_changes(wanted, users, AccessSpec { oidc: before.oidc, sign_in, ..AccessSpec::default() })
+}
+
+/// Replaces the users with those that [`find_users`] has returned for `wanted`. A second factor stays unless it is named.
+pub(super) fn assign_users(
+    access: &mut AccessSpec,
+    wanted: &Option<Option<SetSignIn>>,
+    users: &Option<Option<UsersSpec>>,
+) {
+    let keeps_factor = matches!(wanted, Some(Some(SetSignIn { second_factor: None, .. })))
+        && access.sign_in.as_ref().is_some_and(|users| users.second_factor);
+    assign(&mut access.sign_in, users);
+    access.sign_in.iter_mut().for_each(|users| users.second_factor |= keeps_factor);
 }
 
 pub(super) fn mode(state: &ClusterState, resource: ResourceId) -> AccessMode {
@@ -312,6 +337,7 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         password: settings.password.is_some(),
         basic: settings.basic.keys().cloned().collect(),
         sign_in: settings.sign_in.as_ref().map(|sign_in| access_people::render(view, resource, sign_in)),
+        oidc: settings.oidc.is_some(),
         guests: settings.guests.iter().cloned().collect(),
         device: settings.device,
         vpn: settings.vpn,
@@ -374,7 +400,7 @@ mod tests {
             (r#"{"basic": {"ada": null}, "access": "public"}"#, None),
             (r#"{"pin": "123456", "access": "public"}"#, Some("contradicts")),
         ] {
-            match (check(&request(json)), expected) {
+            match (check(&request(json), false), expected) {
                 (Ok(()), None) => {}
                 (Err(error), Some(part)) => assert!(error.message.contains(part), "{json}: {error}"),
                 (result, _) => panic!("{json}: {result:?}"),

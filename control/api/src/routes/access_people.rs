@@ -24,7 +24,7 @@ fn emails(state: &ClusterState, sign_in: &UsersSpec) -> Vec<String> {
 pub(super) fn render(view: View<'_>, resource: &Resource, sign_in: &UsersSpec) -> SignInAccess {
     let state = view.state;
     let org = &resource.org;
-    let planned = PlannedSignIn::of(state, resource);
+    let planned = PlannedSignIn::for_tokens(state, resource);
     let is_visible = |user: &&User| {
         user.memberships.contains_key(org)
             || sign_in.users.contains(&user.id)
@@ -83,7 +83,8 @@ pub(super) fn missing(state: &ClusterState, resource: &Resource, user: &User) ->
 pub(super) fn dropped(before: &ClusterState, after: &ClusterState, resource: &Resource) -> Option<String> {
     let was = Some(before.access_of(resource.id)).filter(|_| after.access_of(resource.id).public)?;
     let mut lost: Vec<String> = was.guests.iter().map(|guest| format!("guest {guest}")).collect();
-    if let Some(sign_in) = &was.sign_in {
+    // A client of OpenID Connect keeps the users.
+    if let Some(sign_in) = was.sign_in.as_ref().filter(|_| after.access_of(resource.id).oidc.is_none()) {
         lost.extend(sign_in.members.then(|| "all members".to_owned()));
         lost.extend(role_names(before, sign_in).iter().map(|role| format!("role {role}")));
         lost.extend(emails(before, sign_in));

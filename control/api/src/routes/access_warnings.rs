@@ -28,6 +28,7 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
     warnings.extend(spec.into_iter().flat_map(|spec| dead_rule_warnings(spec, &mut Work::for_resource())));
     warnings.extend(unprotected_ports(state, resource, |_| true));
     warnings.extend(super::vpn::warnings(state, resource));
+    warnings.extend(unusable_client(state, resource));
     let applies_rules = pangolin::applies_rules(settings);
     if !applies_rules && settings.rules.len() > 1 {
         warnings.push(format!(
@@ -90,6 +91,36 @@ pub(super) fn warnings(state: &ClusterState, resource: &record::Resource) -> Vec
         ));
     }
     warnings
+}
+
+/// Warns about a client of OpenID Connect with which nobody can sign in.
+pub(super) fn unusable_client(state: &ClusterState, resource: &record::Resource) -> Vec<String> {
+    let access = state.access_of(resource.id);
+    let Some(client) = &access.oidc else { return Vec::new() };
+    let host = &resource.host;
+    let no_users = access.sign_in.is_none().then(|| {
+        format!(
+            "nobody gets tokens for {host}, because it has no users: run `pangolinctl access oidc {host}` with --members, \
+             --role or --user"
+        )
+    });
+    let no_secret = (client.secret.is_none() && !client.public_client).then(|| {
+        format!("the OIDC client of {host} has no secret, so it gets no tokens: run `pangolinctl access oidc {host} --new-secret`")
+    });
+    no_users.into_iter().chain(no_secret).collect()
+}
+
+/// Warns that the users of a request have not protected a resource, as they would without a client of OpenID Connect.
+pub(super) fn stays_public(state: &ClusterState, resource: &record::Resource, named: &SetAccess) -> Option<String> {
+    let access = state.access_of(resource.id);
+    let host = &resource.host;
+    let names_only_users = named.access.is_none() && matches!(named.sign_in, Some(Some(_)));
+    (names_only_users && access.public && access.oidc.is_some()).then(|| {
+        format!(
+            "{host} stays public: its users only decide who gets tokens of OpenID Connect. To protect it, run `pangolinctl \
+             access set {host} --no-public`"
+        )
+    })
 }
 
 /// Warns about the open ports to which access settings do not apply. `is_meant` selects the ports.

@@ -33,6 +33,8 @@ pub(crate) mod manifest;
 pub(crate) mod member;
 mod node;
 mod node_conditions;
+mod oidc;
+mod oidc_keys;
 mod org;
 pub(crate) mod pangolin;
 mod patch;
@@ -129,6 +131,8 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         access::routes,
         access_explain::routes,
         access_key::routes,
+        oidc::routes,
+        oidc_keys::routes,
         admissions::routes,
         blueprints::routes,
         account::routes,

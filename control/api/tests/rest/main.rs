@@ -17,6 +17,7 @@ mod manifests;
 mod members;
 mod no_dns;
 mod no_keyring;
+mod oidc;
 mod one_node;
 mod openapi;
 mod openings;

@@ -32,7 +32,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
         GetAccessExplanation GetAdmissions GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
-        GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions",
+        GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions GetOidc",
     ),
     (
         [OK, 403, OK, 403, 404, 404, 404, 401],
@@ -46,7 +46,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PostObjectSettings PutApplication GetObjectExport DeleteRestrictions PostSiteHandOver
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
         PutAccessKey DeleteAccessKey DeleteAdmission DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
-        PostResourceSettings PostTargetSettings PutDeviceAuthorities DeleteDeviceAuthorities PutRevokedDevice",
+        PostResourceSettings PostTargetSettings PutDeviceAuthorities DeleteDeviceAuthorities PutRevokedDevice PostOidc DeleteOidc",
     ),
     ([OK, 403, OK, 403, 404, 403, 403, 401], "PutManifest"),
     ([OK, 403, 403, 403, 404, 404, 404, 401], "PostSiteLocal"),
@@ -61,7 +61,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetUpgradeNotes GetDnsProviders GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
         GetValkey GetWhatIf GetHeartbeat GetAlertChannels GetAccountLinks GetDevices GetVpn GetVpnProfiles GetUserDevices GetRequestRetention
         GetBackupBucket GetControlAliases GetControlHost GetPackages GetFloatingAddresses
-        GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover",
+        GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover GetOidcKeys",
     ),
     (
         [OK, 403, 403, 403, 403, 403, 403, 401],
@@ -79,14 +79,14 @@ const CASES: &[([u16; 8], &str)] = &[
         PutVpn DeleteVpn PutVpnProfile PutFloatingAddress PostFloatingMove PostFloatingResume DeleteFloatingAddress
         PutAlertChannel DeleteAlertChannel PostAlertTest PutHeartbeat DeleteHeartbeat PostHeartbeatTest PostRequestRetention PostNearestNode
         PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause PostDatabaseResume PostDatabaseRebuild
-        PostDatabaseRelease PostDatabaseSettings",
+        PostDatabaseRelease PostDatabaseSettings PostOidcKeyRotation",
     ),
     ([403, 403, 403, 403, 403, 403, 403, 401], "PutNodeService"),
 ];
 
 /// The routes that can create credentials, grant access or remove a node, so that a user must have signed in recently.
 const RECENT_SIGN_IN: &str = "
-    PostControlHost PostControlHostRemove PostResourceRename PutMember PutFloatingAddress
+    PostControlHost PostControlHostRemove PostResourceRename PutMember PutFloatingAddress PostOidc PostOidcKeyRotation
     PostBackupExport PutBackupBucket DeleteBackupBucket
     PutImportedUser DeleteRestrictions PostSiteHandOver PutDnsProvider PostDnsProviderResume
     PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey

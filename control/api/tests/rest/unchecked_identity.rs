@@ -4,8 +4,10 @@ use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, IdentityPort, ProviderTest};
 use pangolin_core::{
     Slug,
-    model::{ProviderSpec, cluster::keyring::SealedPlace, record::Sealed},
+    model::{ProviderSpec, access::OidcKey, cluster::keyring::SealedPlace, record::Sealed},
+    samples,
 };
+use pangolin_identity::oidc_tokens::NewKey;
 use pangolin_wire::Code;
 
 pub(crate) struct UncheckedIdentity;
@@ -13,6 +15,13 @@ pub(crate) struct UncheckedIdentity;
 impl IdentityPort for UncheckedIdentity {
     fn encrypt(&self, _: &SealedPlace, secret: &str) -> Result<Sealed, ApiFailure> {
         Ok(Sealed { kek: 1, wrapped_key: vec![], content: secret.bytes().rev().collect() })
+    }
+
+    fn create_oidc_key(&self) -> BoxFuture<'_, Result<OidcKey, ApiFailure>> {
+        Box::pin(async {
+            let key = tokio::task::spawn_blocking(NewKey::generate).await.expect("no panic").expect("a key");
+            Ok(key.stored(samples::sealed()))
+        })
     }
 
     fn check_provider<'a>(

@@ -15,6 +15,7 @@ endpoints! {
     GetAccess(resource: ResourceId) = GET "/resource/{resourceId}/access"
         { permission: Owner, response: 200 ResourceAccess }
     /// Replace all access settings of a resource.
+    /// Its client of OpenID Connect stays. If it becomes public without `signIn`, so do the users who get tokens.
     PutAccess(resource: ResourceId) = PUT "/resource/{resourceId}/access"
         { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true, recent_sign_in: true }
     /// Change only the given access settings of a resource.
@@ -25,6 +26,7 @@ endpoints! {
     PostAccessPreview(resource: ResourceId) = POST "/resource/{resourceId}/access/preview"
         { permission: Owner, body: SetAccess, response: 200 AccessPreview, secret_body: true, waits_for_postgres: false }
     /// Delete the access settings of a resource, which becomes public.
+    /// Its client of OpenID Connect stays, with the users who get tokens.
     DeleteAccess(resource: ResourceId) = DELETE "/resource/{resourceId}/access"
         { permission: Owner, response: 200 ResourceAccess, recent_sign_in: true }
     /// List the networks that people have admitted to a resource.

@@ -76,6 +76,9 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PostAccess", r#"{"admitSeconds": 60}"#, Visitors(&["ada 2 tv"])),
     ("PutPort", r#"{"port": "$PORT", "private": true}"#, Visitors(&["ada 2 vpn"])),
     ("PostPort", r#"{"port": "$PORT", "admitSeconds": 60}"#, Visitors(&["ada 2 tv"])),
+    ("PostOidc", r#"{"redirects": ["https://app.example/a"]}"#, Nothing),
+    ("PostOidc", r#"{"redirects": ["https://app.example/b"], "signIn": {"roleIds": [$ROLE]}}"#, Visitors(USERS)),
+    ("DeleteOidc", "", Removal),
     ("DeleteAccess", "", Resource),
     ("PutAccessKey", r#"{"kind": "link"}"#, Visitors(&["link"])),
     // As in Pangolin, a resource without its last secret is public.
@@ -150,7 +153,8 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
 pub(super) const CREDENTIALS: &str = "
     PutApiKey PostRole PutUserLink PutAdministratorLink PutUserToken PutDevice PutDeviceAuthorities DeleteSecondFactor
     DeleteUserCredential PutIdentityProvider PutMailServer PostSiteSecret PutInvitation PutProvisioningKey PutToken
-    PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset PutMember PutVpn PutVpnProfile";
+    PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset PutMember PutVpn PutVpnProfile
+    PostOidcKeyRotation";
 
 /// These routes can't give a visitor access to a name or a port.
 pub(super) const OPEN_NOTHING: &str = "
