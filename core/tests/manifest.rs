@@ -1,5 +1,7 @@
 //! Manifests: plans, errors and export.
 
+mod oidc;
+
 use std::cell::Cell;
 
 use pangolin_core::{
@@ -529,7 +531,7 @@ fn an_export_names_what_it_leaves_out() {
     let key = facts::full::add_key(&mut state, "KEYOFFULLABCDEF", &json!({ "orgId": "full" }));
     let of_org = Principal::of(&state, key);
     let all = manifest::omissions(&state, &slug("full"), None, &operator());
-    let [own, of_cluster, secrets] = &all[..] else { panic!("{all:#?}") };
+    let [own, of_cluster, secrets, clients] = &all[..] else { panic!("{all:#?}") };
     assert!(!own.contains("blueprint_"), "{own}");
     for (text, parts) in [
         (
@@ -552,10 +554,11 @@ fn an_export_names_what_it_leaves_out() {
             ],
         ),
         (secrets, &["PINs, passwords and connector secrets of 2 objects"]),
+        (clients, &["of 1 OpenID Connect client", "`pangolinctl access oidc NAME --new-secret`"]),
     ] {
         assert!(parts.iter().all(|part| text.contains(part)), "{parts:?} in {text}");
     }
-    assert_eq!(manifest::omissions(&state, &slug("full"), None, &of_org), [own.clone(), secrets.clone()]);
+    assert_eq!(manifest::omissions(&state, &slug("full"), None, &of_org), [own.clone(), secrets.clone(), clients.clone()]);
 
     let mut state = small_cluster();
     apply(&mut state, &document("new", &json!({ "org": "new", "domains": { "new.example": {} } })), NONE);

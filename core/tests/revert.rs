@@ -1,10 +1,12 @@
 //! Restore and undo: what returns, and what stays withdrawn.
 
+mod oidc;
+
 use pangolin_core::{
     Body, ClusterState, NodeId, ResourceId, Timestamp,
     access::{Access, Basic, Location, RequestFacts, RequestKind, Session, check_access, sign_in::roles_in},
     edit::{
-        openings::{OpeningKind, judge},
+        openings::{OpeningKind, TokenOpening, judge},
         revert::{Reversal, RevertError, restore, undo},
     },
     model::{
@@ -271,6 +273,7 @@ fn withdrawn_access_stays_withdrawn() {
         (&open, json!({ "middlewares": ["crowdsec@file"] })),
         (&nas, json!({ "access": { "vpn": "off", "admitSeconds": 30 } })),
         (&nas, json!({ "access": { "vpn": "only", "admitSeconds": null } })),
+        (&nas, json!({ "access": { "oidc": null } })),
         (&nas, json!({ "ports": { "9000/tcp": { "admitSeconds": 30 } } })),
         (&nas, json!({ "privatePorts": { "22/tcp": null } })),
         (
@@ -297,8 +300,12 @@ fn withdrawn_access_stays_withdrawn() {
         // An undo gives the access again, and reports it.
         let undone = undo(&now, &then, &now, &|_| None).expect("prepared");
         let kinds = undone.openings.iter().map(|opening| &opening.kind);
-        let reported =
-            kinds.filter(|kind| matches!(kind, OpeningKind::Settings(..) | OpeningKind::Created(_)));
+        let reported = kinds.filter(|kind| {
+            matches!(
+                kind,
+                OpeningKind::Settings(..) | OpeningKind::Created(_) | OpeningKind::Tokens(TokenOpening::Client)
+            )
+        });
         assert_eq!(reported.count(), usize::from(![&user, &Key::Mail].contains(&key)), "{change}");
         covered.extend(differences(&then, &now));
     }

@@ -227,16 +227,31 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
 /// It is separate from [`objects`], whose IDs are part of a recorded batch.
 fn private_resource(batch: &mut Batch, others: &[(Key, Value)]) -> (Key, Value) {
     let domain = others.iter().find_map(|(_, settings)| settings.get("domainId"));
+    let client = json!({
+        "secret": vec![7; 32], "redirects": ["https://nas.full.example/callback"],
+        "logoutRedirects": ["https://nas.full.example/goodbye"], "backchannelLogout": "/logout",
+    });
     let settings = json!({
         "orgId": "full", "niceId": "nas", "name": "NAS", "domainId": domain, "fullDomain": "nas.full.example",
         "aliases": ["files.full.example"],
-        "access": { "signIn": { "members": true }, "vpn": "also", "admitSeconds": 60 }, "manifest": "all",
+        "access": { "signIn": { "members": true }, "vpn": "also", "admitSeconds": 60, "oidc": client }, "manifest": "all",
         "ports": { "9000/tcp": { "admitSeconds": 60 } },
         "maintenance": { "repeat": "sun 04:00-04:30 Europe/Berlin", "periodEnd": "2030-01-06T03:10:00Z" },
         "privatePorts": { "22/tcp": {
             "proxyProtocol": "v2", "allow": ["192.0.2.0/24"], "deny": ["192.0.2.1/32"], "connections": 10,
             "perSource": 2, "idleSeconds": 30,
         } },
+    });
+    (Kind::Resource.key(batch.new_id()).expect("a kind with IDs"), settings)
+}
+
+/// Returns a public resource whose users get tokens. Like [`private_resource`], it is newer than the recorded batch.
+fn public_client(batch: &mut Batch, others: &[(Key, Value)]) -> (Key, Value) {
+    let domain = others.iter().find_map(|(_, settings)| settings.get("domainId"));
+    let client = json!({ "publicClient": true, "redirects": ["https://photos.full.example/callback"] });
+    let settings = json!({
+        "orgId": "full", "niceId": "photos", "name": "Photos", "domainId": domain, "fullDomain": "photos.full.example",
+        "access": { "public": true, "signIn": { "members": true }, "oidc": client }, "manifest": "all",
     });
     (Kind::Resource.key(batch.new_id()).expect("a kind with IDs"), settings)
 }
@@ -262,7 +277,8 @@ pub(crate) fn full_cluster() -> ClusterState {
     let mut batch = Batch::default();
     let mut all = objects(&mut batch);
     let private = private_resource(&mut batch, &all);
-    all.push(private);
+    let client = public_client(&mut batch, &all);
+    all.extend([private, client]);
     for (key, mut json) in all {
         set_named_options(key.kind().shape(), &mut json);
         // These lists are newer than the recorded batch of `objects`.

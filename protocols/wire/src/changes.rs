@@ -31,7 +31,7 @@ const PARTS: [(&str, Kind); 10] = [
 ];
 
 /// The names of fields whose options say too little on their own.
-const LABELS: [(&str, &str); 12] = [
+const LABELS: [(&str, &str); 19] = [
     ("ip", "address"),
     ("niceId", "short name"),
     ("fullDomain", "host name"),
@@ -40,6 +40,13 @@ const LABELS: [(&str, &str); 12] = [
     ("access.pin", "PIN"),
     ("access.public", "public access"),
     ("access.signIn", "sign-in"),
+    ("access.oidc", "OpenID Connect client"),
+    ("access.oidc.clientId", "client ID"),
+    ("access.oidc.secret", "client secret"),
+    ("access.oidc.publicClient", "public client"),
+    ("access.oidc.redirects", "redirect addresses"),
+    ("access.oidc.logoutRedirects", "logout redirect addresses"),
+    ("access.oidc.backchannelLogout", "path for back-channel logouts"),
     ("connectorSecret", "secret"),
     ("origin", "declaring site"),
     ("blueprintWarnings", "warnings about blueprints"),
@@ -280,6 +287,9 @@ impl fmt::Display for ChangedField {
             }
             (Some(is_on), ..) => write!(f, "{label} turned {}", if is_on { "on" } else { "off" }),
             (_, None, None) => write!(f, "replaced the {label}"),
+            // The whole client is too long for a stored value, so only its beginning is known.
+            (_, None, Some(_)) if self.field == "access.oidc" => write!(f, "added the {label}"),
+            (_, Some(_), None) if self.field == "access.oidc" => write!(f, "removed the {label}"),
             (_, None, Some(STORED | "{}")) => write!(f, "added the {label}"),
             (_, None, Some(after)) => write!(f, "{label} set to {}", readable(after)),
             (_, Some(STORED | "{}"), None) => write!(f, "removed the {label}"),
@@ -305,6 +315,10 @@ fn edits_have_the_words_of_the_forms() {
         (&resource, "access.pin", "", "stored", "added the PIN"),
         (&resource, "access.pin", "", "", "replaced the PIN"),
         (&resource, "access.public", "false", "true", "public access turned on"),
+        (&resource, "access.oidc", "", r#"{"clientId":"lab-…"#, "added the OpenID Connect client"),
+        (&resource, "access.oidc", r#"{"clientId":"lab-…"#, "", "removed the OpenID Connect client"),
+        (&resource, "access.oidc.secret", "", "", "replaced the client secret"),
+        (&resource, "access.oidc.redirects.[]", "", "app:/a", "added 'app:/a' to the redirect addresses"),
         (&resource, "name", "shop", "no", "name shop → no"),
         (
             &resource,

@@ -181,7 +181,7 @@ impl SettingsTable {
 mod tests {
     use pangolin_core::{
         DomainId, ResourceId,
-        model::{ResourceSpec, Secret, routing::HeaderField},
+        model::{OidcSpec, ResourceSpec, Secret, record::Digest, routing::HeaderField},
     };
 
     use super::*;
@@ -194,6 +194,12 @@ mod tests {
         resource.access.pin = Some(Secret("hidden".to_owned()));
         resource.access.basic.insert("ann".to_owned(), Secret("hidden".to_owned()));
         resource.request_headers.push(HeaderField { name: "x-key".to_owned(), value: "hidden".to_owned() });
+        resource.access.oidc = Some(OidcSpec {
+            client_id: "lab-0123456789abcdef".to_owned(),
+            secret: Some(Secret(Digest([211; 32]))),
+            redirects: ["https://a.example/callback".to_owned()].into(),
+            ..OidcSpec::default()
+        });
         let table = SettingsTable::new(Kind::Resource, Vec::new());
         let row = table.row(&Key::Resource(ResourceId(7)), &resource.into());
         for (name, sql_type, value) in [
@@ -206,11 +212,14 @@ mod tests {
             ("access_basic", "jsonb", json!({ "ann": STORED })),
             ("access_guests", "text[]", json!([])),
             ("access_sign_in_users", "bigint[]", json!(null)),
+            ("access_oidc_client_id", "text", json!("lab-0123456789abcdef")),
+            ("access_oidc_redirects", "text[]", json!(["https://a.example/callback"])),
+            ("has_access_oidc_secret", "boolean", json!(true)),
             ("request_headers", "jsonb", json!([{ "name": "x-key", "value": STORED }])),
         ] {
             let column = table.table.columns.iter().find(|column| column.name == name).expect(name);
             assert_eq!((column.sql_type, &row[name]), (sql_type, &value), "{name}");
         }
-        assert!(!json!(row).to_string().contains("hidden"));
+        assert!(["hidden", "211"].iter().all(|secret| !json!(row).to_string().contains(secret)));
     }
 }

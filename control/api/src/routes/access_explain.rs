@@ -11,6 +11,7 @@ use pangolin_core::{
         device::{ClientCertificate, ClientDevice},
         ports::{OTHER_ADDRESS, PortEntry, PortGuard},
         sign_in::{PlannedSignIn, needs_second_factor, roles_in},
+        summary::TokenAccess,
         vpn::NetworkFacts,
     },
     model::{
@@ -147,6 +148,9 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     if let Some(user) = user.filter(|_| port.is_none_or(|kind| call.state.port_spec(id, kind).is_none())) {
         name_user(&call.state, resource, user, &mut explanation);
     }
+    if let Some(tokens) = token_clause(&call.state, resource, user).filter(|_| port.is_none()) {
+        explanation.text += &format!("; {tokens}");
+    }
     let response =
         ApiResponse::new(call.state.revision(), format!("access to {}", resource.host), explanation);
     Ok(response.with_warnings(super::access_warnings::unprotected_ports(&call.state, resource, |kind| {
@@ -211,6 +215,21 @@ fn name_user(state: &ClusterState, resource: &Resource, user: &User, explanation
     }
     let missing = missing.map(|missing| format!("; {missing}")).unwrap_or_default();
     explanation.text = format!("{} from {}{missing}", user.email, explanation.text);
+}
+
+/// Returns whether a user gets tokens of OpenID Connect, or else who does. `None` if the resource is no client.
+fn token_clause(state: &ClusterState, resource: &Resource, user: Option<&User>) -> Option<String> {
+    let tokens = TokenAccess::of(state, resource)?;
+    let Some(user) = user else { return Some(tokens.to_string()) };
+    let is_listed = state.oidc_client(resource.id)?.check_user(user.id, 2).is_ok();
+    let clause = match is_listed {
+        _ if !resource.enabled => "gets no tokens of OpenID Connect while the resource is disabled",
+        false if state.is_suspended(user.id) => "gets no tokens of OpenID Connect while the account is suspended",
+        false => "gets no tokens of OpenID Connect, because the users of the resource don't include the account",
+        true if tokens.second_factor => "gets tokens of OpenID Connect with a second factor",
+        true => "gets tokens of OpenID Connect",
+    };
+    Some(format!("the user {clause}"))
 }
 
 fn kind(text: &str) -> Result<RequestKind, ApiFailure> {

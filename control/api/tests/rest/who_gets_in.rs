@@ -106,3 +106,18 @@ async fn a_dead_rule_is_saved_with_a_warning_and_a_correct_one_without() {
         assert!(missing.body.to_string().contains(&format!("{network} is not admitted")), "{}", missing.body);
     }
 }
+
+#[tokio::test]
+async fn the_users_of_a_public_resource_are_named_only_for_its_tokens() {
+    let server = Server::start().await;
+    let path = format!("/resource/{}", create_objects(&server, "lab").await.resource.resource_id);
+    let client = json!({ "redirects": ["/callback"], "signIn": { "members": true } });
+    server.ok(&format!("POST {path}/oidc"), client).await;
+    let tokens = "; tokens of OpenID Connect for Members";
+    assert_eq!(summary(&server, &path).await, (false, format!("Anyone{tokens}")));
+    let explained = server.ok(&format!("GET {path}/access/explain?from=192.0.2.1"), Value::Null).await;
+    assert_eq!(explained["result"], "allow");
+    assert!(explained["text"].as_str().is_some_and(|text| text.ends_with(tokens)), "{explained}");
+    let why = server.ok("GET /why?name=app.lab.example.org", Value::Null).await.to_string();
+    assert!(why.contains(&format!("Who can get in: Anyone{tokens}")), "{why}");
+}

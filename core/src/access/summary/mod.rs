@@ -12,6 +12,7 @@ mod dead_rules;
 mod ports;
 mod samples;
 mod text;
+mod tokens;
 mod web;
 mod work;
 
@@ -22,6 +23,7 @@ pub use self::{
     dead_rules::{DeadRule, changed_dead_rules, dead_rule_warnings, dead_rules, stored_dead_rules},
     ports::PortAccess,
     text::RuleScope,
+    tokens::TokenAccess,
     web::{AccessMethod, WebAccess},
     work::{SUMMARY_WORK_MAX, Work},
 };
@@ -40,12 +42,15 @@ const AUDIENCE_MAX: usize = 4;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessSummary {
-    /// Up to 4 of the roles and users that can sign in. `Members` stands for all members.
+    /// Up to 4 of the roles and users that can sign in. `Members` stands for all members. Empty if the resource is public.
     pub audience: Vec<String>,
     /// The web address. Null if the resource has only ports, or if the port `tls` replaces it.
     pub web: Option<WebAccess>,
     /// The ports, in groups with the same access.
     pub ports: Vec<PortAccess>,
+    /// Who gets tokens of OpenID Connect, which does not limit visitors. Null if the resource is no client.
+    #[serde(default)]
+    pub tokens: Option<TokenAccess>,
 }
 
 /// How much a visitor without any credential gets.
@@ -68,7 +73,8 @@ impl AccessSummary {
         let Some(spec) = state.resource_spec(resource.id) else { return Self::default() };
         let policy = state.access_policy(resource);
         work.within(SUMMARY_WORK_MAX, |work| Self {
-            audience: audience(state, resource),
+            audience: if spec.access.public { Vec::new() } else { audience(state, resource) },
+            tokens: TokenAccess::of(state, resource),
             ports: ports::summarise(spec, &policy, work),
             web: state.serves_web(resource).then(|| WebAccess::of(&policy, work)),
         })

@@ -119,6 +119,15 @@ fn few(names: &[String], word: &str) -> String {
     }
 }
 
+/// Returns the roles and users that can sign in. Administrators always can.
+pub(super) fn audience_in_words(names: &[String]) -> String {
+    match names {
+        [] => "Administrators".to_owned(),
+        _ if names.len() > NAMED_MAX => format!("{}, others", names[..NAMED_MAX].join(", ")),
+        _ => names.join(", "),
+    }
+}
+
 fn verb(count: usize) -> &'static str {
     if count > 1 { "are" } else { "is" }
 }
@@ -239,16 +248,13 @@ impl AccessSummary {
 /// A response of an earlier version has no summary, and is written as a dash.
 impl fmt::Display for AccessSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let audience = match &self.audience[..] {
-            [] => "Administrators".to_owned(),
-            names if names.len() > NAMED_MAX => format!("{}, others", names[..NAMED_MAX].join(", ")),
-            names => names.join(", "),
-        };
+        let audience = audience_in_words(&self.audience);
         let mut clauses = match &self.web {
             Some(web) => web.clauses(&audience),
             None => Vec::from_iter(self.ports.iter().any(|group| group.people).then_some(audience)),
         };
         clauses.extend(self.port_clauses());
+        clauses.extend(self.tokens.as_ref().map(ToString::to_string));
         f.write_str(&if clauses.is_empty() { "-".to_owned() } else { clauses.join("; ") })
     }
 }

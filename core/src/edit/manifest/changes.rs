@@ -110,6 +110,9 @@ pub(super) fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<Strin
             (_, None) => drop(deleted.entry(key.kind()).or_insert_with(name)),
             _ => {}
         }
+        if let Some(Spec::Resource(resource)) = new {
+            warnings.extend(super::oidc::warnings(resource));
+        }
         match new {
             Some(Spec::Site(site))
                 if site.connector_secret.is_none()

@@ -8,6 +8,7 @@ mod changes;
 mod export;
 mod fields;
 mod inventory;
+mod oidc;
 mod omissions;
 mod plan;
 mod read;

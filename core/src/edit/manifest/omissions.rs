@@ -35,6 +35,7 @@ pub fn omissions(
     let mut own = Omitted::default();
     let mut of_cluster = Omitted::default();
     let mut secrets = 0;
+    let mut clients = 0;
     for (key, spec) in state.specs() {
         let is_in_file = match spec {
             Spec::Target(target) => is_exported(&Key::Resource(target.resource_id)),
@@ -56,10 +57,11 @@ pub fn omissions(
             }
         };
         if is_in_file {
-            let settings = spec.without_defaults();
+            let mut settings = spec.without_defaults();
             own.add_settings(key.kind(), &settings, |name| {
                 derived_from(key.kind(), name) == Some("") && !BY_POSITION.contains(&name)
             });
+            clients += usize::from(settings.pointer_mut("/access/oidc/secret").map(Value::take).is_some());
             let mut hidden = settings.clone();
             key.kind().shape().hide_secrets(&mut hidden);
             secrets += usize::from(hidden != settings);
@@ -83,7 +85,15 @@ pub fn omissions(
     let secrets = (secrets > 0).then(|| {
         format!("not exported: the PINs, passwords and connector secrets of {}", counted(secrets, "object"))
     });
-    [own.text(&format!("org {org}")), of_cluster.text("the cluster"), secrets].into_iter().flatten().collect()
+    let clients = (clients > 0).then(|| {
+        format!(
+            "not exported: the secrets of {}. To create one on a new cluster, run `pangolinctl access oidc NAME \
+             --new-secret`",
+            counted(clients, "OpenID Connect client")
+        )
+    });
+    let texts = [own.text(&format!("org {org}")), of_cluster.text("the cluster"), secrets, clients];
+    texts.into_iter().flatten().collect()
 }
 
 fn counted(count: usize, noun: &str) -> String {

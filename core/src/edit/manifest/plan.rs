@@ -349,6 +349,7 @@ impl Planner<'_> {
         let derived =
             json!({ "orgId": org, "niceId": name, "name": name, "domainId": domain, "origin": origin });
         let mut entry = Entry { path: path.clone(), settings: settings.clone() };
+        super::oidc::keep_secret(&mut entry)?;
         // Sites can't declare these, so they belong to the operator.
         if self.manifest.of_site.is_some() {
             let aliases = before.map_or_else(|| json!([]), |old| json!(old.aliases));

@@ -29,6 +29,8 @@ pub enum SecretKind {
     Password,
     /// The secret of a connector.
     Connector,
+    /// The secret of a client of OpenID Connect.
+    Client,
 }
 
 /// The functions that a plan needs from outside of this crate.
@@ -206,9 +208,14 @@ impl Resolver<'_> {
         let kind = match place.setting {
             "pin" => SecretKind::Pin,
             "connectorSecret" | "importedSecret" => SecretKind::Connector,
+            "secret" => SecretKind::Client,
             _ => SecretKind::Password,
         };
         if let Some(hash) = value["hash"].as_str() {
+            if kind == SecretKind::Client {
+                let reason = "the hash of a client secret can't be imported: use {env: NAME} or {file: PATH}";
+                return Err(invalid(place.path, reason));
+            }
             if !self.principal.is_administrator() {
                 return Err(invalid(place.path, "only administrators of the cluster can import hashes"));
             }
@@ -221,8 +228,8 @@ impl Resolver<'_> {
             });
         }
         let Some(secret) = value["value"].as_str() else {
-            // A site can get its secret later. A resource must not silently lose a way to sign in.
-            if old.is_null() && kind != SecretKind::Connector {
+            // A site and a client can get their secrets later. A resource must not silently lose a way to sign in.
+            if old.is_null() && matches!(kind, SecretKind::Pin | SecretKind::Password) {
                 let reason = format!("no value is {STORED} yet: use {{env: NAME}} or {{file: PATH}}");
                 self.note_missing(place.path.to_owned(), invalid(place.path, reason))?;
                 return Ok(STORED.into());
@@ -231,7 +238,7 @@ impl Resolver<'_> {
         };
         self.services.check_secret(kind, secret).map_err(|reason| invalid(place.path, reason))?;
         Ok(match kind {
-            SecretKind::Connector => json!(principal::digest(secret)),
+            SecretKind::Connector | SecretKind::Client => json!(principal::digest(secret)),
             _ => self.services.hash(secret, old.as_str()).into(),
         })
     }

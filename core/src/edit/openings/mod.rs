@@ -8,12 +8,14 @@
 
 mod names;
 mod objects;
+mod oidc;
 mod opening;
 mod resource;
 
 use std::collections::BTreeSet;
 
 pub use self::{
+    oidc::TokenOpening,
     opening::{Opening, OpeningKind},
     resource::{one_factor_methods, unprotected_ports},
 };

@@ -38,6 +38,9 @@ impl Judge<'_> {
                     (None, Some(new)) => self.found.openings.extend(unprotected_ports(after, new, |_| true)),
                     (_, None) => {}
                 }
+                if let Some(new) = after.resources().get(id) {
+                    self.compare_client(new);
+                }
                 return;
             }
             Key::Target(_) => self.compare_target(key),
@@ -108,6 +111,9 @@ impl Judge<'_> {
             let is_unchanged = self.before.spec(&key) == self.after.spec(&key);
             if let Some(kind) = self.revived_methods(resource, resource).filter(|_| is_unchanged) {
                 self.push(&key, Some(&resource.host), kind);
+            }
+            if is_unchanged {
+                self.compare_token_factor(resource);
             }
         }
     }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use ipnet::IpNet;
 
+use super::TokenOpening;
 use crate::{
     model::{Key, decision::Edit, rules::Rule, traffic::PortKind},
     values::{HostName, ResourceId, Slug, join},
@@ -90,6 +91,8 @@ pub enum OpeningKind {
     Membership(String, Slug),
     /// This address no longer belongs to a suspended user.
     Address(String),
+    /// There is a new way to get tokens of OpenID Connect.
+    Tokens(TokenOpening),
 }
 
 impl OpeningKind {
@@ -97,7 +100,11 @@ impl OpeningKind {
     /// can cause without containing them.
     #[must_use]
     pub fn is_direct(&self) -> bool {
-        matches!(self, Self::Published { .. } | Self::Target(_) | Self::Created(_) | Self::Settings(..))
+        match self {
+            Self::Published { .. } | Self::Target(_) | Self::Created(_) | Self::Settings(..) => true,
+            Self::Tokens(opening) => opening.is_direct(),
+            _ => false,
+        }
     }
 }
 
@@ -200,6 +207,7 @@ impl fmt::Display for Opening {
                 "anyone with an account at {issuer} can now become a member of org {org}, and use the applications for \
                  its members"
             ),
+            K::Tokens(opening) => opening.write(host, f),
             K::Address(email) => write!(
                 f,
                 "the suspension no longer covers {email}: anyone who reads its mail can be a guest of applications that \

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Judge, Opening, OpeningKind, names::answers};
+use super::{Judge, Opening, OpeningKind, names::answers, oidc::copy_judged_fields};
 use crate::{
     access::{
         sign_in::needs_second_factor,
@@ -31,7 +31,8 @@ impl Judge<'_> {
         }
         let own_factor =
             |access: &AccessSpec| access.sign_in.as_ref().is_some_and(|users| users.second_factor);
-        let lost_factor = own_factor(was) && !own_factor(is) && !needs_second_factor(after, new);
+        let lost_factor =
+            !was.public && own_factor(was) && !own_factor(is) && !needs_second_factor(after, new);
         let mut kinds = Vec::from_iter((is.public && !was.public).then_some(OpeningKind::Public));
         kinds.extend(self.revived_methods(old, new));
         kinds.extend(lost_factor.then_some(OpeningKind::SecondFactor));
@@ -77,6 +78,9 @@ impl Judge<'_> {
             let access = &mut Arc::make_mut(&mut earlier).access;
             (access.pin, access.password, access.basic) =
                 (is.pin.clone(), is.password.clone(), is.basic.clone());
+        }
+        if was.oidc.is_some() || is.oidc.is_some() {
+            copy_judged_fields(&mut Arc::make_mut(&mut earlier).access, is);
         }
         self.compare_settings(&key, Some(&new.host), &Spec::Resource(earlier), later);
     }

@@ -51,6 +51,7 @@ impl Filter<'_> {
         match &mut spec {
             Spec::ApiKey(_) => spec = narrow(&spec, current?, self.now),
             Spec::User(user) => self.user(key, Arc::make_mut(user)),
+            Spec::Resource(resource) => self.client(key, &mut Arc::make_mut(resource).access),
             Spec::Site(site) => {
                 self.site(key, Arc::make_mut(site));
                 // A site keeps the nodes that have left.

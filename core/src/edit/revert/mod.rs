@@ -5,6 +5,7 @@
 mod certificates;
 mod credentials;
 mod offer;
+mod oidc;
 mod own_names;
 mod report;
 mod restore;

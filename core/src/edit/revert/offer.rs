@@ -34,8 +34,9 @@ fn changes_settings(Change { subject, what }: &Change, exists: impl Fn(&Key) -> 
     let Some(key) = Key::of(&subject.object) else { return matches!(subject.object, Object::RecordSet(_)) };
     let is_setting = |edit: &Edit| {
         let name = edit.field.split('.').next().unwrap_or_default();
-        PARTS.contains(&name)
-            || key.kind().shape().field(name).is_some_and(|shape| !matches!(shape.form, Form::Secret))
+        let is_secret = edit.field == "access.oidc.secret" && edit.before == edit.after;
+        let field = key.kind().shape().field(name).filter(|_| !is_secret);
+        PARTS.contains(&name) || field.is_some_and(|shape| !matches!(shape.form, Form::Secret))
     };
     match (what, &key) {
         (ChangeKind::Restored { .. }, _) => true,

@@ -48,7 +48,10 @@ pub(super) fn changes(now: &ClusterState, after: &ClusterState) -> Vec<String> {
         let name = kind_and_name(change.key, now, after);
         match (change.before, change.after) {
             (_, Some(Spec::Restriction(spec))) => format!("set {name}: {}", spec.describe(after).join(", ")),
-            (None, Some(Spec::Resource(spec))) => format!("create {name} ({})", earlier_access(&spec.access)),
+            (None, Some(Spec::Resource(spec))) => {
+                let client = spec.access.oidc.as_ref().map(|_| ", and its OpenID Connect client of that time");
+                format!("create {name} ({}{})", earlier_access(&spec.access), client.unwrap_or_default())
+            }
             (None, _) => format!("create {name}"),
             (_, None) => format!("delete {name}"),
             _ => format!("change {name}: {}", fields(change, now, after)),

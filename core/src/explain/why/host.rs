@@ -315,7 +315,7 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         text.push_str(&format!(", limited by: {}", list.join("; ")));
     }
     let summary = AccessSummary::of(history.state, resource, &mut Work::for_resource());
-    if !settings.rules.is_empty() || !settings.rule_limits.is_empty() || !summary.ports.is_empty() {
+    if settings.has_rules() || !summary.ports.is_empty() || summary.tokens.is_some() {
         text.push_str(&format!(". Who can get in: {summary}"));
     }
     let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];

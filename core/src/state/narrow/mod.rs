@@ -2,6 +2,7 @@
 //!
 //! Each field declares what a restore does with it, see [`Restore`](crate::model::Restore). This file has the fields without a simple order.
 
+mod oidc;
 mod rules;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -52,15 +53,17 @@ fn combine(then: &Spec, now: &Spec, state: &ClusterState, is_restore: bool) -> S
         }
         _ => {}
     }
+    let for_visitors = oidc::without_token_users(&spec, now);
+    let limit = for_visitors.as_ref().unwrap_or(now);
     // Usually, no field that differs gives access.
-    let [changed, current] = spec.differences(now);
+    let [changed, current] = spec.differences(limit);
     let mut narrowed = changed.clone();
     spec.kind().shape().narrow(&mut narrowed, &current, is_restore);
     if narrowed == changed {
         return spec;
     }
     let mut json = spec.to_json();
-    spec.kind().shape().narrow(&mut json, &now.to_json(), is_restore);
+    spec.kind().shape().narrow(&mut json, &limit.to_json(), is_restore);
     Spec::from_json(spec.kind(), &json).unwrap_or_else(|_| now.clone())
 }
 
@@ -179,6 +182,7 @@ fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId)
     if access.rule_limits.iter().flatten().count() > RULE_LIMITS_MAX {
         access.rule_limits.clone_from(&now.rule_limits);
     }
+    oidc::client(access, now);
     if access.public && !now.public {
         // Everyone had access, so all current methods remain.
         let AccessSpec { pin, password, basic, sign_in, guests, origins, .. } = now.clone();
@@ -192,7 +196,8 @@ fn access(access: &mut AccessSpec, now: &AccessSpec, is_member: impl Fn(&UserId)
     access.basic =
         now.basic.clone().into_iter().filter(|(user, _)| access.basic.contains_key(user)).collect();
     if now.public {
-        // Everyone has access, so any list of people is narrower.
+        // Everyone has access, so a list of people can only be too long for tokens.
+        oidc::token_users(access, now, is_member);
         return;
     }
     if access.vpn != VpnAccess::Only && now.vpn != VpnAccess::Also {

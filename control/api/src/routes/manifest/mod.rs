@@ -206,7 +206,7 @@ impl Request<'_> {
         let changes = changes.into_iter().map(|change| self.render(&actors, change)).collect();
         // A file names its new objects and targets. But it can be older than a restriction, and remove it unnoticed.
         let is_named = |opening: &Opening| {
-            opening.kind.is_direct() && !matches!(opening.kind, OpeningKind::Settings(..))
+            opening.kind.is_direct() && !matches!(opening.kind, OpeningKind::Settings(..) | OpeningKind::Tokens(_))
         };
         if !self.is_dry_run {
             let response = self.commit(batch, changes).await?;

@@ -87,7 +87,7 @@ pub fn check_manifest_secret(kind: SecretKind, secret: &str) -> Result<(), Inval
     match kind {
         SecretKind::Pin => check_pin(secret),
         SecretKind::Password => check_password(secret),
-        SecretKind::Connector => check_secret(secret),
+        SecretKind::Connector | SecretKind::Client => check_secret(secret),
     }
 }
 

@@ -1,0 +1,274 @@
+//! Clients of OpenID Connect: what they open, who gets their tokens, and what returns.
+
+use pangolin_core::{
+    ClusterState, ResourceId,
+    access::summary::{AccessSummary, Work},
+    edit::{
+        openings::{OpeningKind, TokenOpening, judge},
+        revert::{is_undoable, undo},
+    },
+    model::{AccessSpec, Batch, Key, Kind, ResourceSpec},
+};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use super::{edited, restored, undone};
+use crate::facts::{
+    full::{commit, find, full_cluster, put},
+    slug,
+};
+
+const OWN: &str = "https://photos.full.example/callback";
+const APP: &str = "app.photos:/callback";
+const FOREIGN: &str = "https://fotos.example.org/callback";
+
+fn photos(state: &ClusterState) -> Key {
+    find(state, Kind::Resource, "photos")
+}
+
+fn access(state: &ClusterState) -> &AccessSpec {
+    &state.get::<ResourceSpec>(&photos(state)).expect("there").access
+}
+
+/// Replaces the access settings of `photos`. Unlike a request, it can set secrets.
+fn with_access(state: &ClusterState, access: &Value) -> ClusterState {
+    let key = photos(state);
+    let mut json = state.spec(&key).expect("there").to_json();
+    json["access"] = access.clone();
+    let mut batch = Batch::default();
+    put(&mut batch, state, &key, &json);
+    let mut after = state.clone();
+    commit(&mut after, batch).expect("accepted");
+    after
+}
+
+/// Returns the cluster with all settings, in which the organisation requires no second factor.
+fn cluster() -> ClusterState {
+    edited(&full_cluster(), &[(&Key::Org(slug("full")), json!({ "secondFactor": false }))])
+}
+
+fn client(secret: u8, redirects: &[&str]) -> Value {
+    json!({ "secret": vec![secret; 32], "redirects": redirects })
+}
+
+fn public(users: &Value, client: &Value) -> Value {
+    json!({ "public": true, "signIn": users, "oidc": client })
+}
+
+fn texts(before: &ClusterState, after: &ClusterState) -> Vec<String> {
+    judge(before, after).openings.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn each_new_way_to_tokens_is_one_opening() {
+    let state = cluster();
+    let role = find(&state, Kind::Role, "staff").id();
+    let user = find(&state, Kind::User, "ada@example.com").id();
+    let with = |client: Value| public(&json!({}), &client);
+    let of = |users: Value| public(&users, &client(1, &[OWN]));
+    let base = with(client(1, &[OWN]));
+    let no_client = json!({ "public": true });
+    let no_secret = with(json!({ "publicClient": true, "redirects": [OWN] }));
+    let strict = of(json!({ "secondFactor": true }));
+    let members = of(json!({ "members": true }));
+    let listed = of(json!({ "roles": [role], "users": [user] }));
+    for (old, new, expected) in [
+        (&no_client, &base, Some("can now sign people in with OpenID Connect")),
+        (&base, &with(client(2, &[OWN])), Some("has a new secret")),
+        (&base, &no_secret, Some("gets tokens without a secret")),
+        (&base, &with(client(1, &[OWN, APP])), Some("can now return to app.photos:/callback")),
+        (&base, &with(client(1, &[FOREIGN])), Some("not one of its names: https://fotos.example.org/callback")),
+        (&base, &members, Some("for photos.full.example: all members")),
+        (&base, &listed, Some("for photos.full.example: role staff, ada@example.com")),
+        (&of(Value::Null), &base, Some("for photos.full.example: administrators")),
+        (&strict, &base, Some("no longer require a second factor")),
+        (&strict, &no_client, None),
+        (&strict, &of(Value::Null), None),
+        (&strict, &json!({ "signIn": { "members": true } }), None),
+        (&no_secret, &base, None),
+        (&members, &listed, None),
+        (&with(client(1, &[OWN, FOREIGN])), &with(client(1, &[FOREIGN])), None),
+    ] {
+        let before = with_access(&state, old);
+        match (&texts(&before, &with_access(&before, new))[..], expected) {
+            ([], None) => {}
+            ([only], Some(part)) if only.contains(part) => {}
+            (found, _) => panic!("{old} -> {new}: {found:?}"),
+        }
+    }
+}
+
+#[test]
+fn changes_outside_the_client_can_open_its_tokens() {
+    let full = full_cluster();
+    let side_effects = |after: &ClusterState| -> Vec<OpeningKind> {
+        let kinds = judge(&full, after).openings.into_iter().map(|opening| opening.kind);
+        kinds.filter(|kind| matches!(kind, OpeningKind::Tokens(_)) && !kind.is_direct()).collect()
+    };
+    assert_eq!(side_effects(&cluster()), [OpeningKind::Tokens(TokenOpening::SecondFactor)]);
+    let renamed = edited(&full, &[(&photos(&full), json!({ "fullDomain": "pictures.full.example" }))]);
+    let foreign = TokenOpening::ForeignRedirects(vec![OWN.to_owned()]);
+    assert_eq!(side_effects(&renamed), [OpeningKind::Tokens(foreign)]);
+}
+
+#[test]
+fn a_restore_returns_nothing_that_was_withdrawn() {
+    let state = cluster();
+    let members = json!({ "members": true });
+    let earlier = public(&members, &client(1, &[OWN, APP]));
+    let then = with_access(&state, &earlier);
+    for later in [
+        json!({ "public": true }),
+        public(&members, &client(1, &[OWN])),
+        public(&members, &client(1, &[FOREIGN])),
+        public(&members, &client(2, &[OWN, APP])),
+        public(&json!({}), &client(1, &[OWN, APP])),
+        public(&Value::Null, &client(1, &[OWN, APP])),
+        public(&json!({ "members": true, "secondFactor": true }), &client(1, &[OWN, APP])),
+    ] {
+        let now = with_access(&then, &later);
+        let (state, withheld) = restored(&now, &then);
+        assert_eq!(access(&state), access(&now), "{later}");
+        assert_eq!(withheld.len(), 1, "{later}: {withheld:?}");
+    }
+    // The users of tokens don't limit the visitors of a resource that is protected again.
+    let protected = with_access(&state, &json!({ "signIn": members }));
+    let now = with_access(&protected, &public(&json!({}), &client(1, &[OWN])));
+    assert_eq!(access(&restored(&now, &protected).0), access(&protected));
+}
+
+fn settings(user: Option<u64>, role: Option<u64>) -> impl Strategy<Value = Value> {
+    let users = any::<[bool; 4]>().prop_map(move |[members, has_user, has_role, factor]| {
+        let users = Vec::from_iter(user.filter(|_| has_user));
+        let roles = Vec::from_iter(role.filter(|_| has_role));
+        json!({ "members": members, "users": users, "roles": roles, "secondFactor": factor })
+    });
+    let redirects = prop::sample::subsequence(vec![OWN, APP, FOREIGN], 1..=3);
+    let clients = (0..3u8, redirects).prop_map(|(secret, redirects)| match secret {
+        0 => json!({ "publicClient": true, "redirects": redirects }),
+        _ => client(secret, &redirects),
+    });
+    (any::<bool>(), prop::option::of(users), prop::option::of(clients)).prop_map(|(public, users, client)| {
+        let users = users.filter(|_| !public || client.is_some());
+        json!({ "public": public, "signIn": users, "oidc": client })
+    })
+}
+
+#[test]
+fn a_restore_is_valid_and_gives_no_token_that_is_refused_now() {
+    let state = cluster();
+    let user = find(&state, Kind::User, "ada@example.com");
+    let state = edited(&state, &[(&user, json!({ "administrator": false }))]);
+    let role = find(&state, Kind::Role, "staff").id();
+    let key = photos(&state);
+    let (Key::User(id), Key::Resource(resource)) = (user.clone(), key.clone()) else { panic!("other kinds") };
+    let gets_token = |state: &ClusterState, factors: u8| {
+        state.oidc_client(resource).is_some_and(|client| client.check_user(id, factors).is_ok())
+    };
+    proptest!(|(earlier in settings(user.id(), role), later in settings(user.id(), role))| {
+        let then = with_access(&state, &earlier);
+        let now = with_access(&then, &later);
+        let (result, _) = restored(&now, &then);
+        let mut checked = result.spec(&key).expect("there").clone();
+        prop_assert!(checked.prepare(&key, None).is_ok());
+        prop_assert_eq!(judge(&now, &result).openings, []);
+        for factors in [1, 2] {
+            prop_assert!(gets_token(&now, factors) || !gets_token(&result, factors));
+        }
+        if let Some(client) = &access(&result).oidc {
+            let current = access(&now).oidc.as_ref().expect("a client");
+            prop_assert!(client.redirects.is_subset(&current.redirects) && client.secret == current.secret);
+        }
+    });
+}
+
+#[test]
+fn an_undo_returns_a_removed_client_but_no_replaced_secret() {
+    let members = json!({ "members": true });
+    let before = with_access(&cluster(), &public(&members, &client(1, &[OWN])));
+    let removed = with_access(&before, &json!({ "public": true }));
+    let deleted = edited(&before, &[(&photos(&before), Value::Null)]);
+    let no_secret = with_access(&before, &public(&members, &json!({ "publicClient": true, "redirects": [OWN] })));
+    for now in [&removed, &deleted, &no_secret] {
+        assert_eq!(access(&undone(now, &before, now).0), access(&before));
+    }
+
+    let replaced = with_access(&before, &public(&members, &client(2, &[OWN])));
+    let reversal = undo(&replaced, &before, &replaced, &|_| None).expect("prepared");
+    assert_eq!(reversal.changes, [""; 0]);
+    assert_eq!(reversal.withheld, ["change resource photos.full.example: access.oidc.secret replaced"]);
+    let is_offered =
+        |state: &ClusterState| is_undoable(state, state.decisions().all().last().expect("a decision"));
+    assert!(is_offered(&removed) && !is_offered(&replaced));
+
+    let both = with_access(&before, &public(&members, &client(2, &[APP])));
+    assert_eq!(access(&undone(&both, &before, &both).0), access(&replaced));
+}
+
+#[test]
+fn a_client_does_not_return_if_another_resource_has_its_id() {
+    let then = cluster();
+    let deleted = edited(&then, &[(&photos(&then), Value::Null)]);
+    let client_id = &access(&then).oidc.as_ref().expect("a client").client_id;
+    let nas = find(&then, Kind::Resource, "nas");
+    let now = edited(&deleted, &[(&nas, json!({ "access": { "oidc": { "clientId": client_id } } }))]);
+    for (state, withheld) in [restored(&now, &then), undone(&now, &then, &deleted)] {
+        assert_eq!(*access(&state), AccessSpec::public());
+        assert!(withheld.iter().any(|text| text.contains("photos.full.example: access.oidc")), "{withheld:?}");
+    }
+}
+
+#[test]
+fn the_history_does_not_contain_the_digest_of_a_secret() {
+    let mut state = with_access(&cluster(), &json!({ "public": true }));
+    for settings in [
+        public(&json!({}), &client(211, &[APP])),
+        public(&json!({}), &client(212, &[APP])),
+        json!({ "public": true }),
+    ] {
+        state = with_access(&state, &settings);
+        let stored = format!("{:?}", state.decisions().all().last().expect("a decision").changes);
+        assert!(stored.contains("access.oidc") && !stored.contains("211,") && !stored.contains("212,"), "{stored}");
+    }
+}
+
+#[test]
+fn the_subject_of_a_user_survives_a_restore_and_a_new_address() {
+    let then = full_cluster();
+    let key = find(&then, Kind::User, "eve@example.com");
+    let Key::User(id) = &key else { panic!("no user") };
+    let subject = |state: &ClusterState| state.oidc_subject(&state.users()[id]);
+    let renamed = edited(&then, &[(&key, json!({ "email": "eva@example.com" }))]);
+    assert_eq!(subject(&renamed), subject(&then));
+    let deleted = edited(&then, &[(&key, Value::Null)]);
+    assert_eq!(subject(&restored(&deleted, &then).0), subject(&then));
+    assert_eq!(subject(&undone(&deleted, &then, &deleted).0), subject(&then));
+
+    let other = Kind::User.key(Batch::default().new_id()).expect("a key");
+    let reused = edited(&deleted, &[(&other, json!({ "email": "eve@example.com", "name": "Eve" }))]);
+    let successor = reused.user_with_email("eve@example.com").expect("a user");
+    assert_ne!(reused.oidc_subject(successor), subject(&then));
+}
+
+#[test]
+fn a_summary_names_who_gets_tokens_but_not_as_protection() {
+    let state = cluster();
+    let id = ResourceId(photos(&state).id().expect("an ID"));
+    let members = json!({ "members": true });
+    let own = client(1, &[OWN]);
+    for (settings, expected) in [
+        (public(&members, &own), "Anyone; tokens of OpenID Connect for Members"),
+        (public(&Value::Null, &own), "Anyone; no one gets tokens of OpenID Connect"),
+        (
+            public(&json!({ "secondFactor": true }), &own),
+            "Anyone; tokens of OpenID Connect for Administrators, with a second factor",
+        ),
+        (json!({ "signIn": members, "oidc": own }), "Members; tokens of OpenID Connect for Members"),
+    ] {
+        let state = with_access(&state, &settings);
+        let summary = AccessSummary::of(&state, &state.resources()[&id], &mut Work::for_resource());
+        assert_eq!(summary.to_string(), expected);
+        let is_public = access(&state).public;
+        assert_eq!((summary.is_open(), summary.audience.is_empty()), (is_public, is_public), "{expected}");
+    }
+}
