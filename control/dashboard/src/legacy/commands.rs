@@ -13,6 +13,7 @@ const DOMAIN: &str = "the domain's page in “Cluster › DNS”";
 /// The first words of commands, and their places. The first row that matches applies.
 const PLACES: &[(&str, &str)] = &[
     ("access admission", ACCESS),
+    ("access oidc", "“OpenID Connect” on the application's tab “Access”"),
     ("access restriction", "“Restricted names” on the site's page"),
     ("access set", ACCESS),
     ("access show", ACCESS),
@@ -45,6 +46,7 @@ const PLACES: &[(&str, &str)] = &[
     ("node remove", "“Remove” on the node's page"),
     ("node replace", "“Replace” on the node's page"),
     ("node undrain", "“Return to service” on the node's page"),
+    ("oidc-key", "“Keys for OpenID Connect” in “Settings › Cluster”"),
     ("org limits", "the organisation's page in “Settings”"),
     ("port close", "“Close” at the port on the application's page"),
     ("port list", APPLICATION),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use pangolin_core::{RoleId, model::access::VpnAccess};
 use pangolin_wire::{
-    AccessMode, Failure, SetAccess, SetSignIn,
+    AccessMode, Failure, SetAccess, SetSignIn, SignInAccess,
     endpoints::{PostAccess, PostAccessPreview},
 };
 use serde_json::{Value, json};
@@ -13,11 +13,21 @@ use super::{Access, questions};
 use crate::{
     api::invalid,
     form::{ChangeForm, CommandLine, Done, OFFER, file},
-    pages::{people::lifetime, resources::manager_note},
+    pages::people::lifetime,
 };
 
 /// The names of roles. Commands and files use them instead of IDs.
 pub(super) type RoleNames = BTreeMap<RoleId, String>;
+
+/// Returns the request that keeps a list of people, and whether it requires a second factor.
+pub(in crate::pages) fn listed(sign_in: &SignInAccess) -> SetSignIn {
+    SetSignIn {
+        members: sign_in.members,
+        users: sign_in.users.clone(),
+        role_ids: sign_in.role_ids.clone(),
+        second_factor: None,
+    }
+}
 
 impl Access {
     /// Returns a form whose fields are those of the request.
@@ -59,7 +69,7 @@ impl Access {
         if self.passes_tls() {
             form = form.warning("The port tls is open, so access settings don't apply to HTTPS. To enforce them, close the port.");
         }
-        form.introduction(manager_note(&self.spec))
+        form.introduction(self.manager_note())
             .if_match(self.tag.clone())
             .notice("Access saved")
             .question(move |fields| {
@@ -169,12 +179,13 @@ pub(in crate::pages) fn options(command: CommandLine, request: &SetAccess, roles
 }
 
 /// Applies a request to the entry of a resource in a manifest. `rules` are the current ones.
-fn edit_entry(entry: &mut Value, request: &SetAccess, roles: &RoleNames, rules: &BTreeMap<u32, String>) {
+pub(super) fn edit_entry(entry: &mut Value, request: &SetAccess, roles: &RoleNames, rules: &BTreeMap<u32, String>) {
     let was_public = entry["access"] == "public" || entry["access"]["public"] == true;
     let mut access = if entry["access"].is_object() { entry["access"].take() } else { json!({}) };
     let secrets = [("pin", &request.pin), ("password", &request.password)];
+    let has_client = !access["oidc"].is_null();
     let is_public =
-        request.access.map_or(was_public && !request.adds_method(), |access| access == AccessMode::Public);
+        request.access.map_or(was_public && !request.protects(has_client), |access| access == AccessMode::Public);
     let mut changes = json!({ "public": is_public.then_some(true) });
     for (name, secret) in secrets {
         if let Some(secret) = secret {
@@ -193,12 +204,14 @@ fn edit_entry(entry: &mut Value, request: &SetAccess, roles: &RoleNames, rules: 
     ] {
         plain.get(name).into_iter().for_each(|value| changes[name] = value.clone());
     }
-    if is_public || request.sign_in.is_some() {
+    // With OpenID Connect, a public resource keeps its people.
+    if (is_public && !has_client) || request.sign_in.is_some() {
         file::merge(&mut access, &json!({ "users": null, "signIn": null }));
     }
     if is_public {
         ["guests", "vpn", "admitSeconds"].into_iter().for_each(|name| changes[name] = Value::Null);
-    } else if let Some(Some(SetSignIn { members, users, role_ids, second_factor })) = &request.sign_in {
+    }
+    if let Some(Some(SetSignIn { members, users, role_ids, second_factor })) = &request.sign_in {
         let roles: Vec<_> = role_ids.iter().filter_map(|id| roles.get(id)).collect();
         changes["signIn"] =
             json!({ "members": members, "users": users, "roles": roles, "secondFactor": second_factor });
@@ -240,6 +253,12 @@ fn requests_become_options_and_entries() {
             json!({ "users": ["staff"], "guests": ["g@x"], "pin": "stored" }),
             "--public",
             json!({ "access": { "public": true, "pin": "stored" } }),
+        ),
+        (
+            json!({ "access": "public" }),
+            json!({ "users": ["staff"], "oidc": { "secret": "stored" } }),
+            "--public",
+            json!({ "access": { "public": true, "users": ["staff"], "oidc": { "secret": "stored" } } }),
         ),
         (
             json!({ "signIn": { "roleIds": [2], "secondFactor": true } }),

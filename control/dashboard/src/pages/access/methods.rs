@@ -1,8 +1,9 @@
 //! The forms for accounts, guests, shared secrets, public access and limits.
 
-use maud::html;
+use maud::{Markup, html};
 use pangolin_core::{access::summary::Reach, values::listed};
 use pangolin_wire::{
+    Failure, SignInAccess,
     endpoints::{GetMailServer, GetRoles},
     random_bytes,
 };
@@ -18,6 +19,7 @@ use crate::{
         lifetime::{self, DAY, HOUR, MINUTE, Unlimited},
     },
     routes::Routes,
+    text,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -55,8 +57,13 @@ fn protecting(access: &Access, form: ChangeForm) -> ChangeForm {
         )),
         None => form,
     };
+    let form = match access.settings.sign_in {
+        Some(_) => form.consequence("The people who get tokens of OpenID Connect can then also open it after signing in."),
+        None => form,
+    };
+    let needs_second_factor = access.org_needs_second_factor || access.list_needs_second_factor();
     match &summary::shared_secrets(&access.settings)[..] {
-        stored if stored.is_empty() || access.org_needs_second_factor => form,
+        stored if stored.is_empty() || needs_second_factor => form,
         stored => form.warning(format!("Stored secrets give access again: {}.", stored.join(", "))),
     }
 }
@@ -64,7 +71,7 @@ fn protecting(access: &Access, form: ChangeForm) -> ChangeForm {
 /// The same for a method with only one factor. `effect` says who gets access if one factor is enough.
 fn with_one_factor(access: &Access, form: ChangeForm, effect: String) -> ChangeForm {
     let blocked = |by: &str| format!("This gives no access while {by} requires a second factor.");
-    let form = match (access.org_needs_second_factor, access.settings.needs_second_factor) {
+    let form = match (access.org_needs_second_factor, access.list_needs_second_factor()) {
         (true, _) => form.warning(blocked(access.resource.org_id.as_str())),
         (false, true) => form.warning(blocked(access.host())),
         (false, false) => form.consequence(effect),
@@ -73,38 +80,69 @@ fn with_one_factor(access: &Access, form: ChangeForm, effect: String) -> ChangeF
 }
 
 /// Returns the methods that give access again if the resource no longer requires a second factor.
-fn blocked_methods(access: &Access) -> Option<String> {
+pub(super) fn blocked_methods(access: &Access) -> Option<String> {
     let mut methods = summary::shared_secrets(&access.settings);
     methods.extend((!access.settings.guests.is_empty()).then_some("the codes of guests"));
-    let is_own = access.settings.needs_second_factor && !access.org_needs_second_factor;
+    let is_own = access.list_needs_second_factor() && !access.org_needs_second_factor;
     (is_own && !methods.is_empty()).then(|| summary::join(&methods, "and"))
+}
+
+/// Shows the groups of a list of people, and on request everyone in them.
+pub(super) fn describe_people(access: &Access, sign_in: &SignInAccess, needs_second_factor: bool) -> Markup {
+    let count = sign_in.people.names.len() + sign_in.people.more;
+    html! {
+        (summary::accounts(sign_in, access.resource.org_id.as_str()).join(", "))
+        @if needs_second_factor { " " span.tag { "with a second factor" } }
+        @if count > 0 { details { summary { (text::count(count, "person", "people")) } p.small { (sign_in.people) } } }
+    }
+}
+
+/// Returns the roles that the list of people can have. Administrators need none.
+pub(super) async fn selectable_roles(ctx: &PageContext, access: &Access) -> Result<RoleNames, Failure> {
+    let all = ctx.get(GetRoles(access.resource.org_id.clone())).await?.roles;
+    let mut roles: RoleNames =
+        all.into_iter().filter(|role| !role.is_admin).map(|role| (role.role_id, role.name)).collect();
+    if let Some(current) = &access.settings.sign_in {
+        roles.extend(current.role_ids.iter().copied().zip(current.roles.iter().cloned()));
+    }
+    Ok(roles)
+}
+
+/// Returns the fields for the list of people.
+pub(super) fn people_fields(access: &Access, roles: &RoleNames) -> Vec<Field> {
+    let mut fields = vec![Field::check("signIn.members", &format!("All members of {}", access.resource.org_id))];
+    fields.extend((!roles.is_empty()).then(|| {
+        Field::checks("signIn.roleIds", "People with these roles", roles).errors_of("signIn.roles")
+    }));
+    fields.extend([
+        Field::lines("signIn.users", "These people").hint("Email addresses of accounts, one per line.").placeholder("ada@example.com"),
+        Field::check("signIn.secondFactor", "Require a second factor")
+            .hint("While the application is protected, the PIN, the password, passwords for programs and guests then give no access."),
+    ]);
+    fields
 }
 
 async fn people(ctx: PageContext) -> Prepared {
     let access = Access::find(&ctx).await?;
     let org = &access.resource.org_id;
-    let current = access.settings.sign_in.as_ref();
-    let roles = ctx.get(GetRoles(org.clone())).await?.roles.into_iter().filter(|role| !role.is_admin);
-    let mut roles: RoleNames = roles.map(|role| (role.role_id, role.name)).collect();
-    roles.extend(
-        current
-            .into_iter()
-            .flat_map(|current| current.role_ids.iter().copied().zip(current.roles.iter().cloned())),
-    );
-    let choices = (!roles.is_empty()).then(|| {
-        Field::checks("signIn.roleIds", "People with these roles", &roles).errors_of("signIn.roles")
-    });
+    let roles = selectable_roles(&ctx, &access).await?;
+    let fields = people_fields(&access, &roles);
+    // A public resource with OpenID Connect can have people too, so the request says that it protects the resource.
+    let is_ambiguous = access.is_public() && access.settings.oidc;
     let mut form = access
         .change_with(format!("People who can open {}", access.host()), roles, Value::clone)
-        .fields([Field::check("signIn.members", &format!("All members of {org}"))])
-        .fields(choices)
-        .fields([
-            Field::lines("signIn.users", "These people").hint("Email addresses of accounts, one per line.").placeholder("ada@example.com"),
-            Field::check("signIn.secondFactor", "Require a second factor").hint("The PIN, the password, passwords for programs and guests then give no access."),
-        ])
+        .fixed(if is_ambiguous { json!({ "access": "protected" }) } else { json!({}) })
+        .fields(fields)
         .filled_from(&access.settings)
         .consequence(format!("Everyone you select can open {} after signing in. So can administrators of {org} and of the cluster.", access.host()))
         .button("Save the people");
+    if is_ambiguous {
+        form = form.consequence(html! {
+            "To keep it public, and change only who gets tokens, " a href={ (access.path) "/oidc" } { "change OpenID Connect" } "."
+        });
+    } else if access.settings.oidc {
+        form = form.consequence("The same people get tokens of OpenID Connect.");
+    }
     if let Some(methods) = blocked_methods(&access) {
         form = form
             .warning(format!("If you no longer require a second factor, visitors can use {methods} again."));
@@ -185,7 +223,7 @@ async fn remove(ctx: PageContext) -> Prepared {
     let settings = &access.settings;
     let user = ctx.query.get("user");
     let (name, request) = match ctx.parameter::<String>("method")?.as_str() {
-        "people" if settings.sign_in.is_some() => {
+        "people" if settings.sign_in.is_some() && !access.is_public() => {
             ("the access of all accounts".to_owned(), json!({ "signIn": null }))
         }
         "guests" if !settings.guests.is_empty() => ("all guests".to_owned(), json!({ "guests": [] })),
@@ -207,6 +245,9 @@ async fn remove(ctx: PageContext) -> Prepared {
         ));
     if request.get("signIn").is_some() {
         form = form.warning("This includes you, and all other administrators.");
+        if settings.oidc {
+            form = form.warning("No one gets tokens of OpenID Connect any more.");
+        }
         if let Some(methods) = blocked_methods(&access) {
             form = form.warning(format!(
                 "The application no longer requires a second factor, so visitors can use {methods} again."
@@ -226,7 +267,11 @@ async fn public(ctx: PageContext) -> Prepared {
         .fixed(json!({ "access": "public" }))
         .dangerous()
         .warning(format!("{who} can open {host} without signing in, unless a rule denies the request."));
-    if settings.sign_in.is_some() || !settings.guests.is_empty() {
+    if settings.oidc {
+        form = form.consequence(
+            "Its people and roles stay, and only decide who gets tokens of OpenID Connect. Guests are removed, and requests no longer contain the visitor's name.",
+        );
+    } else if settings.sign_in.is_some() || !settings.guests.is_empty() {
         form = form.consequence("Its people, roles and guests are removed. The application no longer receives the visitor's name.");
     }
     if settings.rules.values().any(|rule| rule.starts_with("pass")) {
@@ -283,6 +328,10 @@ async fn settings(ctx: PageContext) -> Prepared {
         .filled_from(settings)
         .consequence("Forms and scripts of trusted websites can act with the access of your visitors.")
         .button("Save the settings");
+    let form = match access.is_public() {
+        true => form.consequence(format!("If you accept VPN profiles or TVs, {host} is no longer public.")),
+        false => form,
+    };
     Ok(match settings.device {
         true => form.warning(format!("If you clear the device requirement, visitors can open {host} from any device.")),
         false => form.consequence(html! { "If you require a device, everyone without " a href="/devices" { "a known one" } " loses access, including you." }),

@@ -6,6 +6,8 @@ mod conditions;
 mod explain;
 mod keys;
 mod methods;
+mod oidc;
+mod oidc_change;
 mod questions;
 mod rules;
 pub(super) mod summary;
@@ -41,6 +43,7 @@ pub(super) fn routes(routes: &mut Routes) {
     methods::routes(routes);
     rules::routes(routes);
     keys::routes(routes);
+    oidc::routes(routes);
     admissions::routes(routes);
 }
 
@@ -82,6 +85,16 @@ impl Access {
 
     fn is_public(&self) -> bool {
         self.settings.access == AccessMode::Public
+    }
+
+    /// Whether its list of people requires a second factor. A public resource has that list only for tokens.
+    fn list_needs_second_factor(&self) -> bool {
+        self.settings.sign_in.as_ref().is_some_and(|sign_in| sign_in.second_factor)
+    }
+
+    /// Says that a manifest or a site can revert a change.
+    fn manager_note(&self) -> Markup {
+        resources::manager_note(&self.spec)
     }
 
     fn passes_tls(&self) -> bool {
@@ -130,6 +143,7 @@ async fn show(ctx: PageContext) -> Shown {
         sentence.push_str(" These settings don't apply to HTTPS while the port tls is open.");
     }
     let admissions = admissions::show(&ctx, &access).await?;
+    let oidc = oidc::show(&ctx, &access).await?;
     let main = html! {
         (resources::heading(&ctx, &access.resource))
         #live-access {
@@ -147,6 +161,7 @@ async fn show(ctx: PageContext) -> Shown {
                 (rules::show(&access))
                 (keys::show(&access, &keys))
                 (admissions)
+                (oidc)
             }
             div {
                 (explain::show(&ctx, &access, &keys).await)
@@ -187,14 +202,9 @@ fn methods(access: &Access) -> Markup {
         };
         [html! { (name) }, value.unwrap_or_else(|| html! { span.soft { "not used" } }), actions]
     };
-    let accounts = sign_in.as_ref().map(|sign_in| {
-        let count = sign_in.people.names.len() + sign_in.people.more;
-        html! {
-            (summary::accounts(sign_in, access.resource.org_id.as_str()).join(", "))
-            @if *needs_second_factor { " " span.tag { "with a second factor" } }
-            @if count > 0 { details { summary { (text::count(count, "person", "people")) } p.small { (sign_in.people) } } }
-        }
-    });
+    // The list of a public resource is in the section for OpenID Connect.
+    let accounts = sign_in.as_ref().filter(|_| !access.is_public());
+    let accounts = accounts.map(|sign_in| methods::describe_people(access, sign_in, *needs_second_factor));
     let users = basic.iter().map(|user| {
         let remove = text::address("basic/remove", &[("user", user)]);
         let change = text::address("basic", &[("user", user)]);

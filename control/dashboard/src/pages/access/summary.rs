@@ -133,6 +133,7 @@ pub(crate) fn sentence(settings: &ResourceAccess, org: &str, has_key: bool) -> S
     if summary.web.is_none() && summary.ports.iter().any(|group| group.people) {
         clauses.push(format!("access is for {}", join(&people(settings, org), "and")));
     }
+    clauses.extend(summary.tokens.as_ref().map(ToString::to_string));
     clauses.iter().map(|clause| text::sentence(clause)).collect::<Vec<_>>().join(" ")
 }
 

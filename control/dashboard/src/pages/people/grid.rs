@@ -22,7 +22,10 @@ use crate::{
     context::PageContext,
     form::{ChangeForm, Done, Prepared},
     pages::{
-        access::{change::options, summary},
+        access::{
+            change::{listed, options},
+            summary,
+        },
         resources::{readable_orgs, tiles},
     },
     routes::Routes,
@@ -154,13 +157,9 @@ impl People {
     }
 }
 
-fn listed(access: ResourceAccess) -> Option<SetSignIn> {
-    access.sign_in.map(|list| SetSignIn {
-        members: list.members,
-        users: list.users,
-        role_ids: list.role_ids,
-        second_factor: None,
-    })
+/// Returns whether the list of people only decides who gets tokens of OpenID Connect.
+fn is_only_for_tokens(access: &ResourceAccess) -> bool {
+    access.oidc && access.access == AccessMode::Public
 }
 
 async fn show(ctx: PageContext) -> Shown {
@@ -192,10 +191,17 @@ async fn grid(ctx: &PageContext, org: &Slug) -> Result<Markup, Failure> {
     let people = People::read(ctx, org).await?;
     let mut columns = Vec::new();
     let mut ways = Vec::new();
+    let mut without_boxes = BTreeSet::new();
     for application in &found.resources {
         let access = ctx.get(GetAccess(application.resource_id)).await?;
-        ways.push(summary::private_ways(&access));
-        columns.push((application, listed(access)));
+        let mut notes = summary::private_ways(&access);
+        if is_only_for_tokens(&access) {
+            notes.push("public: ticks are for OpenID Connect");
+        } else if access.access == AccessMode::Public {
+            without_boxes.insert(application.resource_id);
+        }
+        ways.push(notes);
+        columns.push((application, access.sign_in.as_ref().map(listed)));
     }
     let (rows, total) = search_in(ctx, people.rows(), |row| format!("{} {}", row.name(), row.note()));
     if columns.is_empty() && first == 0 && ctx.filter("application").is_none() {
@@ -231,7 +237,7 @@ async fn grid(ctx: &PageContext, org: &Slug) -> Result<Markup, Failure> {
                         } } }
                         @for (application, list) in &columns {
                             @let is_ticked = list.as_ref().is_some_and(|list| row.is_in(list));
-                            @if application.access == AccessMode::Public {
+                            @if without_boxes.contains(&application.resource_id) {
                                 @if position == 0 { td.all rowspan=(rows.len()) {
                                     @if application.access_summary.is_open() { "anyone" } @else { (application.access_summary) }
                                 } }
@@ -246,7 +252,7 @@ async fn grid(ctx: &PageContext, org: &Slug) -> Result<Markup, Failure> {
                     tfoot { tr {
                         th scope="row" { "Administrators" small.sub { "of the organisation and the cluster" } }
                         @for (application, list) in &columns {
-                            @if application.access == AccessMode::Public { td.all { "like anyone" } }
+                            @if without_boxes.contains(&application.resource_id) { td.all { "like anyone" } }
                             @else if list.is_some() { td.via { "always" } }
                             @else { td { "no sign-in" } }
                         }
@@ -286,7 +292,8 @@ async fn review(ctx: PageContext) -> Prepared {
         if resource.org_id != org {
             return Err(PageError::NotFound);
         }
-        let before = listed(ctx.get(GetAccess(id)).await?);
+        let access = ctx.get(GetAccess(id)).await?;
+        let before = access.sign_in.as_ref().map(listed);
         let mut after = before.clone().unwrap_or_default();
         let mut sentences = Vec::new();
         for row in people.rows() {
@@ -305,9 +312,11 @@ async fn review(ctx: PageContext) -> Prepared {
                     .only_with(before.as_ref(), Some(&after))
                     .map(|names| format!("This ends the access of {names}.")),
             );
-            sentences.extend(
-                (resource.access == AccessMode::Public).then(|| "It is no longer public.".to_owned()),
-            );
+            if is_only_for_tokens(&access) {
+                sentences.push("This applies only to OpenID Connect: it stays public.".to_owned());
+            } else if access.access == AccessMode::Public {
+                sentences.push("It is no longer public.".to_owned());
+            }
             form = form.consequence(html! { b { (resource.name) ": " } (sentences.join(" ")) });
             changes.push((id, after));
         }

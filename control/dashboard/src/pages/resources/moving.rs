@@ -48,7 +48,7 @@ pub(super) async fn rename(ctx: PageContext) -> Prepared {
     let object = Object::resource(org, &resource.nice_id);
     let in_action = org.clone();
     let in_command = edited.clone();
-    Ok(edited
+    let form = edited
         .form(format!("Rename {host}"), &PostResourceRename(resource.resource_id), |_, _| {})
         .fields([
             Field::text("fullDomain", "Host name")
@@ -85,7 +85,11 @@ pub(super) async fn rename(ctx: PageContext) -> Prepared {
             let object = object.clone().renamed_to(body["niceId"].as_str().unwrap_or_default());
             let edit = move |entry: &mut Value| rename_entry(entry, &body);
             async move { object.change(&ctx, edit).await }
-        }))
+        });
+    Ok(match edited.spec.access.oidc {
+        Some(_) => form.warning("After a change of the host name, check the redirect addresses of OpenID Connect on the tab Access."),
+        None => form,
+    })
 }
 
 pub(super) async fn move_target(ctx: PageContext) -> Prepared {

@@ -23,12 +23,13 @@ const PAGES: [Place; 5] = [
 ];
 
 /// What people do. An action for one object leads to the list of such objects.
-const ACTIONS: [Place; 17] = [
+const ACTIONS: [Place; 19] = [
     place("Publish an application, or a TCP or UDP port", "/resources/new", Need::Change),
     place("Apply a file", "/resources/apply", Need::Change),
     place("Connect a site", "/sites/new", Need::Change),
     place("Add a domain", "/dns/new", Need::Change),
     place("Import a certificate", "/certificates/import", Need::Change),
+    place("Set up OpenID Connect (OIDC, SSO) for an application", "/resources", Need::Change),
     place("Add a role", "/roles/new", Need::Change),
     place("Create an API key", "/keys/new", Need::Change),
     place("Invite a person", "/people/invite", Need::ChangeCluster),
@@ -39,12 +40,13 @@ const ACTIONS: [Place; 17] = [
     place("Add alerts to a phone or chat", "/settings/alerts/new-webhook", Need::ChangeCluster),
     place("Set up the mail server", "/identity/mail/edit", Need::ChangeCluster),
     place("Add an identity provider", "/identity/new-provider", Need::ChangeCluster),
+    place("Rotate the key for OpenID Connect", "/settings/cluster/rotate-oidc-key", Need::ChangeCluster),
     place("Create an organisation", "/settings/new-org", Need::ChangeCluster),
     place("Undo a change", "/events", Need::ChangeCluster),
 ];
 
 /// Further words for the entries with a path.
-const SYNONYMS: [(&str, &str); 21] = [
+const SYNONYMS: [(&str, &str); 22] = [
     ("/resources", "resources services apps"),
     ("/resources/new", "expose forward ssh game"),
     ("/resources/apply", "manifest yaml"),
@@ -66,6 +68,7 @@ const SYNONYMS: [(&str, &str); 21] = [
     ("/settings/alerts", "notifications heartbeat monitoring"),
     ("/settings/alerts/new-webhook", "webhook ntfy telegram slack discord gotify teams"),
     ("/settings/cluster", "autopilot trusted proxies control host keyring upgrade"),
+    ("/settings/cluster/rotate-oidc-key", "oidc signing jwks"),
 ];
 
 /// A kind of object with settings.
@@ -208,6 +211,8 @@ mod tests {
             ("telegram", "/settings/alerts/new-webhook"),
             ("idle limit", "/settings/all/cluster#f-idleLimitSeconds"),
             ("compression", "/resources"),
+            ("openid", "/resources"),
+            ("oidc key", "/settings/cluster/rotate-oidc-key"),
         ] {
             let found = find(typed, |need| need != Need::ReadOnlyOrgs);
             assert_eq!(found.first().map(|entry| entry.address.as_str()), Some(expected), "{typed}");

@@ -83,6 +83,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         proxies.iter().map(row),
         empty,
     );
+    let oidc_keys = super::oidc_keys::show(&ctx).await?;
     let content = html! {
         .half {
             (section("Cluster", html! { @if ctx.can_change(None) { (all_settings::link(Key::Cluster)) } }, facts("cluster", names)))
@@ -90,6 +91,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         }
         (section("Trusted proxies", action(&ctx, "Trust a network", "of proxies", &format!("{PATH}/trust-proxy")), proxies))
         (section("Keyring", "encrypts the secrets of the cluster", keys(&keyring)))
+        (oidc_keys)
     };
     Ok(tab(&ctx, "Cluster", &[], html! {}, content).await)
 }

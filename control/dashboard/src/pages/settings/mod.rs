@@ -6,6 +6,7 @@ mod cluster;
 mod control_host;
 mod failover;
 mod heartbeat;
+mod oidc_keys;
 mod orgs;
 mod services;
 mod status_pages;
@@ -46,6 +47,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/settings/cluster/autopilot", cluster::autopilot);
     routes.form("/settings/cluster/nearest", cluster::nearest);
     control_host::routes(routes);
+    oidc_keys::routes(routes);
     routes.form("/settings/cluster/add-alias", |_| std::future::ready(Ok(cluster::add_alias())));
     routes.form("/settings/cluster/remove-alias", cluster::remove_alias);
     routes.form("/settings/cluster/trust-proxy", |_| std::future::ready(Ok(cluster::trust_proxy())));
