@@ -16,8 +16,8 @@ use pangolin_core::{
         Batch, Key, Limits, LineageBegun, UpgradeChange,
         access::{
             AccessChange, AccessKey, AccessKeyKind, AccessSettings, AccountChange, AccountLink, Confirmation,
-            CredentialId, Device, DeviceChange, IdentityChange, IdentityProvider, MailEncryption, MailServer,
-            MembershipChange, NewProfile, Passkey, PeopleChange, PersonalToken, Profile, ProviderAnswer,
+            CredentialId, Device, DeviceChange, IdentityChange, IdentityProvider, KeyStart, MailEncryption, MailServer,
+            MembershipChange, NewProfile, OidcChange, OidcKey, OidcSession, OidcSessionKey, Passkey, PeopleChange, PersonalToken, Profile, ProviderAnswer,
             RevokedCertificate, SecondFactor, Session, SessionCheck, SharedSecret, SignIn, SignInRules, Totp,
             VpnChange,
         },
@@ -47,7 +47,7 @@ use pangolin_core::{
         routing::{ClientSource, HeaderField, PathMatch, PathRule, Redirect},
         traffic::{Balancing, PortKind, PortRules, ProxyProtocol, Share},
     },
-    values::{ClientId, SessionId, codec},
+    values::{ClientId, OidcSessionId, SessionId, codec},
 };
 
 use crate::facts::{self, admitted, beginning, certificate, command, host, settings, slug, spec, token};
@@ -106,6 +106,7 @@ fn variant(body: &Body) -> &'static str {
         | Body::Vpn(_)
         | Body::Floating(_)
         | Body::AdvisedProblems(_)
+        | Body::Oidc(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
         Body::Certificates(change) => match &**change {
@@ -166,7 +167,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 159;
+const VARIANTS: usize = 165;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -316,7 +317,42 @@ fn all_commands() -> Vec<Command> {
     let mut change = problems();
     change.started[0].advice = Some(Advice::new("how else", action));
     list.push(command(at, Body::AdvisedProblems(Box::new(change.into()))));
+    list.extend(oidc().map(|change| command(at, Body::Oidc(Box::new(change)))));
     list
+}
+
+fn oidc() -> [OidcChange; 8] {
+    let key = OidcSessionKey { user: UserId(1), resource: ResourceId(4), id: OidcSessionId([2; 16]) };
+    let session = OidcSession {
+        session: SessionId([1; 16]),
+        client_id: "acme-0123456789abcdef".to_owned(),
+        issuer: "https://control.demo.test/oidc".to_owned(),
+        signed_in: Timestamp(5),
+        factors: 2,
+        refreshed: Timestamp(6),
+        family: Digest([3; 32]),
+        latest: Digest([4; 32]),
+    };
+    let added = |id: &str, start| {
+        let key = OidcKey {
+            id: id.to_owned(),
+            modulus: vec![7; 4],
+            exponent: vec![1, 0, 1],
+            private: facts::sealed(),
+            signs_from: Timestamp(8),
+        };
+        OidcChange::KeyAdded { key, start }
+    };
+    [
+        OidcChange::CodeRedeemed { key, until: Timestamp(1_900_000_000_000), session },
+        OidcChange::Refreshed { key, used: Digest([4; 32]), next: Digest([5; 32]) },
+        OidcChange::Revoked(key),
+        OidcChange::SessionReplaced { user: key.user, from: SessionId([1; 16]), to: SessionId([9; 16]) },
+        added("a", KeyStart::First),
+        added("b", KeyStart::Announced),
+        added("c", KeyStart::Now),
+        OidcChange::LogoutsDone(vec![(key.resource, key.id)]),
+    ]
 }
 
 fn vpn() -> [VpnChange; 5] {

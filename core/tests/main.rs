@@ -18,6 +18,7 @@ mod keyring;
 mod log;
 mod manifest;
 mod objects;
+mod oidc;
 mod orders;
 mod people;
 mod placement;
