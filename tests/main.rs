@@ -31,6 +31,7 @@ mod metrics;
 mod mixed_versions;
 mod neighbours;
 mod newt;
+mod oidc;
 mod packages;
 mod recovery;
 mod relay;
