@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# For `source`: installs Chromium, Node.js, playwright-core and axe-core if they are missing, and sets NODE_PATH.
+# For `source`: installs Chromium, Node.js, playwright-core, axe-core and openid-client if they are missing, and sets NODE_PATH.
 # If programs are missing, the script fails as root, and ends with a line `skipped: REASON` otherwise.
 
-BROWSER_PACKAGES=(playwright-core@1.64.1 axe-core@4.14.1)
+BROWSER_PACKAGES=(playwright-core@1.64.1 axe-core@4.14.1 openid-client@6.9.1)
 browser_cache="${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}/dashboard"
 
 "$(dirname "${BASH_SOURCE[0]}")/install-tools.sh" chromium-headless-shell node npm
