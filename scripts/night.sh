@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs the tests that take too long for each change, one after the other, and continues after a failure: 2,000 seeds of the
 # simulator, tests that take minutes, the planted bugs, 1,000 leader kills under load, the chaos profiles "night",
-# "problems" and "data" (root; with Postgres 15 and 18) and "alerts", the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, gRPC and other real programs, the dashboard in every
+# "problems" and "data" (root; with Postgres 15 and 18) and "alerts", the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, OpenID Connect with Gitea, oauth2-proxy and Apache, gRPC and other real programs, the dashboard in every
 # view, WireGuard in Debian's kernel under QEMU, and the installation of the release packages, archives and containers (root).
 # It also runs the benchmarks (root). This takes several hours on two cores.
 #
 #     night.sh [--quick] [--only PART,PART...] [--out DIR]
 #
 #     --quick        a tenth of each, to test this script
-#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, alerts, data, fuzz, api, sign-in, programs, dashboard, kernel,
+#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, alerts, data, fuzz, api, sign-in, oidc, programs, dashboard, kernel,
 #                    vpn, comparison, packages, databases, downloads, repository, benchmarks
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
@@ -160,6 +160,7 @@ if wanted fuzz; then
 fi
 if wanted api; then part_with_downloads api ./scripts/ci/api-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted sign-in; then part_with_downloads sign-in ./scripts/ci/sign-in-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted oidc; then part_with_downloads oidc ./scripts/ci/oidc-applications-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted programs; then part_with_downloads programs ./scripts/ci/programs-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted dashboard; then part_with_downloads dashboard ./scripts/ci/dashboard-test.sh --all-views --programs "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted kernel; then part_with_downloads kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi

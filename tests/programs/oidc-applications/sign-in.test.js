@@ -1,0 +1,131 @@
+// Real applications sign people in at the cluster with OpenID Connect. scripts/ci/oidc-applications-test.sh runs the tests.
+const assert = require('node:assert/strict');
+const { after, before, test } = require('node:test');
+const { LAUNCH, chromium, openProfile } = require('../../dashboard/support/browser');
+const { until } = require('../../dashboard/support/processes');
+const { startProxy } = require('../../dashboard/support/proxy');
+const { createUser } = require('../../dashboard/support/users');
+const { start } = require('../support');
+const { startApache, startGitea, startOauth2Proxy } = require('./servers');
+
+/** Lines of each server's log that a failed test prints. */
+const LOG_LINES = 8;
+let cluster, browser, proxy, gitea, tools, apache;
+
+before(async () => {
+  cluster = await start();
+  for (const role of ['admins', 'staff']) await cluster.run(`role create ${role}`);
+  // The servers use another node than the browsers, so each code is redeemed at a node that has not issued it.
+  proxy = await startProxy([cluster.nodes[1]], cluster.ports.https);
+  gitea = await startGitea(cluster, proxy);
+  tools = await startOauth2Proxy(cluster, proxy);
+  apache = await startApache(cluster, proxy);
+  browser = await chromium.launch(LAUNCH);
+});
+
+after(async () => {
+  proxy?.close();
+  await browser?.close();
+});
+
+/** Defines a test with a browser in which a new user is signed in. A user without roles is not in the organisation. */
+function testAs(name, roles, title, body) {
+  test(title, async context => {
+    const user = await createUser(cluster, roles.length > 0 ? 'member' : 'viewer', { email: `${name}@example.com`, name, org: 'real' });
+    if (roles.length > 0) await cluster.run(`--until-served user assign ${user.email} ${roles.map(role => `--role ${role}`).join(' ')}`);
+    const profile = await openProfile(browser, cluster, user);
+    const page = await profile.context.newPage();
+    try {
+      await body(page, user);
+    } catch (error) {
+      context.diagnostic(`the last page was ${page.url()}: ${await textOf(page).catch(String)}`);
+      for (const { host, server } of [gitea, tools, apache]) context.diagnostic(`${host}:\n${server.output.split('\n').slice(-LOG_LINES).join('\n')}`);
+      throw error;
+    } finally {
+      await profile.close();
+    }
+  });
+}
+
+const textOf = page => page.innerText('body');
+
+/** Opens a page that must have this status after all redirects. Returns its text. */
+async function visit(page, url, status = 200) {
+  assert.equal((await page.goto(url)).status(), status, url);
+  return textOf(page);
+}
+
+/** Presses the button on the sign-in page of Gitea, and waits for the page of the user. */
+async function signInToGitea(page, name) {
+  await page.click('a[href$="/user/oauth2/pangolin"]');
+  await page.waitForURL(`${gitea.url}/`);
+  await visit(page, `${gitea.url}/user/settings`);
+  assert.equal(await page.inputValue('#username'), name);
+}
+
+async function addPasskey(page) {
+  const devices = await page.context().newCDPSession(page);
+  await devices.send('WebAuthn.enable');
+  const options = { protocol: 'ctap2', transport: 'internal', hasResidentKey: true, hasUserVerification: true, isUserVerified: true };
+  await devices.send('WebAuthn.addVirtualAuthenticator', { options: { ...options, automaticPresenceSimulation: true } });
+  await visit(page, '/account');
+  await page.click('text=Add a passkey');
+  await page.waitForSelector('text=The passkey was added');
+  return devices;
+}
+
+testAs('ada', ['admins', 'staff'], 'one sign-in with a passkey opens all three applications, with the roles', async page => {
+  const devices = await addPasskey(page);
+  await page.context().clearCookies();
+  let signIns = 0;
+  devices.on('WebAuthn.credentialAsserted', () => (signIns += 1));
+
+  // Apache is public, so the request for a code leads to the sign-in page. The virtual device answers it without a click.
+  await page.goto(`${apache.url}/me`, { waitUntil: 'commit' });
+  await page.waitForURL(`${apache.url}/me`);
+  assert.equal(await textOf(page), 'ada@example.com has the roles admins,staff');
+
+  await visit(page, `${gitea.url}/user/login`);
+  await signInToGitea(page, 'ada');
+  assert.match(await visit(page, `${gitea.url}/-/admin/users`), /ada@example\.com/);
+
+  await visit(page, `${tools.url}/`, 403);
+  await page.click('text=Sign in with OpenID Connect');
+  await page.waitForSelector('text=behind-oauth2-proxy');
+  const { email, groups } = JSON.parse(await (await page.goto(`${tools.url}/oauth2/userinfo`)).text());
+  assert.deepEqual({ email, groups }, { email: 'ada@example.com', groups: ['admins', 'staff'] });
+  assert.equal(signIns, 1);
+});
+
+testAs('bob', ['staff'], 'the applications refuse a member without the role', async page => {
+  await visit(page, `${gitea.url}/user/login`);
+  await signInToGitea(page, 'bob');
+  await visit(page, `${gitea.url}/-/admin/users`, 403);
+
+  await visit(page, `${tools.url}/oauth2/start`, 403);
+  assert.match(tools.server.output, /bob@example\.com.*Invalid authentication via OAuth2: unauthorized/);
+
+  await visit(page, `${apache.url}/me`, 401);
+  assert.match(apache.server.output, /authorization failure for "\/me"/);
+});
+
+testAs('eve', [], 'a person outside of the organisation gets no code, although the applications are public', async page => {
+  for (const [application, target] of [[tools, '/oauth2/start'], [apache, '/me']]) {
+    assert.ok((await visit(page, application.url + target, 403)).includes(`You don't have access to ${application.host}`));
+    assert.ok(page.url().startsWith(application.client.issuer), page.url());
+  }
+});
+
+testAs('carol', ['admins'], 'a suspension ends the session in Apache with a back-channel logout', async (page, user) => {
+  assert.equal(await visit(page, `${apache.url}/me`), 'carol@example.com has the roles admins');
+  const cookie = (await page.context().cookies(apache.url)).map(({ name, value }) => `${name}=${value}`).join('; ');
+  const request = () => cluster.request('/me', { host: apache.host, headers: { cookie, accept: 'text/html' } });
+  assert.equal((await request()).status, 200);
+
+  await cluster.ctl('user', 'suspend', user.email);
+  await until('the logout', () => /POST \/callback\?logout=backchannel \S+ 200/.test(apache.server.output));
+  const { status, headers } = await request();
+  assert.equal(status, 302);
+  assert.ok(headers.location.startsWith(`${apache.client.issuer}/authorize?`), headers.location);
+  await until('that no logout waits', async () => (await apache.configureClient()).waitingLogouts === 0);
+});
