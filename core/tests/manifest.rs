@@ -558,7 +558,10 @@ fn an_export_names_what_it_leaves_out() {
     ] {
         assert!(parts.iter().all(|part| text.contains(part)), "{parts:?} in {text}");
     }
-    assert_eq!(manifest::omissions(&state, &slug("full"), None, &of_org), [own.clone(), secrets.clone(), clients.clone()]);
+    assert_eq!(
+        manifest::omissions(&state, &slug("full"), None, &of_org),
+        [own.clone(), secrets.clone(), clients.clone()]
+    );
 
     let mut state = small_cluster();
     apply(&mut state, &document("new", &json!({ "org": "new", "domains": { "new.example": {} } })), NONE);

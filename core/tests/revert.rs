@@ -303,7 +303,9 @@ fn withdrawn_access_stays_withdrawn() {
         let reported = kinds.filter(|kind| {
             matches!(
                 kind,
-                OpeningKind::Settings(..) | OpeningKind::Created(_) | OpeningKind::Tokens(TokenOpening::Client)
+                OpeningKind::Settings(..)
+                    | OpeningKind::Created(_)
+                    | OpeningKind::Tokens(TokenOpening::Client)
             )
         });
         assert_eq!(reported.count(), usize::from(![&user, &Key::Mail].contains(&key)), "{change}");

@@ -17,8 +17,9 @@ type ParseObject = fn(&str) -> Option<Key>;
 /// The parser for the last parameter of a path, if this kind of object has an `ETag`.
 fn parser(pattern: &str) -> Option<ParseObject> {
     // Access settings and maintenance are part of the `ETag` of their resource.
-    let object =
-        ["/access", "/settings", "/maintenance", "/rename", "/oidc"].iter().find_map(|end| pattern.strip_suffix(end));
+    let object = ["/access", "/settings", "/maintenance", "/rename", "/oidc"]
+        .iter()
+        .find_map(|end| pattern.strip_suffix(end));
     let last = object.unwrap_or(pattern).rsplit('/').next()?;
     Some(match last {
         "{orgId}" => |text| text.parse().ok().map(Key::Org),

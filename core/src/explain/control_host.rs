@@ -135,7 +135,9 @@ pub fn removal_effects(state: &ClusterState, second: &SecondName) -> Vec<String>
         sites_with_fixed_name(state)
             .map(|sites| format!("These sites can't reconnect if their endpoint is still {host}: {sites}.")),
         oidc_applications(state, |_| true).map(|applications| {
-            format!("Nobody can sign in to these applications if their issuer is still at {host}: {applications}.")
+            format!(
+                "Nobody can sign in to these applications if their issuer is still at {host}: {applications}."
+            )
         }),
         Some(format!(
             "Links, invitations, API clients, and the logout addresses at identity providers stop working if they use {host}. \

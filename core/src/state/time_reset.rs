@@ -121,7 +121,10 @@ impl ClusterState {
         retain(&mut self.identity.sessions, |key, known| open.contains_key(key) || known.since <= reset.to);
         update(&mut self.identity.sessions, |session| reset.restart(&mut session.since));
         update(&mut self.people.refresh_tokens, |token| reset.restart(&mut token.checked));
-        update(&mut self.oidc.sessions, |session| reset.restart(&mut session.refreshed));
+        update(&mut self.oidc.sessions, |session| {
+            reset.restart(&mut session.signed_in);
+            reset.restart(&mut session.refreshed);
+        });
         update(&mut self.oidc.logouts, |logout| reset.restart(&mut logout.since));
         self.oidc.keys.iter_mut().for_each(|key| reset.restart(&mut key.signs_from));
         // The code of the next step is accepted early, so it might have been used.

@@ -73,7 +73,10 @@ fn with_tokens(state: &ClusterState, factors: u8) -> Vec<&'static str> {
 /// Returns the people whom the gate and the VPN admit.
 fn with_access(state: &ClusterState) -> Vec<&'static str> {
     let resource = &state.resources()[&wiki(state)];
-    PEOPLE.into_iter().filter(|name| has_access(state, &state.users()[&id_of(state, name)], resource)).collect()
+    PEOPLE
+        .into_iter()
+        .filter(|name| has_access(state, &state.users()[&id_of(state, name)], resource))
+        .collect()
 }
 
 #[test]
@@ -192,7 +195,8 @@ fn a_deleted_user_leaves_the_list() {
 #[test]
 fn a_hand_over_keeps_the_client_and_its_people() {
     let mut state = with_people(feature::NEWEST);
-    let resource = json!({ "host": WIKI, "access": "public", "targets": [{ "site": "a", "url": "http://web:80" }] });
+    let resource =
+        json!({ "host": WIKI, "access": "public", "targets": [{ "site": "a", "url": "http://web:80" }] });
     add_resources(&mut state, "pangolin", &json!({ "wiki": resource }));
     add_client_for_ann(&mut state);
     let first = access(&state).clone();

@@ -10,7 +10,10 @@ const CALLBACK: &str = "https://wiki.example.com/callback";
 
 fn with_client(base: &Value, change: &Value) -> Value {
     let client = merged(&json!({ "redirects": [CALLBACK] }), change);
-    merged(base, &wiki(json!({ "access": { "public": true, "sign_in": { "members": true }, "oidc": client } })))
+    merged(
+        base,
+        &wiki(json!({ "access": { "public": true, "sign_in": { "members": true }, "oidc": client } })),
+    )
 }
 
 fn client(state: &ClusterState) -> Option<OidcSpec> {
@@ -25,7 +28,8 @@ fn a_document_without_secret_and_client_id_keeps_them() {
     let remedy = "`pangolinctl access oidc wiki.example.com --new-secret`";
     assert!(matches!(&warnings[..], [only] if only.ends_with(remedy)), "{warnings:?}");
 
-    let named = json!({ "client_id": "acme-0123456789abcdef", "secret": { "value": "the secret of the wiki" } });
+    let named =
+        json!({ "client_id": "acme-0123456789abcdef", "secret": { "value": "the secret of the wiki" } });
     apply(&mut state, &with_client(&base, &named), NONE);
     assert!(client(&state).expect("a client").accepts_secret("the secret of the wiki"));
     let exported = export(&state, &slug("acme"), Some(&slug("m1"))).expect("a document");
@@ -57,7 +61,8 @@ fn mistakes_in_a_client_name_their_place() {
         (json!({ "redirects": [] }), "redirects", "needs a redirect address"),
         (json!({ "client_id": "other-0123456789abcdef" }), "client_id", "invalid client ID"),
     ] {
-        let error = plan(&state, &with_client(&base, &change), NONE).err().unwrap_or_else(|| panic!("{change}"));
+        let error =
+            plan(&state, &with_client(&base, &change), NONE).err().unwrap_or_else(|| panic!("{change}"));
         assert_eq!(error.path, format!("resources.wiki.access.oidc.{field}"));
         assert!(error.reason.contains(part), "{error}");
     }

@@ -77,7 +77,11 @@ fn each_new_way_to_tokens_is_one_opening() {
         (&base, &with(client(2, &[OWN])), Some("has a new secret")),
         (&base, &no_secret, Some("gets tokens without a secret")),
         (&base, &with(client(1, &[OWN, APP])), Some("can now return to app.photos:/callback")),
-        (&base, &with(client(1, &[FOREIGN])), Some("not one of its names: https://fotos.example.org/callback")),
+        (
+            &base,
+            &with(client(1, &[FOREIGN])),
+            Some("not one of its names: https://fotos.example.org/callback"),
+        ),
         (&base, &members, Some("for photos.full.example: all members")),
         (&base, &listed, Some("for photos.full.example: role staff, ada@example.com")),
         (&of(Value::Null), &base, Some("for photos.full.example: administrators")),
@@ -188,7 +192,8 @@ fn an_undo_returns_a_removed_client_but_no_replaced_secret() {
     let before = with_access(&cluster(), &public(&members, &client(1, &[OWN])));
     let removed = with_access(&before, &json!({ "public": true }));
     let deleted = edited(&before, &[(&photos(&before), Value::Null)]);
-    let no_secret = with_access(&before, &public(&members, &json!({ "publicClient": true, "redirects": [OWN] })));
+    let no_secret =
+        with_access(&before, &public(&members, &json!({ "publicClient": true, "redirects": [OWN] })));
     for now in [&removed, &deleted, &no_secret] {
         assert_eq!(access(&undone(now, &before, now).0), access(&before));
     }
@@ -214,7 +219,10 @@ fn a_client_does_not_return_if_another_resource_has_its_id() {
     let now = edited(&deleted, &[(&nas, json!({ "access": { "oidc": { "clientId": client_id } } }))]);
     for (state, withheld) in [restored(&now, &then), undone(&now, &then, &deleted)] {
         assert_eq!(*access(&state), AccessSpec::public());
-        assert!(withheld.iter().any(|text| text.contains("photos.full.example: access.oidc")), "{withheld:?}");
+        assert!(
+            withheld.iter().any(|text| text.contains("photos.full.example: access.oidc")),
+            "{withheld:?}"
+        );
     }
 }
 
@@ -228,7 +236,10 @@ fn the_history_does_not_contain_the_digest_of_a_secret() {
     ] {
         state = with_access(&state, &settings);
         let stored = format!("{:?}", state.decisions().all().last().expect("a decision").changes);
-        assert!(stored.contains("access.oidc") && !stored.contains("211,") && !stored.contains("212,"), "{stored}");
+        assert!(
+            stored.contains("access.oidc") && !stored.contains("211,") && !stored.contains("212,"),
+            "{stored}"
+        );
     }
 }
 

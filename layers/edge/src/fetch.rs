@@ -109,7 +109,8 @@ impl PageFetcher {
                 host: changes.and_then(|changes| changes.host.as_ref()).unwrap_or(&host),
                 fields: Cow::Owned(fields),
             };
-            let sending = send(&context.connector, &route.targets[index], head, form.clone(), request.body_max);
+            let sending =
+                send(&context.connector, &route.targets[index], head, form.clone(), request.body_max);
             if let Some(mut response) = Box::pin(sending).await {
                 response.body_mut().truncate(request.body_max);
                 if let Some(changes) = changes {

@@ -148,12 +148,16 @@ impl ProblemAction {
                 "Renew the certificate",
                 Some(format!("/certificates/{certificate}/renew")),
             ),
-            RemedyAction::CreateOidcSecret { resource, .. } => {
-                ("createOidcSecret", "Create a secret", Some(format!("/resources/id/{resource}/access/oidc/secret")))
-            }
-            RemedyAction::EditLogoutAddress { resource, .. } => {
-                ("editLogoutAddress", "Edit the address", Some(format!("/resources/id/{resource}/access/oidc")))
-            }
+            RemedyAction::CreateOidcSecret { resource, .. } => (
+                "createOidcSecret",
+                "Create a secret",
+                Some(format!("/resources/id/{resource}/access/oidc/secret")),
+            ),
+            RemedyAction::EditLogoutAddress { resource, .. } => (
+                "editLogoutAddress",
+                "Edit the address",
+                Some(format!("/resources/id/{resource}/access/oidc")),
+            ),
             RemedyAction::SetAddresses { addresses: new, .. } => {
                 addresses.clone_from(new);
                 (Self::SET_ADDRESSES, "Set the addresses of the node", None)

@@ -6,7 +6,10 @@ use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, IdentityPort, ProviderTest};
 use pangolin_core::{
     Slug,
-    model::{ProviderSpec, access::OidcKey, cluster::keyring::SealedPlace, observation::SignInService, record::Sealed},
+    model::{
+        ProviderSpec, access::OidcKey, cluster::keyring::SealedPlace, observation::SignInService,
+        record::Sealed,
+    },
 };
 use pangolin_identity::{mail::Mail, oidc::OidcError};
 use pangolin_web::{mail, oidc_keys, providers::Providers};

@@ -224,7 +224,9 @@ impl Traffic {
         if let Some(totals) = &self.0.totals {
             let mut totals = totals.lock();
             let before = totals.len();
-            for (resource, request) in counted().filter_map(|request| Some((request.entry.resource?, request))) {
+            for (resource, request) in
+                counted().filter_map(|request| Some((request.entry.resource?, request)))
+            {
                 add_request(totals.entry(resource).or_default(), request);
             }
             if totals.len() > before {

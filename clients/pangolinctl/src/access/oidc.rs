@@ -152,7 +152,10 @@ fn describe(client: &OidcClient) -> String {
         None => "missing",
     };
     // The organisation can require the second factor, too.
-    let tokens_for = client.sign_in.clone().map(|sign_in| SignInAccess { second_factor: client.needs_second_factor, ..sign_in });
+    let tokens_for = client
+        .sign_in
+        .clone()
+        .map(|sign_in| SignInAccess { second_factor: client.needs_second_factor, ..sign_in });
     let tokens_for = match &tokens_for {
         None => "nobody".to_owned(),
         Some(sign_in) if names_nobody(sign_in) => format!("only {}", users::describe(sign_in)),
@@ -198,8 +201,14 @@ mod tests {
             ("", json!({})),
             ("--redirect /a --redirect app:/b", json!({ "redirects": ["/a", "app:/b"] })),
             ("--logout-redirect / --new-secret", json!({ "logoutRedirects": ["/"], "newSecret": true })),
-            ("--no-logout-redirect --no-backchannel-logout", json!({ "logoutRedirects": [], "backchannelLogout": null })),
-            ("--backchannel-logout /out --public-client", json!({ "backchannelLogout": "/out", "publicClient": true })),
+            (
+                "--no-logout-redirect --no-backchannel-logout",
+                json!({ "logoutRedirects": [], "backchannelLogout": null }),
+            ),
+            (
+                "--backchannel-logout /out --public-client",
+                json!({ "backchannelLogout": "/out", "publicClient": true }),
+            ),
             ("--confidential", json!({ "publicClient": false })),
         ] {
             let request = parse(options).expect(options).oidc.changes.request(None);
@@ -223,7 +232,8 @@ mod tests {
 
     #[test]
     fn the_description_says_who_gets_tokens() {
-        let users = |members: bool| json!({ "members": members, "users": [], "roleIds": [], "secondFactor": false });
+        let users =
+            |members: bool| json!({ "members": members, "users": [], "roleIds": [], "secondFactor": false });
         for (sign_in, needs_second_factor, expected) in [
             (Value::Null, false, "  nobody\n"),
             (users(false), false, "  only administrators\n"),

@@ -20,7 +20,11 @@ pub(super) struct NamedUsers<'a> {
 
 impl NamedUsers<'_> {
     /// Returns the users for a request; none if they do not change.
-    pub(super) async fn request(&self, session: &Session, id: ResourceId) -> Result<Option<SetSignIn>, Failure> {
+    pub(super) async fn request(
+        &self,
+        session: &Session,
+        id: ResourceId,
+    ) -> Result<Option<SetSignIn>, Failure> {
         let second_factor = self.second_factor;
         let names_users = self.members || !self.users.is_empty() || !self.roles.is_empty();
         if !names_users && second_factor.is_none() {

@@ -2,8 +2,8 @@
 
 use pangolin_core::{HostName, ResourceId, SiteId, Slug, model::ResourceSpec};
 use pangolin_wire::{
-    AccessKeyList, AccessMode, Address, ApplicationTarget, ClusterStatus, CreateApplication, PublishService, Resource,
-    ResourceAccess, Settings, SettingsChange, SettingsOf, Site, Target,
+    AccessKeyList, AccessMode, Address, ApplicationTarget, ClusterStatus, CreateApplication, PublishService,
+    Resource, ResourceAccess, Settings, SettingsChange, SettingsOf, Site, Target,
     endpoints::{
         GetAccess, GetAccessKeys, GetResourceSettings, GetSite, GetStatus, GetTargets, PutNodeService,
     },

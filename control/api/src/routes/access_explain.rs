@@ -224,8 +224,12 @@ fn token_clause(state: &ClusterState, resource: &Resource, user: Option<&User>) 
     let is_listed = state.oidc_client(resource.id)?.check_user(user.id, 2).is_ok();
     let clause = match is_listed {
         _ if !resource.enabled => "gets no tokens of OpenID Connect while the resource is disabled",
-        false if state.is_suspended(user.id) => "gets no tokens of OpenID Connect while the account is suspended",
-        false => "gets no tokens of OpenID Connect, because the users of the resource don't include the account",
+        false if state.is_suspended(user.id) => {
+            "gets no tokens of OpenID Connect while the account is suspended"
+        }
+        false => {
+            "gets no tokens of OpenID Connect, because the users of the resource don't include the account"
+        }
         true if tokens.second_factor => "gets tokens of OpenID Connect with a second factor",
         true => "gets tokens of OpenID Connect",
     };

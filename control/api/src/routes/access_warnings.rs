@@ -111,7 +111,11 @@ pub(super) fn unusable_client(state: &ClusterState, resource: &record::Resource)
 }
 
 /// Warns that the users of a request have not protected a resource, as they would without a client of OpenID Connect.
-pub(super) fn stays_public(state: &ClusterState, resource: &record::Resource, named: &SetAccess) -> Option<String> {
+pub(super) fn stays_public(
+    state: &ClusterState,
+    resource: &record::Resource,
+    named: &SetAccess,
+) -> Option<String> {
     let access = state.access_of(resource.id);
     let host = &resource.host;
     let names_only_users = named.access.is_none() && matches!(named.sign_in, Some(Some(_)));

@@ -38,7 +38,8 @@ async fn show(call: CallTo<GetOidc>) -> Reply<GetOidc> {
     let GetOidc(id) = call.path();
     let resource = call.view().resource(id)?;
     let client = render(call.view(), resource)?;
-    let response = ApiResponse::new(call.state.revision(), format!("OIDC client of {}", resource.host), client);
+    let response =
+        ApiResponse::new(call.state.revision(), format!("OIDC client of {}", resource.host), client);
     Ok(response.with_warnings(access_warnings::unusable_client(&call.state, resource)))
 }
 
@@ -68,7 +69,10 @@ async fn set(call: CallTo<PostOidc>) -> Reply<PostOidc> {
         warnings.extend(access_warnings::blocked_by_second_factor(&changed.state, resource));
     }
     let is_repeated = call.state.outcome_of(call.request_id()).is_some();
-    if client_secret.is_none() && stored.is_some() && (is_repeated || stored != stored_secret(&call.state, id)) {
+    if client_secret.is_none()
+        && stored.is_some()
+        && (is_repeated || stored != stored_secret(&call.state, id))
+    {
         warnings.push(format!(
             "a secret is shown only in the first response to the request that creates it. If you have not received it, run \
              `pangolinctl access oidc {} --new-secret`",
@@ -92,7 +96,8 @@ async fn remove(call: CallTo<DeleteOidc>) -> Reply<DeleteOidc> {
         access.oidc.take().map(drop).ok_or_else(|| no_client(resource))
     };
     let changed = change(&call, id, remove_client).await?;
-    let response = ApiResponse::without_data(changed.revision, format!("OIDC client of {} deleted", resource.host));
+    let response =
+        ApiResponse::without_data(changed.revision, format!("OIDC client of {} deleted", resource.host));
     Ok(response.with_warnings(access_people::dropped(&call.state, &changed.state, resource)))
 }
 
@@ -102,7 +107,9 @@ async fn change(
     id: ResourceId,
     edit: impl Fn(&mut ResourceSpec) -> Result<(), ApiFailure> + Sync,
 ) -> Result<AppliedChange, ApiFailure> {
-    call.update(Key::Resource(id), edit).await.map_err(|failure| failure.inside("access.oidc").inside("access"))
+    call.update(Key::Resource(id), edit)
+        .await
+        .map_err(|failure| failure.inside("access.oidc").inside("access"))
 }
 
 /// A request with everything that applying it needs. It is applied again after a concurrent change.
@@ -162,7 +169,8 @@ impl ClientEdit {
             Some(host) => Ok(format!("https://{host}{}{address}", self.port)),
             None => {
                 let wildcard = &resource.full_domain;
-                let reason = format!("{wildcard} is a wildcard, so a path is not enough: use https://HOST/PATH");
+                let reason =
+                    format!("{wildcard} is a wildcard, so a path is not enough: use https://HOST/PATH");
                 Err(ApiFailure::invalid(reason).field(field))
             }
         };
@@ -190,7 +198,8 @@ fn side_effects(before: &ClusterState, after: &ClusterState, resource: &record::
         }
     }
     if !is.public && was.sign_in.is_none() && is.sign_in.is_some() {
-        warnings.push(format!("the users who get tokens can now also open {} with their account", resource.host));
+        warnings
+            .push(format!("the users who get tokens can now also open {} with their account", resource.host));
     }
     warnings
 }
@@ -220,7 +229,11 @@ fn render(view: View<'_>, resource: &record::Resource) -> Result<OidcClient, Api
         redirects: spec.redirects.iter().cloned().collect(),
         logout_redirects: spec.logout_redirects.iter().cloned().collect(),
         backchannel_logout: spec.backchannel_logout.clone(),
-        sign_in: state.access_of(id).sign_in.as_ref().map(|users| access_people::render(view, resource, users)),
+        sign_in: state
+            .access_of(id)
+            .sign_in
+            .as_ref()
+            .map(|users| access_people::render(view, resource, users)),
         needs_second_factor: client.audience().is_some_and(|audience| audience.second_factor),
         sessions: state.oidc().sessions.keys().filter(|key| key.resource == id).count(),
         waiting_logouts: state.oidc().logouts.keys().filter(|key| key.0 == id).count(),

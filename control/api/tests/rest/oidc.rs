@@ -21,7 +21,8 @@ impl Lab {
     /// Starts a cluster in which the resource has a client for all members. Also returns the secret.
     async fn with_client() -> (Self, String) {
         let lab = Self::new(Server::start().await).await;
-        let client = lab.ok("POST oidc", json!({ "redirects": ["/callback"], "signIn": { "members": true } })).await;
+        let client =
+            lab.ok("POST oidc", json!({ "redirects": ["/callback"], "signIn": { "members": true } })).await;
         (lab, secret_of(&client))
     }
 
@@ -60,17 +61,23 @@ async fn a_client_is_created_shown_changed_and_deleted() {
     let created = lab.ok("POST oidc", json!({ "redirects": [" /callback", "app.example:/done"] })).await;
     let host = lab.server.cluster.state().settings().expect("settings").control_host.clone();
     assert_eq!(created["issuer"], format!("https://{host}:8443/oidc"));
-    assert_eq!(created["redirects"], json!(["app.example:/done", "https://app.lab.example.org:8443/callback"]));
+    assert_eq!(
+        created["redirects"],
+        json!(["app.example:/done", "https://app.lab.example.org:8443/callback"])
+    );
     assert_eq!(created["signIn"]["members"], false, "only administrators get tokens");
     assert!(lab.stored().accepts_secret(&secret_of(&created)));
     let shown = lab.ok("GET oidc", Value::Null).await;
     assert_eq!((&shown["clientSecret"], &shown["hasSecret"]), (&Value::Null, &json!(true)));
 
-    let changed = lab.call("POST oidc", json!({ "redirects": ["/callback"], "backchannelLogout": "/out" })).await;
+    let changed =
+        lab.call("POST oidc", json!({ "redirects": ["/callback"], "backchannelLogout": "/out" })).await;
     assert_warns(&changed, "these redirect addresses were removed: app.example:/done");
     assert_eq!(changed.body["data"]["clientId"], created["clientId"]);
     assert_eq!(changed.body["data"]["backchannelLogout"], "/out");
-    assert!(changed.body["data"]["clientSecret"].is_null() && lab.stored().accepts_secret(&secret_of(&created)));
+    assert!(
+        changed.body["data"]["clientSecret"].is_null() && lab.stored().accepts_secret(&secret_of(&created))
+    );
     let access = lab.ok("GET access", Value::Null).await;
     assert_eq!((&access["access"], &access["oidc"]), (&json!("public"), &json!(true)));
 
@@ -89,9 +96,15 @@ async fn invalid_clients_are_refused_with_their_field() {
         (json!({}), Value::Null),
         (json!({ "newSecret": true }), json!("redirects")),
         (json!({ "redirects": ["callback"] }), json!("redirects")),
-        (json!({ "redirects": ["/a"], "backchannelLogout": "https://other.example/out" }), json!("backchannelLogout")),
+        (
+            json!({ "redirects": ["/a"], "backchannelLogout": "https://other.example/out" }),
+            json!("backchannelLogout"),
+        ),
         (json!({ "redirects": ["/a"], "publicClient": true, "newSecret": true }), json!("newSecret")),
-        (json!({ "redirects": ["/a"], "signIn": { "users": ["nobody@example.com"] } }), json!("signIn.users")),
+        (
+            json!({ "redirects": ["/a"], "signIn": { "users": ["nobody@example.com"] } }),
+            json!("signIn.users"),
+        ),
     ] {
         let response = lab.call("POST oidc", body.clone()).await;
         response.assert_error(Code::Invalid, "");
@@ -177,14 +190,20 @@ async fn an_organisation_reaches_neither_other_clients_nor_the_keys() {
     let before = lab.stored();
     let own = create_objects(server, "other").await.resource.resource_id;
     let key = server.key(json!({ "scope": { "org": "other" } })).await;
-    for (request, body) in [("GET oidc", Value::Null), ("POST oidc", json!({ "newSecret": true })), ("DELETE oidc", Value::Null)] {
+    for (request, body) in
+        [("GET oidc", Value::Null), ("POST oidc", json!({ "newSecret": true })), ("DELETE oidc", Value::Null)]
+    {
         key.call(server, &lab.line(request), body).await.assert_error(Code::NotFound, "there is no");
     }
-    key.call(server, "POST /oidc-keys/rotate", json!({ "now": true })).await.assert_error(Code::Forbidden, "");
+    key.call(server, "POST /oidc-keys/rotate", json!({ "now": true }))
+        .await
+        .assert_error(Code::Forbidden, "");
     let client = key.ok(server, &format!("POST /resource/{own}/oidc"), json!({ "redirects": ["/a"] })).await;
     assert!(client["clientId"].as_str().is_some_and(|id| id.starts_with("other-")), "{client}");
     let copy = json!({ "access": { "oidc": { "clientId": before.client_id } } });
-    key.call(server, &format!("POST /resource/{own}/settings"), copy).await.assert_error(Code::Invalid, "client ID");
+    key.call(server, &format!("POST /resource/{own}/settings"), copy)
+        .await
+        .assert_error(Code::Invalid, "client ID");
     assert_eq!(lab.stored(), before);
 }
 

@@ -48,7 +48,9 @@ impl TokenOpening {
             Self::PublicClient => {
                 write!(f, "the OpenID Connect client of {host} is public: it gets tokens without a secret")
             }
-            Self::Redirects(addresses) => write!(f, "sign-ins to {host} can now return to {}", join(addresses)),
+            Self::Redirects(addresses) => {
+                write!(f, "sign-ins to {host} can now return to {}", join(addresses))
+            }
             Self::ForeignRedirects(addresses) => write!(
                 f,
                 "sign-ins to {host} can return to a host that is not one of its names: {}. That host receives the codes \
@@ -78,8 +80,10 @@ impl Judge<'_> {
         let was_foreign = |address: &String| {
             old.is_some_and(|old| old.redirects.contains(address)) && is_foreign(before, resource, address)
         };
-        let foreign =
-            new.redirects.iter().filter(|address| is_foreign(after, resource, address) && !was_foreign(address));
+        let foreign = new
+            .redirects
+            .iter()
+            .filter(|address| is_foreign(after, resource, address) && !was_foreign(address));
         let foreign: Vec<String> = foreign.cloned().collect();
         let mut found = match old {
             Some(old) => changed_client(old, new, &foreign),
@@ -110,13 +114,20 @@ impl Judge<'_> {
     }
 
     /// Names the people of the new list that the earlier one does not include.
-    fn added_people(&self, resource: &Resource, was: Option<&UsersSpec>, is: Option<&UsersSpec>) -> Vec<String> {
+    fn added_people(
+        &self,
+        resource: &Resource,
+        was: Option<&UsersSpec>,
+        is: Option<&UsersSpec>,
+    ) -> Vec<String> {
         let Some(is) = is else { return Vec::new() };
         let mut names = Vec::from_iter(was.is_none().then(|| "administrators".to_owned()));
         let was = was.cloned().unwrap_or_default();
         names.extend((is.members && !was.members).then(|| "all members".to_owned()));
         let roles = is.roles.difference(&was.roles).filter(|_| !was.members);
-        names.extend(roles.filter_map(|id| self.after.roles().get(id)).map(|role| format!("role {}", role.name)));
+        names.extend(
+            roles.filter_map(|id| self.after.roles().get(id)).map(|role| format!("role {}", role.name)),
+        );
         let is_member = |id: &UserId| {
             self.before.users().get(id).is_some_and(|user| user.memberships.contains_key(&resource.org))
         };

@@ -127,7 +127,8 @@ pub fn follow_roles(state: &ClusterState) -> Option<Batch> {
         let served = state.origin_of(spec).and(spec.access.admitted_users())?;
         let restriction = state.get::<RestrictionSpec>(&spec.restriction_key());
         let restriction = restriction.filter(|found| {
-            (found.limits.grants.is_some() || found.added.token_users.is_some()) && !found.declared.provisional
+            (found.limits.grants.is_some() || found.added.token_users.is_some())
+                && !found.declared.provisional
         })?;
         let users =
             AccessSpec::with_grants(restriction.served_grants(Members(state, &spec.org_id))).sign_in?.users;

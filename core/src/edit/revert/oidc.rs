@@ -35,7 +35,8 @@ impl Filter<'_> {
 
     /// Returns whether another resource keeps a client ID, or gets it first.
     fn is_taken(&self, key: &Key, client_id: &str) -> bool {
-        let has_id = |spec: &Option<Spec>| client_of(spec.as_ref()).is_some_and(|one| one.client_id == client_id);
+        let has_id =
+            |spec: &Option<Spec>| client_of(spec.as_ref()).is_some_and(|one| one.client_id == client_id);
         let holder = self.now.oidc_client_called(client_id).map(|client| Key::Resource(client.resource.id));
         holder.is_some_and(|holder| self.wanted.get(&holder).is_none_or(has_id))
             || self.wanted.iter().take_while(|(other, _)| *other < key).any(|(_, spec)| has_id(spec))

@@ -49,7 +49,8 @@ pub(super) fn changes(now: &ClusterState, after: &ClusterState) -> Vec<String> {
         match (change.before, change.after) {
             (_, Some(Spec::Restriction(spec))) => format!("set {name}: {}", spec.describe(after).join(", ")),
             (None, Some(Spec::Resource(spec))) => {
-                let client = spec.access.oidc.as_ref().map(|_| ", and its OpenID Connect client of that time");
+                let client =
+                    spec.access.oidc.as_ref().map(|_| ", and its OpenID Connect client of that time");
                 format!("create {name} ({}{})", earlier_access(&spec.access), client.unwrap_or_default())
             }
             (None, _) => format!("create {name}"),

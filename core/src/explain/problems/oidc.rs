@@ -15,9 +15,9 @@ const LOGOUT_WAIT_MAX: Duration = Duration::from_secs(300);
 /// Finds confidential clients without a secret. Manifests omit it, so `apply` on a new cluster creates such clients.
 pub(super) fn missing_secrets(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
-    let clients = state
-        .oidc_clients()
-        .filter(|client| client.resource.enabled && !client.spec.public_client && client.spec.secret.is_none());
+    let clients = state.oidc_clients().filter(|client| {
+        client.resource.enabled && !client.spec.public_client && client.spec.secret.is_none()
+    });
     let problems = clients.map(|client| {
         let resource = client.resource;
         let action = RemedyAction::CreateOidcSecret { resource: resource.id, host: resource.host.clone() };

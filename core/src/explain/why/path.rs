@@ -144,9 +144,11 @@ fn stage_of(problem: &ClusterProblem, lacks_record: bool) -> Stage {
         _ if prevents_certificate(problem) && !lacks_record => Stage::Certificate,
         ProblemKind::Delegation | ProblemKind::DnsProvider => Stage::Dns,
         ProblemKind::Certificate => Stage::Certificate,
-        ProblemKind::Rule | ProblemKind::Vpn | ProblemKind::Provider | ProblemKind::Mail | ProblemKind::Oidc => {
-            Stage::Access
-        }
+        ProblemKind::Rule
+        | ProblemKind::Vpn
+        | ProblemKind::Provider
+        | ProblemKind::Mail
+        | ProblemKind::Oidc => Stage::Access,
         ProblemKind::Site | ProblemKind::Spare | ProblemKind::TunnelFirewall => Stage::Tunnel,
         ProblemKind::Capacity if matches!(problem.subject.object, Object::Site(_)) => Stage::Tunnel,
         ProblemKind::Application | ProblemKind::MissingTarget | ProblemKind::Blueprint => Stage::Application,

@@ -62,6 +62,23 @@ impl Oidc {
         self.keys.iter().enumerate().filter(move |(position, _)| is_needed(*position)).map(|(_, key)| key)
     }
 
+    /// Returns the waiting logouts of an application.
+    pub fn logouts_of(&self, resource: ResourceId) -> impl Iterator<Item = (OidcSessionId, &OidcLogout)> {
+        let all = (resource, OidcSessionId([0; 16]))..=(resource, OidcSessionId([u8::MAX; 16]));
+        self.logouts.range(all).map(|((_, id), logout)| (*id, logout))
+    }
+
+    /// Returns the applications that have waiting logouts. It reads only one logout of each.
+    #[must_use]
+    pub fn resources_with_logouts(&self) -> Vec<ResourceId> {
+        let first = self.logouts.get_min().map(|((resource, _), _)| *resource);
+        let next = |previous: &ResourceId| {
+            let start = (ResourceId(previous.0.checked_add(1)?), OidcSessionId([0; 16]));
+            self.logouts.get_next(&start).map(|((resource, _), _)| *resource)
+        };
+        std::iter::successors(first, next).collect()
+    }
+
     /// Returns the sessions of a user at all applications.
     pub fn sessions_of(&self, user: UserId) -> impl Iterator<Item = (&OidcSessionKey, &OidcSession)> {
         self.sessions.range(OidcSessionKey::range(user, ResourceId(0)..=ResourceId(u64::MAX)))
@@ -180,8 +197,15 @@ pub enum OidcChange {
         /// What happens to the earlier keys.
         start: KeyStart,
     },
-    /// The leader has delivered these logouts, or has given up.
+    /// The leader has delivered these logouts.
     LogoutsDone(Vec<(ResourceId, OidcSessionId)>),
+    /// The leader has given up logouts. This is an event of the resource, and the cause of the command says why.
+    LogoutsAbandoned {
+        /// The application.
+        resource: ResourceId,
+        /// The ended sessions.
+        sessions: Vec<OidcSessionId>,
+    },
 }
 
 /// When a new key starts to sign.
@@ -206,6 +230,7 @@ impl OidcChange {
             Self::SessionReplaced { .. } => "OidcSessionReplaced",
             Self::KeyAdded { .. } => "OidcKeyAdded",
             Self::LogoutsDone(_) => "OidcLogoutsDone",
+            Self::LogoutsAbandoned { .. } => "OidcLogoutsAbandoned",
         }
     }
 }

@@ -11,7 +11,11 @@ impl ClusterState {
     pub(super) fn abandoned_logouts(&self, change: &OidcChange) -> Option<Change> {
         let OidcChange::LogoutsAbandoned { resource, sessions } = change else { return None };
         let count = sessions.len();
-        let field = if count == 1 { "back-channel logout".to_owned() } else { format!("{count} back-channel logouts") };
+        let field = if count == 1 {
+            "back-channel logout".to_owned()
+        } else {
+            format!("{count} back-channel logouts")
+        };
         let edits = Edits::default().text(&field, &"waiting", &"not delivered");
         Some(Change { subject: self.resources.get(resource)?.subject(self), what: edits.into_change()? })
     }

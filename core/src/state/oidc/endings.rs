@@ -92,10 +92,8 @@ impl Review<'_> {
             Some((client, audience))
         });
         let Some((client, audience)) = known else { return Fate::Ends };
-        let factors =
-            after.accounts.sessions.get(&(key.user, own.session)).map_or(own.factors, |one| one.factors);
         if client.spec.client_id != own.client_id
-            || client.check_member(audience.as_ref(), key.user, factors).is_err()
+            || client.check_member(audience.as_ref(), key.user, own.factors).is_err()
         {
             return Fate::Ends;
         }
@@ -126,6 +124,7 @@ impl ClusterState {
             return;
         }
         let affected = Affected::of(before, self, command);
+        affected.users.iter().for_each(|user| self.copy_factors(*user));
         for (key, fate) in
             self.review_sessions(before, &affected, matches!(command.body, Body::LineageBegun(_)))
         {
@@ -140,6 +139,16 @@ impl ClusterState {
             retain(&mut self.oidc.logouts, |(resource, _), _| resources.contains_key(resource));
         }
         self.limit_logouts();
+    }
+
+    /// Records the factors of the user's sessions at the cluster, which can change, for the time after their expiry.
+    fn copy_factors(&mut self, user: UserId) {
+        let changed = self.oidc.sessions_of(user).filter_map(|(key, own)| {
+            let factors = self.accounts.sessions.get(&(user, own.session))?.factors;
+            (factors != own.factors).then(|| (*key, OidcSession { factors, ..own.clone() }))
+        });
+        let changed: Vec<_> = changed.collect();
+        self.oidc.sessions.extend(changed);
     }
 
     fn review_sessions(

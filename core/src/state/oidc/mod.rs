@@ -33,6 +33,9 @@ impl ClusterState {
             OidcChange::Refreshed { key, used, next } => return self.refresh(key, *used, *next),
             OidcChange::Revoked(key) => drop(self.oidc.sessions.remove(key)),
             OidcChange::SessionReplaced { user, from, to } => self.replace_session(*user, *from, *to),
+            OidcChange::LogoutsAbandoned { resource, sessions } => {
+                sessions.iter().for_each(|id| drop(self.oidc.logouts.remove(&(*resource, *id))));
+            }
             OidcChange::KeyAdded { key, start } => self.add_oidc_key(key, *start),
             OidcChange::LogoutsDone(done) => done.iter().for_each(|key| drop(self.oidc.logouts.remove(key))),
         }

@@ -15,13 +15,14 @@ use crate::{
 const SPARE: usize = 100;
 
 impl ClusterState {
-    /// Removes sessions until this one fits.
+    /// Ends sessions until this one fits. Their applications get a logout, because a later suspension would not reach them.
     pub(super) fn make_room_for(&mut self, new: &OidcSessionKey) {
+        let before = self.clone();
         let own = self.oidc.sessions.range(OidcSessionKey::range(new.user, new.resource..=new.resource));
         let mut own: Vec<_> = own.map(|(key, session)| (session.refreshed, *key)).collect();
         own.sort_unstable();
         for (_, key) in own.into_iter().rev().skip(USER_OIDC_SESSIONS_MAX - 1) {
-            self.oidc.sessions.remove(&key);
+            self.end_oidc_session(&before, &key);
         }
         if self.oidc.sessions.len() < OIDC_SESSIONS_MAX {
             return;
@@ -32,7 +33,7 @@ impl ClusterState {
         own.sort_unstable();
         let count = SPARE.min(own.len().div_ceil(10));
         for (_, key) in own.into_iter().take(count) {
-            self.oidc.sessions.remove(&key);
+            self.end_oidc_session(&before, &key);
         }
     }
 

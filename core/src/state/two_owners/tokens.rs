@@ -35,7 +35,8 @@ impl RestrictionSpec {
         access.oidc.clone_from(&self.added.oidc);
         if access.public && access.oidc.is_some() {
             let list = self.added.token_users.clone().unwrap_or_else(|| [Grant::SignIn].into());
-            access.sign_in = AccessSpec::with_grants(list.into_iter().map(|grant| (grant, None)).collect()).sign_in;
+            access.sign_in =
+                AccessSpec::with_grants(list.into_iter().map(|grant| (grant, None)).collect()).sign_in;
         }
         if let Some(users) = &mut access.sign_in {
             users.second_factor |= self.added.token_second_factor;
@@ -44,7 +45,12 @@ impl RestrictionSpec {
 
     /// Stores what a request changes about the list for tokens. If it changes who has access to a protected resource, the
     /// list ends, and its people become ordinary additions.
-    pub(super) fn record_token_users(&mut self, members: Members<'_>, old: &ResourceSpec, new: &ResourceSpec) {
+    pub(super) fn record_token_users(
+        &mut self,
+        members: Members<'_>,
+        old: &ResourceSpec,
+        new: &ResourceSpec,
+    ) {
         let was = &old.access;
         let wanted = &new.access;
         let is_same_list = was.public == wanted.public

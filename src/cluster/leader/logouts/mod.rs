@@ -81,7 +81,11 @@ fn sign(
         let Some(logout) = state.oidc().logouts.get(&(resource, id)) else { continue };
         // No character of a token needs escaping.
         let form = format!("logout_token={}", logout_token(&signer, id, logout, now)?);
-        signed.push(SignedLogout { id, path: current_path.unwrap_or(&logout.path).clone(), form: form.into() });
+        signed.push(SignedLogout {
+            id,
+            path: current_path.unwrap_or(&logout.path).clone(),
+            form: form.into(),
+        });
     }
     Ok(signed)
 }
@@ -178,7 +182,8 @@ impl LogoutDelivery {
     ) -> Vec<(OidcSessionId, Attempt)> {
         let unsent = || group.iter().map(|id| (*id, Attempt::Failed(None))).collect::<Vec<_>>();
         // The wildcard of another resource can serve the name of a disabled one.
-        let Some(host) = state.resources().get(&resource).filter(|own| own.enabled).map(|own| own.host.clone())
+        let Some(host) =
+            state.resources().get(&resource).filter(|own| own.enabled).map(|own| own.host.clone())
         else {
             return unsent();
         };
@@ -244,7 +249,8 @@ impl LogoutDelivery {
             .collect();
         drop(state);
         for sessions in expired.chunks(EXPIRED_MAX) {
-            let reason = format!("all attempts have failed for {} days", LOGOUT_RETRY_TIME.as_secs() / 86_400);
+            let reason =
+                format!("all attempts have failed for {} days", LOGOUT_RETRY_TIME.as_secs() / 86_400);
             self.abandon(resource, sessions.to_vec(), &reason).await;
         }
     }

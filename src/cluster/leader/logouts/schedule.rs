@@ -64,7 +64,11 @@ impl Schedule {
     }
 
     /// Returns those of the `waiting` logouts that must be sent now. New ones come first.
-    pub(super) fn next_group(&mut self, waiting: &BTreeSet<OidcSessionId>, now: Instant) -> Vec<OidcSessionId> {
+    pub(super) fn next_group(
+        &mut self,
+        waiting: &BTreeSet<OidcSessionId>,
+        now: Instant,
+    ) -> Vec<OidcSessionId> {
         self.failed.retain(|id| waiting.contains(id));
         let mut group: Vec<_> = waiting.difference(&self.failed).copied().take(GROUP_MAX).collect();
         if group.is_empty() && now >= self.repeat_at {

@@ -124,7 +124,7 @@ async fn apply(call: CallTo<PutManifest>) -> Reply<PutManifest> {
         return request.commit(Batch::default(), Vec::new()).await;
     }
     let plan = planning::plan(&call, &state, manifest, PlanOptions { adopt, take_over, delete_many }).await?;
-    request.finish(&state, plan).await
+    Box::pin(request.finish(&state, plan)).await
 }
 
 async fn delete(call: CallTo<DeleteManifest>) -> Reply<DeleteManifest> {
@@ -149,7 +149,7 @@ async fn delete(call: CallTo<DeleteManifest>) -> Reply<DeleteManifest> {
     if plan.changes.is_empty() {
         return Err(not_found(org, name));
     }
-    request.finish(&state, plan).await
+    Box::pin(request.finish(&state, plan)).await
 }
 
 /// A request that changes a manifest.
@@ -206,7 +206,8 @@ impl Request<'_> {
         let changes = changes.into_iter().map(|change| self.render(&actors, change)).collect();
         // A file names its new objects and targets. But it can be older than a restriction, and remove it unnoticed.
         let is_named = |opening: &Opening| {
-            opening.kind.is_direct() && !matches!(opening.kind, OpeningKind::Settings(..) | OpeningKind::Tokens(_))
+            opening.kind.is_direct()
+                && !matches!(opening.kind, OpeningKind::Settings(..) | OpeningKind::Tokens(_))
         };
         if !self.is_dry_run {
             let response = self.commit(batch, changes).await?;

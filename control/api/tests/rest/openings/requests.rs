@@ -77,7 +77,11 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PutPort", r#"{"port": "$PORT", "private": true}"#, Visitors(&["ada 2 vpn"])),
     ("PostPort", r#"{"port": "$PORT", "admitSeconds": 60}"#, Visitors(&["ada 2 tv"])),
     ("PostOidc", r#"{"redirects": ["https://app.example/a"]}"#, Nothing),
-    ("PostOidc", r#"{"redirects": ["https://app.example/b"], "signIn": {"roleIds": [$ROLE]}}"#, Visitors(USERS)),
+    (
+        "PostOidc",
+        r#"{"redirects": ["https://app.example/b"], "signIn": {"roleIds": [$ROLE]}}"#,
+        Visitors(USERS),
+    ),
     ("DeleteOidc", "", Removal),
     ("DeleteAccess", "", Resource),
     ("PutAccessKey", r#"{"kind": "link"}"#, Visitors(&["link"])),

@@ -179,13 +179,19 @@ pub(in crate::pages) fn options(command: CommandLine, request: &SetAccess, roles
 }
 
 /// Applies a request to the entry of a resource in a manifest. `rules` are the current ones.
-pub(super) fn edit_entry(entry: &mut Value, request: &SetAccess, roles: &RoleNames, rules: &BTreeMap<u32, String>) {
+pub(super) fn edit_entry(
+    entry: &mut Value,
+    request: &SetAccess,
+    roles: &RoleNames,
+    rules: &BTreeMap<u32, String>,
+) {
     let was_public = entry["access"] == "public" || entry["access"]["public"] == true;
     let mut access = if entry["access"].is_object() { entry["access"].take() } else { json!({}) };
     let secrets = [("pin", &request.pin), ("password", &request.password)];
     let has_client = !access["oidc"].is_null();
-    let is_public =
-        request.access.map_or(was_public && !request.protects(has_client), |access| access == AccessMode::Public);
+    let is_public = request
+        .access
+        .map_or(was_public && !request.protects(has_client), |access| access == AccessMode::Public);
     let mut changes = json!({ "public": is_public.then_some(true) });
     for (name, secret) in secrets {
         if let Some(secret) = secret {

@@ -58,7 +58,9 @@ fn protecting(access: &Access, form: ChangeForm) -> ChangeForm {
         None => form,
     };
     let form = match access.settings.sign_in {
-        Some(_) => form.consequence("The people who get tokens of OpenID Connect can then also open it after signing in."),
+        Some(_) => form.consequence(
+            "The people who get tokens of OpenID Connect can then also open it after signing in.",
+        ),
         None => form,
     };
     let needs_second_factor = access.org_needs_second_factor || access.list_needs_second_factor();
@@ -110,7 +112,8 @@ pub(super) async fn selectable_roles(ctx: &PageContext, access: &Access) -> Resu
 
 /// Returns the fields for the list of people.
 pub(super) fn people_fields(access: &Access, roles: &RoleNames) -> Vec<Field> {
-    let mut fields = vec![Field::check("signIn.members", &format!("All members of {}", access.resource.org_id))];
+    let mut fields =
+        vec![Field::check("signIn.members", &format!("All members of {}", access.resource.org_id))];
     fields.extend((!roles.is_empty()).then(|| {
         Field::checks("signIn.roleIds", "People with these roles", roles).errors_of("signIn.roles")
     }));

@@ -155,10 +155,13 @@ async fn edit(ctx: PageContext) -> Prepared {
     let roles = methods::selectable_roles(&ctx, &access).await?;
     let is_new = client.is_none();
     let mut stored = client.as_ref().map_or_else(|| json!({ "publicClient": false }), |client| json!(client));
-    stored["signIn"] = json!(access.settings.sign_in.as_ref().map(|sign_in| SetSignIn {
-        second_factor: Some(sign_in.second_factor),
-        ..listed(sign_in)
-    }));
+    stored["signIn"] = json!(
+        access
+            .settings
+            .sign_in
+            .as_ref()
+            .map(|sign_in| SetSignIn { second_factor: Some(sign_in.second_factor), ..listed(sign_in) })
+    );
     let title = format!("{} OpenID Connect for {host}", if is_new { "Set up" } else { "Change" });
     let mut form = access
         .form(title, &PostOidc(access.resource.resource_id))
@@ -181,7 +184,8 @@ async fn edit(ctx: PageContext) -> Prepared {
             .warning(format!("If you no longer require a second factor, visitors can use {blocked} again."));
     }
     if client.as_ref().is_some_and(|client| client.has_secret) {
-        form = form.consequence("If you select a public client, the secret is deleted, and no longer needed.");
+        form =
+            form.consequence("If you select a public client, the secret is deleted, and no longer needed.");
     }
     let object = Object::resource(&org, &name);
     let origin = format!("https://{host}{}", ctx.port);
@@ -234,7 +238,10 @@ async fn replace_secret(ctx: PageContext) -> Prepared {
     let path = access.path.clone();
     let verb = if client.has_secret { "Replace" } else { "Create" };
     let mut form = access
-        .form(format!("{verb} the client secret of {}", access.host()), &PostOidc(access.resource.resource_id))
+        .form(
+            format!("{verb} the client secret of {}", access.host()),
+            &PostOidc(access.resource.resource_id),
+        )
         .fixed(json!({ "newSecret": true }))
         .if_unchanged(&client.client_id);
     if client.has_secret {
@@ -252,7 +259,9 @@ async fn replace_secret(ctx: PageContext) -> Prepared {
                 show_result("Your new client secret", &path, &client)
             }
         })
-        .command(move |command| command.run("access oidc").word(&name).with("--org", &org).word("--new-secret")))
+        .command(move |command| {
+            command.run("access oidc").word(&name).with("--org", &org).word("--new-secret")
+        }))
 }
 
 async fn remove(ctx: PageContext) -> Prepared {

@@ -72,7 +72,8 @@ pub(super) fn edit_entry(entry: &mut Value, request: &SetOidc, roles: &RoleNames
         entry["access"] = json!({ "public": is_public });
     }
     let complete = |addresses: &Option<Vec<String>>| -> Option<Vec<String>> {
-        let complete = |text: &String| if text.starts_with('/') { format!("{origin}{text}") } else { text.clone() };
+        let complete =
+            |text: &String| if text.starts_with('/') { format!("{origin}{text}") } else { text.clone() };
         addresses.as_ref().map(|all| all.iter().map(complete).collect())
     };
     let settings = SetOidc {
@@ -112,7 +113,10 @@ fn a_request_has_only_the_changes() {
             json!({ "logoutRedirects": [], "backchannelLogout": null, "signIn": people }),
             json!({ "logoutRedirects": [], "backchannelLogout": null }),
         ),
-        (json!({ "publicClient": true, "signIn": members }), json!({ "publicClient": true, "signIn": members })),
+        (
+            json!({ "publicClient": true, "signIn": members }),
+            json!({ "publicClient": true, "signIn": members }),
+        ),
     ] {
         assert_eq!(request(&fields, &stored).ok().map(|request| json!(request)), Some(expected));
     }

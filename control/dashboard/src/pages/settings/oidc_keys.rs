@@ -45,7 +45,11 @@ pub(super) async fn show(ctx: &PageContext) -> Result<Markup, Failure> {
         }
     } };
     let empty = "None. The cluster creates one when the first application uses OpenID Connect.";
-    Ok(section("Keys for OpenID Connect", links, table("oidc-keys", ["Key", "Use", "Signs from|whole"], rows, empty)))
+    Ok(section(
+        "Keys for OpenID Connect",
+        links,
+        table("oidc-keys", ["Key", "Use", "Signs from|whole"], rows, empty),
+    ))
 }
 
 fn rotate() -> ChangeForm {

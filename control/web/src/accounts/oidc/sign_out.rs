@@ -76,6 +76,8 @@ impl AccountPages {
         request: &PageRequest,
         arrival: Arrival,
     ) -> Response<String> {
+        // Another node might have issued the ID token just now.
+        self.cluster.catch_up(self.cluster.state().revision()).await;
         let state = self.cluster.state();
         let (Some(issuer), Some(settings)) = (Issuer::of(&state, request), state.settings()) else {
             return no_endpoint();

@@ -106,7 +106,9 @@ impl AccountPages {
             }
             "refresh_token" => self.refresh(&state, &client, request).await?,
             _ => {
-                return Err(ErrorCode::UnsupportedGrantType.because("use authorization_code or refresh_token"));
+                return Err(
+                    ErrorCode::UnsupportedGrantType.because("use authorization_code or refresh_token")
+                );
             }
         };
         let signer = Signer::new(&stored, &private).map_err(|_| cannot_sign())?;
