@@ -102,6 +102,15 @@ async fn a_logout_needs_a_confirmation_unless_it_has_an_id_token_of_the_session(
     ada.open(&logout(&changes)).await.sign_in_page();
     lab.settle().await;
     photos.assert_ended(&third).await;
+
+    // Some applications revoke their tokens first.
+    let revoked = ada.sign_in(&photos, &[]).await;
+    let other = ada.tokens(&wiki).await;
+    assert_eq!(photos.revoke(&revoked.refresh).await.status, 200);
+    lab.settle().await;
+    ada.open(&logout(&[("id_token_hint", revoked.id.as_str())])).await.fields_at(bye);
+    lab.settle().await;
+    wiki.assert_ended(&other).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

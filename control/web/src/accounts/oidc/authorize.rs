@@ -19,6 +19,7 @@ use pangolin_wire::random_bytes;
 use super::{
     AUTHORIZE, CONTINUE, DESTINATION_MARK, Issuer,
     authorization_request::{AuthorizationRequest, STATE_MAX, field, uses_former_issuer},
+    bind_to_session,
     error::{ErrorCode, OAuthError},
     no_endpoint,
 };
@@ -265,8 +266,9 @@ impl AccountPages {
         wanted: &AuthorizationRequest,
     ) -> Response<String> {
         let resource = to.client.resource.id;
+        let id = bind_to_session(OidcSessionId(random_bytes()), login.id);
         let code = Code {
-            key: OidcSessionKey { user: login.user.id, resource, id: OidcSessionId(random_bytes()) },
+            key: OidcSessionKey { user: login.user.id, resource, id },
             session: login.id,
             client_id: to.client.spec.client_id.clone(),
             redirect: principal::digest(to.requested),

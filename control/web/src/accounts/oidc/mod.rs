@@ -24,8 +24,9 @@ pub(super) use discovery::no_endpoint;
 use http::{HeaderValue, Response, StatusCode, header};
 use pangolin_core::{
     Body, ClusterState, HostName, ResourceId, Revision, UserId,
+    access::principal,
     model::access::{OIDC_PATH, OidcChange, oidc_issuer},
-    values::SessionId,
+    values::{OidcSessionId, SessionId},
 };
 use pangolin_identity::oidc_tokens::MacKey;
 use serde_json::Value;
@@ -77,6 +78,15 @@ impl OidcEndpoints {
 /// Returns whether a path belongs to these endpoints.
 pub(super) fn serves(path: &str) -> bool {
     path.strip_prefix(OIDC_PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Replaces the second half of an ID with a hash of its first half and of a session at the cluster. So an ID token shows for
+/// which session it was issued, even after its record has ended.
+fn bind_to_session(OidcSessionId(mut id): OidcSessionId, session: SessionId) -> OidcSessionId {
+    id[8..].fill(0);
+    let hash = principal::digest(&format!("{}|{session}", OidcSessionId(id)));
+    id[8..].copy_from_slice(&hash.0[..8]);
+    OidcSessionId(id)
 }
 
 /// The issuer at one name of the control host.

@@ -5,7 +5,7 @@ use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, UserId,
     model::access::{AccountChange, REDIRECT_ADDRESS_MAX, Session},
-    values::SessionId,
+    values::{OidcSessionId, SessionId},
 };
 use pangolin_identity::oidc_tokens::IdTokenHint;
 
@@ -13,7 +13,7 @@ use super::{
     CONFIRM_LOGOUT, Issuer, LOGOUT,
     authorization_request::{STATE_MAX, field},
     authorize::Arrival,
-    no_endpoint,
+    bind_to_session, no_endpoint,
 };
 use crate::{
     accounts::{
@@ -68,6 +68,12 @@ fn hinted_session(state: &ClusterState, hint: &IdTokenHint) -> Option<(UserId, S
     Some((key.user, known.session))
 }
 
+/// Returns whether a verified ID token was issued for a session. This needs no record, because some applications revoke their
+/// tokens before they sign out, such as `mod_auth_openidc`.
+fn was_issued_for(hint: &IdTokenHint, session: SessionId) -> bool {
+    hint.is_verified && hint.sid.parse::<OidcSessionId>().is_ok_and(|id| bind_to_session(id, session) == id)
+}
+
 impl AccountPages {
     /// Responds to the request of an application to sign out. Any page can link to this one, so the user must confirm it,
     /// unless the application shows an ID token of this session.
@@ -97,6 +103,7 @@ impl AccountPages {
         let mut sessions = self.sessions_to_end(request);
         if let Some(login) = &request.login
             && hinted != Some((login.user.id, login.id))
+            && !hint.as_ref().is_some_and(|hint| was_issued_for(hint, login.id))
             && arrival != Arrival::Confirmed
         {
             return html(StatusCode::OK, account::sign_out(&login.user.email, CONFIRM_LOGOUT, &fields));
