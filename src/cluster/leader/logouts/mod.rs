@@ -20,8 +20,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use http::StatusCode;
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, Fence, ResourceId, TargetId, Timestamp,
-    model::access::{LOGOUT_RETRY_TIME, OidcChange},
+    Actor, Body, Cause, ClusterState, Fence, HostName, ResourceId, TargetId, Timestamp,
+    model::access::{LOGOUT_RETRY_TIME, OidcChange, RedirectAddress},
     values::OidcSessionId,
 };
 use pangolin_edge::{FetchRequest, PageFetcher};
@@ -88,6 +88,16 @@ fn sign(
         });
     }
     Ok(signed)
+}
+
+/// Returns the host for the requests. Servers refuse a wildcard, so it is replaced with the host of a redirect address that
+/// the resource serves.
+fn request_host(first: &HostName, redirects: &[&str], is_served: impl Fn(&HostName) -> bool) -> HostName {
+    if !first.is_wildcard() {
+        return first.clone();
+    }
+    let host_of = |text: &&str| RedirectAddress::parse(text).ok()?.host()?.parse::<HostName>().ok();
+    redirects.iter().filter_map(host_of).find(is_served).unwrap_or_else(|| first.clone())
 }
 
 impl LogoutDelivery {
@@ -182,11 +192,14 @@ impl LogoutDelivery {
     ) -> Vec<(OidcSessionId, Attempt)> {
         let unsent = || group.iter().map(|id| (*id, Attempt::Failed(None))).collect::<Vec<_>>();
         // The wildcard of another resource can serve the name of a disabled one.
-        let Some(host) =
-            state.resources().get(&resource).filter(|own| own.enabled).map(|own| own.host.clone())
-        else {
+        let Some(own) = state.resources().get(&resource).filter(|own| own.enabled) else {
             return unsent();
         };
+        let client = state.access_of(resource).oidc.iter();
+        let redirects: Vec<&str> = client.flat_map(|spec| &spec.redirects).map(String::as_str).collect();
+        let host = request_host(&own.host, &redirects, |host| {
+            state.resource_for(host).is_some_and(|found| found.id == resource)
+        });
         let targets: Vec<TargetId> = state.targets_of(resource).map(|target| target.id).collect();
         if timeout(REQUEST_TIMEOUT, self.fetcher.wait_for_routes(state.revision())).await.is_err() {
             return unsent();
@@ -281,6 +294,24 @@ impl LogoutDelivery {
         if let Err(refusal) = committed.outcome.into_result() {
             warn!(%refusal, "the cluster rejected finished logouts; they are sent again later");
             sleep(BACKOFF.max).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_is_replaced_with_the_host_of_an_own_redirect_address() {
+        let redirects = ["app.example:/done", "https://other.example/done", "https://wiki.apps.example/done"];
+        for (first, expected) in [
+            ("photos.apps.example", "photos.apps.example"),
+            ("*.apps.example", "wiki.apps.example"),
+            ("*.more.example", "*.more.example"),
+        ] {
+            let first: HostName = first.parse().expect("a name");
+            assert_eq!(request_host(&first, &redirects, |host| first.covers(host)).as_str(), expected);
         }
     }
 }
