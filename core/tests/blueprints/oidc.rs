@@ -3,12 +3,13 @@
 use pangolin_core::{
     NodeId, ResourceId, UserId,
     access::sign_in::{applications_of, has_access},
+    edit::revert::undo,
     model::{AccessSpec, Key},
 };
 
 use super::{
     facts::host,
-    restrictions::{SSO, add_resources, lift, permissive},
+    restrictions::{SSO, add_resources, lift, permissive, restore_to},
     two_owners::{PEOPLE, declaration, user, with_people},
     *,
 };
@@ -236,4 +237,24 @@ fn an_application_is_listed_for_the_people_who_get_its_tokens() {
         applications_of(&state, &state.users()[&id_of(&state, name)]).any(|one| one.id == wiki(&state))
     };
     assert_eq!(PEOPLE.into_iter().filter(has_wiki).collect::<Vec<_>>(), ["ann"]);
+}
+
+#[test]
+fn a_replaced_secret_returns_neither_with_an_undo_nor_with_a_restore() {
+    let before = public_with_client();
+    let mut after = before.clone();
+    change(&mut after, |json| {
+        json["access"]["oidc"]["secret"] = json!(vec![8; 32]);
+        json["access"]["oidc"]["backchannelLogout"] = "/logout".into();
+    });
+    let undone = undo(&after, &before, &after, &|_| None).expect("prepared").after;
+    let mut restored = after.clone();
+    restore_to(&mut restored, &before);
+    let current = access(&after).oidc.as_ref().expect("a client");
+    for mut state in [undone, restored] {
+        declare(&mut state, "public");
+        let client = access(&state).oidc.as_ref().expect("a client");
+        assert_eq!(client.secret, current.secret);
+        assert_eq!(client.backchannel_logout, None);
+    }
 }

@@ -1,7 +1,7 @@
 //! What a restore and an undo keep of a client of OpenID Connect.
 
 use super::credentials::Filter;
-use crate::model::{AccessSpec, Key, OfKind as _, OidcSpec, ResourceSpec, Spec};
+use crate::model::{AccessSpec, Key, OfKind as _, OidcSpec, ResourceSpec, RestrictionSpec, Spec};
 
 fn client_of(spec: Option<&Spec>) -> Option<&OidcSpec> {
     spec.and_then(ResourceSpec::of)?.access.oidc.as_ref()
@@ -30,6 +30,17 @@ impl Filter<'_> {
         let was_for_tokens = self.now.get::<ResourceSpec>(key).is_some_and(|now| now.access.public);
         if access.public && access.oidc.is_none() && (is_taken || was_for_tokens) {
             access.sign_in = None;
+        }
+    }
+
+    /// The same for the restriction of a site's resource, whose client replaces that of the resource.
+    pub(super) fn added_client(&self, resource: &Key, restriction: &mut RestrictionSpec) {
+        let Some(wanted) = restriction.added.oidc.take() else { return };
+        let mut access = AccessSpec { oidc: Some(wanted), ..AccessSpec::default() };
+        self.client(resource, &mut access);
+        restriction.added.oidc = access.oidc;
+        if restriction.added.oidc.is_none() {
+            restriction.remove_client();
         }
     }
 

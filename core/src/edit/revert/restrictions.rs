@@ -50,6 +50,7 @@ pub(super) fn derive(
         restriction.retain_people(|key| filter.can_be_listed(key));
         match holder {
             Some((own, spec)) if now.origin_of(&spec).is_some() => {
+                filter.added_client(&own, &mut restriction);
                 let is_permitted = is_permitted(now, wanted, &spec);
                 let mut served =
                     restriction.serve_checked(now, &spec).unwrap_or(ResourceSpec { enabled: false, ..spec });
