@@ -116,10 +116,15 @@ pub(super) fn stays_public(
     resource: &record::Resource,
     named: &SetAccess,
 ) -> Option<String> {
+    let names_only_users = named.access.is_none() && matches!(named.sign_in, Some(Some(_)));
+    users_only_for_tokens(state, resource).filter(|_| names_only_users)
+}
+
+/// Returns the warning of [`stays_public`], if the resource is public and has users for its tokens.
+pub(super) fn users_only_for_tokens(state: &ClusterState, resource: &record::Resource) -> Option<String> {
     let access = state.access_of(resource.id);
     let host = &resource.host;
-    let names_only_users = named.access.is_none() && matches!(named.sign_in, Some(Some(_)));
-    (names_only_users && access.public && access.oidc.is_some()).then(|| {
+    (access.public && access.oidc.is_some() && access.sign_in.is_some()).then(|| {
         format!(
             "{host} stays public: its users only decide who gets tokens of OpenID Connect. To protect it, run `pangolinctl \
              access set {host} --no-public`"

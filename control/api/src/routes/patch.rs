@@ -215,7 +215,12 @@ pub(super) fn resource_warnings(call: &Call, changed: &AppliedChange, id: Resour
             before.port_spec(id, port) != after.port_spec(id, port)
         });
     }
-    kept_credentials(before, after, resource).into_iter().chain(access::warnings(after, resource)).collect()
+    let was = before.access_of(id);
+    let has_other_users = was.public && was.sign_in != after.access_of(id).sign_in;
+    let stays_public =
+        super::access_warnings::users_only_for_tokens(after, resource).filter(|_| has_other_users);
+    let kept = kept_credentials(before, after, resource);
+    kept.into_iter().chain(stays_public).chain(access::warnings(after, resource)).collect()
 }
 
 /// Warns if a patch that names nobody has switched the sign-in with accounts on, for example with only `secondFactor`.

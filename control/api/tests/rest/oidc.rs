@@ -232,3 +232,26 @@ async fn clients_and_keys_need_a_finished_upgrade() {
         assert_eq!(response.body["reason"], "upgrade_unfinished", "{}", response.body);
     }
 }
+
+#[tokio::test]
+async fn users_in_a_patch_warn_that_the_resource_stays_public() {
+    let (lab, _) = Lab::with_client().await;
+    let patch = json!({ "access": { "signIn": { "members": false } } });
+    assert_warns(&lab.call("POST settings", patch).await, "stays public");
+}
+
+#[tokio::test]
+async fn a_rename_leaves_no_redirect_address_at_a_released_name() {
+    let lab = Lab::new(Server::start().await).await;
+    let other = "https://app.lab.example.org.example/callback";
+    lab.ok("POST oidc", json!({ "redirects": ["/callback", other], "logoutRedirects": ["/"] })).await;
+    let renamed = lab.call("POST rename", json!({ "fullDomain": "new.lab.example.org" })).await;
+    assert_warns(&renamed, "are now at new.lab.example.org");
+    let client = lab.ok("GET oidc", Value::Null).await;
+    assert_eq!(client["redirects"], json!([other, "https://new.lab.example.org:8443/callback"]));
+    assert_eq!(client["logoutRedirects"], json!(["https://new.lab.example.org:8443/"]));
+
+    let before = lab.stored();
+    lab.ok("POST rename", json!({ "fullDomain": "third.lab.example.org", "keepOldName": true })).await;
+    assert_eq!(lab.stored(), before);
+}

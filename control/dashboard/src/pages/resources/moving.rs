@@ -87,7 +87,7 @@ pub(super) async fn rename(ctx: PageContext) -> Prepared {
             async move { object.change(&ctx, edit).await }
         });
     Ok(match edited.spec.access.oidc {
-        Some(_) => form.warning("After a change of the host name, check the redirect addresses of OpenID Connect on the tab Access."),
+        Some(_) => form.warning("The redirect addresses of OpenID Connect move to a new host name, unless the old one stays in service. Also set the new name in the application."),
         None => form,
     })
 }
