@@ -50,7 +50,8 @@ fn a_used_code_is_remembered_until_it_expires() {
 
 #[test]
 fn a_code_is_refused_if_its_access_ends_on_the_way() {
-    let cases: [(&str, fn(&mut Lab)); 6] = [
+    type Withdraw = fn(&mut Lab);
+    let cases: [(&str, Withdraw); 6] = [
         ("session has ended", |lab| lab.sign_out(ADA, Some(BROWSER))),
         ("no access", |lab| lab.set(&Key::User(ADA), json!({ "memberships": { "acme": [] } }))),
         ("second factor", |lab| lab.set_access(PHOTOS, json!({ "signIn": { "secondFactor": true } }))),
