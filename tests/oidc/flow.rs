@@ -116,6 +116,11 @@ async fn prompt_and_max_age_decide_which_page_appears() {
 
     ada.browser.cookies.clear();
     ada.authorize(&photos, &[("prompt", "none")]).await.assert_error(&photos, "login_required");
+    // The links to identity providers follow from this field, also after a wrong password.
+    for (prompt, is_fresh) in [("login", true), ("", false)] {
+        let page = ada.authorize(&photos, &[("prompt", prompt)]).await.sign_in_page();
+        assert_eq!(page.hidden().contains("again=1"), is_fresh, "{prompt}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

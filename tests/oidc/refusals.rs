@@ -24,6 +24,9 @@ async fn a_wrong_address_verifier_client_or_organisation_gets_nothing() {
         ada.authorize(&photos, &[("redirect_uri", address.as_str())]).await.page(400, "not registered");
     }
     ada.authorize(&photos, &[("client_id", "nobody")]).await.page(400, "client ID is unknown");
+    let misled = json!({ "redirects": [foreign.client.redirects[0]], "signIn": { "members": true } });
+    let misled = lab.configure(lab.resource("misled").await, &misled).await;
+    ada.authorize(&misled, &[]).await.page(400, "belongs to another organisation");
     ada.authorize(&foreign, &[]).await.page(403, "have access to");
     ada.authorize(&foreign, &[("prompt", "none")]).await.assert_error(&foreign, "access_denied");
 

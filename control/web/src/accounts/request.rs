@@ -185,7 +185,7 @@ pub(super) struct Destination {
     pub(super) path: String,
     /// Digest of the browser cookie that the service has set.
     pub(super) browser: String,
-    /// Whether this is the second attempt.
+    /// Whether this is the second attempt. For OpenID Connect, see [`Self::needs_fresh_sign_in`].
     pub(super) again: bool,
 }
 

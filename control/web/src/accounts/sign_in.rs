@@ -47,7 +47,7 @@ impl AccountPages {
         }
         let destination = Destination::read(&request.form);
         match &request.login {
-            Some(login) if !wants_fresh_sign_in(request) => {
+            Some(login) if request.form.get("fresh").is_empty() => {
                 self.continue_to(request, login, destination.as_ref())
             }
             Some(login) => self.ask_again(request, login, destination.as_ref(), None),
@@ -70,7 +70,7 @@ impl AccountPages {
             .filter(|_| matches!(Destination::goal(destination, &state), Goal::Service(_)))?;
         let mut address =
             Destination::keep(destination, &format!("{START}{}", state.direct_provider(resource.id)?));
-        if wants_fresh_sign_in(request) {
+        if to.needs_fresh_sign_in() {
             address = with_field(&address, "fresh", "1");
         }
         Some(html(StatusCode::OK, account::go_to_provider(&address)))
@@ -113,7 +113,7 @@ impl AccountPages {
         let fresh = match (&request.login, request.form.find(SIGNED_OUT)) {
             (Some(_), _) => Some("1"),
             (None, Some(_)) => Some("choose"),
-            (None, None) => wants_fresh_sign_in(request).then_some("1"),
+            (None, None) => destination.is_some_and(Destination::needs_fresh_sign_in).then_some("1"),
         };
         let providers = providers.map(|(id, provider)| {
             let address = Destination::keep(destination, &format!("{START}{id}"));
@@ -315,11 +315,6 @@ impl AccountPages {
             .map_err(|error| tracing::warn!(%user, %error, "can't decrypt the secret of a second factor"));
         totp::check(&secret.ok()?, code, clock::now().0 / 1000)
     }
-}
-
-/// Returns whether an existing session must not count, here or at an identity provider.
-fn wants_fresh_sign_in(request: &PageRequest) -> bool {
-    !request.form.get("fresh").is_empty()
 }
 
 pub(super) fn control_host(state: &ClusterState) -> Option<&HostName> {

@@ -206,6 +206,11 @@ impl AccountPages {
             self.records.sign_in_refused(topic, &client.spec.client_id, request.peer, &reason);
             return Err(format!("The redirect address {requested} is not registered for it"));
         };
+        // A domain can pass to another organisation, while a client still has an address there.
+        let owner = address.host().and_then(|host| state.resource_for(&host.parse().ok()?));
+        if owner.is_some_and(|owner| owner.org != client.resource.org) {
+            return Err(format!("The redirect address {requested} belongs to another organisation"));
+        }
         let former = state.former_control_host().filter(|_| uses_former_issuer(&request.form));
         let issuer = former.map_or_else(|| issuer.url.clone(), |host| oidc_issuer(host, request.port()));
         let state = field(&request.form, "state").filter(|state| state.len() <= STATE_MAX);
@@ -292,8 +297,10 @@ fn go_to_sign_in(
     wanted: &AuthorizationRequest,
 ) -> Response<String> {
     let current = request.login.as_ref().map(|login| login.id);
-    let mut path = Destination::keep(Some(&to.destination(&wanted.after_sign_in(current))), SIGN_IN);
-    if current.is_some() || wanted.prompt.wants_sign_in || wanted.max_age.is_some() {
+    let again = wanted.prompt.wants_sign_in || wanted.max_age.is_some();
+    let destination = Destination { again, ..to.destination(&wanted.after_sign_in(current)) };
+    let mut path = Destination::keep(Some(&destination), SIGN_IN);
+    if current.is_some() {
         path = with_field(&path, "fresh", "1");
     }
     if let Some(hint) = field(&request.form, "login_hint").filter(|hint| hint.len() <= LOGIN_HINT_MAX) {

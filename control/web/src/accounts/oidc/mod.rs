@@ -119,6 +119,11 @@ impl Destination {
         self.browser == DESTINATION_MARK
             && self.path.strip_prefix(AUTHORIZE).is_some_and(|rest| rest.starts_with('?'))
     }
+
+    /// Returns whether the application wants the user to sign in again, so that a session at an identity provider must not count.
+    pub(super) fn needs_fresh_sign_in(&self) -> bool {
+        self.again && self.is_authorization()
+    }
 }
 
 /// Returns JSON that must not be stored. Scripts of any page can read it, because no cookie affects it.
