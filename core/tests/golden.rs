@@ -167,7 +167,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 165;
+const VARIANTS: usize = 166;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -321,7 +321,7 @@ fn all_commands() -> Vec<Command> {
     list
 }
 
-fn oidc() -> [OidcChange; 8] {
+fn oidc() -> [OidcChange; 9] {
     let key = OidcSessionKey { user: UserId(1), resource: ResourceId(4), id: OidcSessionId([2; 16]) };
     let session = OidcSession {
         session: SessionId([1; 16]),
@@ -352,6 +352,7 @@ fn oidc() -> [OidcChange; 8] {
         added("b", KeyStart::Announced),
         added("c", KeyStart::Now),
         OidcChange::LogoutsDone(vec![(key.resource, key.id)]),
+        OidcChange::LogoutsAbandoned { resource: key.resource, sessions: vec![key.id] },
     ]
 }
 

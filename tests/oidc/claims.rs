@@ -39,10 +39,17 @@ async fn the_address_of_an_invited_account_is_not_verified() {
     // An invitation by the organisation sets the same field, but needs a setting of the whole cluster.
     let eve = lab.member("eve").await;
     ctl(cluster, &format!("user update {} --only-org {}", eve.email, lab.owner.org));
-    let invited = lab.activate(cluster, eve).await.tokens(&photos).await;
+    let invited = lab.activate(cluster, eve.clone()).await.tokens(&photos).await;
     assert_eq!(invited.claims["email_verified"], false);
     assert_eq!(content(&photos.user_info(&invited.access).await)["email_verified"], false);
     assert_ne!(invited.claims["sub"], confirmed.claims["sub"]);
+
+    // Anyone could have opened the invitation, so the owner of the address does not inherit that account in the application.
+    ctl(cluster, &format!("user update {} --only-org=", eve.email));
+    photos.assert_ended(&invited).await;
+    let owner = lab.activate(cluster, eve).await.tokens(&photos).await;
+    assert_eq!(owner.claims["email_verified"], true);
+    assert_ne!(owner.claims["sub"], invited.claims["sub"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

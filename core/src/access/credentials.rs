@@ -1,11 +1,13 @@
 //! Access methods: one that succeeds is enough, and one that fails does not block the others.
 
 use super::{
-    Access, AccessPolicy, AccessResult, Basic, FAILURES_MAX, Member, Pass, RequestFacts, RequestKind,
-    Session,
+    Access, AccessPolicy, AccessResult, Basic, FAILURES_MAX, Pass, RequestFacts, RequestKind, Session,
     vpn::{LOCKED_PROFILE, NO_PROFILE},
 };
-use crate::model::access::{ADMINISTRATORS, VpnAccess, includes_guest};
+use crate::{
+    model::access::{VpnAccess, includes_guest},
+    state::audience::is_listed,
+};
 
 /// The name of the user, if the credentials contain one, or the reason why they give no access.
 type Checked = Result<Option<String>, Rejection>;
@@ -168,15 +170,6 @@ pub fn is_cross_origin(authority: &str, origin: Option<&[u8]>, fetch_site: Optio
         }),
         (None, None) => false,
     }
-}
-
-/// Returns whether a list of users and roles contains a user. Administrators always count as listed.
-pub(crate) fn is_listed(list: &[Member], user: &str, roles: &[String]) -> bool {
-    let is_member = |member: &Member| match member {
-        Member::User(name) => name == user,
-        Member::Role(role) => roles.contains(role),
-    };
-    list.iter().any(is_member) || roles.iter().any(|role| role == ADMINISTRATORS)
 }
 
 fn user(policy: &AccessPolicy, request: &RequestFacts<'_>, session: Session<'_>) -> Checked {

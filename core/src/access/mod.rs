@@ -17,11 +17,11 @@ pub mod vpn;
 use std::{fmt, net::IpAddr, time::Duration};
 
 pub use credentials::is_cross_origin;
-pub(crate) use credentials::is_listed;
 use device::ClientDevice;
 pub use planned::PlannedAccess;
 pub use review::{blocking_rule, ipv6_warning, rule_warnings, rules_to_review};
 
+pub use crate::state::audience::Member;
 use crate::{
     access::device::DeviceProblem,
     model::rules::PlaceQuery,
@@ -126,15 +126,6 @@ impl AccessPolicy {
     pub fn uses_time(&self) -> bool {
         self.all_rules().any(|rule| rule.uses(|values| matches!(values, Values::Time(_))))
     }
-}
-
-/// A user, or all users with a role.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Member {
-    /// The user with this name.
-    User(String),
-    /// Every user with this role.
-    Role(String),
 }
 
 /// Kind of client. It determines the response without access.

@@ -6,6 +6,7 @@
 pub(crate) mod access;
 pub(crate) mod accounts;
 mod alerts;
+pub(crate) mod audience;
 mod batch;
 mod batch_builder;
 mod certificates;
@@ -35,7 +36,7 @@ mod names;
 mod narrow;
 mod node_authority;
 pub(crate) mod nodes;
-mod oidc;
+pub(crate) mod oidc;
 mod order_limits;
 mod origins;
 mod people;

@@ -141,6 +141,16 @@ fn a_restore_returns_nothing_that_was_withdrawn() {
     assert_eq!(access(&restored(&now, &protected).0), access(&protected));
 }
 
+#[test]
+fn a_restore_moves_the_redirect_addresses_back_with_the_name() {
+    let then = with_access(&cluster(), &public(&json!({}), &client(1, &[OWN, APP])));
+    let moved = json!({ "oidc": { "redirects": ["https://pictures.full.example/callback"] } });
+    let now =
+        edited(&then, &[(&photos(&then), json!({ "fullDomain": "pictures.full.example", "access": moved }))]);
+    let state = restored(&now, &then).0;
+    assert_eq!(Vec::from_iter(&access(&state).oidc.as_ref().expect("a client").redirects), [OWN]);
+}
+
 fn settings(user: Option<u64>, role: Option<u64>) -> impl Strategy<Value = Value> {
     let users = any::<[bool; 4]>().prop_map(move |[members, has_user, has_role, factor]| {
         let users = Vec::from_iter(user.filter(|_| has_user));

@@ -6,7 +6,7 @@ use pangolin_core::{
     ClusterState, Object, ResourceId,
     model::{
         Key, OidcSpec, ResourceSpec, Secret, UsersSpec,
-        access::oidc_issuer,
+        access::{OidcSessionKey, oidc_issuer},
         record::{self, Digest},
     },
     values::listed,
@@ -217,6 +217,8 @@ fn render(view: View<'_>, resource: &record::Resource) -> Result<OidcClient, Api
     let settings = state.settings().ok_or_else(|| ApiFailure::not_found(&Object::Cluster))?;
     let issuer = oidc_issuer(&settings.control_host, &port_suffix(state));
     let spec = client.spec;
+    let is_open =
+        |key: &&OidcSessionKey| key.resource == id && client.check_session(key, state.time()).is_ok();
     Ok(OidcClient {
         resource_id: id,
         full_domain: resource.host.clone(),
@@ -235,7 +237,7 @@ fn render(view: View<'_>, resource: &record::Resource) -> Result<OidcClient, Api
             .as_ref()
             .map(|users| access_people::render(view, resource, users)),
         needs_second_factor: client.audience().is_some_and(|audience| audience.second_factor),
-        sessions: state.oidc().sessions.keys().filter(|key| key.resource == id).count(),
+        sessions: state.oidc().sessions.keys().filter(is_open).count(),
         waiting_logouts: state.oidc().logouts.keys().filter(|key| key.0 == id).count(),
     })
 }

@@ -2,9 +2,7 @@
 
 use pangolin_core::{
     ClusterState, HostName, Object, ResourceId,
-    model::{
-        AccessSpec, Batch, Key, OidcSpec, RedirectSpec, ResourceSpec, Settings as _, Spec, routing::PathMatch,
-    },
+    model::{AccessSpec, Batch, Key, RedirectSpec, ResourceSpec, Settings as _, Spec, routing::PathMatch},
     values::list_in_words,
 };
 use pangolin_wire::{
@@ -45,8 +43,8 @@ pub(super) async fn rename(call: CallTo<PostResourceRename>) -> Reply<PostResour
             check_owner(old, "keepOldName")?;
             new.aliases.insert(old.full_domain.clone());
         }
-        if let Some(client) = new.access.oidc.as_mut().filter(|_| !keep_old_name && !host.is_wildcard()) {
-            move_addresses(client, &old.full_domain, &host);
+        if let Some(client) = new.access.oidc.as_mut().filter(|_| !keep_old_name) {
+            client.move_addresses(&old.full_domain, &host);
         }
         let mut batch = Batch::default();
         let mut changes = vec![(key.clone(), Spec::from(new))];
@@ -70,7 +68,7 @@ pub(super) async fn rename(call: CallTo<PostResourceRename>) -> Reply<PostResour
     });
     let has_moved = call.state.access_of(id).oidc != changed.state.access_of(id).oidc;
     let moved = has_moved.then(|| {
-        format!("its redirect addresses for OpenID Connect are now at {host}: also set this name in the application")
+        format!("addresses for OpenID Connect at its former name are now at {host}: also set this name in the application")
     });
     Ok(ApiResponse::new(
         changed.revision,
@@ -78,18 +76,6 @@ pub(super) async fn rename(call: CallTo<PostResourceRename>) -> Reply<PostResour
         resource,
     )
     .with_warnings(warning.into_iter().chain(moved)))
-}
-
-/// Moves the addresses of a client to the new name of its resource. Otherwise, the next owner of the old name would receive
-/// the codes with which people sign in.
-fn move_addresses(client: &mut OidcSpec, old: &HostName, new: &HostName) {
-    let origin = format!("https://{old}");
-    let moved = |address: &String| match address.strip_prefix(origin.as_str()) {
-        Some(rest) if rest.is_empty() || rest.starts_with(['/', ':', '?']) => format!("https://{new}{rest}"),
-        _ => address.clone(),
-    };
-    client.redirects = client.redirects.iter().map(moved).collect();
-    client.logout_redirects = client.logout_redirects.iter().map(moved).collect();
 }
 
 pub(super) async fn change_aliases(call: CallTo<PostResourceAliases>) -> Reply<PostResourceAliases> {

@@ -45,6 +45,7 @@ async fn a_request_without_a_body_replaces_nothing() {
         "/cluster/token",
         "/node/{nodeId}/promote",
         "/node/{nodeId}/replacement",
+        "/oidc-keys/rotate",
         "/site/{siteId}/invitation",
         "/user/{userId}/link",
         "/user/{userId}/resume",

@@ -1,10 +1,26 @@
 //! What a restore and an undo keep of a client of OpenID Connect.
 
+use std::sync::Arc;
+
 use super::credentials::Filter;
 use crate::model::{AccessSpec, Key, OfKind as _, OidcSpec, ResourceSpec, RestrictionSpec, Spec};
 
 fn client_of(spec: Option<&Spec>) -> Option<&OidcSpec> {
     spec.and_then(ResourceSpec::of)?.access.oidc.as_ref()
+}
+
+/// Returns the current settings as they limit the earlier ones: if a resource loses its name, its addresses follow to the earlier one.
+pub(super) fn at_name_of(earlier: &Spec, current: &Spec) -> Spec {
+    let mut moved = current.clone();
+    if let (Spec::Resource(earlier), Spec::Resource(now)) = (earlier, &mut moved)
+        && !earlier.has_name(&now.full_domain)
+    {
+        let now = Arc::make_mut(now);
+        if let Some(client) = &mut now.access.oidc {
+            client.move_addresses(&now.full_domain, &earlier.full_domain);
+        }
+    }
+    moved
 }
 
 impl Filter<'_> {

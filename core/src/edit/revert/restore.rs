@@ -73,7 +73,7 @@ pub fn restore(
                         omit_protected_aliases(Arc::make_mut(earlier), current, now);
                     }
                 }
-                Some(narrow(&spec, current, now))
+                Some(narrow(&spec, &super::oidc::at_name_of(&spec, current), now))
             }
             _ => spec.clone(),
         };
@@ -149,6 +149,9 @@ fn keep_names(
             && spec.names().ne(current.names())
         {
             let spec = Arc::make_mut(spec);
+            if let Some(client) = spec.access.oidc.as_mut().filter(|_| !current.has_name(&spec.full_domain)) {
+                client.move_addresses(&spec.full_domain, &current.full_domain);
+            }
             spec.aliases.clone_from(&current.aliases);
             (spec.domain_id, spec.full_domain, has_changed) =
                 (current.domain_id, current.full_domain.clone(), true);

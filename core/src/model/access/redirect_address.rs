@@ -65,6 +65,8 @@ pub enum RedirectFault {
     Unencrypted,
     #[error("browsers don't pass this scheme to an app")]
     BrowserScheme,
+    #[error("name each address separately, without commas")]
+    List,
 }
 
 /// A valid redirect address, with its scheme and host in lower case.
@@ -95,6 +97,7 @@ impl RedirectAddress {
         require(text.bytes().all(is_plain), RedirectFault::Character)?;
         require(!text.contains('*'), RedirectFault::Wildcard)?;
         require(!text.contains('#'), RedirectFault::Fragment)?;
+        require(!text.contains(",/") && !text.contains(",http"), RedirectFault::List)?;
         let (scheme, rest) = text.split_once(':').ok_or(RedirectFault::Incomplete)?;
         let scheme = scheme.to_ascii_lowercase();
         let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -104,7 +107,8 @@ impl RedirectAddress {
         if scheme == "http" || scheme == "https" {
             return Self::read_http(&scheme, rest);
         }
-        // `photos.example.com:8443/login` lacks its scheme.
+        // `htps://` is no app, and `photos.example.com:8443/login` lacks its scheme.
+        require(!scheme.bytes().all(|byte| b"htps".contains(&byte)), RedirectFault::Incomplete)?;
         require(rest.starts_with(|c: char| !c.is_ascii_digit()), RedirectFault::Incomplete)?;
         let scheme = format!("{scheme}:");
         Ok(Self { kind: RedirectKind::App, scheme, host: String::new(), port: None, rest: rest.to_owned() })
@@ -195,6 +199,8 @@ mod tests {
             ("https:a.example", Err(Fault::Incomplete)),
             ("photos.example.com/login", Err(Fault::Incomplete)),
             ("photos.example.com:8443/login", Err(Fault::Incomplete)),
+            ("htps://a.example/", Err(Fault::Incomplete)),
+            ("https://a.example/a,/b", Err(Fault::List)),
             ("/login", Err(Fault::Incomplete)),
             ("https://a.example\\.b.example/", Err(Fault::Character)),
             ("https://a.example/\r\nset-cookie:a=b", Err(Fault::Character)),

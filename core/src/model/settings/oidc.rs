@@ -72,6 +72,21 @@ impl OidcSpec {
         registered(&self.logout_redirects, requested)
     }
 
+    /// Moves the addresses at a former name of the resource to its new one, unless that is a wildcard. Otherwise, the next
+    /// owner of the former name would receive the codes.
+    pub fn move_addresses(&mut self, old: &HostName, new: &HostName) {
+        let origin = format!("https://{old}");
+        let moved =
+            |address: &String| match address.strip_prefix(origin.as_str()).filter(|_| !new.is_wildcard()) {
+                Some(rest) if rest.is_empty() || rest.starts_with(['/', ':', '?']) => {
+                    format!("https://{new}{rest}")
+                }
+                _ => address.clone(),
+            };
+        self.redirects = self.redirects.iter().map(moved).collect();
+        self.logout_redirects = self.logout_redirects.iter().map(moved).collect();
+    }
+
     fn prepare(&mut self, resource: &ResourceSpec, before: Option<&Self>) -> Checked {
         self.prepare_client_id(resource, before)?;
         if self.public_client {

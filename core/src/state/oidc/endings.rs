@@ -5,14 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::client::OidcClient;
 use crate::{
-    access::{oidc::OidcClient, sign_in::PlannedSignIn},
     model::{
         Body, Command, Key,
         access::{AccountChange, Credentials, OidcLogout, OidcSession, OidcSessionKey},
     },
     state::{
         ClusterState,
+        audience::PlannedSignIn,
         changes::{added_or_removed, differences},
         retain,
     },
@@ -26,6 +27,8 @@ struct Affected {
     resources: BTreeSet<ResourceId>,
     /// Users who have ended all their sessions, or have a new password. This includes the sessions that have expired.
     signed_out: BTreeSet<UserId>,
+    /// Users whom applications know by another `sub` now.
+    new_subjects: BTreeSet<UserId>,
 }
 
 impl Affected {
@@ -33,7 +36,12 @@ impl Affected {
         let mut found = Self::default();
         for change in before.spec_changes(after) {
             match change.key {
-                Key::User(id) => drop(found.users.insert(*id)),
+                Key::User(id) => {
+                    let subject =
+                        |state: &ClusterState| state.users.get(id).map(|user| state.oidc_subject(user));
+                    found.users.insert(*id);
+                    found.new_subjects.extend(Some(*id).filter(|_| subject(before) != subject(after)));
+                }
                 Key::Resource(id) if before.oidc_client(*id).is_some() => {
                     found
                         .resources
@@ -93,6 +101,7 @@ impl Review<'_> {
         });
         let Some((client, audience)) = known else { return Fate::Ends };
         if client.spec.client_id != own.client_id
+            || self.affected.new_subjects.contains(&key.user)
             || client.check_member(audience.as_ref(), key.user, own.factors).is_err()
         {
             return Fate::Ends;

@@ -1,16 +1,17 @@
 //! Commands for OpenID Connect: codes, refresh tokens and signing keys.
 //!
-//! These commands check the access of the user again, because it can be withdrawn while they are on their way. After every
+//! `client.rs` decides who gets tokens. These commands check the access of the user again, because it can be withdrawn while they are on their way. After every
 //! command, `endings.rs` ends the sessions that have lost it. `room.rs` keeps the tables within their limits.
 
+pub(crate) mod client;
 mod endings;
 mod room;
 
 use imbl::ordset::DiffItem;
 
+use self::client::TokenRefusal;
 use super::{Applied, ClusterState, access::invalid};
 use crate::{
-    access::oidc::TokenRefusal,
     model::{
         BatchRefusal, Fault, Key, Object, Refusal, Spec,
         access::{KeyStart, OIDC_KEY_DELAY, OidcChange, OidcKey, OidcSession, OidcSessionKey},

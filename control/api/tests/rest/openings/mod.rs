@@ -192,8 +192,12 @@ impl Lab {
             let context = || format!("{visit:?} at resource {resource}, after\n{}", self.log.join("\n"));
             // A suspension also locks the address out as a guest, and the response warns that this ends.
             let was_suspended = route == "DeleteUser" && before.is_suspended(chosen.user);
+            // The second factor is a part of `signIn`. The response warns about the methods that work again without it.
+            let own_users = before.access_of(chosen.resource).sign_in.as_ref();
+            let loses_factor =
+                body == json!({ "signIn": null }) && own_users.is_some_and(|users| users.second_factor);
             assert!(
-                !matches!(named, Named::Removal) || was_suspended,
+                !matches!(named, Named::Removal) || was_suspended || loses_factor,
                 "a removal has admitted {}",
                 context()
             );

@@ -206,9 +206,7 @@ impl AccountPages {
             self.records.sign_in_refused(topic, &client.spec.client_id, request.peer, &reason);
             return Err(format!("The redirect address {requested} is not registered for it"));
         };
-        // A domain can pass to another organisation, while a client still has an address there.
-        let owner = address.host().and_then(|host| state.resource_for(&host.parse().ok()?));
-        if owner.is_some_and(|owner| owner.org != client.resource.org) {
+        if client.is_of_other_org(&address) {
             return Err(format!("The redirect address {requested} belongs to another organisation"));
         }
         let former = state.former_control_host().filter(|_| uses_former_issuer(&request.form));
