@@ -228,7 +228,7 @@ fn a_client_does_not_return_if_another_resource_has_its_id() {
     let nas = find(&then, Kind::Resource, "nas");
     let now = edited(&deleted, &[(&nas, json!({ "access": { "oidc": { "clientId": client_id } } }))]);
     for (state, withheld) in [restored(&now, &then), undone(&now, &then, &deleted)] {
-        assert_eq!(*access(&state), AccessSpec::public());
+        assert_eq!(*access(&state), AccessSpec { oidc: None, sign_in: None, ..access(&then).clone() });
         assert!(
             withheld.iter().any(|text| text.contains("photos.full.example: access.oidc")),
             "{withheld:?}"
