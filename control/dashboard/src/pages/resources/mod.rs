@@ -94,7 +94,13 @@ pub(super) async fn spec_of(
     ctx: &PageContext,
     id: ResourceId,
 ) -> Result<(ResourceSpec, Option<String>), Failure> {
-    let (settings, tag) = ctx.get_tagged(GetResourceSettings(id)).await?;
+    let (mut settings, tag) = ctx.get_tagged(GetResourceSettings(id)).await?;
+    // The placeholder for this secret is a text, but its type is a digest. Pages read the client with `GetOidc`.
+    if let Some(secret) =
+        settings.fields.get_mut("access").and_then(|access| access.pointer_mut("/oidc/secret"))
+    {
+        secret.take();
+    }
     Ok((typed(settings)?, tag))
 }
 
