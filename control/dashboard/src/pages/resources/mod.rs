@@ -34,7 +34,6 @@ use pangolin_wire::{
     endpoints::{GetResource, GetResourceByName, GetResourceSettings},
 };
 pub(crate) use publish::publish_form;
-use serde::de::DeserializeOwned;
 
 use crate::{
     api::failure,
@@ -94,13 +93,7 @@ pub(super) async fn spec_of(
     ctx: &PageContext,
     id: ResourceId,
 ) -> Result<(ResourceSpec, Option<String>), Failure> {
-    let (mut settings, tag) = ctx.get_tagged(GetResourceSettings(id)).await?;
-    // The placeholder for this secret is a text, but its type is a digest. Pages read the client with `GetOidc`.
-    if let Some(secret) =
-        settings.fields.get_mut("access").and_then(|access| access.pointer_mut("/oidc/secret"))
-    {
-        secret.take();
-    }
+    let (settings, tag) = ctx.get_tagged(GetResourceSettings(id)).await?;
     Ok((typed(settings)?, tag))
 }
 
@@ -109,7 +102,13 @@ pub(super) fn passes_tls(resource: &Resource) -> bool {
     resource.ports.iter().any(|port| port == "tls")
 }
 
-fn typed<T: DeserializeOwned>(settings: SettingsOf<T>) -> Result<T, Failure> {
+fn typed(mut settings: SettingsOf<ResourceSpec>) -> Result<ResourceSpec, Failure> {
+    // The placeholder for this secret is a text, but its type is a digest. Pages read the client with `GetOidc`.
+    if let Some(secret) =
+        settings.fields.get_mut("access").and_then(|access| access.pointer_mut("/oidc/secret"))
+    {
+        secret.take();
+    }
     serde_json::from_value(settings.fields.into()).map_err(|error| failure(Code::Internal, error.to_string()))
 }
 
