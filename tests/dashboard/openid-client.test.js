@@ -2,7 +2,7 @@
 const { once } = require('node:events');
 const http = require('node:http');
 const { before } = require('node:test');
-const { api, assert, cluster, createUser, ctl, nextCode, open, test, visit } = require('./harness');
+const { api, assert, axe, cluster, createUser, ctl, nextCode, open, screenshot, test, visit } = require('./harness');
 
 let library;
 
@@ -114,6 +114,8 @@ test('a native app gets tokens without a secret at a loopback address, after a c
 
   const { address, redeem } = await beginSignIn({ ...application, redirect });
   assert.match(await visit(page, address), /This opens an app on this device/);
+  await axe(page);
+  await screenshot(page, 'oidc-confirmation');
   await page.getByRole('button', { name: 'Continue' }).click();
   await page.waitForURL(url => url.href.startsWith(`${redirect}?`));
   const first = await redeem(page.url());
