@@ -1,10 +1,12 @@
 // The client of OpenID Connect on the Access tab of a resource, and the keys that sign its tokens.
 const { api, assert, axe, cluster, createUser, emptyCluster, open, screenshot, submit, test, until, visit } = require('./harness');
 
-async function createResource(name, access) {
+/** Creates a resource until the end of the test, because the first page lists only some of those in the shared cluster. */
+async function createResource(context, name, access) {
   const host = `${name}.lab.test`;
   const { resourceId, niceId } = await api('PUT', '/org/lab/resource', { name, fullDomain: host });
   const endpoint = `/resource/${resourceId}`;
+  context.after(() => api('DELETE', endpoint));
   if (access) await api('POST', `${endpoint}/access`, access);
   return {
     host,
@@ -30,8 +32,8 @@ function untilSecretIs(expected, clientId, secret) {
   return until(`the secret is ${expected}`, async () => JSON.parse((await cluster.request('/oidc/token', request)).text).error === error);
 }
 
-test('a client is set up, changed and removed, and each secret is shown once', async () => {
-  const { host, tab, command, readAccess, readClient } = await createResource('oidc-forge', { signIn: { members: true } });
+test('a client is set up, changed and removed, and each secret is shown once', async context => {
+  const { host, tab, command, readAccess, readClient } = await createResource(context, 'oidc-forge', { signIn: { members: true } });
   const page = await open('org-administrator');
   assert.match(await visit(page, tab), /OpenID Connect[^]*Not used/);
   await visit(page, `${tab}/oidc/secret`, 404);
@@ -79,8 +81,8 @@ test('a client is set up, changed and removed, and each secret is shown once', a
   assert.deepEqual([access, oidc, signIn.members], ['protected', false, true]);
 });
 
-test('a public client has no secret, and gets one when it becomes confidential', async () => {
-  const { tab, command, readClient } = await createResource('oidc-phone');
+test('a public client has no secret, and gets one when it becomes confidential', async context => {
+  const { tab, command, readClient } = await createResource(context, 'oidc-phone');
   const page = await open('administrator', { javaScript: false });
   await submit(page, `${tab}/oidc`, { 'Redirect addresses': 'com.example.app:/callback', 'Public client': true });
   assert.match(await page.innerText('main'), /It needs no secret/);
@@ -94,8 +96,8 @@ test('a public client has no secret, and gets one when it becomes confidential',
   await untilSecretIs('accepted', clientId, secret);
 });
 
-test('a public application keeps its people and its client, and is protected only on request', async () => {
-  const { host, tab, readAccess, readClient } = await createResource('oidc-album');
+test('a public application keeps its people and its client, and is protected only on request', async context => {
+  const { host, tab, readAccess, readClient } = await createResource(context, 'oidc-album');
   const { roleId } = await api('PUT', '/org/lab/role', { name: 'oidc-family' });
   const person = await createUser('member', { name: 'Oidc Guest' });
   const page = await open('administrator');
