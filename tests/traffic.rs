@@ -449,7 +449,7 @@ async fn a_repeated_registration_with_a_provisioning_key_creates_only_one_site()
         let status: u16 = head.split(' ').nth(1).expect("a status").parse().expect("a status");
         (status, serde_json::from_str::<Value>(body).expect("JSON"))
     };
-    let wrong = format!("{}x", &key[..key.len() - 1]);
+    let wrong = format!("{}{}", &key[..key.len() - 1], if key.ends_with('x') { 'y' } else { 'x' });
     assert_eq!(ask(0, "register", json!({ "provisioningKey": wrong })).await.0, 401);
     let (status, first) = ask(1, "register", json!({ "provisioningKey": key, "name": "Branch 1" })).await;
     assert_eq!((status, &first["success"]), (201, &json!(true)), "{first}");
