@@ -68,7 +68,10 @@ fn settings_of_new_cluster(state: &ClusterState) -> Option<Body> {
     let current =
         state.cluster_spec().filter(|spec| !spec.watch_targets && state.feature_level() >= feature::FIFTH)?;
     let mut batch = Batch::default();
-    let wanted = ClusterSpec { watch_targets: true, requests_on_disk: true, ..current.clone() };
+    let mut wanted = ClusterSpec { watch_targets: true, requests_on_disk: true, ..current.clone() };
+    if state.feature_level() >= feature::SIXTH {
+        wanted.scanners = pangolin_core::model::ScannerMode::Observe;
+    }
     batch.put(state, Key::Cluster, &wanted.into());
     batch.into_bodies().ok()?.pop()
 }

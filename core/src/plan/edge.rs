@@ -16,7 +16,7 @@ use super::{
     tunnel::{self, TunnelTarget},
 };
 use crate::{
-    access::PlannedAccess,
+    access::{PlannedAccess, bans::PlannedBans},
     model::{
         Der, Key, MaintenanceSpec, Operator, PortName, PortSpec, Spec, TargetSpec,
         record::{Method, NodeRole, Resource, Sealed, Target},
@@ -24,7 +24,7 @@ use crate::{
         traffic::{Balancing, PortKind, PortRules, Share},
     },
     state::ClusterState,
-    values::{CertificateId, HostName, NodeId, ResourceId, SiteId, TargetId},
+    values::{CertificateId, HostName, NodeId, ResourceId, SiteId, Slug, TargetId},
 };
 
 /// A target of a route.
@@ -68,6 +68,8 @@ impl Verification {
 pub struct Route {
     /// The resource.
     pub resource: ResourceId,
+    /// Its organisation. `None` in an empty route.
+    pub org: Option<Slug>,
     /// Enabled targets, sorted by ID.
     pub targets: Vec<RouteTarget>,
     /// Method for choosing a target.
@@ -164,6 +166,8 @@ pub struct EdgePlan {
     pub middlewares: BTreeMap<ResourceId, Vec<String>>,
     /// The name and the logo on the pages of the edge.
     pub operator: Arc<Operator>,
+    /// The bans of operators, the exemptions, and what to do about scanners.
+    pub bans: Arc<PlannedBans>,
 }
 
 /// A site whose targets nodes reach directly, without a connector.
@@ -223,6 +227,7 @@ pub(super) fn plan(
         unlogged: plan.unlogged,
         maintenance: plan.maintenance,
         middlewares: plan.middlewares,
+        bans: Arc::new(PlannedBans::of(state)),
         operator: Arc::new(state.cluster_spec().map(Operator::of).unwrap_or_default()),
         proxies: TrustedProxies(
             state.cluster_spec().into_iter().flat_map(|spec| spec.proxies.clone()).collect(),
@@ -443,6 +448,7 @@ fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -
     });
     Route {
         resource: resource.id,
+        org: Some(resource.org.clone()),
         balancing: state.resource_spec(resource.id).map(|spec| spec.balancing).unwrap_or_default(),
         shares: shares.collect(),
         settings: targets

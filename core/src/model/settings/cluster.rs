@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    InvalidSetting, Key, Logo, Settings,
+    BanEntries, BanSpec, InvalidSetting, Key, Logo, ScannerMode, Settings, ban,
     dns::REGION_RULES_MAX,
     invalid::{Checked, at_most, in_range, refused, title},
     port::check_network,
@@ -95,6 +95,15 @@ pub struct ClusterSpec {
     #[schemars(length(max = CONTROL_ALIASES_MAX), extend("x-level" = 3, "x-restore" = "earlier"))]
     #[schemars(extend("x-writer" = "control-alias"))]
     pub control_aliases: BTreeSet<HostName>,
+    /// What the nodes do about clients that ask for several paths such as `/.env`. New clusters observe them.
+    #[schemars(title = "Scanners", extend("x-level" = 6, "x-restore" = "stricter"))]
+    pub scanners: ScannerMode,
+    /// Networks that can't use the resources of any organisation, or the control host.
+    #[schemars(with = "BTreeMap<String, BanSpec>", extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "ban add"))]
+    pub bans: BanEntries,
+    /// Networks to which no automatic ban applies.
+    #[schemars(with = "BTreeMap<String, BanSpec>", extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "ban exempt"))]
+    pub ban_exemptions: BanEntries,
 }
 
 impl Default for ClusterSpec {
@@ -115,6 +124,9 @@ impl Default for ClusterSpec {
             operator_name: None,
             logo: None,
             control_aliases: BTreeSet::new(),
+            scanners: ScannerMode::Off,
+            bans: BanEntries::new(),
+            ban_exemptions: BanEntries::new(),
         }
     }
 }
@@ -158,6 +170,7 @@ impl Settings for ClusterSpec {
                 format!("invalid alias {name}: use a name without *"),
             ));
         }
+        ban::prepare(&mut self.bans, &mut self.ban_exemptions)?;
         at_most("proxies", "networks of proxies", self.proxies.len(), PROXIES_MAX)?;
         self.proxies.keys().try_for_each(check_proxy).map_err(refused("proxies"))?;
         at_most("regions", "rules about regions", self.regions.len(), REGION_RULES_MAX)?;

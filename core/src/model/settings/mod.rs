@@ -12,6 +12,7 @@
 mod access;
 mod alerts;
 mod backup_bucket;
+mod ban;
 mod batch;
 mod batch_refusal;
 mod blueprint;
@@ -54,6 +55,7 @@ mod user;
 pub use access::{AccessSpec, UsersSpec};
 pub use alerts::{ALERT_CHANNELS_MAX, AlertChannelSpec, AlertFormat};
 pub use backup_bucket::BackupBucketSpec;
+pub use ban::{BAN_REASON_MAX, BANS_MAX, BanEntries, BanSpec, ScannerMode};
 pub use batch::{Action, BATCH_MAX, Batch, Operation, is_new_id};
 pub use batch_refusal::{BatchRefusal, Fault};
 pub use blueprint::{

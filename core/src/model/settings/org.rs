@@ -1,10 +1,12 @@
 //! Settings of an organisation.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Der, InvalidSetting, Key, SentValues, Settings,
+    BanEntries, BanSpec, Der, InvalidSetting, Key, SentValues, Settings, ban,
     invalid::{Checked, at_most, title},
 };
 use crate::{
@@ -43,6 +45,14 @@ pub struct OrgSpec {
     #[schemars(length(max = AUTHORITIES_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "common"))]
     #[schemars(extend("x-writer" = "device authority"))]
     pub device_authorities: Vec<Der>,
+    /// Networks that can't use the resources of the organisation.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, BanSpec>", extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "ban add"))]
+    pub bans: BanEntries,
+    /// Networks to which no automatic ban applies.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, BanSpec>", extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "ban exempt"))]
+    pub ban_exemptions: BanEntries,
     /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
     #[serde(default)]
     #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier", "x-writer" = "cluster"))]
@@ -76,6 +86,7 @@ impl Settings for OrgSpec {
                 "invalid session limit: use 1 second or more",
             ));
         }
+        ban::prepare(&mut self.bans, &mut self.ban_exemptions)?;
         let Limits { first_port, last_port, .. } = self.limits;
         if (1..=last_port).contains(&first_port) {
             return Ok(());

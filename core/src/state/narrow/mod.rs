@@ -2,6 +2,7 @@
 //!
 //! Each field declares what a restore does with it, see [`Restore`](crate::model::Restore). This file has the fields without a simple order.
 
+mod bans;
 mod oidc;
 mod rules;
 
@@ -11,7 +12,7 @@ use ipnet::IpNet;
 
 use crate::{
     model::{
-        AccessSpec, MailSpec, PortName, PortSpec, ProviderSpec, ResourceSpec, SiteSpec, Spec, TargetSpec,
+        AccessSpec, ClusterSpec, MailSpec, OrgSpec, PortName, PortSpec, ProviderSpec, ResourceSpec, ScannerMode, SiteSpec, Spec, TargetSpec,
         UsersSpec,
         access::{ANY_DOMAIN, RULE_LIMITS_MAX, VpnAccess, includes_guest},
         traffic::{NETWORKS_MAX, PortKind},
@@ -33,6 +34,8 @@ pub(crate) fn without_new_access(new: &Spec, now: &Spec, state: &ClusterState) -
 fn combine(then: &Spec, now: &Spec, state: &ClusterState, is_restore: bool) -> Spec {
     let mut spec = then.clone();
     match (&mut spec, now) {
+        (Spec::Cluster(then), Spec::Cluster(now)) => cluster(Arc::make_mut(then), now),
+        (Spec::Org(then), Spec::Org(now)) => org(Arc::make_mut(then), now),
         (Spec::Site(then), Spec::Site(now)) => site(Arc::make_mut(then), now),
         (Spec::Resource(then), Spec::Resource(now)) => resource(Arc::make_mut(then), now, state),
         (Spec::Target(then), Spec::Target(now)) => target(Arc::make_mut(then), now),
@@ -69,6 +72,20 @@ fn combine(then: &Spec, now: &Spec, state: &ClusterState, is_restore: bool) -> S
 
 fn account(mail: &MailSpec) -> (&str, Option<&String>) {
     (&mail.host, mail.credentials.as_ref().map(|credentials| &credentials.user))
+}
+
+fn cluster(cluster: &mut ClusterSpec, now: &ClusterSpec) {
+    bans::keep_bans(&mut cluster.bans, &now.bans);
+    bans::limit_exemptions(&mut cluster.ban_exemptions, &now.ban_exemptions);
+    // Observing refuses nobody.
+    if now.scanners == ScannerMode::Ban {
+        cluster.scanners = ScannerMode::Ban;
+    }
+}
+
+fn org(org: &mut OrgSpec, now: &OrgSpec) {
+    bans::keep_bans(&mut org.bans, &now.bans);
+    bans::limit_exemptions(&mut org.ban_exemptions, &now.ban_exemptions);
 }
 
 fn site(site: &mut SiteSpec, now: &SiteSpec) {

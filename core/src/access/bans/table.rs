@@ -1,0 +1,103 @@
+//! A table of networks that finds those around an address with one binary search.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Entry<T> {
+    network: IpNet,
+    /// The position of the smallest other network that contains this one.
+    parent: Option<u32>,
+    value: T,
+}
+
+/// Values by network. Networks can contain each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NetworkTable<T>(Vec<Entry<T>>);
+
+impl<T> Default for NetworkTable<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T> FromIterator<(IpNet, T)> for NetworkTable<T> {
+    /// Of several values for one network, the first one is kept. So an address has at most 129 networks.
+    fn from_iter<I: IntoIterator<Item = (IpNet, T)>>(all: I) -> Self {
+        let mut entries: Vec<Entry<T>> = all
+            .into_iter()
+            .map(|entry| Entry { network: entry.0.trunc(), parent: None, value: entry.1 })
+            .collect();
+        entries.sort_by_key(|entry| (entry.network.addr(), entry.network.prefix_len()));
+        entries.dedup_by_key(|entry| entry.network);
+        entries.shrink_to_fit();
+        let mut open: Vec<(IpNet, u32)> = Vec::new();
+        for (entry, position) in entries.iter_mut().zip(0..) {
+            while open.pop_if(|outer| !outer.0.contains(&entry.network)).is_some() {}
+            entry.parent = open.last().map(|outer| outer.1);
+            open.push((entry.network, position));
+        }
+        Self(entries)
+    }
+}
+
+impl<T> NetworkTable<T> {
+    /// Returns the networks that contain an address, the smallest one first.
+    pub fn around(&self, address: IpAddr) -> impl Iterator<Item = (IpNet, &T)> {
+        let address = address.to_canonical();
+        // Each network around the address also contains the last one that begins at or before it.
+        let last = self.0.partition_point(|entry| entry.network.addr() <= address).checked_sub(1);
+        std::iter::successors(last.and_then(|at| self.0.get(at)), |entry| self.0.get(entry.parent? as usize))
+            .filter(move |entry| entry.network.contains(&address))
+            .map(|entry| (entry.network, &entry.value))
+    }
+
+    /// Returns all networks, sorted by their first address.
+    pub fn iter(&self) -> impl Iterator<Item = (IpNet, &T)> {
+        self.0.iter().map(|entry| (entry.network, &entry.value))
+    }
+
+    /// Returns the number of networks.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns whether it has no networks.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_finds_what_a_search_through_all_networks_finds() {
+        let v4 = |last: u8| IpAddr::from([192, 0, 2, last]);
+        let v6 = |last: u8| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, u16::from(last)]);
+        let mut seed = 7_u32;
+        let mut next = || {
+            seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            seed.to_be_bytes()[0]
+        };
+        for size in 0..40 {
+            let mut all: Vec<IpNet> = Vec::new();
+            for _ in 0..size {
+                all.push(IpNet::new(v4(next()), 32 - next() % 9).expect("a network").trunc());
+                all.push(IpNet::new(v6(next()), 128 - next() % 9).expect("a network").trunc());
+            }
+            let table: NetworkTable<()> = all.iter().map(|network| (*network, ())).collect();
+            for address in (0..=u8::MAX).flat_map(|last| [v4(last), v6(last)]) {
+                let mut expected: Vec<IpNet> =
+                    all.iter().copied().filter(|network| network.contains(&address)).collect();
+                expected.sort_by_key(|network| std::cmp::Reverse(network.prefix_len()));
+                expected.dedup();
+                assert_eq!(table.around(address).map(|found| found.0).collect::<Vec<_>>(), expected);
+            }
+        }
+    }
+}
