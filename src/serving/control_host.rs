@@ -169,3 +169,15 @@ impl LocalService for ControlHost {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_paths_that_pass_a_ban_belong_to_connectors() {
+        for path in pangolin_edge::CONNECTOR_PATHS {
+            assert!(ControlService::serves(path), "{path}");
+        }
+    }
+}

@@ -8,6 +8,7 @@ use std::{
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version, header};
 use pangolin_core::{
     ResourceId,
+    access::bans::Ban,
     model::routing::{ClientSource, TrustedProxies},
     values::EdgeRequestId,
 };
@@ -16,6 +17,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::{
     access::{self, AccessOutcome, RequestInfo, SignedIn, claims::Claims, device::ClientChain},
+    bans::{Probe, ProbeEnd, Standing},
     body::{EdgeBody, RunningRequest},
     compression::Negotiation,
     connection::Activity,
@@ -241,9 +243,19 @@ impl ClientConnection {
         };
         let Some((route, trace)) = route else {
             let client = forwarded.map_or(self.peer, |client| SocketAddr::new(client, self.peer.port()));
+            if let Some(ban) = self.context.bans.at_control_host(client.ip(), request.uri().path()) {
+                return Ok(self.banned(&ban, client.ip(), host, request.method(), id));
+            }
             return Ok(Box::pin(self.local(request, client, forwarded, host, id)).await);
         };
         *is_hidden = route.hide_from_search;
+        let client = forwarded.unwrap_or_else(|| self.peer.ip());
+        let bans = &self.context.bans;
+        let standing = bans.of_request(route.org.as_ref(), client, request.uri().path(), self.profile.is_some());
+        if let Some(ban) = standing.ban.as_ref().filter(|ban| !ban.source.is_automatic()) {
+            trace.refused(&ban.to_string(), None);
+            return Ok(self.banned(ban, client, host, request.method(), id));
+        }
         // Before the access check, because crawlers don't sign in.
         if *is_hidden && let Some(response) = robots::respond(&request) {
             return Ok(response);
@@ -253,15 +265,51 @@ impl ClientConnection {
             .map_or_else(|| self.permit.source(), client_network);
         let routed = Routed { route: &route, host, id, trace, forwarded, source };
         let version = request.version();
-        let mut response = match self.admit(&routed, request).await? {
+        let probe = self.probe(&request, forwarded);
+        // A ban would not stop a sign-in.
+        let is_scanner = standing.is_scanner && !access::is_own_path(request.uri().path());
+        let record = |end: ProbeEnd, is_identified: bool| {
+            let Some(org) = route.org.as_ref().filter(|_| !is_identified) else { return };
+            if is_scanner {
+                bans.add_request(org, client, matches!(end, ProbeEnd::Answered(status) if status.as_u16() < 400));
+            }
+            probe.iter().for_each(|probe| bans.add_probe(org, client, probe, end));
+        };
+        let mut response = match self.admit(&routed, request, &standing).await? {
             AccessOutcome::Forward(request, claims, user) => {
-                return self.forward(&routed, request, claims, user).await;
+                let is_identified = claims.is_identified;
+                let result = self.forward(&routed, request, claims, user).await;
+                let status = result.as_ref().map_or_else(|failed| failed.page.status, Response::status);
+                record(ProbeEnd::Answered(status), is_identified);
+                return result;
             }
             AccessOutcome::Respond(response) => response,
             AccessOutcome::RespondLast(response) => self.close_after(response, version),
         };
+        record(ProbeEnd::Refused, false);
         self.keep_devices_on_tcp(&route, &mut response);
         Ok(response)
+    }
+
+    /// Returns the page for a ban that nobody passes.
+    fn banned(&self, ban: &Ban, client: IpAddr, host: &Host, method: &Method, id: &HeaderValue) -> Response<EdgeBody> {
+        self.context.bans.count_refusal(ban);
+        self.page(&page::banned(ban, client), host, method, id)
+    }
+
+    /// Returns the probe that a request is, if its address is that of its sender alone.
+    fn probe(&self, request: &Request<RequestBody>, forwarded: Option<IpAddr>) -> Option<Probe> {
+        // A VPN device can forge its address.
+        if !self.context.bans.watches_scanners() || self.profile.is_some() {
+            return None;
+        }
+        Probe::of(request).filter(|_| !self.has_untrusted_proxy(request.headers(), forwarded))
+    }
+
+    fn has_untrusted_proxy(&self, headers: &HeaderMap, forwarded: Option<IpAddr>) -> bool {
+        let is_first_proxy =
+            self.origin == Origin::Traefik && self.context.snapshot.load().proxies.0.is_empty();
+        UntrustedProxy::has_forwarded(headers, forwarded, is_first_proxy)
     }
 
     /// Checks that this connection can carry requests for a host.
@@ -288,7 +336,7 @@ impl ClientConnection {
     }
 
     /// Checks the access of the visitor.
-    async fn admit(&self, routed: &Routed<'_>, request: Request<RequestBody>) -> Result<AccessOutcome, Page> {
+    async fn admit(&self, routed: &Routed<'_>, request: Request<RequestBody>, standing: &Standing) -> Result<AccessOutcome, Page> {
         let Routed { route, host, id, trace, forwarded, source } = *routed;
         if route.devices().is_some() {
             // Browsers share connections between names, but select a certificate for one name.
@@ -311,6 +359,7 @@ impl ClientConnection {
             request_id: id,
             chain,
             profile: self.profile.as_ref().map(|(id, _)| id),
+            standing,
             trace,
         };
         Ok(access::admit(&self.context, route.access.as_deref(), request, info).await)
@@ -427,9 +476,7 @@ impl ClientConnection {
         if plain::is_ping(&request) {
             return plain::pong();
         }
-        let is_first_proxy =
-            self.origin == Origin::Traefik && self.context.snapshot.load().proxies.0.is_empty();
-        if UntrustedProxy::has_forwarded(request.headers(), forwarded, is_first_proxy) {
+        if self.has_untrusted_proxy(request.headers(), forwarded) {
             request.extensions_mut().insert(UntrustedProxy);
         }
         let fields = request.headers_mut();

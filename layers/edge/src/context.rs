@@ -11,6 +11,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     access::{cluster_rate::ClusterRates, open::OpenRequests, port::PortChanges, rate::RateLimits},
+    bans::Bans,
     body::EdgeBody,
     compression::Compressors,
     config::Limits,
@@ -38,6 +39,7 @@ pub(crate) struct EdgeContext {
     pub(crate) gate: Arc<dyn Gate>,
     pub(crate) rates: RateLimits,
     pub(crate) cluster_rates: ClusterRates,
+    pub(crate) bans: Bans,
     pub(crate) open: OpenRequests,
     pub(crate) port_changes: PortChanges,
     pub(crate) compressors: Compressors,

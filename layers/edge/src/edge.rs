@@ -32,6 +32,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use zeroize::Zeroizing;
 
 use crate::{
+    bans::Bans,
     accept::{self, Scheme},
     access::{
         cluster_rate::ClusterRates,
@@ -190,6 +191,7 @@ impl BoundEdge {
             gate,
             rates: RateLimits::default(),
             cluster_rates: ClusterRates::default(),
+            bans: Bans::default(),
             open: OpenRequests::default(),
             port_changes: Default::default(),
             compressors: Compressors::default(),
@@ -285,6 +287,7 @@ impl Edge {
         let port_states = ports.update_states(plan);
         let former = self.0.context.snapshot.load_full();
         let snapshot = Snapshot::build(revision, plan, &pools, port_states, loaded.index(), &former);
+        self.0.context.bans.set_planned(&plan.bans);
         self.0.context.snapshot.store(Arc::new(snapshot));
         ports.reconcile(&self.0.context);
         problems
@@ -326,6 +329,12 @@ impl Edge {
     #[must_use]
     pub fn cluster_rates(&self) -> &ClusterRates {
         &self.0.context.cluster_rates
+    }
+
+    /// Returns the bans in force, and the scanners.
+    #[must_use]
+    pub fn bans(&self) -> &Bans {
+        &self.0.context.bans
     }
 
     /// Sets the health of all targets. Targets that are not in the map are unknown.

@@ -60,6 +60,7 @@ pub fn request(bytes: &[u8]) {
         assert_eq!(host.name, host.name.to_ascii_lowercase());
         assert!(!host.name.is_empty() && !host.name.contains(['/', '@', ' ']), "{:?}", host.name);
     }
+    let _ = crate::bans::Probe::of(&request);
     access::fuzz(request.into_parts().0);
     crate::compression::fuzz(&headers);
     let _ = sticky::take_number(&mut headers);

@@ -16,6 +16,7 @@ mod accept;
 mod access;
 mod answer;
 mod balance;
+mod bans;
 mod body;
 mod certificates;
 mod client_address;
@@ -83,6 +84,7 @@ pub use access::{
     personal_token::PersonalToken,
 };
 pub use balance::TargetCondition;
+pub use bans::{Bans, CONNECTOR_PATHS, Entrance, SeenScanner, Sighting};
 pub use body::EdgeBody;
 pub use certificates::OpenKey;
 pub use config::{EdgeConfig, Limits};

@@ -1,10 +1,11 @@
 //! The pages with which the edge responds itself, mostly for errors. The node passes in the function that renders them.
 
-use std::{borrow::Cow, time::Duration};
+use std::{borrow::Cow, net::IpAddr, time::Duration};
 
 use http::{HeaderValue, Response, StatusCode, header};
 use pangolin_core::{
     Timestamp,
+    access::bans::{Ban, BanSource},
     model::{MaintenanceSpec, Operator},
 };
 
@@ -22,6 +23,8 @@ pub enum PageKind {
     Unreachable,
     /// Maintenance, with its end if it is known. The text of the page is that of the operator, and can be empty.
     Maintenance(Option<Timestamp>),
+    /// A ban, with its end if it has one.
+    Banned(Option<Timestamp>),
     /// Anything else.
     Other,
 }
@@ -52,6 +55,8 @@ pub struct PageInfo<'a> {
     pub published: Option<(&'a str, &'a Operator)>,
     /// Whether the browser can safely repeat the request.
     pub can_reload: bool,
+    /// The path and query at which a banned visitor can sign in.
+    pub sign_in: Option<&'a str>,
 }
 
 /// Returns the HTML of a page.
@@ -196,6 +201,23 @@ pub(crate) fn maintenance(spec: &MaintenanceSpec, end: Option<Timestamp>) -> Pag
     Page { status: StatusCode::SERVICE_UNAVAILABLE, title: "Down for maintenance", text, command: None, kind }
 }
 
+/// Returns the page for a banned client.
+pub(crate) fn banned(ban: &Ban, client: IpAddr) -> Page {
+    let client = client.to_canonical();
+    let mut text = match ban.source {
+        BanSource::Operator => format!("The operator of this service has banned your address, {client}."),
+        BanSource::Scanner => {
+            format!("A program at your address, {client}, has searched this service for secret files or known holes.")
+        }
+        BanSource::CrowdSec => format!("CrowdSec has reported your address, {client}."),
+    };
+    if !ban.reason.is_empty() {
+        text += &format!(" Reason: {}", ban.reason);
+    }
+    let kind = PageKind::Banned(ban.until);
+    Page { status: StatusCode::FORBIDDEN, title: "Your address is banned", text: text.into(), command: None, kind }
+}
+
 /// Returns the response with a page. It also shows the node and the request ID, but no input of the client.
 pub(crate) fn response(context: &EdgeContext, page: &Page, id: &HeaderValue) -> Response<EdgeBody> {
     response_with(context, page, id, PageInfo::default())
@@ -218,7 +240,7 @@ pub(crate) fn response_with(
         let wait = match page.kind {
             PageKind::Maintenance(Some(end)) => end.since(pangolin_host::clock::now()).min(RETRY_MAX),
             PageKind::Maintenance(None) => MAINTENANCE_RETRY,
-            PageKind::Unreachable | PageKind::Other => Duration::from_secs(2),
+            PageKind::Unreachable | PageKind::Banned(_) | PageKind::Other => Duration::from_secs(2),
         };
         headers.insert(header::RETRY_AFTER, wait.as_secs().max(1).into());
     }

@@ -11,7 +11,7 @@ use std::{
 
 use imbl::HashMap;
 use pangolin_core::{
-    HostName, ResourceId, Revision,
+    HostName, ResourceId, Revision, Slug,
     model::{
         MaintenanceSpec, Operator,
         routing::{PathRule, Redirect, TrustedProxies},
@@ -36,6 +36,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Route {
     pub(crate) resource: ResourceId,
+    /// None in the route of a withheld name.
+    pub(crate) org: Option<Slug>,
     pub(crate) targets: Box<[Arc<TargetPool>]>,
     pub(crate) balancing: Balancing,
     /// Weight and priority of each target.
@@ -79,6 +81,7 @@ impl Route {
             redirect: planned.redirect.clone(),
             paths: paths.collect(),
             resource: planned.resource,
+            org: planned.org.clone(),
             shares: targets.iter().map(share).collect(),
             targets,
             balancing: planned.balancing,

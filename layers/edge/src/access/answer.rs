@@ -50,6 +50,10 @@ impl Refused {
         Self { device: Some(problem), ..Self::new(StatusCode::FORBIDDEN, "device_required", "7") }
     }
 
+    pub(super) const fn banned(status: StatusCode) -> Self {
+        Self::new(status, "address_banned", "7")
+    }
+
     pub(super) const fn unavailable() -> Self {
         let refused = Self::new(StatusCode::SERVICE_UNAVAILABLE, "access_unknown", "14");
         Self { retry_after: Some(RETRY_LATER), ..refused }
@@ -121,12 +125,16 @@ impl Refused {
             _ => false,
         };
         if status == StatusCode::UNAUTHORIZED && asks {
-            let challenge = format!("Basic realm=\"{}\", charset=\"UTF-8\"", visitor.host);
-            headers
-                .extend(HeaderValue::try_from(challenge).ok().map(|value| (header::WWW_AUTHENTICATE, value)));
+            ask_for_basic(visitor, headers);
         }
         response
     }
+}
+
+/// Adds the field with which a response asks for Basic credentials.
+pub(super) fn ask_for_basic(visitor: &Visitor<'_>, response: &mut HeaderMap) {
+    let challenge = format!("Basic realm=\"{}\", charset=\"UTF-8\"", visitor.host);
+    response.extend(HeaderValue::try_from(challenge).ok().map(|value| (header::WWW_AUTHENTICATE, value)));
 }
 
 /// Returns the script for a browser that checks the service worker of an application for an update, but has to sign in.

@@ -22,6 +22,7 @@ use super::{
     personal_token::PersonalToken,
 };
 use crate::{
+    bans::Standing,
     gate::{
         ClientPlace, Gate, PlaceQuery, SessionGuard, SessionState, SignedInUser, UserVisit, Visit, Visitor,
     },
@@ -43,6 +44,8 @@ pub(crate) struct RequestInfo<'a> {
     pub(crate) chain: Option<&'a Arc<ClientChain>>,
     /// The VPN profile through whose tunnel it comes.
     pub(crate) profile: Option<&'a Arc<str>>,
+    /// What the bans mean for it. That of an operator was checked before.
+    pub(crate) standing: &'a Standing,
     pub(crate) trace: &'a Trace,
 }
 
@@ -59,7 +62,7 @@ pub(crate) struct Claims {
     origin: Option<HeaderValue>,
     cross_origin: bool,
     is_embedded: bool,
-    profile: Option<Arc<str>>,
+    pub(super) profile: Option<Arc<str>>,
     /// Values of the visit cookies.
     visits: Vec<String>,
     pub(super) token: Option<Token>,
@@ -70,6 +73,8 @@ pub(crate) struct Claims {
     pub(super) basic: Option<(String, String)>,
     /// Counts the request as an open one of its session.
     pub(super) session: Option<SessionGuard>,
+    /// Whether it passes an automatic ban. Only set for scanners and banned clients.
+    pub(crate) is_identified: bool,
 }
 
 /// What the gate knows about the credentials of a request.
@@ -187,6 +192,7 @@ impl Claims {
             chain: info.chain.cloned(),
             basic: None,
             session: None,
+            is_identified: false,
         }
     }
 

@@ -137,7 +137,7 @@ pub(super) fn take_token(headers: &mut HeaderMap) -> Option<String> {
 }
 
 /// Returns the token in the header fields, `ID.SECRET`.
-pub(super) fn token(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
     let read = |name: HeaderName| headers.get(name)?.to_str().ok().map(|text| text.trim().to_owned());
     let own = read(TOKEN);
     let secret = read(PANGOLIN_TOKEN);

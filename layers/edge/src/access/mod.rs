@@ -3,6 +3,7 @@
 //! On these hosts, paths below `/.pangolin/` belong to the edge and are never forwarded.
 
 mod answer;
+mod banned;
 pub(crate) mod claims;
 pub(crate) mod client;
 pub(crate) mod cluster_rate;
@@ -29,7 +30,9 @@ use http_body_util::{BodyExt as _, Limited};
 use pangolin_core::{
     HostName,
     access::{
-        Access, Basic, FAILURES_MAX, Reason, RequestFacts, check_access,
+        Access, Basic, FAILURES_MAX, Reason, RequestFacts,
+        bans::{self, Ban},
+        check_access,
         vpn::{LOCKED_PROFILE, NO_PROFILE},
     },
     model::{request_log::LoggedCredentials, rules::merge_first_slashes},
@@ -48,7 +51,6 @@ use crate::{
     page,
     request::{Refusal, path_of},
     request_body::RequestBody,
-    request_log::Trace,
 };
 
 /// Maximum body size of requests to the edge's own paths, in bytes: a form with a password and a path.
@@ -76,8 +78,16 @@ pub(crate) struct SignedIn {
 }
 
 enum Decision {
-    /// Contains the user of correct Basic credentials and the use of a session, too.
-    Forward(Option<SignedIn>, Option<String>, Option<SessionGuard>),
+    Forward {
+        user: Option<SignedIn>,
+        /// The user of correct Basic credentials.
+        basic_user: Option<String>,
+        session: Option<SessionGuard>,
+        /// See [`Claims::is_identified`].
+        is_identified: bool,
+    },
+    /// An automatic ban refuses it. Contains what it would get otherwise.
+    Banned(Ban, Access),
     /// The request is for the edge itself. Contains what the visit cookie proves.
     Own(Option<Visit>),
     Preflight,
@@ -98,6 +108,7 @@ pub(crate) async fn admit(
         head.headers.remove(header::REFERER);
     }
     let in_query = client::take_token_in_query(&mut head);
+    let control = control.or_else(|| info.standing.ban.as_ref().map(|_| &**banned::public_control()));
     let Some(control) = control else {
         let mut claims = Claims::of(&head, info);
         let in_field = client::token(&head.headers).and_then(|text| PersonalToken::read(&text));
@@ -123,19 +134,25 @@ pub(crate) async fn admit(
     let visitor = claims.visitor(control, &host, info.request_id.to_str().unwrap_or_default());
     let is_own = is_own_path(claims.path.path());
     let client = if is_own { ClientKind::Page } else { claims.kind };
-    let (decision, reason) = check(context, info.trace, control, &visitor, &claims, &mut head, basic).await;
+    let (decision, reason) = check(context, info, control, &visitor, &claims, &mut head, basic).await;
     if matches!(decision, Decision::Refused(_) | Decision::TooLong) {
         info.trace.refused(&reason.to_string(), rule_of(reason));
     }
     match decision {
-        Decision::Forward(user, basic_user, session) => {
+        Decision::Forward { user, basic_user, session, is_identified } => {
             if let Some(name) = user.as_ref().map(|signed_in| &signed_in.user.email).or(basic_user.as_ref()) {
                 info.trace.set_user(name);
             }
             claims.session = session;
+            claims.is_identified = is_identified;
             let hashes = &control.planned.settings.basic;
             claims.basic = basic_user.and_then(|user| hashes.get(&user).cloned().map(|hash| (user, hash)));
             AccessOutcome::Forward(Request::from_parts(head, body), claims, user)
+        }
+        Decision::Banned(ban, access) => {
+            context.bans.count_refusal(&ban);
+            info.trace.refused(&ban.to_string(), None);
+            AccessOutcome::Respond(banned::response(context, &visitor, info, client, &ban, &access))
         }
         Decision::TooLong => {
             tracing::info!(request = visitor.request_id, host = host.as_str(), %reason, "request rejected");
@@ -200,12 +217,12 @@ fn own_refusal(status: StatusCode) -> Option<&'static str> {
 fn rule_of(reason: Reason) -> Option<u32> {
     match reason {
         Reason::Rule { priority, .. } => Some(priority),
-        Reason::RuleLimit { .. } | Reason::Because(_) => None,
+        Reason::RuleLimit { .. } | Reason::OrgRule { .. } | Reason::Because(_) => None,
     }
 }
 
 /// Returns whether a path belongs to the edge, in any spelling.
-fn is_own_path(path: &str) -> bool {
+pub(crate) fn is_own_path(path: &str) -> bool {
     let path = pangolin_core::model::routing::normalize(path);
     path.starts_with(OWN_PATHS) || *path == OWN_PATHS[..OWN_PATHS.len() - 1]
 }
@@ -246,7 +263,7 @@ async fn read_claims(
 
 async fn check(
     context: &EdgeContext,
-    trace: &Trace,
+    RequestInfo { trace, standing, .. }: RequestInfo<'_>,
     control: &AccessControl,
     visitor: &Visitor<'_>,
     claims: &Claims,
@@ -296,7 +313,7 @@ async fn check(
         // Anyone can sign in, unless a rule denies it.
         let decision = match (&result.access, result.reason) {
             (Access::Refuse, _) => Decision::Refused(Refused::INVALID),
-            (Access::Deny, Reason::Rule { .. } | Reason::RuleLimit { .. }) => {
+            (Access::Deny, Reason::Rule { .. } | Reason::RuleLimit { .. } | Reason::OrgRule { .. }) => {
                 Decision::Refused(denied(&facts, result.reason))
             }
             _ => Decision::Own(proof.visit),
@@ -337,6 +354,11 @@ async fn check(
     }
     let credentials = LoggedCredentials::of(policy, &facts, has_basic && facts.basic.is_none());
     trace.set_credentials(credentials, claims.access_key(&proof));
+    let is_identified = (standing.is_scanner || standing.ban.is_some()) && bans::is_identified(policy, &facts);
+    // A node that can't check the credentials says so, because the client should try again.
+    if let Some(ban) = standing.ban.as_ref().filter(|_| !is_identified && result.access != Access::Unsure) {
+        return (Decision::Banned(ban.clone(), result.access), result.reason);
+    }
     let decision = match Refused::of(&result.access, wait) {
         Some(_) if result.reason == Reason::Because(NO_PROFILE) => Decision::Refused(Refused::NO_PROFILE),
         Some(_) if result.reason == Reason::Because(LOCKED_PROFILE) => {
@@ -361,7 +383,7 @@ async fn check(
                 let assertion = gate.assertion(visitor, session.as_ref(), &user);
                 SignedIn { user, assertion }
             });
-            Decision::Forward(user, basic_user, guard)
+            Decision::Forward { user, basic_user, session: guard, is_identified }
         }
     };
     (decision, result.reason)

@@ -17,7 +17,7 @@ use futures_util::task::AtomicWaker;
 use http::Version;
 use pangolin_core::{
     HostName, Timestamp,
-    access::{Access, Pass, Reason, check_access, device::ClientDevice},
+    access::{Access, Pass, Reason, bans::is_identified, check_access, device::ClientDevice},
 };
 use pangolin_host::{
     stalls::{StallAccount, StallLimiter, StallPermit},
@@ -27,11 +27,13 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
 
 use super::{
+    banned::public_control,
     claims::{Claims, Proof},
     control::AccessControl,
     now, rule_of,
 };
 use crate::{
+    bans::Bans,
     connection::Activity,
     context::EdgeContext,
     gate::{Gate, GateVersion, PlaceQuery},
@@ -149,7 +151,7 @@ pub(crate) async fn watch(context: &Arc<EdgeContext>) {
             let now = now();
             let gate = &*context.gate;
             let round =
-                Round { gate, version: gate.version(), snapshot: &snapshot, now, isolated: gate.isolated() };
+                Round { gate, bans: &context.bans, version: gate.version(), snapshot: &snapshot, now, isolated: gate.isolated() };
             watched.retain_mut(|(request, last, pause)| {
                 let Some(open) = request.upgrade() else { return false };
                 round.check(&open, last);
@@ -201,6 +203,7 @@ struct LastCheck {
     /// The version of the gate at which the proof was last looked up.
     version: GateVersion,
     is_beyond_grace: bool,
+    is_banned: bool,
     /// The next time at which a credential expires, or a rule can have another result.
     until: Timestamp,
 }
@@ -208,6 +211,7 @@ struct LastCheck {
 /// One round of checks.
 struct Round<'a> {
     gate: &'a dyn Gate,
+    bans: &'a Bans,
     version: GateVersion,
     snapshot: &'a Snapshot,
     now: Timestamp,
@@ -231,12 +235,21 @@ impl Round<'_> {
         if self.snapshot.tls(&claims.host.name).is_some() {
             return Err(Reason::Because("the name has the port tls"));
         }
-        let Some(control) = &route.access else { return Ok(()) };
+        let uses_vpn = claims.profile.is_some();
+        let ban = self.bans.of_request(route.org.as_ref(), claims.client, claims.path.path(), uses_vpn).ban;
+        let ban = ban.map(|ban| ban.source);
+        if let Some(source) = ban.filter(|source| !source.is_automatic()) {
+            return Err(Reason::Because(source.refusal()));
+        }
+        let Some(control) = route.access.as_ref().or_else(|| ban.map(|_| public_control())) else {
+            return Ok(());
+        };
         let policy = control.policy.as_ref().ok_or(Reason::Because("invalid rule"))?;
         let is_beyond_grace = policy.isolated_grace.is_some_and(|grace| self.isolated > grace);
         if let Some(last) = last
             && Arc::ptr_eq(&last.control, control)
             && last.is_beyond_grace == is_beyond_grace
+            && last.is_banned == ban.is_some()
             && self.now < last.until
             && self.has_same_proof(claims, last)
         {
@@ -251,6 +264,9 @@ impl Round<'_> {
         let result = check_access(policy, &facts);
         if !matches!(result.access, Access::Allow(_)) {
             return Err(result.reason);
+        }
+        if let Some(source) = ban.filter(|_| !is_identified(policy, &facts)) {
+            return Err(Reason::Because(source.refusal()));
         }
         let expiry = |pass| match pass {
             Some(Pass::Known { until, .. }) => until,
@@ -280,6 +296,7 @@ impl Round<'_> {
             proof,
             version: self.version,
             is_beyond_grace,
+            is_banned: ban.is_some(),
             until: until.unwrap_or(Timestamp(u64::MAX)),
         });
         Ok(())

@@ -1,4 +1,4 @@
-//! Admits clients to ports, and ends their flows when a VPN profile or an admission no longer counts.
+//! Admits clients to ports, and ends their flows after a ban, or when a VPN profile or an admission no longer counts.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -9,7 +9,7 @@ use std::{
 use pangolin_core::{
     Timestamp,
     access::{
-        Access, Location, Reason, RequestFacts, check_access,
+        Access, Location, Reason, RequestFacts, bans::Ban, check_access,
         ports::{OTHER_ADDRESS, PortEntry, PortGuard},
         vpn::NetworkFacts,
     },
@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use super::{open::INTERVAL, rule_of};
-use crate::{SessionState, context::EdgeContext, request_log::Trace, snapshot::Port, vpn::VpnClient};
+use crate::{SessionState, bans::Entrance, context::EdgeContext, request_log::Trace, snapshot::Port, vpn::VpnClient};
 
 /// Without any change, flows are checked at multiples of this time, for rules about times and for the grace time.
 const RECHECK_MS: u64 = 5000;
@@ -78,6 +78,16 @@ fn check(
     if matches!(result.access, Access::Allow(_)) { Ok(until) } else { Err(result.reason) }
 }
 
+/// Returns the ban that refuses a client. VPN profiles and admitted networks pass automatic ones.
+fn ban_at(context: &EdgeContext, port: &Port, peer: SocketAddr, uses_vpn: bool) -> Option<Ban> {
+    let org = port.route.org.as_ref().filter(|_| !port.is_private)?;
+    let client = peer.ip().to_canonical();
+    let ban = context.bans.find(org, client, Entrance::Port, now())?;
+    let admitted_until = || context.gate.admitted_until(port.route.resource, Some(port.kind), client);
+    let passes = ban.source.is_automatic() && (uses_vpn || admitted_until() > Some(now()));
+    (!passes).then_some(ban)
+}
+
 impl PortClient {
     /// Checks the access and the limits, and logs a refusal.
     pub(crate) fn admit(
@@ -89,7 +99,11 @@ impl PortClient {
         let state = vpn.map(|vpn| context.gate.profile(port.route.resource, &vpn.profile));
         // Devices behind the same router don't share a limit.
         let proven = vpn.map_or(peer, |vpn| vpn.address.into());
-        let permit = check(context, &port, peer, state.as_ref())
+        let ban = ban_at(context, &port, peer, vpn.is_some());
+        ban.iter().for_each(|ban| context.bans.count_refusal(ban));
+        let permit = ban
+            .as_ref()
+            .map_or_else(|| check(context, &port, peer, state.as_ref()), |ban| Err(Reason::Because(ban.source.refusal())))
             .and_then(|_| port.permit(proven.ip()).ok_or(Reason::Because(TOO_MANY)));
         // Anyone can forge the source of a datagram.
         if permit.is_err() && vpn.is_none() && matches!(port.kind, PortKind::Udp(_)) {
@@ -97,6 +111,7 @@ impl PortClient {
         }
         let trace = Box::new(Trace::of_port(context, port.route.resource, &port.host, port.kind, peer.ip()));
         state.iter().filter_map(SessionState::user).for_each(|user| trace.set_user(&user.email));
+        ban.iter().for_each(|ban| trace.refused(&ban.to_string(), None));
         let permit =
             permit.inspect_err(|reason| trace.refused(&reason.to_string(), rule_of(*reason))).ok()?;
         Some(Self {
@@ -125,10 +140,25 @@ impl PortClient {
             () = flow => true,
             () = self.port.state.close.cancelled() => false,
             () = context.close.cancelled() => false,
+            ban = self.banned(context) => {
+                self.trace.refused(&format!("the access was withdrawn: {ban}"), None);
+                false
+            }
             reason = self.withdrawn(context) => {
                 self.trace.refused(&format!("the access was withdrawn: {reason}"), rule_of(reason));
                 false
             }
+        }
+    }
+
+    async fn banned(&self, context: &EdgeContext) -> Ban {
+        let mut changes = context.bans.subscribe();
+        loop {
+            if let Some(ban) = ban_at(context, &self.port, self.peer, self.profile.is_some()) {
+                return ban;
+            }
+            // The context owns the sender, so this never fails.
+            let _ = changes.changed().await;
         }
     }
 

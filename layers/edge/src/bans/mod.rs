@@ -1,0 +1,316 @@
+//! The bans in force at this node: those of operators, of scanners, and of CrowdSec.
+
+mod probe;
+mod scanners;
+
+use std::{
+    collections::BTreeSet,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use arc_swap::ArcSwap;
+use ipnet::IpNet;
+use pangolin_core::{
+    NodeId, Slug, Timestamp,
+    access::bans::{Ban, BanList, BanSource, PlannedBans},
+    model::ScannerMode,
+    values::is_private,
+};
+use pangolin_host::{clock, connections::client_network};
+use parking_lot::RwLock;
+pub(crate) use probe::{Probe, ProbeEnd};
+pub use scanners::Sighting;
+use scanners::{BAN_TIME, Scanners};
+use tokio::sync::watch;
+
+use crate::{counters::bump, plain::PING};
+
+/// The paths that connectors use at the control host. A ban must not take a site offline.
+pub const CONNECTOR_PATHS: [&str; 5] = [
+    "/api/v1/auth/newt/get-token",
+    "/api/v1/auth/newt/register",
+    "/api/v1/auth/newt/version",
+    "/api/v1/ws",
+    "/api/v1/tunnel/datagrams",
+];
+/// Certificate authorities ask for this, also for certificates that a target orders itself.
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+const SOURCES: [BanSource; 3] = [BanSource::Operator, BanSource::Scanner, BanSource::CrowdSec];
+
+/// Where a client arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entrance {
+    /// At a web application.
+    Web,
+    /// At a public port. Nobody can sign in there, so the ban of a scanner does not apply.
+    Port,
+}
+
+/// A scanner, as all nodes together have seen it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SeenScanner {
+    /// The organisation whose resources it has probed.
+    pub org: Slug,
+    /// Its IPv4 address, or its IPv6 /64.
+    pub network: IpNet,
+    /// The paths by which it was recognised. The client has chosen these texts.
+    pub probes: Vec<String>,
+    /// When it was recognised.
+    pub since: Timestamp,
+    /// When it is forgotten.
+    pub until: Timestamp,
+    /// False while the cluster only observes.
+    pub is_banned: bool,
+    /// Its later requests that a ban has stopped, or would have stopped.
+    pub requests: u64,
+    /// How many of those a target has answered without an error. They suggest a real visitor at the same address.
+    pub served: u64,
+}
+
+/// What the bans mean for a web request.
+#[derive(Debug, Default)]
+pub(crate) struct Standing {
+    pub(crate) ban: Option<Ban>,
+    /// Whether the client is a scanner, banned or not.
+    pub(crate) is_scanner: bool,
+}
+
+/// The bans in force at this node.
+#[derive(Debug, Default)]
+pub struct Bans {
+    planned: ArcSwap<PlannedBans>,
+    list: ArcSwap<BanList>,
+    connectors: ArcSwap<BTreeSet<(Slug, IpAddr)>>,
+    scanners: RwLock<Scanners>,
+    /// Notified when the settings or the list change.
+    changes: watch::Sender<()>,
+    refused: [AtomicU64; 3],
+}
+
+fn network_of(client: IpAddr) -> IpNet {
+    IpNet::new_assert(client_network(client), if client.to_canonical().is_ipv4() { 32 } else { 64 })
+}
+
+/// Returns whether a path has nothing with which a server could read it as another one.
+fn is_plain(path: &str) -> bool {
+    path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_/".contains(&byte))
+}
+
+impl Bans {
+    pub(crate) fn set_planned(&self, planned: &Arc<PlannedBans>) {
+        if self.planned.swap(Arc::clone(planned)) != *planned {
+            self.changes.send_replace(());
+        }
+    }
+
+    /// Replaces the decisions of CrowdSec.
+    pub fn set_list(&self, list: Arc<BanList>) {
+        self.list.store(list);
+        self.changes.send_replace(());
+    }
+
+    /// Returns the decisions of CrowdSec.
+    #[must_use]
+    pub fn list(&self) -> Arc<BanList> {
+        self.list.load_full()
+    }
+
+    /// Replaces the networks of connectors, each from [`client_network`]. The people at home share such an address, so it has
+    /// no automatic bans in the connector's organisation.
+    pub fn set_connectors(&self, networks: BTreeSet<(Slug, IpAddr)>) {
+        self.connectors.store(Arc::new(networks));
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Returns whether no automatic ban applies to a client in an organisation.
+    #[must_use]
+    pub fn is_exempt(&self, org: &Slug, client: IpAddr, now: Timestamp) -> bool {
+        self.planned.load().is_exempt(org, client, now)
+            || self.connectors.load().contains(&(org.clone(), client_network(client)))
+    }
+
+    /// Returns the ban that applies to a client at a resource of an organisation. That of an operator comes first.
+    #[must_use]
+    pub fn find(&self, org: &Slug, client: IpAddr, entrance: Entrance, now: Timestamp) -> Option<Ban> {
+        self.standing(org, client, entrance, now).ban
+    }
+
+    fn standing(&self, org: &Slug, client: IpAddr, entrance: Entrance, now: Timestamp) -> Standing {
+        let planned = self.planned.load();
+        if let Some(ban) = planned.by_operator(Some(org), client, now) {
+            return Standing { ban: Some(ban), is_scanner: false };
+        }
+        let is_watched = entrance == Entrance::Web && planned.scanners != ScannerMode::Off;
+        let as_scanner = is_watched.then(|| self.as_scanner(org, client, now)).flatten();
+        let listed = self.list.load().ban(client, now);
+        if (as_scanner.is_none() && listed.is_none()) || self.is_exempt(org, client, now) {
+            return Standing::default();
+        }
+        let is_scanner = as_scanner.is_some();
+        let bans = as_scanner.filter(|_| planned.scanners == ScannerMode::Ban).into_iter().chain(listed);
+        Standing { ban: bans.max_by_key(|ban| ban.until), is_scanner }
+    }
+
+    fn as_scanner(&self, org: &Slug, client: IpAddr, now: Timestamp) -> Option<Ban> {
+        let instant = Instant::now();
+        let until = self.scanners.read().get(instant, org, client_network(client))?.until;
+        Some(Ban {
+            network: network_of(client),
+            source: BanSource::Scanner,
+            org: Some(org.clone()),
+            reason: Arc::default(),
+            until: Some(now + (until - instant)),
+        })
+    }
+
+    /// Returns what the bans mean for a request to a resource. `org` is none for a withheld name.
+    pub(crate) fn of_request(&self, org: Option<&Slug>, client: IpAddr, path: &str, uses_vpn: bool) -> Standing {
+        let is_challenge = path.strip_prefix(CHALLENGE_PATH).is_some_and(is_plain);
+        let Some(org) = org.filter(|_| !is_challenge) else { return Standing::default() };
+        let now = clock::now();
+        match uses_vpn {
+            // The profile identifies its person.
+            true => Standing { ban: self.planned.load().by_operator(Some(org), client, now), is_scanner: false },
+            false => self.standing(org, client, Entrance::Web, now),
+        }
+    }
+
+    /// Returns the ban that refuses a request to the control host.
+    pub(crate) fn at_control_host(&self, client: IpAddr, path: &str) -> Option<Ban> {
+        let ban = self.planned.load().by_operator(None, client, clock::now())?;
+        (!CONNECTOR_PATHS.contains(&path) && path != PING).then_some(ban)
+    }
+
+    /// Returns whether probes are counted.
+    pub(crate) fn watches_scanners(&self) -> bool {
+        self.planned.load().scanners != ScannerMode::Off
+    }
+
+    /// Counts a probe if it has found nothing.
+    pub(crate) fn add_probe(&self, org: &Slug, client: IpAddr, probe: &Probe, end: ProbeEnd) {
+        // A router or a container runtime can give all its clients the same private address.
+        if probe.counts(end) && !is_private(client.to_canonical()) && !self.is_exempt(org, client, clock::now()) {
+            // The time is read under the lock, so that `changes` misses nothing.
+            self.scanners.write().add_probe(Instant::now(), org, client_network(client), &probe.name);
+        }
+    }
+
+    /// Counts a request of a scanner that a ban has stopped, or would have stopped.
+    pub(crate) fn add_request(&self, org: &Slug, client: IpAddr, is_served: bool) {
+        self.scanners.write().add_request(Instant::now(), org, client_network(client), is_served);
+    }
+
+    pub(crate) fn count_refusal(&self, ban: &Ban) {
+        let counters = SOURCES.iter().zip(&self.refused);
+        counters.filter(|counter| *counter.0 == ban.source).for_each(|counter| bump(counter.1));
+    }
+
+    /// Returns how many requests and connections this node has refused because of a ban.
+    #[must_use]
+    pub fn refused(&self) -> [(BanSource, u64); 3] {
+        std::array::from_fn(|at| (SOURCES[at], self.refused[at].load(Relaxed)))
+    }
+
+    /// Returns the scanners that are not exempt, in any order.
+    #[must_use]
+    pub fn scanners(&self) -> Vec<SeenScanner> {
+        let mode = self.planned.load().scanners;
+        let instant = Instant::now();
+        let now = clock::now();
+        let mut seen = Vec::new();
+        for (client, scanner) in self.scanners.read().all(instant) {
+            let until = now + (scanner.until - instant);
+            let requests = scanner.requests();
+            seen.push(SeenScanner {
+                org: scanner.org.clone(),
+                network: network_of(client),
+                probes: scanner.probes(),
+                since: Timestamp(until.0.saturating_sub(BAN_TIME.as_millis() as u64)),
+                until,
+                is_banned: mode == ScannerMode::Ban,
+                requests: requests.all,
+                served: requests.served,
+            });
+        }
+        seen.retain(|seen| mode != ScannerMode::Off && !self.is_exempt(&seen.org, seen.network.addr(), now));
+        seen
+    }
+
+    /// Returns when this node has last seen a probe or a scanner.
+    #[must_use]
+    pub fn changed(&self) -> Option<Instant> {
+        self.scanners.read().changed
+    }
+
+    /// Returns what this node has seen at `since` or later, for the other nodes. Without `since`, everything that it knows.
+    #[must_use]
+    pub fn changes(&self, now: Instant, since: Option<Instant>) -> Vec<Sighting> {
+        self.scanners.read().changes(now, since)
+    }
+
+    /// Adds what another node knew `age` ago. Repeated and older messages change nothing.
+    pub fn merge(&self, now: Instant, node: NodeId, sightings: &[Sighting], age: Duration) {
+        for sighting in sightings {
+            self.scanners.write().merge(now, node, sighting, age);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pangolin_core::{
+        access::bans::ListedBan,
+        model::{BanEntries, BanSpec},
+    };
+
+    use super::*;
+
+    fn address(text: &str) -> IpAddr {
+        text.parse().expect("an address")
+    }
+
+    #[test]
+    fn connectors_and_certificate_authorities_pass_a_ban_only_on_their_paths() {
+        let bans = Bans::default();
+        let home: Slug = "home".parse().expect("a name");
+        let client = address("198.51.100.7");
+        let mut planned = PlannedBans::default();
+        planned.set(None, &[(client.into(), BanSpec::default())].into(), &BanEntries::new());
+        bans.set_planned(&Arc::new(planned));
+        for (path, at_control_host, at_resource) in [
+            ("/", true, true),
+            ("/api/v1/ws", false, true),
+            ("/api/v1/auth/newt/get-token", false, true),
+            ("/api/v1/ws/../../../sign-in", true, true),
+            ("/.well-known/acme-challenge/a-B_1", true, false),
+            ("/.well-known/acme-challenge/../../admin", true, true),
+            ("/.well-known/acme-challenge/%2e%2e/%2e%2e/admin", true, true),
+        ] {
+            assert_eq!(bans.at_control_host(client, path).is_some(), at_control_host, "{path}");
+            assert_eq!(bans.of_request(Some(&home), client, path, false).ban.is_some(), at_resource, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_connector_is_exempt_from_automatic_bans_only_in_its_organisation() {
+        let bans = Bans::default();
+        let [home, work] = ["home", "work"].map(|org| org.parse::<Slug>().expect("a name"));
+        let listed = ListedBan { until: Timestamp(u64::MAX), reason: "probing".into() };
+        let list = [("2001:db8::/32".parse().expect("a network"), listed)].into_iter().collect();
+        bans.set_list(Arc::new(list));
+        bans.set_connectors([(home.clone(), address("2001:db8:0:1::"))].into());
+        let client = address("2001:db8:0:1::7");
+        assert_eq!(bans.find(&home, client, Entrance::Port, Timestamp(1)), None);
+        let found = bans.find(&work, client, Entrance::Port, Timestamp(1));
+        assert_eq!(found.map(|ban| ban.source), Some(BanSource::CrowdSec));
+        assert!(bans.of_request(Some(&work), client, "/", true).ban.is_none(), "through the VPN");
+    }
+}

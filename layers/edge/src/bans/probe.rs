@@ -1,0 +1,85 @@
+//! Decides whether a request counts as a probe of its client. In doubt it does not, because a ban can hit a whole household.
+
+use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
+use pangolin_core::access::bans::probe_of;
+
+use crate::access::client;
+
+/// A request for a path that scanners try.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Probe {
+    pub(super) name: String,
+    /// The application might know the person from its own cookie.
+    has_cookie: bool,
+}
+
+/// How a request has ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ProbeEnd {
+    /// The access check has not let it pass.
+    Refused,
+    /// It had access, and got this status.
+    Answered(StatusCode),
+}
+
+impl Probe {
+    /// Returns `None` if the path is an ordinary one, or somebody else than the client could have chosen it.
+    pub(crate) fn of<B>(request: &Request<B>) -> Option<Self> {
+        let name = probe_of(request.uri().path())?;
+        let headers = request.headers();
+        // Programs that synchronise files ask for any name.
+        let has_credentials = headers.contains_key(header::AUTHORIZATION) || client::token(headers).is_some();
+        (!has_credentials && !is_from_page(headers))
+            .then(|| Self { name, has_cookie: headers.contains_key(header::COOKIE) })
+    }
+
+    pub(super) fn counts(&self, end: ProbeEnd) -> bool {
+        match end {
+            ProbeEnd::Refused => true,
+            ProbeEnd::Answered(status) => !self.has_cookie && matches!(status.as_u16(), 401 | 403 | 404 | 410),
+        }
+    }
+}
+
+/// Returns whether a page or a mail might have started a request. Pages of the same origin count, too: people can put images
+/// into wikis and forums.
+fn is_from_page(headers: &HeaderMap) -> bool {
+    // Browsers prefetch for a page with `Sec-Fetch-Site: none`.
+    const MARKS: [&str; 5] = ["referer", "origin", "sec-purpose", "purpose", "x-moz"];
+    // Old browsers and mail programs send no `Sec-Fetch-Site`, and a page can hide its address.
+    const PARTS: [&str; 4] = ["image/", "video/", "audio/", "text/css"];
+    let accept = headers.get(header::ACCEPT).map_or(&b""[..], HeaderValue::as_bytes);
+    headers.get("sec-fetch-site").is_some_and(|site| site != "none")
+        || MARKS.iter().any(|name| headers.contains_key(*name))
+        || PARTS.iter().any(|kind| accept.starts_with(kind.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_probe_counts_if_the_client_has_chosen_it_and_got_nothing() {
+        let missing = ProbeEnd::Answered(StatusCode::NOT_FOUND);
+        for (path, field, end, expected) in [
+            ("/.env?x", ("accept", "*/*"), missing, true),
+            ("/.env", ("sec-fetch-site", "none"), ProbeEnd::Refused, true),
+            ("/.env", ("cookie", "a=b"), ProbeEnd::Refused, true),
+            ("/.env", ("cookie", "a=b"), missing, false),
+            ("/.env", ("accept", "*/*"), ProbeEnd::Answered(StatusCode::OK), false),
+            ("/.env", ("accept", "*/*"), ProbeEnd::Answered(StatusCode::BAD_GATEWAY), false),
+            ("/photo.jpg", ("accept", "*/*"), missing, false),
+            ("/.env", ("sec-fetch-site", "cross-site"), ProbeEnd::Refused, false),
+            ("/.env", ("sec-fetch-site", "same-origin"), missing, false),
+            ("/.env", ("sec-purpose", "prefetch"), missing, false),
+            ("/.env", ("referer", "https://other.example/"), missing, false),
+            ("/.env", ("origin", "null"), missing, false),
+            ("/.env", ("accept", "image/png,*/*;q=0.8"), missing, false),
+            ("/.env", ("authorization", "Basic YTpi"), missing, false),
+        ] {
+            let request = Request::get(path).header(field.0, field.1).body(()).expect("a request");
+            let counts = Probe::of(&request).is_some_and(|probe| probe.counts(end));
+            assert_eq!(counts, expected, "{path} {field:?} {end:?}");
+        }
+    }
+}
