@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use aws_lc_rs::hmac;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use pangolin_core::{NodeId, SiteId, Timestamp};
-use pangolin_edge::RateUse;
+use pangolin_edge::{RateUse, Sighting};
 use pangolin_peer::keys::Keyring;
 use pangolin_web::gate::{FailedAttempts, SessionEntry};
 use serde::{Deserialize, Serialize};
 
-/// Most entries of each kind in a message. If there are more, it contains the newest ones.
+/// Most entries of each kind in a message. If there are more, it contains the newest ones. The edge has a lower limit for sightings.
 pub(super) const ENTRIES_MAX: usize = 10_000;
-/// Largest message, in bytes. With all entries and the longest host names, it has about 7 MB.
+/// Largest message, in bytes. With all entries and the longest host names, it has about 7 MB, and sightings add up to 1 MB.
 const MESSAGE_MAX: usize = 8 * 1024 * 1024;
 /// Purpose of the key that signs messages.
 const KEY_PURPOSE: &str = "messages of the bus";
@@ -64,6 +64,8 @@ pub(super) struct Message {
     pub(super) rates: Vec<RateUse>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) sessions: Vec<SessionEntry>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) sightings: Vec<Sighting>,
     /// Only in Valkey: between nodes, the reports contain this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sites: Option<Sites>,
@@ -113,6 +115,8 @@ pub(crate) fn fuzz(bytes: &[u8]) {
         let rates = pangolin_edge::ClusterRates::default();
         let now = std::time::Instant::now();
         rates.merge(now, message.header.node_id, &message.rates, std::time::Duration::ZERO);
+        let bans = pangolin_edge::Bans::default();
+        bans.merge(now, message.header.node_id, &message.sightings, std::time::Duration::ZERO);
     }
 }
 

@@ -1,8 +1,8 @@
 //! The bus: exchanges the live state between the nodes, through Valkey or over their direct connections.
 //!
-//! The live state changes too often for the log: failed attempts, use of rate limits, activity of sessions, and connected
-//! sites. Messages contain totals, so they can be repeated. They can restrict access, but never grant it. No request waits
-//! for the bus (docs/development/decisions/0028-the-bus.md).
+//! The live state changes too often for the log: failed attempts, use of rate limits, activity of sessions, probes of
+//! scanners, and connected sites. Messages contain totals, so they can be repeated. They can restrict access, but never grant
+//! it. No request waits for the bus (docs/development/decisions/0028-the-bus.md).
 
 mod direct;
 mod message;
@@ -148,8 +148,12 @@ impl Bus {
 
     /// Returns the position of the last change at this node, or 0.
     fn changed(&self) -> Position {
-        let times =
-            [self.gate.last_failure(), self.gate.activity().changed(), self.edge.cluster_rates().changed()];
+        let times = [
+            self.gate.last_failure(),
+            self.gate.activity().changed(),
+            self.edge.cluster_rates().changed(),
+            self.edge.bans().changed(),
+        ];
         times.into_iter().flatten().max().map_or(0, |time| self.position(time))
     }
 
@@ -165,13 +169,14 @@ impl Bus {
             attempts: newest(self.gate.failures(since)),
             rates: newest(self.edge.cluster_rates().changes(Instant::now(), since)),
             sessions: newest(self.gate.activity().changes(since)),
+            sightings: self.edge.bans().changes(Instant::now(), since),
             sites: None,
         }
     }
 
     /// Uses a message of another node.
     fn receive(&self, message: Message, transport: Transport) {
-        let Message { header, attempts, rates, sessions, sites, .. } = message;
+        let Message { header, attempts, rates, sessions, sightings, sites, .. } = message;
         let node = header.node_id;
         let is_complete = header.since == 0;
         if !self.progress.lock().receive(&header, transport, self.now()) {
@@ -183,6 +188,7 @@ impl Bus {
         self.gate.activity().merge(Some(node), sessions);
         self.gate.merge_failures(node, &attempts, is_complete.then_some(Duration::ZERO));
         self.edge.cluster_rates().merge(Instant::now(), node, &rates, Duration::ZERO);
+        self.edge.bans().merge(Instant::now(), node, &sightings, Duration::ZERO);
         self.sites.lock().extend(sites.map(|sites| (node, sites)));
     }
 }

@@ -62,12 +62,15 @@ impl Bus {
         for node in self.nodes() {
             let value = valkey.get(&key_of(channel, node)).await.map_err(|error| error.to_string())?;
             let message = value.and_then(|value| Message::verify(&value, &self.keys.now()));
-            let Some(Message { header, at, attempts, rates, sessions, .. }) = message else { continue };
+            let Some(Message { header, at, attempts, rates, sessions, sightings, .. }) = message else {
+                continue;
+            };
             let age = clock::now().since(at);
             if header.node_id == node && header.run != self.run && age < KEY_LIFETIME {
                 self.gate.activity().merge(None, sessions);
                 self.gate.merge_failures(node, &attempts, Some(age));
                 self.edge.cluster_rates().merge(Instant::now(), node, &rates, age);
+                self.edge.bans().merge(Instant::now(), node, &sightings, age);
             }
         }
         Ok(())

@@ -4,6 +4,7 @@
 //! The node with the control socket of a connector also acts for it: `moves` sends it to another node before the leader
 //! has decided anything, and `blueprints` publishes what it declares.
 
+pub mod addresses;
 mod blueprints;
 pub mod control;
 pub mod endpoints;

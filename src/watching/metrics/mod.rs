@@ -3,6 +3,7 @@
 //! They have their own listener, which is off by default. On a public address, a token is required. docs/metrics.md lists all
 //! metrics.
 
+mod bans;
 mod collect;
 mod databases;
 mod page;
@@ -351,6 +352,7 @@ impl LayerSources {
         Traffic {
             dns: self.dns.counters(),
             edge: self.edge.counters(),
+            bans: bans::BanCounters::read(self.edge.bans()),
             requests: self.requests.counters(),
             tunnels: tunnels.collect(),
             refused_packets: self.tunnel.refused_packets(),

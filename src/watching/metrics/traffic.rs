@@ -8,7 +8,7 @@ use pangolin_edge::EdgeCounters;
 use pangolin_tunnel::SiteStats;
 use pangolin_tunnel::StackCounters;
 
-use super::{collect::flag, page::Page, requests};
+use super::{bans::BanCounters, collect::flag, page::Page, requests};
 use crate::watching::traffic::TrafficCounters;
 
 /// A tunnel between a site and this node.
@@ -23,6 +23,7 @@ pub(super) struct TunnelSeen {
 pub(super) struct Traffic {
     pub(super) dns: DnsCounters,
     pub(super) edge: EdgeCounters,
+    pub(super) bans: BanCounters,
     pub(super) requests: TrafficCounters,
     /// By name of the site.
     pub(super) tunnels: BTreeMap<String, TunnelSeen>,
@@ -42,6 +43,7 @@ impl Traffic {
     pub(super) fn add_to(&self, page: &Page, state: &ClusterState) -> Result<(), prometheus::Error> {
         dns(page, &self.dns)?;
         edge(page, state, &self.edge)?;
+        self.bans.add_to(page)?;
         requests::add_to(page, state, &self.requests)?;
         tunnels(page, &self.tunnels, self.refused_packets)?;
         if let Some(count) = self.incomplete_datagrams {

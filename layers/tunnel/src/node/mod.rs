@@ -79,6 +79,8 @@ pub struct SiteStats {
     pub received: u64,
     /// Bytes sent to the site.
     pub sent: u64,
+    /// The address from which its last packet came.
+    pub endpoint: Option<SocketAddr>,
 }
 
 /// The host has begun to drop the packets of the tunnel network. After a restart, the node selects a backend that works.
@@ -341,6 +343,7 @@ impl TunnelLayer {
                     last_handshake: reading.last_handshake,
                     received: reading.received,
                     sent: reading.sent,
+                    endpoint: reading.endpoint,
                 };
                 Some((*by_key.get(&reading.key)?, stats))
             })
