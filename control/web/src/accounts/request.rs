@@ -187,6 +187,9 @@ pub(super) struct Destination {
     pub(super) browser: String,
     /// Whether this is the second attempt. For OpenID Connect, see [`Self::needs_fresh_sign_in`].
     pub(super) again: bool,
+    /// Whether the visitor signs in to pass an automatic ban. Then a service without accounts also gets a code.
+    #[serde(default)]
+    pub(super) passes_ban: bool,
 }
 
 impl Destination {
@@ -196,13 +199,14 @@ impl Destination {
             path: return_path(form.get("path")).to_owned(),
             browser: form.get("browser").chars().take(64).collect(),
             again: !form.get("again").is_empty(),
+            passes_ban: !form.get("ban").is_empty(),
         })
     }
 
     /// Returns a page of the dashboard.
     pub(super) fn dashboard(state: &ClusterState, path: &str) -> Option<Self> {
         let host = state.settings()?.control_host.clone();
-        Some(Self { host, path: path.to_owned(), browser: String::new(), again: false })
+        Some(Self { host, path: path.to_owned(), browser: String::new(), again: false, passes_ban: false })
     }
 
     /// Returns what a visitor wants to open. Only hosts of this cluster count.
@@ -220,9 +224,10 @@ impl Destination {
 
     /// Returns the fields that [`Destination::read`] reads.
     pub(super) fn fields(of: Option<&Self>) -> Vec<(&'static str, String)> {
-        let Some(Self { host, path, browser, again }) = of else { return Vec::new() };
+        let Some(Self { host, path, browser, again, passes_ban }) = of else { return Vec::new() };
         let fields = [("host", host.to_string()), ("path", path.clone()), ("browser", browser.clone())];
-        fields.into_iter().chain(again.then(|| ("again", "1".to_owned()))).collect()
+        let flags = [again.then_some("again"), passes_ban.then_some("ban")];
+        fields.into_iter().chain(flags.into_iter().flatten().map(|flag| (flag, "1".to_owned()))).collect()
     }
 
     /// Returns the path and query of a page that keeps the destination.
@@ -253,6 +258,15 @@ pub(super) fn fuzz(bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_next_page_gets_the_same_flags() {
+        for flags in ["", "&again=1", "&ban=1", "&again=1&ban=1"] {
+            let query = format!("host=wiki.example&path=%2F&browser=x{flags}");
+            let read = Destination::read(&Form::read(query.as_bytes()));
+            assert_eq!(Destination::keep(read.as_ref(), "/sign-in"), format!("/sign-in?{query}"));
+        }
+    }
 
     #[test]
     fn destinations_are_paths_of_hosts() {

@@ -172,11 +172,13 @@ impl AccountPages {
         }
         let found = destination.and_then(|to| Some((to, state.resource_for(&to.host)?)));
         let Some((to, resource)) = found else { return see_other(&request.address(HOME), None) };
-        let Destination { host, path, browser, again } = to;
+        let Destination { host, path, browser, again, passes_ban } = to;
         let port = request.port();
-        let Some(sign_in) = PlannedSignIn::of(&state, resource) else {
+        let sign_in = PlannedSignIn::of(&state, resource);
+        // At a service without accounts, the session gives no access, and only passes an automatic ban.
+        if sign_in.is_none() && !*passes_ban {
             return see_other(&format!("https://{host}{port}{path}"), None);
-        };
+        }
         let visit = UserVisit { user: login.user.id, session: login.id, revision: state.revision() };
         let SessionState::Open(user) = users::session(&state, resource.id, &visit) else {
             return self.ask_password(request, destination, None);
@@ -185,14 +187,14 @@ impl AccountPages {
         if user.until <= now {
             return self.ask_password(request, destination, Some("This service asks you to sign in again."));
         }
-        if !sign_in.allows(&user.email, &user.roles) {
+        if sign_in.as_ref().is_some_and(|sign_in| !sign_in.allows(&user.email, &user.roles)) {
             let page =
                 account::no_access(host.as_str(), &user.email, SIGN_OUT, &Destination::fields(destination));
             let topic = (resource.id, login.user.id);
             self.records.sign_in_refused(topic, &user.email, request.peer, &format!("no access to {host}"));
             return html(StatusCode::FORBIDDEN, page);
         }
-        if sign_in.second_factor && user.factors < 2 {
+        if sign_in.is_some_and(|sign_in| sign_in.second_factor) && user.factors < 2 {
             return self.ask_second_factor(request, login, destination);
         }
         let scope = Scope { host, resource: resource.id, browser: Some(browser) };
@@ -201,6 +203,9 @@ impl AccountPages {
         query.append_pair("code", &code).append_pair("path", path);
         if *again {
             query.append_pair("again", "1");
+        }
+        if *passes_ban {
+            query.append_pair("ban", "1");
         }
         see_other(&format!("https://{host}{port}{ENTER_PATH}?{}", query.finish()), None)
     }

@@ -2,6 +2,8 @@
 //!
 //! People sign in once, at the control host. It sends them back with a code, which the host of the service exchanges for its own
 //! visit cookie. The code works only in the browser that has started the sign-in: both carry the digest of its browser cookie.
+//!
+//! With `ban=1` in the address, the visitor signs in to pass an automatic ban, which also works at a service without accounts.
 
 use std::sync::Arc;
 
@@ -158,8 +160,10 @@ impl NodeGate {
         let mut query = Serializer::new(String::new());
         query.append_pair("host", visitor.host.as_str()).append_pair("path", return_path(form.get("path")));
         query.append_pair("browser", &browser_digest(&browser));
-        if form.find("again").is_some() {
-            query.append_pair("again", "1");
+        for flag in ["again", "ban"] {
+            if form.find(flag).is_some() {
+                query.append_pair(flag, "1");
+            }
         }
         let host = &settings.control_host;
         let port = port_of(visitor.authority);
@@ -174,13 +178,14 @@ impl NodeGate {
     ) -> Response<String> {
         let form = Form::of_query(request.uri());
         let path = form.get("path");
+        let start = start_address(visitor, path) + form.find("ban").map_or("", |_| "&ban=1");
         let browser = cookies::read(request.headers(), cookies::BROWSER).map(browser_digest);
         let scope = Scope { host: visitor.host, resource: visitor.resource, browser: browser.as_deref() };
         let visit = self.codes.read(scope, clock::now(), form.get("code")).filter(|_| browser.is_some());
         let Some(Visit::User(visit)) = visit else {
             // A code expires after a minute, and another tab can have replaced the cookie. So this is tried once more.
             if form.find("again").is_none() {
-                return see_other(&format!("{}&again=1", start_address(visitor, path)), None);
+                return see_other(&format!("{start}&again=1"), None);
             }
             let text = "Your browser did not send the cookie that this needs. Allow cookies for this address, then open it again.";
             return message(visitor, StatusCode::BAD_REQUEST, "You could not be signed in", text);
@@ -189,7 +194,7 @@ impl NodeGate {
         match session(&self.cluster.state(), visitor.resource, &visit) {
             SessionState::Open(user) => self.enter(visitor, &Visit::User(visit), Some(user.until), path),
             SessionState::NotHereYet => refused(visitor, StatusCode::SERVICE_UNAVAILABLE),
-            SessionState::Ended => see_other(&start_address(visitor, path), None),
+            SessionState::Ended => see_other(&start, None),
         }
     }
 }

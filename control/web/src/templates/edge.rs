@@ -1,4 +1,4 @@
-//! The pages of the edge: errors and maintenance. They stay small, because many requests can get them at once.
+//! The pages of the edge: errors, maintenance and bans. They stay small, because many requests can get them at once.
 
 use maud::{PreEscaped, html};
 use pangolin_edge::{Page, PageInfo, PageKind};
@@ -17,9 +17,10 @@ pub fn error_page(page: &Page, info: PageInfo<'_>) -> String {
     let (drawn, heading) = match page.kind {
         PageKind::Unreachable => (Some(Way::Down), format!("{host} is not responding")),
         PageKind::Maintenance(_) => (Some(Way::Paused), format!("{host} is down for maintenance")),
+        PageKind::Banned(_) => (Some(Way::Refused), page.title.to_owned()),
         PageKind::Other => (None, page.title.to_owned()),
     };
-    let reloads = info.can_reload && drawn.is_some();
+    let reloads = info.can_reload && matches!(drawn, Some(Way::Down | Way::Paused));
     let reload = if reloads { " This page reloads automatically." } else { "" };
     let parts = page.command.and_then(|command| Some((command, page.text.split_once(command)?)));
     let content = html! {
@@ -31,6 +32,15 @@ pub fn error_page(page: &Page, info: PageInfo<'_>) -> String {
                 (reload)
             }
             @if !page.text.is_empty() { p .note { (page.text) } }
+        } @else if let PageKind::Banned(end) = page.kind {
+            p { (page.text) }
+            p {
+                @if let Some(end) = end { "The ban ends at " (time(end)) "." } @else { "The ban has no end date." }
+            }
+            @if let Some(address) = info.sign_in {
+                p { "If you have an account, sign in to continue now." }
+                a .button href=(address) rel="nofollow" { "Sign in" }
+            }
         } @else if let Some((command, (before, after))) = parts {
             p { (before) code { (command) } (after) }
         } @else {
@@ -69,6 +79,20 @@ mod tests {
         let expected =
             "<h1>T</h1><p>&lt;b&gt; <code>run x</code>.</p><p><small>200 · node n1 · request 7</small>";
         assert!(error_page(&page(PageKind::Other, Some("run x")), info).contains(expected));
+    }
+
+    #[test]
+    fn the_page_of_a_ban_names_its_end_and_offers_the_sign_in() {
+        let info = PageInfo { can_reload: true, ..PageInfo::default() };
+        let permanent = error_page(&page(PageKind::Banned(None), None), info);
+        assert!(permanent.contains("<h1>T</h1><p>&lt;b&gt; run x.</p><p>The ban has no end date.</p>"), "{permanent}");
+        assert!(!permanent.contains("<a ") && !permanent.contains("<script"), "{permanent}");
+        let info = PageInfo { sign_in: Some("/a?path=\"&ban=1"), ..PageInfo::default() };
+        let html = error_page(&page(PageKind::Banned(Some(Timestamp(60_000))), None), info);
+        for part in ["1970-01-01 00:01 UTC", "sign in to continue", "href=\"/a?path=&quot;&amp;ban=1\""] {
+            assert!(html.contains(part), "{part}: {html}");
+        }
+        assert!(html.len() < 4096, "{} bytes", html.len());
     }
 
     #[test]

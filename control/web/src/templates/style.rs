@@ -7,7 +7,7 @@ use maud::{Markup, PreEscaped, html};
 use sha2::{Digest as _, Sha256};
 
 /// The style of the edge's pages. Colours and sizes are those of the dashboard.
-pub(crate) const ERROR_STYLE: &str = include_str!("base.css");
+pub(crate) const ERROR_STYLE: &str = concat!(include_str!("base.css"), include_str!("edge.css"));
 
 /// The style of all other pages.
 pub(crate) const STYLE: &str =

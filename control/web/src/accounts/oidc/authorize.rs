@@ -86,7 +86,8 @@ impl Recipient<'_> {
     /// Returns the destination with which the sign-in pages name the application, and come back to this request.
     fn destination(&self, wanted: &AuthorizationRequest) -> Destination {
         let host = self.client.resource.host.clone();
-        Destination { host, path: self.path(wanted), browser: DESTINATION_MARK.to_owned(), again: false }
+        let browser = DESTINATION_MARK.to_owned();
+        Destination { host, path: self.path(wanted), browser, again: false, passes_ban: false }
     }
 }
 
