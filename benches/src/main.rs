@@ -58,6 +58,8 @@ enum Command {
     Dns(dns::Options),
     /// Compare the CPU time of the edge per request with nginx, HAProxy and Caddy; needs root
     Edge(edge::Options),
+    /// Measure the CPU time that a list of 100,000 banned networks adds to a request; needs root
+    Bans(edge::bans::Options),
     /// Compare the throughput and CPU time of tunnels with wireguard-go; needs root
     Tunnel(tunnel::Options),
     /// Compare requests through a node and a tunnel with nginx in front of wireguard-go; needs root
@@ -134,6 +136,7 @@ fn run(command: Command) -> Result<bool> {
             Command::Access => access::run(),
             Command::Dns(options) => dns::run(&options),
             Command::Edge(options) => edge::run(&options).await,
+            Command::Bans(options) => edge::bans::run(&options).await,
             Command::Visitor(options) => tunnel::visitor::run(&options).await.map(|()| true),
             Command::Vpn => tunnel::vpn::run().await,
             Command::Line(options) => tunnel::line::run(&options).await,

@@ -24,6 +24,8 @@ pub(crate) struct Browser {
     next: usize,
     /// By host, then by name.
     pub(crate) cookies: BTreeMap<String, BTreeMap<String, String>>,
+    /// Further header fields of each request, each with its line end.
+    pub(crate) fields: String,
 }
 
 #[derive(Debug)]
@@ -50,7 +52,7 @@ impl Browser {
     pub(crate) async fn new(cluster: &Cluster) -> Self {
         let nodes = cluster.nodes.iter().map(|node| node.https()).collect();
         let https = cluster.https_client().await.expect("the authority");
-        Self { https, nodes, next: 0, cookies: BTreeMap::new() }
+        Self { https, nodes, next: 0, cookies: BTreeMap::new(), fields: String::new() }
     }
 
     pub(crate) async fn open(&mut self, url: &str) -> Page {
@@ -124,9 +126,10 @@ impl Browser {
         let cookies: Vec<String> = jar.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let head = format!(
             "{method} {path} HTTP/1.1\r\nhost: {authority}\r\nconnection: close\r\naccept: text/html\r\n\
-             sec-fetch-mode: navigate\r\norigin: https://{authority}\r\ncookie: {}\r\ncontent-length: {}\r\n\r\n{form}",
+             sec-fetch-mode: navigate\r\norigin: https://{authority}\r\ncookie: {}\r\ncontent-length: {}\r\n{}\r\n{form}",
             cookies.join("; "),
             form.len(),
+            self.fields,
         );
         let mut stream = loop {
             self.next += 1;

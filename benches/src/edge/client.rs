@@ -95,7 +95,8 @@ impl Client {
         Ok(Sample::new(micros, Duration::ZERO, Duration::from_secs(seconds.into()), 0))
     }
 
-    fn run(&self, load: Load, seconds: u32, options: &[&OsStr]) -> Result<Sent> {
+    /// Like [`Self::send`], with further options of the program.
+    pub(super) fn run(&self, load: Load, seconds: u32, options: &[&OsStr]) -> Result<Sent> {
         let (program, path) = match load.source {
             Source::Program(program, path) => (program, path),
             Source::Http3(streams) => {

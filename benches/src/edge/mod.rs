@@ -2,6 +2,7 @@
 //! has one processor, terminates TLS 1.3 and writes its usual log. The clients and the service have the other processor.
 //! It also measures what the access check and the request log cost.
 
+pub(crate) mod bans;
 pub(crate) mod client;
 pub(crate) mod http3;
 mod memory;

@@ -1,0 +1,5 @@
+//! Bans at real nodes. The nodes trust a proxy on loopback, so the tests choose the address of each visitor.
+
+mod lab;
+mod operators;
+mod scanners;
