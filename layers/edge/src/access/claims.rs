@@ -143,6 +143,13 @@ impl Proof {
         self.personal_token.iter().chain(&self.session).chain(&self.profile).filter_map(SessionState::user)
     }
 
+    /// Returns the user whom the logs of the resource name. Where accounts give no access, a session only passes bans, and
+    /// anyone can have been led to open one.
+    pub(super) fn logged_user(&self, control: &AccessControl) -> Option<&SignedInUser> {
+        let session = self.session.iter().filter(|_| control.planned.sign_in.is_some());
+        self.personal_token.iter().chain(session).chain(&self.profile).find_map(SessionState::user)
+    }
+
     /// Returns the user or guest to whom the access check has given access, and the session if it was used. The flags say
     /// whether the personal token or the profile has given it.
     pub(super) fn into_user(

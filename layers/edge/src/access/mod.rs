@@ -290,7 +290,7 @@ async fn check(
     }
     let now = now();
     let proof = Proof::latest(gate, claims, control, claims.visit(gate, visitor, now)).await;
-    if let Some(user) = proof.users().next() {
+    if let Some(user) = proof.logged_user(control) {
         trace.set_user(&user.email);
     }
     let place = claims.place(gate, control);
@@ -349,7 +349,7 @@ async fn check(
             result = check_access(policy, &facts);
         }
     }
-    if let Some(name) = facts.mail.or(basic_user.as_deref()).filter(|_| proof.users().next().is_none()) {
+    if let Some(name) = facts.mail.or(basic_user.as_deref()).filter(|_| proof.logged_user(control).is_none()) {
         trace.set_user(name);
     }
     let credentials = LoggedCredentials::of(policy, &facts, has_basic && facts.basic.is_none());
@@ -365,7 +365,7 @@ async fn check(
             Decision::Refused(Refused::LOCKED_PROFILE)
         }
         Some(Refused::DENIED) => {
-            gate.record_refusal(visitor, claims.client, proof.users().next(), &result.reason.to_string());
+            gate.record_refusal(visitor, claims.client, proof.logged_user(control), &result.reason.to_string());
             Decision::Refused(denied(&facts, result.reason))
         }
         Some(refused) => Decision::Refused(refused),
