@@ -117,6 +117,7 @@ fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
         differences(&state, &full),
         [
             &[
+                "cluster banExemptions.203.0.113.0/24",
                 "cluster idleLimitSeconds",
                 "cluster orgInvitations",
                 "cluster proxies.192.0.2.0/24",
@@ -252,6 +253,8 @@ fn withdrawn_access_stays_withdrawn() {
     let then = edited(&full, &[(&wiki, on), (&site, all_nodes), (&org, no_factor), (&target, unverified)]);
     let then = edited(&then, &[(&open, json!({ "compression": false }))]);
     let port = |change: Value| json!({ "ports": { "2053/udp": change } });
+    let longer_ban = json!({ "bans": { "203.0.113.0/24": { "until": "2101-01-01T00:00:00Z" } } });
+    let shorter_exemption = json!({ "banExemptions": { "203.0.113.0/24": { "until": "2099-01-01T00:00:00Z" } } });
     let mut covered = Vec::new();
     for (key, change) in [
         (&wiki, json!({ "enabled": false })),
@@ -292,6 +295,11 @@ fn withdrawn_access_stays_withdrawn() {
         (&sso, json!({ "issuer": "https://other.test" })),
         (&sso, Value::Null),
         (&Key::Cluster, json!({ "proxies": { "192.0.2.0/24": null } })),
+        (&Key::Cluster, json!({ "scanners": "ban" })),
+        (&Key::Cluster, longer_ban.clone()),
+        (&Key::Cluster, shorter_exemption.clone()),
+        (&org, longer_ban),
+        (&org, shorter_exemption),
     ] {
         let now = edited(&then, &[(key, change.clone())]);
         let (state, withheld) = restored(&now, &then);
@@ -306,6 +314,7 @@ fn withdrawn_access_stays_withdrawn() {
                 OpeningKind::Settings(..)
                     | OpeningKind::Created(_)
                     | OpeningKind::Tokens(TokenOpening::Client)
+                    | OpeningKind::Ban(_)
             )
         });
         assert_eq!(reported.count(), usize::from(![&user, &Key::Mail].contains(&key)), "{change}");
@@ -333,7 +342,9 @@ fn withdrawn_access_stays_withdrawn() {
         fields.filter(|(_, field)| field.restore == Some(Restore::Stricter) && field.stricter.is_none());
     let without_port =
         |path: &str| path.replace(".2053/udp", "").replace(".9000/tcp", "").replace(".22/tcp", "");
-    let is_covered = |path: &str| covered.iter().any(|one| without_port(one).starts_with(path));
+    let is_covered = |path: &str| {
+        covered.iter().any(|one| without_port(one).replace(".203.0.113.0/24", "").starts_with(path))
+    };
     // The tests of zones and of blueprints have the first two. Private ports admit no networks.
     let missing: Vec<_> = own.map(|(path, _)| path).filter(|path| !is_covered(path)).collect();
     assert_eq!(

@@ -70,6 +70,9 @@ pub(crate) struct Global {
     /// Organisation of the sites, domains, resources and roles. Required if there are several organisations
     #[arg(long, global = true, env = "PANGOLIN_ORG", value_name = "ORG", value_parser = short_name)]
     pub(crate) org: Option<Slug>,
+    /// Unlike its variable, the option limits a ban by an administrator of the cluster.
+    #[arg(skip)]
+    pub(crate) is_org_typed: bool,
 }
 
 /// Output formats.
@@ -225,6 +228,9 @@ pub(crate) enum Command {
     /// Manage the access to published applications
     #[command(subcommand)]
     Access(access::Verb),
+    /// Ban networks, list scanners, and connect CrowdSec
+    #[command(subcommand)]
+    Ban(crate::ban::Verb),
     /// Manage targets: addresses in sites to which resources send requests
     #[command(subcommand)]
     Target(target::Verb),
@@ -280,6 +286,7 @@ impl Command {
             Self::Access(_)
                 | Self::Apply(_)
                 | Self::Backup(_)
+                | Self::Ban(_)
                 | Self::ControlAlias(_)
                 | Self::Device(_)
                 | Self::Dns(_)
@@ -347,6 +354,7 @@ pub(crate) fn parse() -> Result<Cli, Failure> {
     // Environment variables are defaults: an option overrides a conflicting variable.
     let is_typed = |option| matches.value_source(option) == Some(ValueSource::CommandLine);
     cli.global.is_until_served_typed = is_typed("until_served");
+    cli.global.is_org_typed = is_typed("org");
     if is_typed("socket") && is_typed("endpoint") {
         return Err(Failure::usage("--socket and --endpoint contradict each other: use one of them"));
     }

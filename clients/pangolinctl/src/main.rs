@@ -8,6 +8,7 @@ mod alert;
 mod args;
 mod autopilot;
 mod backup;
+mod ban;
 mod branding;
 mod cert;
 mod confirm;
@@ -180,6 +181,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Domain(verb) => domain::run(session, verb).await,
         Command::Resource(verb) => resource::run(session, verb).await,
         Command::Access(verb) => access::run(session, verb).await,
+        Command::Ban(verb) => ban::run(session, verb).await,
         Command::Target(verb) => target::run(session, verb).await,
         Command::Port(verb) => port::run(session, verb).await,
         Command::Proxy(verb) => proxy::run(session, verb).await,

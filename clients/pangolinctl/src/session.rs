@@ -25,6 +25,8 @@ pub(crate) struct Session {
     output: Output,
     /// The organisation of `--org`.
     pub(crate) org: Option<Slug>,
+    /// Whether it comes from the option, and not from its variable.
+    pub(crate) is_org_typed: bool,
     /// The file of `--ca-file`.
     pub(crate) ca_file: Option<PathBuf>,
     /// The warnings that were printed. A preview has the same ones as its change.
@@ -52,6 +54,7 @@ impl Session {
             client,
             output: global.output,
             org: global.org.clone(),
+            is_org_typed: global.is_org_typed,
             ca_file: global.ca_file.clone(),
             warned: Default::default(),
         })

@@ -1,5 +1,7 @@
 //! `pangolinctl why`.
 
+use std::net::IpAddr;
+
 use clap::Args;
 use pangolin_core::values::typed::visited_host;
 use pangolin_wire::{
@@ -13,6 +15,7 @@ use crate::{escape, events, failure::Failure, legacy, print, problems, session::
 #[command(after_help = "Examples:
   pangolinctl why wiki.example.com      at which step a request fails; its addresses, targets and certificate
   pangolinctl why wiki --history        the same, with the decisions that led to each fact
+  pangolinctl why wiki --from 192.0.2.7 the same, with the ban or the rule that refuses this visitor
   pangolinctl why acme/home             where the tunnel of a site ends
   pangolinctl why n2                    why a node is up or down, in service or not
   pangolinctl why cert example.com      the certificate for a name
@@ -28,11 +31,14 @@ pub(crate) struct Why {
     /// Also show the decisions that led to each fact
     #[arg(long)]
     history: bool,
+    /// Also explain what happens to a visitor from this address, and name the ban or the rule that refuses it
+    #[arg(long, value_name = "ADDRESS")]
+    from: Option<IpAddr>,
 }
 
 pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
-    let answer =
-        session.query(GetWhy, &query(&args.subject, session.org.as_ref().map(|org| org.as_str()))?).await?;
+    let query = query(&args.subject, session.org.as_ref().map(|org| org.as_str()))?;
+    let answer = session.query(GetWhy, &WhyQuery { from: args.from, ..query }).await?;
     session
         .show_document(&answer, |explanation| document(explanation, args.history, print::on_terminal()))?;
     if let Some(range) =
@@ -100,7 +106,7 @@ fn text(Explanation { about, facts, text, .. }: Explanation) -> String {
 
 /// Explains the certificate for a name.
 pub(crate) async fn certificate(session: &Session, name: &str, history: bool) -> Result<(), Failure> {
-    run(session, &Why { subject: vec!["cert".to_owned(), name.to_owned()], history }).await
+    run(session, &Why { subject: vec!["cert".to_owned(), name.to_owned()], history, from: None }).await
 }
 
 /// Returns the query of the request.
@@ -129,7 +135,7 @@ fn query(subject: &[String], org: Option<&str>) -> Result<WhyQuery, Failure> {
         }
         _ => String::new(),
     };
-    Ok(WhyQuery { name: format!("{org}{name}"), kind: kind.map(str::to_owned), candidates: None })
+    Ok(WhyQuery { name: format!("{org}{name}"), kind: kind.map(str::to_owned), candidates: None, from: None })
 }
 
 #[cfg(test)]

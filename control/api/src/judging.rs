@@ -101,7 +101,8 @@ impl Call {
             notes.extend(credential_warnings(&before, &after));
             notes.extend(changed_dead_rules(&before, &after));
             notes.extend(new_lockouts(&before, &after));
-            let judgement = judge(&before, &after);
+            // The time of the state is that of its last entry, and a ban might have expired since then.
+            let judgement = judge(&before.at(now()), &after);
             judgement.add_conditions(&before, &mut batch);
             Ok((batch, after, judgement, notes))
         };

@@ -57,6 +57,7 @@ pub use routes::blocked_methods;
 pub use routes::manifest::planning::{check_manifest_secret, hash_to_store};
 pub use served::Confirmations;
 pub use service::{Api, ResponseBody};
+pub use traffic::bans::{AutomaticBan, BanCheck, BanFilter, FoundBans};
 pub use traffic::messages::{
     FoundRequests, FoundTunnel, FoundUsage, FoundVisits, TrafficQuery, TrafficReply, VisitFilter,
 };

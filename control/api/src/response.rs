@@ -39,6 +39,11 @@ impl<T: Serialize> ApiResponse<T> {
         Self { revision, message: message.into(), data, warnings: Vec::new(), tag: None }
     }
 
+    /// Returns its data.
+    pub(crate) fn into_data(self) -> T {
+        self.data
+    }
+
     /// Sets the `ETag`, for a path that does not name a single object.
     pub(crate) fn with_tag(self, tag: Digest) -> Self {
         Self { tag: Some(tag), ..self }

@@ -221,6 +221,8 @@ fn label(kind: Option<Kind>, field: &str) -> String {
                 Some((port, other)) => format!("{other} of the port {port}"),
                 None => format!("{} {below}", label.trim_end_matches('s')),
             },
+            ("bans", below) => ban_label("ban", below),
+            ("banExemptions", below) => ban_label("ban exemption", below),
             (_, below) => format!("{label} {below}"),
         };
     }
@@ -237,6 +239,15 @@ fn label(kind: Option<Kind>, field: &str) -> String {
         )
     };
     PARTS.iter().find_map(of_part).unwrap_or_else(|| field.to_owned())
+}
+
+/// Returns the name of a ban or an exemption, or of one of its fields. `path` begins with the network.
+fn ban_label(noun: &str, path: &str) -> String {
+    match path.rsplit_once('.') {
+        Some((network, "until")) => format!("end of the {noun} of {network}"),
+        Some((network, "reason")) => format!("reason for the {noun} of {network}"),
+        _ => format!("{noun} of {path}"),
+    }
 }
 
 /// Returns an object, which is stored as JSON, as its fields with their values.
@@ -257,6 +268,12 @@ impl ChangedField {
             ("true", "false") | ("yes", "no") => Some(false),
             _ => None,
         }
+    }
+
+    /// Returns whether it is a whole ban or exemption, whose name ends with the length of a prefix.
+    fn is_ban(&self) -> bool {
+        ["bans.", "banExemptions."].iter().any(|list| self.field.starts_with(list))
+            && self.field.ends_with(|last: char| last.is_ascii_digit())
     }
 
     fn write_entry(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -291,6 +308,7 @@ impl fmt::Display for ChangedField {
             (_, None, Some(_)) if self.field == "access.oidc" => write!(f, "added the {label}"),
             (_, Some(_), None) if self.field == "access.oidc" => write!(f, "removed the {label}"),
             (_, None, Some(STORED | "{}")) => write!(f, "added the {label}"),
+            (_, None, Some(after)) if self.is_ban() => write!(f, "added the {label} ({})", readable(after)),
             (_, None, Some(after)) => write!(f, "{label} set to {}", readable(after)),
             (_, Some(STORED | "{}"), None) => write!(f, "removed the {label}"),
             (_, Some(before), None) => write!(f, "removed the {label} ({})", readable(before)),
@@ -342,6 +360,10 @@ fn edits_have_the_words_of_the_forms() {
             "added '192.0.2.0/24' to the denied networks of the port 2222/tcp",
         ),
         (&resource, "ports.2222/tcp", "", "{}", "added the port 2222/tcp"),
+        (&Object::Cluster, "bans.192.0.2.0/24", "", "{}", "added the ban of 192.0.2.0/24"),
+        (&Object::Cluster, "bans.::/0", "", r#"{"reason":"spam"}"#, "added the ban of ::/0 (reason spam)"),
+        (&Object::Cluster, "bans.192.0.2.0/24.until", "1", "2", "end of the ban of 192.0.2.0/24 1 → 2"),
+        (&Object::Cluster, "banExemptions.192.0.2.0/24", "{}", "", "removed the ban exemption of 192.0.2.0/24"),
         (&resource, "niceId", "a", "b", "short name a → b"),
         (&Object::Cluster, "mail.port", "25", "587", "port of the mail server 25 → 587"),
         (&Object::Cluster, "providers.id.name", "a", "b", "name of the identity provider id a → b"),

@@ -1,6 +1,7 @@
 //! The request log and the usage of this node. It collects them from the edge, keeps them in memory, copies them to its disk
 //! and to Postgres, and answers the queries of all nodes.
 
+mod bans;
 mod cleanup;
 mod disk;
 mod load;
@@ -30,7 +31,7 @@ use pangolin_core::{
     model::request_log::{Counts, LoggedRequest, Step},
     values::EdgeRequestId,
 };
-use pangolin_edge::{FinishedRequest, RequestQueue};
+use pangolin_edge::{Edge, FinishedRequest, RequestQueue};
 use pangolin_peer::{BoxFuture, Handler, Refusal, Service};
 use pangolin_storage::postgres::Postgres;
 use pangolin_tunnel::control::ControlService;
@@ -75,6 +76,8 @@ struct Shared {
     started: Timestamp,
     /// Set when the layers start. A witness has none.
     layers: OnceLock<(Arc<RequestQueue>, Arc<ControlService>)>,
+    /// Set when the layers start, for queries about automatic bans.
+    edge: OnceLock<Edge>,
     /// Searches keep it locked for milliseconds, and threads that carry traffic must not block on it.
     log: tokio::sync::Mutex<RequestLog>,
     /// [`RequestLog::not_stored`], for metrics.
@@ -113,6 +116,7 @@ impl Traffic {
             load: Mutex::new(LoadSamples::start()),
             started,
             layers: OnceLock::new(),
+            edge: OnceLock::new(),
             log: RequestLog::new(started).into(),
             not_stored: AtomicU64::new(0),
             minutes: Mutex::new(UsageTable::new(Step::Minute, 60)),
@@ -121,6 +125,11 @@ impl Traffic {
             postgres_error: Mutex::default(),
             searches: Arc::new(Semaphore::new(2)),
         }))
+    }
+
+    /// Answers queries about automatic bans with those of this edge.
+    pub fn serve_bans(&self, edge: &Edge) {
+        self.0.edge.get_or_init(|| edge.clone());
     }
 
     /// Collects the requests of the edge, and copies them to Postgres, until shutdown.
@@ -313,6 +322,11 @@ impl Traffic {
                 let (_, control) = self.0.layers.get().ok_or("it is starting")?;
                 Ok(TrafficReply::Inquiry(control.inquire(site, inquiry).await))
             }
+            TrafficQuery::Bans(filter) => {
+                let edge = self.0.edge.get().ok_or("it is starting")?.clone();
+                self.search(move |_| bans::list(edge.bans(), &filter)).await
+            }
+            TrafficQuery::Ban(check) => Ok(bans::find(self.0.edge.get().ok_or("it is starting")?.bans(), &check)),
             TrafficQuery::Backups => self.0.backups.summary().await.map(TrafficReply::Backups),
             TrafficQuery::JoinCheck(token) => Ok(TrafficReply::JoinCheck(self.0.ctx.join_checks.get(token))),
         }

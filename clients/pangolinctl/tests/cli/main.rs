@@ -1,9 +1,13 @@
 //! `pangolinctl` as a process, against the API of a real one-node cluster.
 
 mod access;
+#[path = "../../../../control/api/tests/rest/automatic_bans.rs"]
+#[allow(dead_code, reason = "the tests of the API use the rest")]
+mod automatic_bans;
 #[path = "../../../../control/api/tests/rest/backups.rs"]
 #[allow(dead_code, reason = "the tests of the API use the rest")]
 mod backups;
+mod bans;
 #[path = "../../../../control/api/tests/rest/no_dns.rs"]
 mod no_dns;
 #[path = "../../../../control/api/tests/rest/no_keyring.rs"]

@@ -11,6 +11,7 @@ mod admissions;
 mod alerts;
 mod backup;
 mod backup_bucket;
+mod bans;
 mod blueprints;
 mod certificate;
 mod cluster;
@@ -134,6 +135,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         oidc::routes,
         oidc_keys::routes,
         admissions::routes,
+        bans::routes,
         blueprints::routes,
         account::routes,
         alerts::routes,

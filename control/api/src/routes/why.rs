@@ -20,7 +20,10 @@ use pangolin_wire::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::verdict::{Verdict, verdict};
+use super::{
+    bans::visitor,
+    verdict::{Verdict, verdict},
+};
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
@@ -48,8 +51,11 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
-    let WhyQuery { name, kind, candidates: wants_candidates } = call.query()?;
+    let WhyQuery { name, kind, candidates: wants_candidates, from } = call.query()?;
     if let Some(id) = request::request_id(&call, &name).filter(|_| kind.is_none()) {
+        if from.is_some() {
+            return Err(visitor::has_no_visitors());
+        }
         return request::explain(&call, id).await;
     }
     let is_supervised =
@@ -58,6 +64,9 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
         && kind.is_none()
         && call.principal.can_read_cluster()
     {
+        if from.is_some() {
+            return Err(visitor::has_no_visitors());
+        }
         return Ok(explain_database(&call, found).await);
     }
     let kind = kind.map(|kind| kind_of(&kind)).transpose()?;
@@ -81,7 +90,14 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     })?;
     let mut explanation = explanation
         .ok_or_else(|| ApiFailure::new(Code::NotFound, format!("nothing is known about {name:?}")))?;
-    let Verdict { text, finding, path, problems, partial } = verdict(&call, &about).await;
+    let mut verdict = verdict(&call, &about).await;
+    let mut of_visitor = None;
+    if let Some(client) = from {
+        let visit = Box::pin(visitor::explain_for_why(&call, &about, client)).await?;
+        visitor::add_refusal(&mut verdict, client, &visit);
+        of_visitor = Some(Fact::new(visit.text));
+    }
+    let Verdict { text, finding, path, problems, partial } = verdict;
     if partial.is_some() {
         let situation = call.app.node.situation();
         let unresponsive: BTreeSet<NodeId> =
@@ -99,7 +115,8 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
         sites_of(&call.state, &about).into_iter().take(SITES_MAX).map(|site| tunnels_over_tls(&call, site)),
     )
     .await;
-    explanation.facts.splice(0..0, duplicates.into_iter().chain(over_tls.into_iter().flatten()));
+    let first = of_visitor.into_iter().chain(duplicates).chain(over_tls.into_iter().flatten());
+    explanation.facts.splice(0..0, first);
     let explanation = Explanation::new(&explanation.seen_by(&call.principal));
     let explanation = Explanation {
         subject: Some(subject(&call.state, &about, &name)),

@@ -16,6 +16,8 @@ use pangolin_core::{
 use pangolin_wire::{BackupSummary, JoinCheck, NodeLoad};
 use serde::{Deserialize, Serialize};
 
+use super::bans::{AutomaticBan, BanCheck, BanFilter, FoundBans};
+
 /// A request to one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TrafficQuery {
@@ -46,6 +48,10 @@ pub enum TrafficQuery {
     VpnUse(Vec<Ipv4Addr>),
     /// Ask the connector of a site.
     Inquiry(SiteId, Inquiry),
+    /// List the scanners and the decisions of CrowdSec.
+    Bans(BanFilter),
+    /// Find the automatic ban of a client.
+    Ban(BanCheck),
 }
 
 /// The response to the [`TrafficQuery`] with the same name.
@@ -71,6 +77,10 @@ pub enum TrafficReply {
     VpnUse(BTreeMap<Ipv4Addr, (Timestamp, SocketAddr)>),
     /// None: the connector has no control socket at this node.
     Inquiry(Option<InquiryResult>),
+    /// The scanners and the decisions of CrowdSec.
+    Bans(FoundBans),
+    /// The ban, if there is one.
+    Ban(Option<AutomaticBan>),
 }
 
 /// Conditions for visits. All of them must hold.

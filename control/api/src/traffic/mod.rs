@@ -1,5 +1,6 @@
 //! Collects requests and usage from all nodes and from Postgres, limited to what the caller can read.
 
+pub(crate) mod bans;
 pub(crate) mod explanation;
 pub(crate) mod messages;
 pub(crate) mod preview;

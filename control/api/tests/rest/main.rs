@@ -2,7 +2,9 @@
 
 mod access;
 mod alerts;
+mod automatic_bans;
 mod backups;
+mod bans;
 mod callers;
 mod catalog;
 mod certificates;

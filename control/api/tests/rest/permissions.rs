@@ -31,7 +31,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
         GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
-        GetAccessExplanation GetAdmissions GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
+        GetOrgBans GetAccessExplanation GetAdmissions GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
         GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions GetOidc",
     ),
     (
@@ -43,6 +43,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
         PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
+        PutOrgBan PostOrgBanRemoval PutOrgBanExemption PostOrgBanExemptionRemoval
         PostObjectSettings PutApplication GetObjectExport DeleteRestrictions PostSiteHandOver
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
         PutAccessKey DeleteAccessKey DeleteAdmission DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
@@ -61,7 +62,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetUpgradeNotes GetDnsProviders GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
         GetValkey GetWhatIf GetHeartbeat GetAlertChannels GetAccountLinks GetDevices GetVpn GetVpnProfiles GetUserDevices GetRequestRetention
         GetBackupBucket GetControlAliases GetControlHost GetPackages GetFloatingAddresses
-        GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover GetOidcKeys",
+        GetBans GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover GetOidcKeys",
     ),
     (
         [OK, 403, 403, 403, 403, 403, 403, 401],
@@ -74,6 +75,7 @@ const CASES: &[([u16; 8], &str)] = &[
         DeleteTransferKey PutIssuer DeleteIssuer PostIssuerAccountKey PutPostgres DeletePostgres PutValkey DeleteValkey
         PostBackupExport PutBackupBucket DeleteBackupBucket PostBackupBucketTest
         PutImportedUser PostControlAliases PostControlHost PostControlHostRemove
+        PutBan PostBanRemoval PutBanExemption PostBanExemptionRemoval
         PostTimeReset PutDnsProvider PostDnsProviderResume DeleteDnsProvider
         PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
         PutVpn DeleteVpn PutVpnProfile PutFloatingAddress PostFloatingMove PostFloatingResume DeleteFloatingAddress

@@ -14,7 +14,7 @@ use hyper::{body::Incoming, service::service_fn};
 use hyper_util::rt::TokioIo;
 use pangolin_api::{
     Api, ApiFailure, BackupPort, Caller, CertificatePort, Credentials, DnsPort, IdentityPort, KeyringPort,
-    NewToken, NodePort,
+    NewToken, NodePort, TrafficError, TrafficQuery, TrafficReply,
 };
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, FeatureLevel, Fence, NodeId, Object, Outcome, RequestId, Slug, TokenId,
@@ -38,7 +38,7 @@ use tokio::{
 };
 
 use crate::{
-    backups::RecordedStates, no_dns::NoDns, no_keyring::NoKeyring,
+    automatic_bans::AutomaticBans, backups::RecordedStates, no_dns::NoDns, no_keyring::NoKeyring,
     unchecked_certificates::UncheckedCertificates, unchecked_identity::UncheckedIdentity,
 };
 
@@ -50,6 +50,8 @@ pub(crate) struct Server {
     pub(crate) api: Api,
     pub(crate) cluster: Cluster,
     pub(crate) backups: RecordedStates,
+    /// What an edge would know about scanners and CrowdSec.
+    pub(crate) automatic_bans: AutomaticBans,
     /// The write requests that were recorded.
     pub(crate) writes: Writes,
     /// The local socket: anyone who can open it is an operator. It is in the directory of the server.
@@ -86,7 +88,13 @@ impl Server {
         let cluster = crate::one_node::cluster(&dir.path().join("node"), level, &mut tasks).await;
         let writes = Writes::default();
         let backups = RecordedStates::new(cluster.clone());
-        let node = OneNode { cluster: cluster.clone(), backups: backups.clone(), writes: writes.clone() };
+        let automatic_bans = AutomaticBans::default();
+        let node = OneNode {
+            cluster: cluster.clone(),
+            backups: backups.clone(),
+            automatic_bans: automatic_bans.clone(),
+            writes: writes.clone(),
+        };
         let api = Api::new(cluster.clone(), Arc::new(node));
         let socket = dir.path().join("operator.sock");
         let bearer = dir.path().join("bearer.sock");
@@ -120,7 +128,7 @@ impl Server {
                 });
             }
         });
-        Self { api, cluster, backups, writes, socket, tls, ca, bearer, _tasks: tasks, _dir: dir }
+        Self { api, cluster, backups, automatic_bans, writes, socket, tls, ca, bearer, _tasks: tasks, _dir: dir }
     }
 
     /// A client with the rights of an operator.
@@ -244,6 +252,7 @@ pub(crate) fn proposal(body: Body) -> Proposal {
 struct OneNode {
     cluster: Cluster,
     backups: RecordedStates,
+    automatic_bans: AutomaticBans,
     writes: Writes,
 }
 
@@ -433,6 +442,10 @@ impl NodePort for OneNode {
             reason: "nobody looks".to_owned(),
             checked_at: None,
         })
+    }
+
+    fn traffic(&self, _: NodeId, query: TrafficQuery) -> BoxFuture<'_, Result<TrafficReply, TrafficError>> {
+        Box::pin(std::future::ready(self.automatic_bans.reply(&self.cluster.state(), &query)))
     }
 
     fn stopping(&self) -> BoxFuture<'_, ()> {

@@ -6,6 +6,7 @@
 //! A field opens something if a restore would withhold its new value, so new fields need no code here. The other rules explain
 //! a change, or follow it to other objects.
 
+mod bans;
 mod names;
 mod objects;
 mod oidc;
@@ -15,6 +16,7 @@ mod resource;
 use std::collections::BTreeSet;
 
 pub use self::{
+    bans::BanOpening,
     oidc::TokenOpening,
     opening::{Opening, OpeningKind},
     resource::{one_factor_methods, unprotected_ports},

@@ -57,6 +57,7 @@ impl Judge<'_> {
             self.compare_provider(id);
         }
         if let Some((old, new)) = old.zip(new) {
+            let old = &self.compare_bans(key, old, new);
             self.compare_settings(key, None, old, new);
         }
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use ipnet::IpNet;
 
-use super::TokenOpening;
+use super::{BanOpening, TokenOpening};
 use crate::{
     model::{Key, decision::Edit, rules::Rule, traffic::PortKind},
     values::{HostName, ResourceId, Slug, join},
@@ -93,6 +93,8 @@ pub enum OpeningKind {
     Address(String),
     /// There is a new way to get tokens of OpenID Connect.
     Tokens(TokenOpening),
+    /// Banned clients can get access.
+    Ban(BanOpening),
 }
 
 impl OpeningKind {
@@ -103,6 +105,7 @@ impl OpeningKind {
         match self {
             Self::Published { .. } | Self::Target(_) | Self::Created(_) | Self::Settings(..) => true,
             Self::Tokens(opening) => opening.is_direct(),
+            Self::Ban(BanOpening::Exempted(..)) => true,
             _ => false,
         }
     }
@@ -208,6 +211,7 @@ impl fmt::Display for Opening {
                  its members"
             ),
             K::Tokens(opening) => opening.write(host, f),
+            K::Ban(opening) => opening.write(&self.key, f),
             K::Address(email) => write!(
                 f,
                 "the suspension no longer covers {email}: anyone who reads its mail can be a guest of applications that \

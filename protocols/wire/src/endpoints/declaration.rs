@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn values_cannot_change_the_path_or_add_query_parameters() {
         let lab = || "lab".parse().expect("a name");
-        let why = WhyQuery { name: "lab/a b&kind=ü".to_owned(), kind: None, candidates: None };
+        let why = WhyQuery { name: "lab/a b&kind=ü".to_owned(), kind: None, candidates: None, from: None };
         let page = PageQuery { limit: Some(5), offset: Some(10), cursor: None };
         for (uri, expected) in [
             (GetHealth.uri(&()), "/health"),

@@ -20,6 +20,7 @@
 
 mod access;
 mod alerts;
+mod bans;
 mod catalog;
 mod certificates;
 mod cluster;
@@ -50,6 +51,7 @@ mod what_if;
 
 pub use access::*;
 pub use alerts::*;
+pub use bans::*;
 pub use catalog::*;
 pub use certificates::*;
 pub use cluster::*;

@@ -72,6 +72,8 @@ query! {
         "kind" kind: Option<String>,
         /// If the name is ambiguous, respond with `candidates` instead of an error.
         "candidates" candidates: Option<bool>,
+        /// For an application or the control host: also explain what happens to a visitor from this address.
+        "from" from: Option<IpAddr>,
     }
 
     /// Options for a new secret of a site.

@@ -284,7 +284,7 @@ fn names(
 fn warns(warnings: &str, state: &ClusterState, visit: &Visit, resource: ResourceId) -> bool {
     let user =
         ["ada", "bob"].into_iter().find(|user| visit.visitor.contains(user)).map(|user| format!("{user}@"));
-    let words = [visit.place.as_str(), "\"site lab/", "\"org lab can"];
+    let words = [visit.place.as_str(), "\"site lab/", "\"org lab can", "\"the ban of "];
     let hosts = state.resources()[&resource].names().map(|host| host.as_str());
     words.into_iter().chain(hosts).chain(user.as_deref()).any(|word| warnings.contains(word))
 }

@@ -57,7 +57,8 @@ pub(super) fn reached(state: &ClusterState) -> Reached {
     let is_trusted = !state.cluster_spec().expect("a cluster").proxies.is_empty();
     for (client, (address, is_proxied)) in CLIENTS.into_iter().enumerate() {
         let peer = IpAddr::from(if is_proxied { PROXY } else { address });
-        for port in plan.ports.iter().filter(|port| port.kind != PortKind::Tls) {
+        let is_banned = plan.bans.by_operator(Some(&"lab".parse().expect("a name")), peer, Timestamp(1)).is_some();
+        for port in plan.ports.iter().filter(|port| port.kind != PortKind::Tls && !is_banned) {
             if port.rules.admits(peer)
                 && !(port.admits_networks && port.rules.allow.is_empty())
                 && !port.route.targets.is_empty()
@@ -79,7 +80,7 @@ pub(super) fn reached(state: &ClusterState) -> Reached {
                 .filter(|route| route.access.is_some() && admits(state, route, &port.host, &visit, peer));
             found.extend(route.map(|route| (visit, route.resource)));
         }
-        for name in NAMES {
+        for name in NAMES.into_iter().filter(|_| !is_banned) {
             let host: HostName = format!("{name}.{DOMAIN}").parse().expect("a name");
             for (visitor, path) in
                 VISITORS.into_iter().flat_map(|visitor| [(visitor, "/"), (visitor, "/admin")])

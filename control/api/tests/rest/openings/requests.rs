@@ -141,6 +141,15 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("DeleteUser", "", Removal),
     ("PostProxy", r#"{"network": "10.0.0.0/24", "source": "x-forwarded-for"}"#, Everywhere(&[""])),
     ("PostProxyRemove", r#"{"network": "10.0.0.0/24"}"#, Nothing),
+    ("PutBan", r#"{"network": "198.51.100.0/24"}"#, Nothing),
+    ("PostBanRemoval", r#"{"network": "198.51.100.0/24"}"#, Everywhere(&[""])),
+    ("PutOrgBan", r#"{"network": "198.51.100.0/24"}"#, Nothing),
+    ("PostOrgBanRemoval", r#"{"network": "198.51.100.0/24"}"#, Everywhere(&[""])),
+    // An exemption does not override the ban of an operator.
+    ("PutBanExemption", r#"{"network": "198.51.100.0/24"}"#, Nothing),
+    ("PostBanExemptionRemoval", r#"{"network": "198.51.100.0/24"}"#, Nothing),
+    ("PutOrgBanExemption", r#"{"network": "198.51.100.0/24"}"#, Nothing),
+    ("PostOrgBanExemptionRemoval", r#"{"network": "198.51.100.0/24"}"#, Nothing),
     // An import of an installation is a manifest, too.
     ("PutManifest", "$MANIFEST", New),
     ("PutManifest", "$MANIFEST", New),

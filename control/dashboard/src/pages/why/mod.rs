@@ -37,7 +37,7 @@ fn question(typed: &str, kind: Option<String>) -> WhyQuery {
     };
     // Short names of organisations, sites and nodes have no dot.
     let host = visited_host(name).map(|host| host.to_string()).ok().filter(|host| host.contains('.'));
-    WhyQuery { name: host.unwrap_or_else(|| name.to_owned()), kind, candidates: Some(true) }
+    WhyQuery { name: host.unwrap_or_else(|| name.to_owned()), kind, candidates: Some(true), from: None }
 }
 
 /// The page is not live, because each explanation probes the targets.
