@@ -73,6 +73,7 @@ pub(super) const ACTIVITY: Tabs = Tabs {
     places: &[
         place("Visits", "/activity", Need::Read),
         place("Requests", "/requests", Need::Read),
+        place("Bans", "/bans", Need::Read),
         place("Usage", "/usage", Need::Read),
         place("Events", "/events", Need::Read),
     ],

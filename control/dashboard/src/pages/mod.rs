@@ -3,6 +3,7 @@
 mod access;
 mod all_settings;
 pub(super) mod backups;
+mod bans;
 pub(super) mod certificates;
 pub(super) mod dns;
 pub(super) mod events;
@@ -23,6 +24,7 @@ pub(super) fn all() -> Routes {
     let mut routes = Routes::default();
     access::routes(&mut routes);
     backups::routes(&mut routes);
+    bans::routes(&mut routes);
     certificates::routes(&mut routes);
     dns::routes(&mut routes);
     events::routes(&mut routes);

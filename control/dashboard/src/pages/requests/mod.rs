@@ -20,6 +20,7 @@ use pangolin_wire::{
 pub(crate) use usage::traffic;
 
 use super::{
+    bans::request_link,
     events::{held, older_pages},
     overview::optional,
 };
@@ -211,6 +212,7 @@ async fn log(ctx: &PageContext, resource: Option<ResourceId>) -> Result<Markup, 
         "Size|num extra",
         "Visitor",
         "Time|num",
+        "Actions|actions",
     ];
     let empty = if !candidates.is_empty() {
         "No visitor has exactly this name."
@@ -234,7 +236,7 @@ fn missing_nodes(unavailable: &BTreeMap<String, String>) -> Markup {
     html! { @for (node, reason) in unavailable { p.note.warn { "The requests to node " (node) " are missing: " (reason) "." } } }
 }
 
-fn row(ctx: &PageContext, request: &VisitorRequest) -> [Markup; 8] {
+fn row(ctx: &PageContext, request: &VisitorRequest) -> [Markup; 9] {
     let tone = match (request.outcome.as_str(), request.status) {
         ("failed", _) | (_, Some(500..)) => Tone::Bad,
         ("refused", _) => Tone::Warning,
@@ -258,6 +260,7 @@ fn row(ctx: &PageContext, request: &VisitorRequest) -> [Markup; 8] {
         html! { (bytes_text(request.bytes_out)) },
         html! { @if let Some(user) = &request.user { (user) .small { (request.client) } } @else { (request.client) } },
         html! { time datetime=(at) title=(at) { @if !day.contains(':') { (day) " " } (local_time::format(request.at.0, "%T")) } },
+        request_link(ctx, request),
     ]
 }
 

@@ -23,7 +23,7 @@ const PAGES: [Place; 5] = [
 ];
 
 /// What people do. An action for one object leads to the list of such objects.
-const ACTIONS: [Place; 19] = [
+const ACTIONS: [Place; 21] = [
     place("Publish an application, or a TCP or UDP port", "/resources/new", Need::Change),
     place("Apply a file", "/resources/apply", Need::Change),
     place("Connect a site", "/sites/new", Need::Change),
@@ -32,6 +32,8 @@ const ACTIONS: [Place; 19] = [
     place("Set up OpenID Connect (OIDC, SSO) for an application", "/resources", Need::Change),
     place("Add a role", "/roles/new", Need::Change),
     place("Create an API key", "/keys/new", Need::Change),
+    place("Ban an address", "/bans/new", Need::Change),
+    place("Exempt an address from automatic bans", "/bans/exempt", Need::Change),
     place("Invite a person", "/people/invite", Need::ChangeCluster),
     place("Reset a password, or suspend or remove a person", "/people", Need::ChangeCluster),
     place("Add a node", "/nodes/add", Need::ChangeCluster),
@@ -46,7 +48,7 @@ const ACTIONS: [Place; 19] = [
 ];
 
 /// Further words for the entries with a path.
-const SYNONYMS: [(&str, &str); 22] = [
+const SYNONYMS: [(&str, &str); 25] = [
     ("/resources", "resources services apps"),
     ("/resources/new", "expose forward ssh game"),
     ("/resources/apply", "manifest yaml"),
@@ -60,6 +62,9 @@ const SYNONYMS: [(&str, &str); 22] = [
     ("/identity/new-provider", "sso oidc login"),
     ("/activity", "who visitors"),
     ("/requests", "logs"),
+    ("/bans", "banned blocked blocklist unban scanners bots exemptions crowdsec fail2ban"),
+    ("/bans/new", "block ip network"),
+    ("/bans/exempt", "allowlist whitelist"),
     ("/events", "history audit logs"),
     ("/certificates", "tls ssl https acme"),
     ("/dns", "records zones dnssec"),
@@ -207,6 +212,8 @@ mod tests {
             ("status", "/settings/status-pages"),
             ("drain", "/nodes"),
             ("backup", "/backups"),
+            ("scanner", "/bans"),
+            ("block ip", "/bans/new"),
             ("s3", "/backups"),
             ("telegram", "/settings/alerts/new-webhook"),
             ("idle limit", "/settings/all/cluster#f-idleLimitSeconds"),
