@@ -10,6 +10,7 @@ use pangolin_wire::{
 };
 
 use crate::{
+    access::rules::{self, RuleOptions},
     confirm::Confirmation,
     failure::Failure,
     print::{self, cell, yes},
@@ -60,6 +61,23 @@ pub(crate) enum Verb {
         id: Slug,
         #[command(flatten)]
         options: Options<SetOrgSignIn>,
+    },
+    /// Show or change the rules that apply to all applications of an organisation
+    #[command(after_help = "Examples:
+  pangolinctl org rules home --rule \"10 deny country not DE\" --preview
+  pangolinctl org rules home --rule \"5 allow net 192.0.2.0/24\" --no-rule 20
+
+Rules are written as for `access set`, but can only restrict access: `allow` only skips the later rules of the organisation. \
+They never apply to the dashboard and the sign-in, nor to public ports. `access set NAME --skip-org-rules` exempts an application.")]
+    Rules {
+        /// Short name
+        #[arg(value_parser = short_name)]
+        id: Slug,
+        #[command(flatten)]
+        options: RuleOptions,
+        /// Change nothing, but show whom the change would have refused or admitted in the last day
+        #[arg(long)]
+        preview: bool,
     },
     /// Delete an empty organisation
     Delete {
@@ -117,6 +135,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 ])
             })
         }
+        Verb::Rules { id, options, preview } => rules::of_org(session, id, &options, preview).await,
         Verb::Delete { id, confirmation } => {
             confirmation.ask(&format!("delete the organisation {id}"))?;
             session.done(&session.call(DeleteOrg(id)).await?)

@@ -5,6 +5,7 @@ mod explain;
 mod keys;
 mod oidc;
 mod restrictions;
+pub(crate) mod rules;
 mod settings;
 mod users;
 

@@ -4,13 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
 use pangolin_core::access::summary::AccessSummary;
-use pangolin_core::{
-    ResourceId,
-    model::{
-        access::VpnAccess,
-        rules::{Rule, RuleError, split_rule},
-    },
-};
+use pangolin_core::{ResourceId, model::access::VpnAccess};
 use pangolin_wire::{
     AccessMode, OidcClient, ResourceAccess, SetAccess,
     endpoints::{GetAccess, GetOidc, PostAccess, PostAccessPreview},
@@ -19,6 +13,7 @@ use serde_json::Value;
 
 use super::{
     Limit,
+    rules::{RuleOptions, lines, numbered},
     users::{self, NamedUsers},
 };
 use crate::{
@@ -30,6 +25,9 @@ use crate::{
     secret::{self, ChosenPin, Pin},
     session::Session,
 };
+
+/// The column in which `show` starts the values.
+const COLUMN: usize = 14;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -44,7 +42,8 @@ use crate::{
 
 A rule consists of a number, an action and conditions. The rule with the lowest number is checked first. `deny` refuses the \
 request, `allow` gives access without signing in, `pass` continues with the access methods, and `off` does nothing. \
-Conditions are net, country, asn, method, path, time and device, joined with `and`. `not` after the kind negates a condition.")]
+Conditions are net, country, asn, method, path, time and device, joined with `and`. `not` after the kind negates a condition. \
+For rules that apply to all applications, see `pangolinctl org rules`.")]
 pub(crate) struct Set {
     /// Resource: id, host or short name
     resource: String,
@@ -127,12 +126,14 @@ pub(crate) struct Set {
     /// Remove the Basic credentials of a user (can be repeated)
     #[arg(long, value_name = "USER")]
     no_basic: Vec<String>,
-    /// Add a rule, or replace the one with the same number (can be repeated)
-    #[arg(long, value_name = "RULE", value_parser = rule)]
-    rule: Vec<(u32, String)>,
-    /// Remove the rule with this number (can be repeated)
-    #[arg(long, value_name = "NUMBER")]
-    no_rule: Vec<u32>,
+    #[command(flatten)]
+    rules: RuleOptions,
+    /// Exempt the application from the rules of its organisation
+    #[arg(long)]
+    skip_org_rules: bool,
+    /// Apply the rules of its organisation again
+    #[arg(long, conflicts_with = "skip_org_rules")]
+    no_skip_org_rules: bool,
     /// Allow scripts of another site, such as https://app.example.com (can be repeated). Replaces all origins
     #[arg(long, value_name = "ORIGIN")]
     origin: Vec<String>,
@@ -156,13 +157,6 @@ pub(crate) struct Set {
     no_cluster_rate: bool,
 }
 
-/// Reads a rule, and separates its number.
-fn rule(text: &str) -> Result<(u32, String), RuleError> {
-    text.parse::<Rule>()?;
-    let (priority, _, rest) = split_rule(text)?;
-    Ok((priority, rest.to_owned()))
-}
-
 impl Set {
     /// The request for the resource `id`. Asks for passwords.
     async fn request(
@@ -170,14 +164,7 @@ impl Set {
         session: &Session,
         id: ResourceId,
     ) -> Result<(SetAccess, Option<ChosenPin>), Failure> {
-        let numbers: Vec<u32> = self.rule.iter().map(|(number, _)| *number).collect();
-        if let Some((_, number)) =
-            numbers.iter().enumerate().find(|(at, number)| numbers[..*at].contains(number))
-        {
-            return Err(Failure::usage(format!(
-                "two rules have the number {number}: give each rule its own number"
-            )));
-        }
+        let rules = self.rules.changes()?;
         let sign_in = self.users().request(session, id).await?;
         let pin = self.pin.choose()?;
         let password = match self.password || self.password_file.is_some() {
@@ -192,8 +179,6 @@ impl Set {
                 Some(secret::choose(&what, self.basic_file.as_deref(), "--basic-file")?),
             );
         }
-        let removed = self.no_rule.iter().map(|number| (*number, None));
-        let rules = removed.chain(self.rule.iter().map(|(number, rule)| (*number, Some(rule.clone()))));
         let request = SetAccess {
             access: match (self.public, self.no_public) {
                 (true, _) => Some(AccessMode::Public),
@@ -214,7 +199,8 @@ impl Set {
             .into_iter()
             .find_map(|(is_set, value)| is_set.then_some(value)),
             admit_seconds: change(self.admit, self.no_admit),
-            rules: rules.collect(),
+            rules,
+            skip_org_rules: (self.skip_org_rules || self.no_skip_org_rules).then_some(self.skip_org_rules),
             origins: (self.no_origin || !self.origin.is_empty()).then(|| self.origin.clone()),
             isolated_grace_seconds: self.grace.map(|Limit(seconds)| seconds),
             requests_per_minute: change(self.rate, self.no_rate),
@@ -250,7 +236,7 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
         return session.show(&answer, |preview| format!("{}\n{}", preview_text(&preview), answer.message));
     }
     let mut answer = session.send(PostAccess(id), &request).await?;
-    let ResourceAccess { warnings, rules, access_summary, .. } = session.parse(&answer)?;
+    let ResourceAccess { warnings, rules, org_rules, access_summary, .. } = session.parse(&answer)?;
     match pin.filter(|chosen| chosen.is_new) {
         Some(ChosenPin { pin, .. }) if session.is_json() => {
             answer.data["newPin"] = Value::String(pin);
@@ -266,12 +252,8 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
         }
         None => session.done(&answer)?,
     }
-    for (number, typed) in set.rule.iter().filter(|_| !session.is_json()) {
-        if let Some(stored) = rules.get(number).filter(|stored| *stored != typed) {
-            print::remark(&format!("rule {number} is read as: {stored}"));
-        }
-    }
-    let has_conditions = !rules.is_empty() || !access_summary.ports.is_empty();
+    set.rules.print_readings(session, &rules);
+    let has_conditions = !rules.is_empty() || !org_rules.is_empty() || !access_summary.ports.is_empty();
     if has_conditions && access_summary != AccessSummary::default() && !session.is_json() {
         print::remark(&format!("who can get in: {access_summary}"));
     }
@@ -289,8 +271,8 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
         client_row = Some(("OIDC client", format!("{}, for the users above", client.client_id)));
     }
     session.show(&answer, |access: ResourceAccess| {
-        let rules: Vec<String> =
-            access.rules.iter().map(|(number, rule)| format!("{number} {rule}")).collect();
+        let org_rules =
+            if access.skip_org_rules { "exempt".to_owned() } else { lines(&access.org_rules, COLUMN) };
         let limits: Vec<String> = access.rule_limits.iter().map(|list| list.join("; ")).collect();
         let grace =
             access.isolated_grace_seconds.map_or("unlimited".to_owned(), |seconds| format!("{seconds} s"));
@@ -305,11 +287,9 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("password", yes(access.password).to_owned()),
             ("Basic users", list(&access.basic)),
             ("known device", if access.device { "required" } else { "-" }.to_owned()),
-            ("rules", if rules.is_empty() { "-".to_owned() } else { rules.join(&format!("\n{:14}", "")) }),
-            (
-                "rule limits",
-                if limits.is_empty() { "-".to_owned() } else { limits.join(&format!("\n{:14}", "")) },
-            ),
+            ("rules", lines(&numbered(&access.rules), COLUMN)),
+            ("rule limits", lines(&limits, COLUMN)),
+            ("org rules", org_rules),
             ("web by VPN", print::word(access.vpn)),
             ("VPN ports", list(&access.private_ports)),
             ("admit for", or_dash(access.admit_seconds.map(|seconds| format!("{seconds} s")))),
@@ -325,19 +305,4 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
     })?;
     session.warn(&session.parse::<ResourceAccess>(&answer)?.warnings);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_rule_has_a_number_and_is_checked() {
-        assert_eq!(rule(" 10  deny country not DE "), Ok((10, "deny country not DE".to_owned())));
-        for (text, part) in
-            [("deny", "begin with a number"), ("10 drop", "use allow, deny"), ("10 deny net x", "net")]
-        {
-            assert!(rule(text).is_err_and(|error| error.to_string().contains(part)), "{text}");
-        }
-    }
 }

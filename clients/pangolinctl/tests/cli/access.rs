@@ -70,6 +70,46 @@ async fn an_application_is_protected_with_a_pin_rules_and_passwords() {
 }
 
 #[tokio::test]
+async fn rules_of_an_organisation_apply_unless_an_application_is_exempt() {
+    let server = Server::start().await;
+    published(&server).await;
+    let rules = ["org", "rules", "lab"];
+    let with = |options: &[&'static str]| [&rules[..], options].concat();
+    assert_eq!(ok(&server, &rules).await, "rules   -\nexempt  -\n");
+    ok(&server, &["settings", "org", "lab", "--rule", "10 deny net 203.0.113.0/24"]).await;
+    let preview = ok(&server, &with(&["--rule", "20 deny path /a", "--preview"])).await;
+    assert!(preview.contains("nothing was changed"), "{preview}");
+    assert_eq!(ok(&server, &rules).await, "rules   10 deny net 203.0.113.0/24\nexempt  -\n");
+    assert_eq!(
+        ok(&server, &with(&["--rule", "5 deny path /a"])).await,
+        "rules   5 deny path /a\n        10 deny net 203.0.113.0/24\nexempt  -\n"
+    );
+    let removed = run(&server, &with(&["--no-rule", "5", "--no-rule", "7"])).await;
+    assert!(text(&removed.stderr).contains("org lab has no rule 7"), "{removed:?}");
+    let show = ["access", "show", "wiki"];
+    let shown = ok(&server, &show).await;
+    assert!(shown.contains("org rules     10 deny net 203.0.113.0/24\n"), "{shown}");
+    let explain = ["access", "explain", "wiki", "--from", "203.0.113.7"];
+    assert!(ok(&server, &explain).await.contains("has no access"));
+
+    ok(&server, &["access", "set", "wiki", "--skip-org-rules"]).await;
+    assert!(ok(&server, &show).await.contains("org rules     exempt\n"));
+    assert!(ok(&server, &rules).await.ends_with(&format!("exempt  {HOST}\n")));
+    assert!(ok(&server, &explain).await.contains("has access"));
+    ok(&server, &["access", "set", "wiki", "--no-skip-org-rules"]).await;
+    assert!(ok(&server, &explain).await.contains("has no access"));
+
+    for (options, part) in [
+        (&["--preview"][..], "nothing to preview"),
+        (&["--rule", "deny"], "begin with a number"),
+        (&["--rule", "1 deny", "--rule", "1 pass"], "two rules have the number 1"),
+    ] {
+        let error = fails(&server, 2, &with(options)).await;
+        assert!(error.contains(part), "{options:?}: {error}");
+    }
+}
+
+#[tokio::test]
 async fn links_and_tokens_are_created_explained_and_deleted() {
     let server = Server::start().await;
     published(&server).await;

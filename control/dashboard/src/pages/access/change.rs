@@ -29,6 +29,23 @@ pub(in crate::pages) fn listed(sign_in: &SignInAccess) -> SetSignIn {
     }
 }
 
+/// Returns the request for the values of a form. If the user has accepted another order of the `stored` rules, it has that order.
+pub(super) fn read_request(
+    fields: &Value,
+    convert: &impl Fn(&Value) -> Value,
+    stored: &BTreeMap<u32, String>,
+) -> Result<SetAccess, Failure> {
+    let mut fields = fields.clone();
+    let accepts_order = fields.as_object_mut().and_then(|fields| fields.remove(OFFER)).is_some();
+    // Numbers of rules are keys, which only the text of JSON can be parsed to.
+    let mut request = serde_json::from_str::<SetAccess>(&convert(&fields).to_string())
+        .map_err(|error| invalid("", error.to_string()))?;
+    if accepts_order && let Some(rules) = questions::reordered(stored, &request.rules) {
+        request.rules = rules;
+    }
+    Ok(request)
+}
+
 impl Access {
     /// Returns a form whose fields are those of the request.
     pub(super) fn change(&self, title: impl Into<String>) -> ChangeForm {
@@ -44,17 +61,7 @@ impl Access {
     ) -> ChangeForm {
         let stored = self.settings.rules.clone();
         let settings = self.settings.clone();
-        let request = move |fields: &Value| {
-            let mut fields = fields.clone();
-            let accepts_order = fields.as_object_mut().and_then(|fields| fields.remove(OFFER)).is_some();
-            // Numbers of rules are keys, which only the text of JSON can be parsed to.
-            let mut request = serde_json::from_str::<SetAccess>(&convert(&fields).to_string())
-                .map_err(|error| invalid("", error.to_string()))?;
-            if accepts_order && let Some(rules) = questions::reordered(&stored, &request.rules) {
-                request.rules = rules;
-            }
-            Ok::<_, Failure>(request)
-        };
+        let request = move |fields: &Value| read_request(fields, &convert, &stored);
         let shared = Arc::new((request, roles, self.settings.rules.clone()));
         let for_command = shared.clone();
         let for_file = shared.clone();
@@ -161,6 +168,7 @@ fn option_list(request: &SetAccess, roles: &RoleNames) -> Vec<(String, Option<St
         Some(rule) => with("rule", &format!("{number} {rule}")),
         None => with("no-rule", number),
     }));
+    options.extend(request.skip_org_rules.map(|is_exempt| flag("skip-org-rules", is_exempt)));
     for (name, rate) in
         [("rate", request.requests_per_minute), ("cluster-rate", request.cluster_requests_per_minute)]
     {
@@ -204,6 +212,7 @@ pub(super) fn edit_entry(
         "device",
         "vpn",
         "admitSeconds",
+        "skipOrgRules",
         "origins",
         "requestsPerMinute",
         "clusterRequestsPerMinute",
@@ -277,6 +286,12 @@ fn requests_become_options_and_entries() {
             json!({ "basic": { "Ada": "stored" }, "requests_per_minute": 5 }),
             "--no-basic Ada --no-origin --no-rate --grace unlimited",
             json!({ "access": { "basic": {}, "origins": [], "isolated_grace_seconds": null } }),
+        ),
+        (
+            json!({ "skipOrgRules": true }),
+            json!("public"),
+            "--skip-org-rules",
+            json!({ "access": { "public": true, "skip_org_rules": true } }),
         ),
         (
             json!({ "rules": { "10": null, "20": "allow" } }),

@@ -8,6 +8,7 @@ mod keys;
 mod methods;
 mod oidc;
 mod oidc_change;
+pub(super) mod org_rules;
 mod questions;
 mod rules;
 pub(super) mod summary;
@@ -42,6 +43,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/resources/{org}/{name}/access", show);
     methods::routes(routes);
     rules::routes(routes);
+    org_rules::routes(routes);
     keys::routes(routes);
     oidc::routes(routes);
     admissions::routes(routes);
@@ -159,6 +161,7 @@ async fn show(ctx: PageContext) -> Shown {
             div {
                 (section("Who has access", if access.is_public() { "adding one protects the application" } else { "one of these is enough" }, methods(&access)))
                 (rules::show(&access))
+                (org_rules::inherited(&access))
                 (keys::show(&access, &keys))
                 (admissions)
                 (oidc)

@@ -9,10 +9,10 @@ use pangolin_core::{
     },
     model::{
         AccessSpec,
-        rules::{ParsedRule, Rule},
+        rules::{ParsedRule, Rule, split_rule},
     },
 };
-use pangolin_wire::{AccessMode, ResourceAccess, SetAccess};
+use pangolin_wire::{AccessMode, OrgRuleList, ResourceAccess, SetAccess, SetOrgRules};
 
 use crate::{form::Question, text};
 
@@ -20,6 +20,12 @@ use crate::{form::Question, text};
 type RuleList = BTreeMap<u32, String>;
 /// The rules of a request. `None` removes one.
 type RuleChanges = BTreeMap<u32, Option<String>>;
+
+/// Separates rules from their numbers.
+pub(super) fn by_number(rules: &[String]) -> RuleList {
+    let parts = rules.iter().filter_map(|rule| split_rule(rule).ok());
+    parts.map(|(number, _, rule)| (number, rule.to_owned())).collect()
+}
 
 fn changed(stored: &RuleList, changes: &RuleChanges) -> RuleList {
     let kept = stored.iter().filter(|(number, _)| !changes.contains_key(number));
@@ -91,10 +97,11 @@ pub(super) fn reordered(stored: &RuleList, changes: &RuleChanges) -> Option<Rule
     None
 }
 
-fn reach(settings: &ResourceAccess, rules: &RuleList) -> Reach {
+fn reach(settings: &ResourceAccess, rules: &RuleList, org_rules: &RuleList) -> Reach {
     let policy = AccessPolicy {
         rules: parsed(rules),
         rule_limits: AccessSpec::parse_rule_limits(&settings.rule_limits).unwrap_or_default(),
+        org_rules: parsed(org_rules).into(),
         public: settings.access == AccessMode::Public,
         device: settings.device,
         vpn: settings.vpn,
@@ -115,6 +122,44 @@ pub(super) fn about_rules(
     let host = settings.full_domain.as_str();
     let before = &settings.rules;
     let after = changed(before, &request.rules);
+    // The rules of the organisation don't hide the question: a whole country is as unwanted as everyone.
+    let is_open = |rules: &RuleList| reach(settings, rules, &RuleList::new()) == Reach::Everything;
+    let mut effect = None;
+    if is_open(&after) && !is_open(before) {
+        effect = match reach(settings, &after, &by_number(&settings.org_rules)) {
+            Reach::Everything => {
+                Some(format!("This makes {host} public: anyone could open all of it, without signing in."))
+            }
+            Reach::Part => Some(format!(
+                "This makes {host} public: anyone could open it without signing in, as far as the rules of the organisation permit."
+            )),
+            Reach::Nothing => None,
+        };
+    }
+    about_list(host, before, &request.rules, unknown, effect)
+}
+
+/// Returns the question about a change of the rules of an organisation.
+pub(super) fn about_org_rules(list: &OrgRuleList, request: &SetOrgRules) -> Option<Question> {
+    let denies_all = |rules: &RuleList| {
+        let policy = AccessPolicy { org_rules: parsed(rules).into(), public: true, ..AccessPolicy::default() };
+        WebAccess::of(&policy, &mut Work::for_resource()).denies_all
+    };
+    let effect = (denies_all(&changed(&list.rules, &request.rules)) && !denies_all(&list.rules))
+        .then(|| "This would refuse every request to all applications that are not exempt.".to_owned());
+    let owner = format!("the organisation {}", list.org_id);
+    about_list(&owner, &list.rules, &request.rules, &list.unknown_conditions, effect)
+}
+
+/// Returns the question about changes of the rules of `owner`. `effect` is a sentence about what they cause there.
+fn about_list(
+    owner: &str,
+    before: &RuleList,
+    changes: &RuleChanges,
+    unknown: &[String],
+    effect: Option<String>,
+) -> Option<Question> {
+    let after = changed(before, changes);
     let mut sentences = Vec::new();
     let blocking = |rules| blocking_rule(parsed(rules), unknown);
     if let Some(reason) = blocking(&after).filter(|reason| Some(reason) != blocking(before).as_ref()) {
@@ -122,16 +167,14 @@ pub(super) fn about_rules(
             "This would refuse everyone from the internet: {reason}. First add a location database to `dns.regions` on each node."
         ));
     }
-    if reach(settings, &after) == Reach::Everything && reach(settings, before) != Reach::Everything {
-        sentences.push(format!("This makes {host} public: anyone could open all of it, without signing in."));
-    }
+    sentences.extend(effect);
     let mut work = Work::for_list();
     let dead = newly_dead(&dead_texts(before, &mut work), &after, &mut work);
     sentences.extend(
-        dead.first().map(|first| text::sentence(&format!("{}: {}", first.statement(host), first.cause()))),
+        dead.first().map(|first| text::sentence(&format!("{}: {}", first.statement(owner), first.cause()))),
     );
     sentences.extend((dead.len() > 1).then(|| format!("{} rules are affected.", dead.len())));
-    let offer = dead.first().filter(|_| reordered(before, &request.rules).is_some()).and_then(|first| {
+    let offer = dead.first().filter(|_| reordered(before, changes).is_some()).and_then(|first| {
         let hiding = first.hidden_by.first()?.priority;
         Some(format!("Save with rule {} before rule {hiding}", first.rule.priority))
     });

@@ -1,11 +1,11 @@
-//! The access rules of a resource.
+//! The list and the forms for the access rules of a resource or an organisation.
 
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
-use super::{Access, change::RoleNames, conditions};
+use super::{Access, change::RoleNames, conditions, org_rules::OrgAccess};
 use crate::{
     components::{section, table},
     content::PageError,
@@ -19,10 +19,20 @@ use crate::{
 const NUMBER_STEP: u32 = 10;
 
 /// The actions from the strictest one, each with its name in lists and its explanation.
-const ACTIONS: [(&str, &str, &str); 4] = [
+pub(super) type Actions = [(&'static str, &'static str, &'static str); 4];
+
+const ACTIONS: Actions = [
     ("deny", "deny", "Deny: no one has access"),
     ("pass", "require sign-in", "Require sign-in: skip the other rules, and check who has access"),
     ("allow", "allow anyone", "Allow anyone: no sign-in and no device is needed"),
+    ("off", "off", "Off: keep the rule, but don't use it"),
+];
+
+/// The rules of an organisation never give access.
+pub(super) const ORG_ACTIONS: Actions = [
+    ("deny", "deny", "Deny: no one has access"),
+    ("pass", "require sign-in", "Require sign-in: no rule of a protected application can skip the sign-in"),
+    ("allow", "leave to the application", "Leave to the application: skip the other rules of the organisation"),
     ("off", "off", "Off: keep the rule, but don't use it"),
 ];
 
@@ -39,6 +49,49 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/resources/{org}/{name}/access/rules/{number}/edit", edit);
     routes.form("/resources/{org}/{name}/access/rules/{number}/move/{direction}", swap);
     routes.form("/resources/{org}/{name}/access/rules/{number}/remove", remove);
+    routes.form("/settings/orgs/{org}/rules/new", add);
+    routes.form("/settings/orgs/{org}/rules/{number}/edit", edit);
+    routes.form("/settings/orgs/{org}/rules/{number}/move/{direction}", swap);
+    routes.form("/settings/orgs/{org}/rules/{number}/remove", remove);
+}
+
+/// The object whose rules a form changes.
+enum Owner {
+    Resource(Box<Access>),
+    Org(OrgAccess),
+}
+
+impl Owner {
+    /// Reads the object that the path names.
+    async fn find(ctx: &PageContext) -> Result<Self, PageError> {
+        Ok(match ctx.path().starts_with("/resources/") {
+            true => Self::Resource(Box::new(Access::find(ctx).await?)),
+            false => Self::Org(OrgAccess::find(ctx).await?),
+        })
+    }
+
+    fn rules(&self) -> &BTreeMap<u32, String> {
+        match self {
+            Self::Resource(access) => &access.settings.rules,
+            Self::Org(org) => &org.list.rules,
+        }
+    }
+
+    /// Returns what the rules apply to, as a part of a sentence.
+    fn subject(&self) -> String {
+        match self {
+            Self::Resource(access) => access.host().to_owned(),
+            Self::Org(org) => org.subject(),
+        }
+    }
+
+    /// Returns a form with a function that converts the values of its fields to the request.
+    fn change_with(&self, title: String, convert: impl Fn(&Value) -> Value + Send + Sync + 'static) -> ChangeForm {
+        match self {
+            Self::Resource(access) => access.change_with(title, RoleNames::new(), convert),
+            Self::Org(org) => org.change_with(title, convert),
+        }
+    }
 }
 
 /// Returns the action and the conditions of a rule.
@@ -46,31 +99,50 @@ fn split(rule: &str) -> (&str, &str) {
     rule.split_once(' ').unwrap_or((rule, ""))
 }
 
-/// The section with the rules in their order.
-pub(super) fn show(access: &Access) -> Markup {
-    let rules = &access.settings.rules;
+/// The cells with the conditions and the action of a rule.
+pub(super) fn cells(number: u32, rule: &str, actions: &Actions) -> [Markup; 2] {
+    let (action, conditions) = split(rule);
+    [
+        html! { span.small { (number) } " " @if conditions.is_empty() { "every request" } @else { span.code { (conditions) } } },
+        html! { (actions.iter().find(|(known, ..)| *known == action).map_or(action, |(_, name, _)| name)) },
+    ]
+}
+
+/// The section with rules in their order, above `notes`. `link` gets the end of a form's path, a verb and its object.
+pub(super) fn editor(
+    rules: &BTreeMap<u32, String>,
+    actions: &Actions,
+    link: impl Fn(&str, &str, &str) -> Markup,
+    notes: &Markup,
+) -> Markup {
     let rows = rules.iter().enumerate().map(|(position, (number, rule))| {
-        let (action, conditions) = split(rule);
-        let link = |form: &str, verb| access.action(&format!("rules/{number}/{form}"), verb, &format!("rule {number}"));
+        let [conditions, action] = cells(*number, rule, actions);
+        let to = |form: &str, verb: &str| link(&format!("{number}/{form}"), verb, &format!("rule {number}"));
         [
-            html! { span.small { (number) } " " @if conditions.is_empty() { "every request" } @else { span.code { (conditions) } } },
-            html! { (ACTIONS.iter().find(|(known, ..)| *known == action).map_or(action, |(_, name, _)| name)) },
+            conditions,
+            action,
             html! { span.links {
-                @if position > 0 { (link("move/up", "Up")) }
-                @if position + 1 < rules.len() { (link("move/down", "Down")) }
-                (link("edit", "Edit")) (link("remove", "Remove"))
+                @if position > 0 { (to("move/up", "Up")) }
+                @if position + 1 < rules.len() { (to("move/down", "Down")) }
+                (to("edit", "Edit")) (to("remove", "Remove"))
             } },
         ]
     });
     let empty = "No rules. They deny or allow requests by network, country, path, method, time or device.";
-    let aside = html! { span.links { span { "the first match applies" } (access.action("rules/new", "Add a rule", "")) } };
-    let content = html! {
-        (table("rules", ["Applies to", "Action|whole", "Actions|actions"], rows, empty))
+    let aside = html! { span.links { span { "the first match applies" } (link("new", "Add a rule", "")) } };
+    let content = html! { (table("rules", ["Applies to", "Action|whole", "Actions|actions"], rows, empty)) (notes) };
+    section("Rules", aside, content)
+}
+
+/// The section with the rules of a resource.
+pub(super) fn show(access: &Access) -> Markup {
+    let link = |form: &str, verb: &str, object: &str| access.action(&format!("rules/{form}"), verb, object);
+    let limits = html! {
         @for list in &access.settings.rule_limits {
             p.soft { "This limit is checked, too, and the stricter result applies: " span.code { (list.join("; ")) } }
         }
     };
-    section("Rules", aside, content)
+    editor(&access.settings.rules, &ACTIONS, link, &limits)
 }
 
 /// Returns the request for the fields of a rule. `former` is its current number.
@@ -83,9 +155,9 @@ fn request(fields: &Value, former: Option<u32>) -> Value {
     json!({ "rules": rules })
 }
 
-fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> ChangeForm {
+fn rule_form(owner: &Owner, title: String, current: Option<(u32, &str)>) -> ChangeForm {
     let former = current.map(|(number, _)| number);
-    let used = access.settings.rules.clone();
+    let used = owner.rules().clone();
     let next = used.keys().last().map_or(NUMBER_STEP, |last| last.saturating_add(NUMBER_STEP));
     let (action, conditions) = split(current.map_or("deny", |(_, rule)| rule));
     // The API would replace a rule with the same number.
@@ -96,22 +168,27 @@ fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> Ch
         parsed => parsed.map_err(|_| "Enter a whole number".to_owned()),
     };
     let examples = html! { dl.facts.once { @for (name, example) in EXAMPLES { dt { (name) } dd { code { (example) } } } } };
-    let mut form = access
-        .change_with(title, RoleNames::new(), move |fields| request(fields, former))
-        .introduction(html! { (manager_note(&access.spec)) details.once { summary { "Examples of values" } (examples) } })
+    let note = if let Owner::Resource(access) = owner { manager_note(&access.spec) } else { html! {} };
+    let actions = if matches!(owner, Owner::Org(_)) { ORG_ACTIONS } else { ACTIONS };
+    let mut form = owner
+        .change_with(title, move |fields| request(fields, former))
+        .introduction(html! { (note) details.once { summary { "Examples of values" } (examples) } })
         .fields(conditions::fields(conditions))
         .fields([
-            Field::radios("action", "Action", ACTIONS.map(|(action, _, label)| (action, label))).value(action).required(),
+            Field::radios("action", "Action", actions.map(|(action, _, label)| (action, label))).value(action).required(),
             Field::number("number", "Number").value(former.unwrap_or(next)).hint("The lowest number is checked first.").parsed(unused).required().advanced(),
         ])
         .consequence("A rule without conditions applies to every request.")
         .button("Save the rule")
         .notice("Rule saved");
-    if !access.passes_tls() {
+    if !matches!(owner, Owner::Resource(access) if access.passes_tls()) {
         form = form.consequence(
             "A rule that denies applies to everyone, including you, unless an earlier rule matches. It also ends open connections.",
         );
     }
+    let Owner::Resource(access) = owner else {
+        return form.consequence("You can still open the dashboard and sign in, because the rule does not apply there.");
+    };
     match access.is_public() && !access.settings.device {
         true => form
             .consequence(format!("{} is public, so \"Require sign-in\" also allows anyone.", access.host())),
@@ -121,16 +198,16 @@ fn rule_form(access: &Access, title: String, current: Option<(u32, &str)>) -> Ch
 }
 
 async fn add(ctx: PageContext) -> Prepared {
-    let access = Access::find(&ctx).await?;
-    Ok(rule_form(&access, format!("Add a rule to {}", access.host()), None))
+    let owner = Owner::find(&ctx).await?;
+    Ok(rule_form(&owner, format!("Add a rule to {}", owner.subject()), None))
 }
 
-/// Returns the resource and the rule that the path names.
-async fn find(ctx: &PageContext) -> Result<(Access, u32, String), PageError> {
-    let access = Access::find(ctx).await?;
+/// Returns the object and the rule that the path names.
+async fn find(ctx: &PageContext) -> Result<(Owner, u32, String), PageError> {
+    let owner = Owner::find(ctx).await?;
     let number = ctx.parameter("number")?;
-    let rule = access.settings.rules.get(&number).ok_or(PageError::NotFound)?.clone();
-    Ok((access, number, rule))
+    let rule = owner.rules().get(&number).ok_or(PageError::NotFound)?.clone();
+    Ok((owner, number, rule))
 }
 
 /// Returns whether a rule keeps requests from a later one that allows them, or from access altogether.
@@ -139,8 +216,8 @@ fn restricts(rule: &str) -> bool {
 }
 
 async fn edit(ctx: PageContext) -> Prepared {
-    let (access, number, rule) = find(&ctx).await?;
-    let form = rule_form(&access, format!("Edit rule {number} of {}", access.host()), Some((number, &rule)));
+    let (owner, number, rule) = find(&ctx).await?;
+    let form = rule_form(&owner, format!("Edit rule {number} of {}", owner.subject()), Some((number, &rule)));
     Ok(if restricts(&rule) {
         form.warning("Requests that no longer match this rule might get access.")
     } else {
@@ -164,14 +241,14 @@ fn neighbours(rules: &BTreeMap<u32, String>, number: u32, direction: &str) -> Op
 }
 
 async fn swap(ctx: PageContext) -> Prepared {
-    let (access, number, _) = find(&ctx).await?;
+    let (owner, number, _) = find(&ctx).await?;
     let direction = ctx.parameter::<String>("direction")?;
-    let rules = &access.settings.rules;
+    let rules = owner.rules();
     let (lower, higher) = neighbours(rules, number, &direction).ok_or(PageError::NotFound)?;
     let first = &rules[&higher];
     let second = &rules[&lower];
-    let form = access
-        .change(format!("Move rule {number} {direction}"))
+    let form = owner
+        .change_with(format!("Move rule {number} {direction}"), Value::clone)
         .fixed(json!({ "rules": { lower.to_string(): first, higher.to_string(): second } }))
         .consequence(html! { code { (first) } " is checked first, as rule " (lower) "." })
         .consequence(html! { code { (second) } " follows, as rule " (higher) "." })
@@ -184,12 +261,12 @@ async fn swap(ctx: PageContext) -> Prepared {
 }
 
 async fn remove(ctx: PageContext) -> Prepared {
-    let (access, number, rule) = find(&ctx).await?;
-    let form = access
-        .change(format!("Remove rule {number}"))
+    let (owner, number, rule) = find(&ctx).await?;
+    let form = owner
+        .change_with(format!("Remove rule {number}"), Value::clone)
         .fixed(json!({ "rules": { number.to_string(): null } }))
         .dangerous()
-        .consequence(html! { code { (rule) } " no longer applies to " (access.host()) "." })
+        .consequence(html! { code { (rule) } " no longer applies to " (owner.subject()) "." })
         .notice("Rule removed");
     Ok(if restricts(&rule) {
         form.warning("Requests that match it might get more access than now.")

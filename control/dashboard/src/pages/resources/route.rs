@@ -137,7 +137,8 @@ fn access_step(resource: &Resource, access: &ResourceAccess, has_key: bool) -> M
     let is_restricted = access.access == AccessMode::Protected
         || access.device
         || !access.rules.is_empty()
-        || !access.rule_limits.is_empty();
+        || !access.rule_limits.is_empty()
+        || !access.org_rules.is_empty();
     if passes_tls(resource) {
         let tone = if is_restricted { Tone::Warning } else { Tone::Good };
         let content =

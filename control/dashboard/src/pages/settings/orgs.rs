@@ -14,6 +14,7 @@ use crate::{
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, Done, Field, Prepared, Stored},
+    pages::access::org_rules,
     text,
 };
 
@@ -30,7 +31,8 @@ pub(super) async fn list(ctx: PageContext) -> Shown {
         let mut sections = Vec::new();
         for org in &orgs {
             let limits = ctx.get(GetOrgLimits(org.org_id.clone())).await?;
-            sections.push(section(&org.name, traffic_link(&org.org_id), usage(&org.org_id, &limits)));
+            let links = html! { span.links { (rules_link(&org.org_id)) (traffic_link(&org.org_id)) } };
+            sections.push(section(&org.name, links, usage(&org.org_id, &limits)));
         }
         html! { @for section in sections { (section) } }
     } else {
@@ -59,6 +61,10 @@ pub(super) async fn list(ctx: PageContext) -> Shown {
     let buttons = html! { a.button.primary href="/settings/new-org" { "Create an organisation" } };
     // The menu counts these problems for this page.
     Ok(tab(&ctx, "Organisations", &["postgres", "valkey", "alert"], buttons, content).await)
+}
+
+fn rules_link(org: &Slug) -> Markup {
+    html! { a href=(org_rules::path(org)) { "Rules for all applications" span.hidden { " of " (org) } } }
 }
 
 fn traffic_link(org: &Slug) -> Markup {
@@ -110,6 +116,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         (crumbs(&[("Settings", "/settings")]))
         (title(&org.name, summary, buttons))
         (section("Limits and usage", traffic_link(&org.org_id), usage(&org.org_id, &limits)))
+        (section("Access", rules_link(&org.org_id), html! { p { "Rules can keep countries or networks away from all applications." } }))
         (status_pages::summary(&ctx, &org.org_id, "Status page").await)
     };
     Ok(Content::new(org.name, main))
