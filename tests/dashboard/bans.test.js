@@ -3,6 +3,7 @@
 const { once } = require('node:events');
 const http = require('node:http');
 const { assert, axe, emptyCluster, open, screenshot, submit, test, until, visit } = require('./harness');
+const { listen } = require('./support/servers');
 
 const HOST = 'shop.lab.test';
 const PROBES = ['/.env', '/.git/config', '/.aws/credentials'];
@@ -162,4 +163,25 @@ test('scanners are observed, banned with one switch, and released', async () => 
   await follow(page, 'Ignore scanners');
   assert.equal((await on.api('GET', '/bans')).scannerMode, 'off');
   await waitForStatus(on, client, 200);
+});
+
+test('CrowdSec is connected, and one of its decisions is found and released', async context => {
+  const on = await ownCluster();
+  const [client, key] = ['203.0.113.77', 'key-of-the-bouncer'];
+  const decision = { id: 1, duration: '4h', scope: 'Ip', type: 'ban', value: client, scenario: 'crowdsecurity/ssh-bf' };
+  const localApi = http.createServer(({ url, headers }, response) => {
+    const stream = { new: url.includes('startup=true') ? [decision] : null, deleted: null };
+    response.writeHead(headers['x-api-key'] === key ? 200 : 403).end(JSON.stringify(url.includes('/stream') ? stream : null));
+  });
+  const url = `http://127.0.0.1:${await listen(context, localApi)}`;
+  const page = await open('administrator', { on });
+  await visit(page, '/bans');
+  await follow(page, 'Connect CrowdSec', { url, key });
+  await waitForStatus(on, client, 403);
+  assert.match(await visit(page, `/bans?q=${client}`), /from CrowdSec[^]*ssh-bf[^]*also banned 1 network/);
+  await check(page, 'crowdsec');
+  assert.equal((await follow(page, `Release ${client}/32`)).command, `pangolinctl ban remove ${client}/32`);
+  await waitForStatus(on, client, 200);
+  await follow(page, 'Remove the connection to CrowdSec');
+  assert.match(await page.innerText('#live-crowdsec'), /Not connected/);
 });
