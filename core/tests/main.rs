@@ -20,6 +20,7 @@ mod manifest;
 mod objects;
 mod oidc;
 mod orders;
+mod org_rules;
 mod people;
 mod placement;
 mod plans;

@@ -21,6 +21,7 @@ mod mail;
 mod maintenance;
 mod names;
 pub(crate) mod networks;
+mod org_rules;
 mod outages;
 mod people;
 mod preview;

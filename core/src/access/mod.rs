@@ -5,6 +5,8 @@ pub mod bans;
 mod credentials;
 pub mod device;
 pub mod oidc;
+pub mod org_preview;
+pub mod org_rules;
 pub mod planned;
 pub mod ports;
 pub mod preview;
@@ -15,7 +17,7 @@ pub mod sign_in;
 pub mod summary;
 pub mod vpn;
 
-use std::{fmt, net::IpAddr, time::Duration};
+use std::{fmt, net::IpAddr, sync::Arc, time::Duration};
 
 pub use credentials::is_cross_origin;
 use device::ClientDevice;
@@ -43,6 +45,8 @@ pub struct AccessPolicy {
     pub rules: Vec<Rule>,
     /// Further lists of rules. Each is checked on its own, and can only make the result stricter.
     pub rule_limits: Vec<Vec<Rule>>,
+    /// The rules of the organisation. They are checked like a rule limit.
+    pub org_rules: Arc<[Rule]>,
     /// Whether everyone has access.
     pub public: bool,
     /// These users have access after signing in. Administrators of the resource's organisation always count as listed.
@@ -77,6 +81,7 @@ impl Default for AccessPolicy {
         Self {
             rules: Vec::new(),
             rule_limits: Vec::new(),
+            org_rules: Arc::default(),
             public: false,
             users: Vec::new(),
             pin: None,
@@ -96,15 +101,16 @@ impl Default for AccessPolicy {
 
 impl AccessPolicy {
     fn all_rules(&self) -> impl Iterator<Item = &Rule> {
-        self.rules.iter().chain(self.rule_limits.iter().flatten())
+        self.rules.iter().chain(self.rule_limits.iter().flatten()).chain(self.org_rules.iter())
     }
 
     /// Returns the rule that is the reason for a decision.
     #[must_use]
     pub fn rule(&self, reason: Reason) -> Option<&Rule> {
         let (rules, priority) = match reason {
-            Reason::Rule { priority, .. } => (&self.rules, priority),
-            Reason::RuleLimit { list, priority } => (self.rule_limits.get(list)?, priority),
+            Reason::Rule { priority, .. } => (&self.rules[..], priority),
+            Reason::RuleLimit { list, priority } => (&self.rule_limits.get(list)?[..], priority),
+            Reason::OrgRule { priority } => (&self.org_rules[..], priority),
             Reason::Because(_) => return None,
         };
         rules.iter().find(|rule| rule.priority == priority)
@@ -293,6 +299,11 @@ pub enum Reason {
         /// The priority of the rule in this list.
         priority: u32,
     },
+    /// A rule of the organisation.
+    OrgRule {
+        /// Its priority.
+        priority: u32,
+    },
     /// Another reason, as a text.
     Because(&'static str),
 }
@@ -303,6 +314,7 @@ impl fmt::Display for Reason {
             Self::Rule { priority, ambiguous: false } => write!(f, "rule {priority}"),
             Self::Rule { priority, ambiguous: true } => write!(f, "rule {priority}, ambiguous"),
             Self::RuleLimit { .. } => f.write_str("rule limit"),
+            Self::OrgRule { priority } => write!(f, "rule {priority} of the organisation"),
             Self::Because(why) => f.write_str(why),
         }
     }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use super::AccessPolicy;
+use super::{AccessPolicy, org_rules::OrgRules};
 use crate::{
     access::sign_in::PlannedSignIn,
     model::{
@@ -55,6 +55,9 @@ pub struct PlannedAccess {
     pub cluster_requests_per_minute: Option<u32>,
     /// Lists of rules that can only make the result stricter.
     pub rule_limits: Vec<Vec<String>>,
+    /// The rules of the organisation, if any apply. Nodes of version 0.5 decode this type in previews, so these are sent separately.
+    #[serde(skip)]
+    pub org_rules: Option<Arc<OrgRules>>,
     /// Whether a known device is required, and the authorities of devices.
     pub devices: PlannedDevices,
     /// Whether VPN profiles are accepted or required.
@@ -73,6 +76,7 @@ impl PlannedAccess {
         Ok(AccessPolicy {
             mail: self.guests.iter().cloned().collect(),
             rule_limits: crate::model::AccessSpec::parse_rule_limits(&self.rule_limits)?,
+            org_rules: self.org_rules.as_deref().map(OrgRules::parsed).transpose()?.unwrap_or_default(),
             device: self.devices.required,
             vpn: self.vpn,
             admits_networks: self.admits_networks,

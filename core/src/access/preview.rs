@@ -2,7 +2,7 @@
 //!
 //! Where the log lacks a fact, the check runs with each possible value. If the effects differ, the effect is unknown.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ use crate::{
     model::{
         record::Resource,
         request_log::{LoggedCredentials, LoggedRequest, Visitor},
-        rules::Values,
+        rules::{Rule, Values},
     },
     state::ClusterState,
     values::{ResourceId, Timestamp},
@@ -145,6 +145,8 @@ pub struct Replay<'a> {
     resource: &'a Resource,
     change: &'a AccessChange,
     policies: [AccessPolicy; 2],
+    /// Whether examples name the host, because the result covers several resources.
+    pub(super) names_host: bool,
     /// The result so far.
     pub tally: Tally,
 }
@@ -176,8 +178,16 @@ impl<'a> Replay<'a> {
             resource: state.resources().get(&change.resource)?,
             change,
             policies,
+            names_host: false,
             tally: Tally::default(),
         })
+    }
+
+    /// Sets the rules of the organisation that apply before and after the change.
+    pub(super) fn set_org_rules(&mut self, lists: [Arc<[Rule]>; 2]) {
+        for (policy, rules) in self.policies.iter_mut().zip(lists) {
+            policy.org_rules = rules;
+        }
     }
 
     /// Returns whether the country of a client is needed, and whether its autonomous system is.
@@ -197,9 +207,11 @@ impl<'a> Replay<'a> {
                 let affected = if is_admitted { &mut self.tally.admitted } else { &mut self.tally.refused };
                 affected.requests += 1;
                 affected.add_example(&request.visitor(), 1, || {
-                    let rule = self.policies[1].rule(reason).map(|rule| format!("rule {rule}"));
+                    let owner = if matches!(reason, Reason::OrgRule { .. }) { " of the organisation" } else { "" };
+                    let rule = self.policies[1].rule(reason).map(|rule| format!("rule {rule}{owner}"));
+                    let host = if self.names_host { self.resource.host.as_str() } else { "" };
                     (
-                        format!("{} {}", request.method, request.path),
+                        format!("{} {host}{}", request.method, request.path),
                         rule.unwrap_or_else(|| reason.to_string()),
                     )
                 });

@@ -15,27 +15,35 @@ struct Match {
     ambiguous: bool,
 }
 
-/// Returns the strictest action of the rules and their limits, or `None` if the access methods decide. An error if a rule checks
+/// Returns the strictest action of the rules, their limits and those of the organisation, or `None` if the access methods decide. An error if a rule checks
 /// paths, and can't check this one.
 pub(super) fn find(
     policy: &AccessPolicy,
     request: &RequestFacts<'_>,
 ) -> Result<Option<(Action, Reason)>, PathError> {
     let mut path = policy.uses_path().then(|| RequestPath::read(request.path)).transpose()?;
-    let mut found = find_in(&policy.rules, policy, request, &mut path)?
+    let mut found = find_in(&policy.rules, Action::Pass, policy, request, &mut path)?
         .map(|Match { priority, action, ambiguous }| (action, Reason::Rule { priority, ambiguous }));
     for (list, rules) in policy.rule_limits.iter().enumerate() {
-        if let Some(Match { priority, action, .. }) = find_in(rules, policy, request, &mut path)?
+        if let Some(Match { priority, action, .. }) = find_in(rules, Action::Pass, policy, request, &mut path)?
             && action < found.map_or(Action::Pass, |(known, _)| known)
         {
             found = Some((action, Reason::RuleLimit { list, priority }));
         }
     }
+    if let Some(Match { priority, action, .. }) =
+        find_in(&policy.org_rules, Action::Allow, policy, request, &mut path)?
+        && action < found.map_or(Action::Pass, |(known, _)| known)
+    {
+        found = Some((action, Reason::OrgRule { priority }));
+    }
     Ok(found)
 }
 
+/// `otherwise` is what the list means for a request that none of its rules matches.
 fn find_in(
     rules: &[Rule],
+    otherwise: Action,
     policy: &AccessPolicy,
     request: &RequestFacts<'_>,
     path: &mut Option<RequestPath>,
@@ -72,8 +80,8 @@ fn find_in(
             return Ok(strictest);
         }
     }
-    // Without an unambiguous match, the access methods decide, unless an ambiguous rule is stricter.
-    Ok(strictest.filter(|found| found.action == Action::Deny))
+    // Without an unambiguous match, the list has no result, unless an ambiguous rule is stricter.
+    Ok(strictest.filter(|found| found.action < otherwise))
 }
 
 pub(crate) fn matches(

@@ -72,7 +72,7 @@ impl AccessPolicy {
     /// Returns the policy for private ports, or else for admitted networks at public ones. Rules can only deny there.
     #[must_use]
     pub fn for_ports(&self, is_private: bool) -> Self {
-        let without_requests = |rules: &Vec<Rule>| -> Vec<Rule> {
+        let without_requests = |rules: &[Rule]| -> Vec<Rule> {
             let rules = rules
                 .iter()
                 .filter(|rule| !rule.uses(|values| matches!(values, Values::Paths(_) | Values::Methods(_))));
@@ -84,8 +84,9 @@ impl AccessPolicy {
                 .collect()
         };
         Self {
-            rules: without_requests(&self.rules),
-            rule_limits: self.rule_limits.iter().map(without_requests).collect(),
+            rules: without_requests(&self.rules[..]),
+            rule_limits: self.rule_limits.iter().map(|list| without_requests(list.as_slice())).collect(),
+            org_rules: without_requests(&self.org_rules[..]).into(),
             users: self.users.clone(),
             second_factor: self.second_factor,
             device: self.device,

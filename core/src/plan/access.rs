@@ -6,6 +6,7 @@ use super::Interner;
 use crate::{
     access::{
         PlannedAccess,
+        org_rules::SharedOrgRules,
         sign_in::{PlannedSignIn, needs_second_factor},
     },
     model::{
@@ -28,6 +29,7 @@ pub(super) struct SharedAccess {
     sign_in: Interner<PlannedSignIn>,
     guests: Interner<BTreeSet<String>>,
     authorities: Interner<Vec<Der>>,
+    pub(super) org_rules: SharedOrgRules,
 }
 
 /// Returns the share links and access tokens of these resources.
@@ -52,7 +54,7 @@ impl PlannedAccess {
     }
 }
 
-/// Returns the access settings of a resource. `None` if it has no settings and no keys.
+/// Returns the access settings of a resource. `None` if it has no settings, no keys, and no rules of its organisation.
 pub(super) fn plan(
     state: &ClusterState,
     resource: &Resource,
@@ -60,7 +62,9 @@ pub(super) fn plan(
     shared: &mut SharedAccess,
 ) -> Option<PlannedAccess> {
     let access = state.access_of(resource.id);
-    let has_conditions = access.cluster_requests_per_minute.is_some() || access.device || access.has_rules();
+    let org_rules = shared.org_rules.of(state, resource);
+    let has_rules = access.has_rules() || org_rules.is_some();
+    let has_conditions = access.cluster_requests_per_minute.is_some() || access.device || has_rules;
     let (mut settings, sign_in, mut guests) = match state.edge_settings().get(&resource.id) {
         Some(settings) => (settings.clone(), PlannedSignIn::of(state, resource), access.guests.clone()),
         None if keys.is_empty() && !has_conditions => return None,
@@ -84,6 +88,7 @@ pub(super) fn plan(
         guests: shared.guests.intern(guests),
         cluster_requests_per_minute: access.cluster_requests_per_minute,
         rule_limits: access.rule_limits.clone(),
+        org_rules,
         vpn: access.vpn,
         admits_networks: access.admit_seconds.is_some(),
         devices: PlannedDevices {

@@ -123,6 +123,7 @@ impl ClusterState {
             found.outdated.add_issuance_names(after);
         }
         let mut changed_users: BTreeSet<UserId> = changed(users, &after.users).copied().collect();
+        let mut has_wildcard = false;
         for key in changed(specs, &after.specs) {
             match key {
                 Key::Cluster | Key::Domain(_) => return Outdated::everything(),
@@ -131,7 +132,12 @@ impl ClusterState {
                 Key::Site(id) => found.add_site_and_resources(*id),
                 Key::Zone(_) => found.outdated.names = Keys::All,
                 Key::RecordSet(name, _) => found.outdated.names.add([(**name).clone()]),
-                Key::Resource(id) => found.add_resource(*id),
+                Key::Resource(id) => {
+                    found.add_resource(*id);
+                    // An exempt wildcard must not serve the names of disabled resources that are not exempt.
+                    has_wildcard |= self.access_of(*id).skip_org_rules != after.access_of(*id).skip_org_rules
+                        && after.resources.get(id).is_some_and(|new| new.names().any(HostName::is_wildcard));
+                }
                 Key::Target(id) => found.add_target(*id),
                 // Plans read issuers from `issuance`, and do not read the others.
                 Key::Issuer(_)
@@ -160,7 +166,6 @@ impl ClusterState {
             let keys = access_keys.get(id).into_iter().chain(after.accesses.keys.get(id));
             keys.for_each(|key| found.add_resource(key.resource));
         }
-        let mut has_wildcard = false;
         for id in changed(resources, &after.resources) {
             found.add_resource(*id);
             let mut both = resources.get(id).into_iter().chain(after.resources.get(id));

@@ -189,6 +189,7 @@ pub(super) fn plan(
     outdated: &OutdatedKeys,
     shared: &mut SharedAccess,
 ) -> EdgePlan {
+    shared.org_rules.remove_unused(state);
     update_routes(&mut plan.routes, state, &outdated.hosts, shared);
     for host in state.removed_control_hosts() {
         plan.routes.set(host, Some(Route::default()));
@@ -306,7 +307,8 @@ fn update_resources(plan: &mut EdgePlan, state: &ClusterState, resources: &BTree
     plan.private_ports.sort_by_key(|port| port.route.resource);
 }
 
-/// Returns whether a resource refuses some of the clients that connect to its name.
+/// Returns whether the settings of a resource refuse some of the clients that connect to its name. The rules of its organisation
+/// don't count, because they usually also apply to a resource that replaces it: see `ClusterState::loses_org_rules`.
 #[must_use]
 pub fn refuses_some(state: &ClusterState, resource: ResourceId) -> bool {
     let access = state.access_of(resource);
@@ -323,7 +325,7 @@ pub fn refuses_some(state: &ClusterState, resource: ResourceId) -> bool {
 pub fn serving_resource<'a>(state: &'a ClusterState, host: &HostName) -> Option<&'a Resource> {
     match state.resource_for(host)? {
         resource if resource.enabled => Some(resource),
-        resource if refuses_some(state, resource.id) => None,
+        resource if blocks_wildcard_at(state, resource, host) => None,
         _ => enabled_wildcard(state, host),
     }
 }
@@ -340,7 +342,8 @@ pub(crate) fn blocks_wildcard(state: &ClusterState, resource: &Resource) -> bool
 }
 
 fn blocks_wildcard_at(state: &ClusterState, resource: &Resource, host: &HostName) -> bool {
-    refuses_some(state, resource.id) && enabled_wildcard(state, host).is_some()
+    let wildcard = enabled_wildcard(state, host).and_then(|wildcard| state.resource_spec(wildcard.id));
+    wildcard.is_some_and(|spec| refuses_some(state, resource.id) || state.loses_org_rules(resource, spec))
 }
 
 fn own_networks(state: &ClusterState, node: NodeId) -> Vec<IpNet> {

@@ -282,6 +282,9 @@ pub(crate) fn full_cluster() -> ClusterState {
     for (key, mut json) in all {
         set_named_options(key.kind().shape(), &mut json);
         // These lists are newer than the recorded batch of `objects`.
+        if key.kind() == Kind::Org {
+            json["rules"] = json!(["10 deny path /internal/*"]);
+        }
         for pointer in ["/blueprints", "/origin/needs"] {
             if let Some(fields) = json.pointer_mut(pointer) {
                 fields["privatePorts"] = json!(["22/tcp"]);

@@ -108,6 +108,12 @@ response! {
         /// Further lists of rules. Each is checked on its own, and can only make the result of `rules` stricter.
         #[serde(default)]
         rule_limits: Vec<Vec<String>>,
+        /// The rules of the organisation that apply, with their numbers. They can only make the result stricter.
+        #[serde(default)]
+        org_rules: Vec<String>,
+        /// The resource is exempt from the rules of its organisation, so `orgRules` is empty.
+        #[serde(default)]
+        skip_org_rules: bool,
         /// The site or manifest that manages the resource, such as `site home, with labels`; none = only operators do.
         #[serde(default)]
         managed_by: Option<String>,
@@ -248,6 +254,9 @@ request! {
         /// Rules by their number; a null removes the rule. Others stay.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         rules: BTreeMap<u32, Option<String>>,
+        /// Whether the resource is exempt from the rules of its organisation.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        skip_org_rules: Option<bool>,
         /// All origins of other sites whose scripts can use the resource.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         origins: Option<Vec<String>>,
@@ -278,6 +287,12 @@ request! {
         /// Whether a second factor is required. If this is missing, `POST` keeps the requirement.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         second_factor: Option<bool>,
+    }
+
+    /// Request body of `POST /org/{orgId}/rules/preview`.
+    PreviewOrgRules {
+        /// All rules that the organisation would have, with their numbers, for example `10 deny country not DE`.
+        rules: Vec<String>,
     }
 
     /// Request body of `PUT /resource/{resourceId}/access-key`.

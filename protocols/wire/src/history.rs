@@ -114,7 +114,7 @@ response! {
 
     /// What new access settings would have done differently from the current ones in the last day.
     AccessPreview {
-        /// The resource.
+        /// The resource; 0 = all to which the rules of an organisation apply.
         resource_id: ResourceId,
         /// The result as a sentence.
         summary: String,

@@ -1,8 +1,11 @@
 //! Warnings about access rules that nodes can't evaluate, because their databases lack countries or AS numbers.
 
-use pangolin_core::model::rules::PlaceQuery;
+use std::{collections::BTreeSet, fmt::Display};
+
+use pangolin_core::model::rules::{PlaceQuery, Rule};
 use pangolin_core::{
-    ClusterState, HostName, Observations, Timestamp,
+    ClusterState, Observations, Timestamp,
+    access::org_rules::OrgRules,
     model::{
         AccessSpec,
         observation::LocationDatabases,
@@ -16,19 +19,29 @@ const NAMED_MAX: usize = 3;
 /// The name of a node and its databases. None: its version does not report them.
 type NodeDatabases<'a> = (String, Option<&'a LocationDatabases>);
 
-/// Returns warnings about the rules of these resources.
+/// Returns warnings about the rules of these resources, and about those of their organisations.
 pub(crate) fn rule_warnings<'a>(
     state: &ClusterState,
     seen: &Observations,
     now: Timestamp,
     resources: impl IntoIterator<Item = &'a Resource>,
 ) -> Vec<String> {
+    let mut orgs = BTreeSet::new();
     let uses = resources.into_iter().filter_map(|resource| {
+        if !state.org_rules_for(resource).is_empty() {
+            orgs.insert(&resource.org);
+        }
         let mut policy = state.edge_settings_of(resource.id).policy(None).ok()?;
         policy.rule_limits = AccessSpec::parse_rule_limits(&state.access_of(resource.id).rule_limits).ok()?;
-        Some((&resource.host, policy.uses_location()))
+        Some((resource.host.to_string(), policy.uses_location()))
     });
-    warnings(&data_nodes(state, seen, now), &uses.collect::<Vec<_>>())
+    let uses: Vec<(String, PlaceQuery)> = uses.collect();
+    let of_orgs = orgs.into_iter().filter_map(|org| {
+        let rules = OrgRules::parse(state.org_rules(org)).ok()?;
+        let used = rules.iter().map(Rule::uses_location).fold(PlaceQuery::default(), PlaceQuery::union);
+        Some((format!("org {org}"), used))
+    });
+    warnings(&data_nodes(state, seen, now), &of_orgs.chain(uses).collect::<Vec<_>>())
 }
 
 /// Returns the remarks for `status`: files that nodes can't use, and warnings about all enabled resources.
@@ -51,8 +64,8 @@ fn data_nodes<'a>(state: &ClusterState, seen: &'a Observations, now: Timestamp) 
     nodes.collect()
 }
 
-/// `resources` contains what the rules of each resource use.
-fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(&HostName, PlaceQuery)]) -> Vec<String> {
+/// `resources` contains what the rules of each resource or organisation use.
+fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(impl Display, PlaceQuery)]) -> Vec<String> {
     let mut warnings = Vec::new();
     for (condition, content, is_asn) in [("country", "countries", false), ("asn", "AS numbers", true)] {
         let select = |PlaceQuery { country, asn }| if is_asn { asn } else { country };
@@ -92,6 +105,8 @@ fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(&HostName, PlaceQuery)]) 
 
 #[cfg(test)]
 mod tests {
+    use pangolin_core::HostName;
+
     use super::*;
 
     const NOTHING: PlaceQuery = PlaceQuery { country: false, asn: false };

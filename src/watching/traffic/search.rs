@@ -8,10 +8,11 @@ use std::{
 
 use pangolin_api::{FoundRequests, FoundUsage, FoundVisits, TrafficReply, VisitFilter};
 use pangolin_core::{
-    Timestamp,
+    ResourceId, Timestamp,
     access::{
         Location,
-        preview::{AccessChange, Replay},
+        org_preview::OrgPreview,
+        preview::{AccessChange, Replay, Tally},
     },
     model::request_log::{LoggedRequest, RequestFilter, Step, UsageFilter, Visit, Visitor, Visits},
 };
@@ -21,6 +22,13 @@ use super::{Shared, disk::StoredUsage};
 
 /// Most visits in a reply. It is above the size of a page, because other nodes have further parts of them.
 const VISITS_MAX: usize = 5000;
+
+/// The results of a preview.
+struct Replayed {
+    tallies: BTreeMap<ResourceId, Tally>,
+    /// The time since which they include all requests.
+    start: Timestamp,
+}
 
 impl Shared {
     /// Returns the time since which the memory or files with this oldest entry have everything.
@@ -129,10 +137,28 @@ impl Shared {
         deadline: Instant,
     ) -> TrafficReply {
         let state = self.ctx.cluster.state();
-        let mut replays: BTreeMap<_, _> = changes
+        let replays: BTreeMap<_, _> = changes
             .iter()
             .filter_map(|change| Some((change.resource, Replay::new(&state, change)?)))
             .collect();
+        let Replayed { tallies, start } = self.replay(replays, since, deadline);
+        TrafficReply::Preview(tallies, start)
+    }
+
+    pub(super) fn org_preview(&self, preview: &OrgPreview, since: Timestamp, deadline: Instant) -> TrafficReply {
+        let state = self.ctx.cluster.state();
+        let changes = preview.changes(&state);
+        let Replayed { tallies, start } = self.replay(preview.replays(&state, &changes), since, deadline);
+        TrafficReply::Preview(preview.results(tallies), start)
+    }
+
+    /// Passes each logged request to the replay of its resource, the newest first.
+    fn replay(
+        &self,
+        mut replays: BTreeMap<ResourceId, Replay<'_>>,
+        since: Timestamp,
+        deadline: Instant,
+    ) -> Replayed {
         let resources: BTreeSet<_> = replays.keys().copied().collect();
         // Rules can be slow, so the deadline applies to each request.
         let mut skipped = None;
@@ -168,6 +194,6 @@ impl Shared {
         );
         let start =
             stopped_at.max(skipped).unwrap_or_else(|| self.complete_since(self.disk.requests.oldest()));
-        TrafficReply::Preview(replays.into_iter().map(|(id, replay)| (id, replay.tally)).collect(), start)
+        Replayed { tallies: replays.into_iter().map(|(id, replay)| (id, replay.tally)).collect(), start }
     }
 }

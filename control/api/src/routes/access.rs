@@ -11,7 +11,7 @@ use pangolin_core::{
         AccessSpec, Key, ResourceSpec, Secret, UsersSpec,
         access::{BASIC_USERS_MAX, VpnAccess},
         record,
-        rules::print_rule,
+        rules::{print_numbered, print_rule},
     },
     values::feature,
 };
@@ -293,6 +293,7 @@ pub(super) fn apply_changes(
     }
     after.rules.retain(|rule| !access_rules::is_named(&wanted.rules, rule));
     after.rules.extend(wanted.rules.values().flatten().cloned());
+    assign(&mut after.skip_org_rules, &wanted.skip_org_rules);
     assign(&mut after.origins, &wanted.origins);
     assign(&mut after.isolated_grace_seconds, &wanted.isolated_grace_seconds);
     assign(&mut after.requests_per_minute, &wanted.requests_per_minute);
@@ -346,6 +347,8 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         needs_second_factor: needs_second_factor(state, resource),
         rules: settings.rules.iter().filter_map(|rule| print_rule(rule)).collect(),
         rule_limits: settings.rule_limits.clone(),
+        org_rules: print_numbered(state.org_rules_for(resource)),
+        skip_org_rules: settings.skip_org_rules,
         managed_by: spec.and_then(|spec| blueprints::manager(state, spec)),
         restrictions: spec.map(|spec| blueprints::restrictions(state, spec)).unwrap_or_default(),
         warnings: warnings(state, resource),

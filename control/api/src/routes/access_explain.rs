@@ -10,12 +10,12 @@ use pangolin_core::{
         check_access,
         device::{ClientCertificate, ClientDevice},
         ports::{OTHER_ADDRESS, PortEntry, PortGuard},
-        sign_in::{PlannedSignIn, needs_second_factor, roles_in},
+        sign_in::{needs_second_factor, roles_in},
         summary::TokenAccess,
         vpn::NetworkFacts,
     },
     model::{
-        AccessSpec, PortSpec,
+        PortSpec,
         access::AccessKeyKind,
         record::{Resource, User},
         rules::Rule,
@@ -67,24 +67,7 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         return Err(ApiFailure::invalid("a VPN profile belongs to a person: name the user").field("vpn"));
     }
     let [pin, password, basic] = [pin, password, basic].map(Option::unwrap_or_default);
-    let settings = call.state.edge_settings_of(resource.id);
-    let sign_in = PlannedSignIn::of(&call.state, resource);
-    let guests = call.state.access_of(resource.id).guests.iter().cloned().collect();
-    let policy =
-        settings.policy(sign_in.as_ref()).map_err(|error| ApiFailure::internal(error.to_string()))?;
-    let policy =
-        AccessPolicy { mail: guests, second_factor: needs_second_factor(&call.state, resource), ..policy };
-    let AccessSpec { device: needs_device, rule_limits, vpn: profiles, admit_seconds, .. } =
-        call.state.access_of(resource.id);
-    let rule_limits = AccessSpec::parse_rule_limits(rule_limits)
-        .map_err(|error| ApiFailure::internal(error.to_string()))?;
-    let policy = AccessPolicy {
-        device: *needs_device,
-        rule_limits,
-        vpn: *profiles,
-        admits_networks: admit_seconds.is_some(),
-        ..policy
-    };
+    let policy = explained_policy(&call.state, resource);
     let device = device.map(|id| used_device(&call, resource.id, &id)).transpose()?;
     let user = user.map(|email| user_of(&call, &resource.org, &email)).transpose()?;
     let roles = user.map(|user| roles_in(&call.state, user, &resource.org)).unwrap_or_default();
@@ -156,6 +139,19 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
     Ok(response.with_warnings(super::access_warnings::unprotected_ports(&call.state, resource, |kind| {
         kind == PortKind::Tls
     })))
+}
+
+/// Returns the policy of the edge. It keeps the methods that a second factor excludes, so that the check can name this reason.
+fn explained_policy(state: &ClusterState, resource: &Resource) -> AccessPolicy {
+    let settings = state.edge_settings_of(resource.id);
+    AccessPolicy {
+        pin: settings.pin.as_ref().map(|pin| pin.generation),
+        password: settings.password.as_ref().map(|password| password.generation),
+        basic: !settings.basic.is_empty(),
+        mail: state.access_of(resource.id).guests.iter().cloned().collect(),
+        second_factor: needs_second_factor(state, resource),
+        ..state.access_policy(resource)
+    }
 }
 
 /// Explains a connection to a port. Only the address of the client, its admission and a VPN profile count there.
@@ -295,6 +291,13 @@ fn explanation(policy: &AccessPolicy, request: &RequestFacts<'_>) -> AccessExpla
     let reason = match (&rule, found.reason) {
         (Some(rule), Reason::Rule { ambiguous: false, .. }) => format!("rule {rule}"),
         (Some(rule), Reason::RuleLimit { .. }) => format!("rule {rule} in a rule limit"),
+        (Some(rule), Reason::OrgRule { .. }) if uses_country && request.place.country.is_none() => format!(
+            "rule {rule} of the organisation, which might match: no database of this node has the country of the address"
+        ),
+        (Some(rule), Reason::OrgRule { .. }) if uses_asn && request.place.asn.is_none() => format!(
+            "rule {rule} of the organisation, which might match: no database of this node has the AS number of the address"
+        ),
+        (Some(rule), Reason::OrgRule { .. }) => format!("rule {rule} of the organisation"),
         (Some(rule), _) if uses_country && request.place.country.is_none() => {
             format!("rule {rule}, which might match: no database of this node has the country of the address")
         }

@@ -1,11 +1,12 @@
 //! Asks all nodes whom a change of access settings would have refused or admitted.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use pangolin_core::{
-    ClusterState,
+    ClusterState, ResourceId, Slug, Timestamp,
     access::{
         PlannedAccess,
+        org_preview::{ALL_RESOURCES, OrgPreview},
         preview::{AccessChange, Affected, Tally},
     },
     model::{AccessSpec, record::Resource, request_log::Visitor, traffic::PortKind},
@@ -33,19 +34,55 @@ pub(crate) fn change(states: [&ClusterState; 2], resource: &Resource) -> AccessC
     }
 }
 
-/// Returns a preview for each resource, from the states before and after a change.
+/// Returns a preview for each resource, from the states before and after a change. All belong to one organisation.
 pub(crate) async fn previews(
     call: &Call,
     states: [&ClusterState; 2],
     resources: &[&Resource],
 ) -> Vec<AccessPreview> {
+    let Some(first) = resources.first() else { return Vec::new() };
     let since = now() - PERIOD;
-    let query =
-        TrafficQuery::Preview(resources.iter().map(|resource| change(states, resource)).collect(), since);
+    let changes: Vec<AccessChange> = resources.iter().map(|resource| change(states, resource)).collect();
+    // Nodes of version 0.5 know only the first query. While a cluster has one, no organisation has rules.
+    let query = if states[0].org_rules(&first.org).is_empty() && states[1].org_rules(&first.org).is_empty() {
+        TrafficQuery::Preview(changes, since)
+    } else {
+        TrafficQuery::OrgPreview(OrgPreview::of_resources(states, &first.org, changes), since)
+    };
+    let Results { mut tallies, gaps } = ask(call, &query, since).await;
+    let preview = |resource: &&Resource| {
+        let tally = tallies.remove(&resource.id).unwrap_or_default();
+        let limits = [limits(states, resource, &tally), gaps.clone()].concat();
+        render(call, resource.id, resource.host.as_str(), tally, limits)
+    };
+    resources.iter().map(preview).collect()
+}
+
+/// Returns one preview for all resources to which the rules of an organisation apply.
+pub(crate) async fn org_preview(call: &Call, states: [&ClusterState; 2], org: &Slug) -> AccessPreview {
+    let since = now() - PERIOD;
+    let query = TrafficQuery::OrgPreview(OrgPreview::of_rules(states, org), since);
+    let Results { mut tallies, gaps } = ask(call, &query, since).await;
+    let tally = tallies.remove(&ALL_RESOURCES).unwrap_or_default();
+    let specs = states[0].resources_of(org).filter_map(|resource| states[0].resource_spec(resource.id));
+    let unlogged = specs.filter(|spec| !spec.request_log && !spec.access.skip_org_rules).count();
+    let mut limits = unknown_effects(&tally);
+    limits.extend((unlogged > 0).then(|| format!("The request log is off for {unlogged} of the resources.")));
+    limits.extend(gaps);
+    render(call, ALL_RESOURCES, &format!("the applications of org {org}"), tally, limits)
+}
+
+/// The results of all nodes together.
+struct Results {
+    tallies: BTreeMap<ResourceId, Tally>,
+    /// Which requests are missing, as sentences.
+    gaps: Vec<String>,
+}
+
+async fn ask(call: &Call, query: &TrafficQuery, since: Timestamp) -> Results {
     let found =
         |reply| if let TrafficReply::Preview(tallies, since) = reply { Some((tallies, since)) } else { None };
-    let (mut replies, unavailable) =
-        call.ask_nodes(|node| (has_edge(node) && !resources.is_empty()).then(|| query.clone()), found).await;
+    let (replies, unavailable) = call.ask_nodes(|node| has_edge(node).then(|| query.clone()), found).await;
     let start = replies.iter().map(|(_, (_, start))| *start).max().filter(|start| *start > since);
     let start = start.map(|start| {
         format!(
@@ -55,32 +92,33 @@ pub(crate) async fn previews(
     });
     let missing =
         unavailable.iter().map(|(node, reason)| format!("The requests of {node} are missing: {reason}."));
-    let gaps: Vec<String> = missing.chain(start).collect();
-    let preview = |resource: &&Resource| {
-        let mut tally = Tally::default();
-        replies
-            .iter_mut()
-            .filter_map(|(_, (tallies, _))| tallies.remove(&resource.id))
-            .for_each(|found| tally.merge(found));
-        AccessPreview {
-            resource_id: resource.id,
-            summary: summary(resource, &tally),
-            requests: tally.requests,
-            refused: tally.refused.requests,
-            admitted: tally.admitted.requests,
-            unknown: tally.unknown.values().sum(),
-            limits: [limits(states, resource, &tally), gaps.clone()].concat(),
-            examples: [examples(call, tally.refused, false), examples(call, tally.admitted, true)].concat(),
-        }
-    };
-    resources.iter().map(preview).collect()
+    let mut tallies = BTreeMap::<ResourceId, Tally>::new();
+    for (id, tally) in replies.into_iter().flat_map(|(_, (of_node, _))| of_node) {
+        tallies.entry(id).or_default().merge(tally);
+    }
+    let gaps = missing.chain(start).collect();
+    Results { tallies, gaps }
+}
+
+/// `destination` names the resources in the summary.
+fn render(call: &Call, id: ResourceId, destination: &str, tally: Tally, limits: Vec<String>) -> AccessPreview {
+    AccessPreview {
+        resource_id: id,
+        summary: summary(destination, &tally),
+        requests: tally.requests,
+        refused: tally.refused.requests,
+        admitted: tally.admitted.requests,
+        unknown: tally.unknown.values().sum(),
+        limits,
+        examples: [examples(call, tally.refused, false), examples(call, tally.admitted, true)].concat(),
+    }
 }
 
 fn counted(count: u64) -> String {
     format!("{count} request{}", if count == 1 { "" } else { "s" })
 }
 
-fn summary(Resource { host, .. }: &Resource, tally: &Tally) -> String {
+fn summary(host: &str, tally: &Tally) -> String {
     let effect = match (tally.refused.requests, tally.admitted.requests) {
         _ if tally.requests == 0 => {
             return format!("The log has no request to {host} in the last day, so it can't tell the effect.");
@@ -126,11 +164,14 @@ fn limits(states: [&ClusterState; 2], resource: &Resource, tally: &Tally) -> Vec
             "The log can't tell who could have signed in, or used other credentials.",
         ),
     ];
-    let unknown = tally
-        .unknown
-        .iter()
-        .map(|(fact, count)| format!("The effect on {} is unknown: the log lacks {fact}.", counted(*count)));
-    unknown
-        .chain(general.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()))
+    let mut limits = unknown_effects(tally);
+    limits.extend(general.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
+    limits
+}
+
+fn unknown_effects(tally: &Tally) -> Vec<String> {
+    let facts = tally.unknown.iter();
+    facts
+        .map(|(fact, count)| format!("The effect on {} is unknown: the log lacks {fact}.", counted(*count)))
         .collect()
 }

@@ -44,7 +44,9 @@ type Partition = BTreeMap<Results, Class>;
 /// Returns the classes, or none of them if that needs too much work. The sample of a class has a device only if it must.
 pub(super) fn classes(policy: &AccessPolicy, work: &mut Work) -> Classes {
     let mut divider = Divider { policy, rules: Vec::new(), lists: Vec::new(), work };
-    for list in [&policy.rules].into_iter().chain(&policy.rule_limits) {
+    let limits = policy.rule_limits.iter().map(Vec::as_slice);
+    let has_limits = !(policy.rule_limits.is_empty() && policy.org_rules.is_empty());
+    for list in [&policy.rules[..], &policy.org_rules[..]].into_iter().chain(limits) {
         let start = divider.rules.len();
         divider.rules.extend(list.iter().filter(|rule| rule.action.is_some()));
         divider.rules[start..].sort_by_key(|rule| rule.priority);
@@ -53,7 +55,7 @@ pub(super) fn classes(policy: &AccessPolicy, work: &mut Work) -> Classes {
     match divider.divide() {
         Some(partition) => Classes {
             all: partition.into_values().collect(),
-            is_complete: samples::are_complete(&divider.rules, !policy.rule_limits.is_empty()),
+            is_complete: samples::are_complete(&divider.rules, has_limits),
         },
         None => Classes { all: Vec::new(), is_complete: false },
     }

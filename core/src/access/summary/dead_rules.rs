@@ -10,7 +10,7 @@ use crate::{
         rules::{Action, ParsedRule, Rule},
     },
     state::ClusterState,
-    values::{cut, list_in_words, shortened},
+    values::{Slug, cut, list_in_words, shortened},
 };
 
 /// Most characters of a rule that a message quotes.
@@ -59,7 +59,11 @@ impl DeadRule {
         }
     }
 
-    /// Returns the statement that the rule of the resource `host` never applies.
+    fn warning(&self, owner: &str) -> String {
+        format!("{}: {}. {}", self.statement(owner), self.cause(), self.remedy())
+    }
+
+    /// Returns the statement that the rule never applies. `host` names its resource or its organisation.
     #[must_use]
     pub fn statement(&self, host: &str) -> String {
         format!("the rule {} of {host} never applies", quoted(&self.rule))
@@ -157,14 +161,23 @@ pub(crate) fn guards_ports(spec: &ResourceSpec) -> bool {
 /// Returns the dead rules of a resource.
 #[must_use]
 pub fn stored_dead_rules(spec: &ResourceSpec, work: &mut Work) -> Vec<DeadRule> {
-    let stored = &spec.access.rules;
+    dead_in_list(&spec.access.rules, guards_ports(spec), work)
+}
+
+/// Returns the dead rules of an organisation. Any of its resources can have ports.
+#[must_use]
+pub fn dead_org_rules(state: &ClusterState, org: &Slug, work: &mut Work) -> Vec<DeadRule> {
+    dead_in_list(state.org_rules(org), true, work)
+}
+
+fn dead_in_list(stored: &[String], has_ports: bool, work: &mut Work) -> Vec<DeadRule> {
     if work.spend(stored.iter().map(String::len).sum()).is_none() {
         return Vec::new();
     }
     let rules: Vec<Rule> =
         stored.iter().filter_map(|text| Some(ParsedRule::stored(text).ok()?.rule)).collect();
     let mut dead = dead_rules(&rules, work);
-    if guards_ports(spec) && !dead.is_empty() {
+    if has_ports && !dead.is_empty() {
         // Ports skip the rules about paths and methods, so these hide nothing there.
         let at_ports = AccessPolicy { rules, ..AccessPolicy::default() }.for_ports(true).rules;
         let also_dead = dead_rules(&at_ports, work);
@@ -180,17 +193,18 @@ pub fn stored_dead_rules(spec: &ResourceSpec, work: &mut Work) -> Vec<DeadRule> 
 /// Returns a warning for each dead rule of a resource.
 #[must_use]
 pub fn dead_rule_warnings(spec: &ResourceSpec, work: &mut Work) -> Vec<String> {
-    let warning = |dead: DeadRule| {
-        format!("{}: {}. {}", dead.statement(spec.full_domain.as_str()), dead.cause(), dead.remedy())
-    };
-    stored_dead_rules(spec, work).into_iter().map(warning).collect()
+    stored_dead_rules(spec, work).iter().map(|dead| dead.warning(spec.full_domain.as_str())).collect()
 }
 
-/// Returns these warnings for the resources whose rules differ between two states.
+/// Returns these warnings for the organisations and resources whose rules differ between two states.
 #[must_use]
 pub fn changed_dead_rules(before: &ClusterState, after: &ClusterState) -> Vec<String> {
     let mut work = Work::for_list();
     let mut warnings = Vec::new();
+    for org in before.orgs_with_changed_rules(after) {
+        let owner = format!("org {org}");
+        warnings.extend(dead_org_rules(after, &org, &mut work).iter().map(|dead| dead.warning(&owner)));
+    }
     for change in before.spec_changes(after) {
         if let Some(Spec::Resource(new)) = change.after
             && !matches!(change.before, Some(Spec::Resource(old)) if old.access.rules == new.access.rules)

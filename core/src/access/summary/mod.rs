@@ -20,7 +20,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    dead_rules::{DeadRule, changed_dead_rules, dead_rule_warnings, dead_rules, stored_dead_rules},
+    dead_rules::{DeadRule, changed_dead_rules, dead_org_rules, dead_rule_warnings, dead_rules, stored_dead_rules},
     ports::PortAccess,
     text::RuleScope,
     tokens::TokenAccess,
@@ -29,7 +29,7 @@ pub use self::{
 };
 pub(crate) use dead_rules::guards_ports;
 
-use super::{AccessPolicy, PlannedAccess};
+use super::{AccessPolicy, PlannedAccess, org_rules::SharedOrgRules};
 use crate::{
     model::{record::Resource, traffic::PortKind},
     state::ClusterState,
@@ -71,7 +71,7 @@ impl AccessSummary {
     #[must_use]
     pub fn of(state: &ClusterState, resource: &Resource, work: &mut Work) -> Self {
         let Some(spec) = state.resource_spec(resource.id) else { return Self::default() };
-        let policy = state.access_policy(resource);
+        let policy = state.policy_with(resource, &mut work.org_rules);
         work.within(SUMMARY_WORK_MAX, |work| Self {
             audience: if spec.access.public { Vec::new() } else { audience(state, resource) },
             tokens: TokenAccess::of(state, resource),
@@ -103,9 +103,15 @@ impl ClusterState {
     /// Returns the policy that the edge checks for a resource.
     #[must_use]
     pub fn access_policy(&self, resource: &Resource) -> AccessPolicy {
+        self.policy_with(resource, &mut SharedOrgRules::default())
+    }
+
+    fn policy_with(&self, resource: &Resource, shared: &mut SharedOrgRules) -> AccessPolicy {
         match PlannedAccess::without_keys(self, resource) {
             // With an invalid rule, the edge refuses all requests.
-            Some(planned) => planned.policy().unwrap_or_default(),
+            Some(planned) => {
+                PlannedAccess { org_rules: shared.of(self, resource), ..planned }.policy().unwrap_or_default()
+            }
             None => AccessPolicy { public: true, ..AccessPolicy::default() },
         }
     }
@@ -120,7 +126,7 @@ impl ClusterState {
     }
 
     /// Returns whether the access settings decide about the HTTPS requests of a resource.
-    fn serves_web(&self, resource: &Resource) -> bool {
+    pub(crate) fn serves_web(&self, resource: &Resource) -> bool {
         !self.has_only_ports(resource) && self.port_spec(resource.id, PortKind::Tls).is_none()
     }
 }

@@ -162,6 +162,18 @@ impl WebAccess {
         texts
     }
 
+    /// Returns what the rules of the organisation deny, unless the [exceptions](Self::exceptions) name it.
+    #[must_use]
+    pub fn org_clause(&self) -> Option<String> {
+        if self.denied_by_org.is_empty() || self.open_by_default || self.denies_all {
+            return None;
+        }
+        let mut texts: Vec<String> =
+            self.denied_by_org.iter().take(DESCRIBED_MAX).map(RuleScope::as_exception).collect();
+        texts.extend((self.denied_by_org.len() > DESCRIBED_MAX).then(|| "some other requests".to_owned()));
+        Some(format!("the rules of the organisation deny {}", list_in_words(&texts)))
+    }
+
     /// Returns the visitors that get in with a credential.
     fn visitors(&self, audience: &str) -> Option<String> {
         let word = |method: &AccessMethod| match method {
@@ -195,7 +207,7 @@ impl WebAccess {
             Reach::Part => self.visitors(audience),
             Reach::Nothing => Some(self.visitors(audience).unwrap_or_else(|| "Protected".to_owned())),
         };
-        let mut clauses: Vec<String> = first.into_iter().chain(self.openings()).collect();
+        let mut clauses: Vec<String> = first.into_iter().chain(self.openings()).chain(self.org_clause()).collect();
         let is_address = |clause: &str| clause.split(' ').next().is_some_and(|word| word.contains('@'));
         let sentence = clauses.first_mut().filter(|clause| !is_address(clause));
         if let Some(start) = sentence.and_then(|clause| clause.get_mut(..1)) {

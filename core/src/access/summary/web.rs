@@ -1,6 +1,6 @@
 //! Who can open the web address of a resource.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use super::{
     work::Work,
 };
 use crate::{
-    access::{Access, AccessPolicy, Basic, RequestFacts, Session, check_access, rules},
+    access::{Access, AccessPolicy, Basic, Reason, RequestFacts, Session, check_access, rules},
     model::{
         access::{ADMINISTRATORS, VpnAccess},
         rules::{Action, Rule},
@@ -36,6 +36,9 @@ pub struct WebAccess {
     pub open: Vec<RuleScope>,
     /// Up to 10 rules that keep such a visitor out.
     pub restricted: Vec<RuleScope>,
+    /// Up to 10 rules of the organisation that deny requests. `restricted` has them only if the address is open by default.
+    #[serde(default)]
+    pub denied_by_org: Vec<RuleScope>,
     /// Rules deny some requests, whatever their credentials are.
     pub denies_some: bool,
     /// Rules deny all requests.
@@ -97,12 +100,16 @@ impl WebAccess {
         if found.admits_device && strangers == Reach::Nothing && !methods.contains(&AccessMethod::Device) {
             methods.push(AccessMethod::Device);
         }
+        if found.is_open_by_default {
+            found.restricted.extend(found.denied_by_org.values().map(|rule| ((rule.priority, rule.text()), *rule)));
+        }
         let denies = |rule: &Rule| rule.action == Some(Action::Deny);
         Self {
             strangers,
             open_by_default: found.is_open_by_default,
             open: found.open.into_values().take(SCOPES_MAX).map(RuleScope::of).collect(),
             restricted: found.restricted.into_values().take(SCOPES_MAX).map(RuleScope::of).collect(),
+            denied_by_org: found.denied_by_org.into_values().take(SCOPES_MAX).map(RuleScope::of).collect(),
             denies_some: found.denies_some || (!exact && policy.all_rules().any(denies)),
             denies_all: exact && !found.passes_some,
             exact,
@@ -127,6 +134,8 @@ struct Findings<'a> {
     open: BTreeMap<u32, &'a Rule>,
     /// By their numbers and texts, because rule limits have their own numbers.
     restricted: BTreeMap<(u32, String), &'a Rule>,
+    /// By their numbers.
+    denied_by_org: BTreeMap<u32, &'a Rule>,
 }
 
 impl<'a> Findings<'a> {
@@ -148,6 +157,9 @@ impl<'a> Findings<'a> {
                 Some(rule) => _ = self.open.insert(rule.priority, rule),
                 None => self.is_open_by_default = true,
             }
+        } else if let Some((Action::Deny, Reason::OrgRule { priority })) = decision {
+            self.refuses_stranger = true;
+            self.denied_by_org.extend(rule.map(|rule| (priority, rule)));
         } else {
             self.refuses_stranger = true;
             let restricting = rule.filter(|rule| rule.action != Some(Action::Allow));
@@ -161,11 +173,12 @@ fn is_admitted(policy: &AccessPolicy, request: &RequestFacts<'_>) -> bool {
     matches!(check_access(policy, request).access, Access::Allow(_))
 }
 
-/// Returns the policy with other rules, and without rule limits.
+/// Returns the policy with other rules, and without the lists that limit them.
 fn with_rules(policy: &AccessPolicy, rules: Vec<Rule>) -> AccessPolicy {
     AccessPolicy {
         rules,
         rule_limits: Vec::new(),
+        org_rules: Arc::default(),
         users: policy.users.clone(),
         mail: policy.mail.iter().take(1).cloned().collect(),
         origins: Vec::new(),

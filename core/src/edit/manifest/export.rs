@@ -19,7 +19,8 @@ use crate::{
 /// Returns the document of a manifest, or of all objects of an organisation. It has no defaults, IDs and secrets. `None` if the
 /// manifest has no objects.
 ///
-/// The document of an organisation has the name of its only manifest, or else that of the organisation.
+/// The document of an organisation has the name of its only manifest, or else that of the organisation. Only this
+/// document has the rules of the organisation, because they belong to no manifest.
 #[must_use]
 pub fn export(state: &ClusterState, org: &Slug, manifest: Option<&Slug>) -> Option<Value> {
     let inventory = Inventory::of(state, org);
@@ -30,7 +31,13 @@ pub fn export(state: &ClusterState, org: &Slug, manifest: Option<&Slug>) -> Opti
     }
     let names: BTreeSet<&Slug> = objects.iter().filter_map(|(_, spec)| manifest_of(spec)).collect();
     let name = names.first().copied().filter(|_| names.len() == 1).unwrap_or(org);
-    document(state, &inventory, org, name, objects)
+    let mut document = document(state, &inventory, org, name, objects)?;
+    let rules = state.org_rules(org);
+    if manifest.is_none() && !rules.is_empty() {
+        document["org_rules"] = print_rules(rules).into();
+        document.sort_all_objects();
+    }
+    Some(document)
 }
 
 /// Returns the smallest document that can create or change one object, and whether the object belongs to a manifest.

@@ -32,7 +32,7 @@ pub fn omissions(
     let exported: BTreeMap<&Key, bool> =
         inventory.objects.iter().map(|(key, spec)| (*key, is_selected(spec))).collect();
     let is_exported = |key: &Key| exported.get(key) == Some(&true);
-    let mut own = Omitted::default();
+    let mut own = Omitted { has_org_rules: manifest.is_none(), ..Omitted::default() };
     let mut of_cluster = Omitted::default();
     let mut secrets = 0;
     let mut clients = 0;
@@ -107,6 +107,8 @@ struct Omitted {
     settings: BTreeMap<Kind, BTreeSet<String>>,
     /// The number of whole objects, by their noun.
     objects: BTreeMap<&'static str, usize>,
+    /// Whether the document has the rules of the organisation.
+    has_org_rules: bool,
 }
 
 impl Omitted {
@@ -121,8 +123,11 @@ impl Omitted {
         match (key, spec) {
             // These also exist in a new cluster, but with the defaults.
             (Key::Org(id), Spec::Org(org)) => {
-                self.add_settings(Kind::Org, &spec.without_defaults(), |name| {
-                    name != "name" || org.name != id.as_str()
+                let has_rules = self.has_org_rules;
+                self.add_settings(Kind::Org, &spec.without_defaults(), |name| match name {
+                    "name" => org.name != id.as_str(),
+                    "rules" => !has_rules,
+                    _ => true,
                 });
             }
             (Key::Cluster | Key::Node(_) | Key::Zone(_), _) => {

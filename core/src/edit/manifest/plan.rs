@@ -155,13 +155,8 @@ struct Planner<'a> {
 impl Planner<'_> {
     /// Adds all objects of the document to the batch.
     fn add_objects(&mut self) -> Result<()> {
-        let state = self.state;
         let manifest = self.manifest;
-        let org = &manifest.org;
-        if !state.orgs().contains_key(org) {
-            let spec = OrgSpec { name: org.to_string(), ..OrgSpec::default() };
-            self.put(Key::Org(org.clone()), spec.into(), "org")?;
-        }
+        self.org()?;
         manifest.domains.iter().try_for_each(|domain| self.domain(domain))?;
         for (site, id) in manifest.sites.iter().zip(self.identify(Kind::Site, &manifest.sites)?) {
             self.site(site, SiteId(id))?;
@@ -173,6 +168,27 @@ impl Planner<'_> {
             self.resource(resource, ResourceId(id))?;
         }
         Ok(())
+    }
+
+    /// Creates the organisation if it is missing, and sets its rules if the document has them.
+    fn org(&mut self) -> Result<()> {
+        let manifest = self.manifest;
+        let org = &manifest.org;
+        let mut spec = match self.state.org_spec(org) {
+            Some(_) if manifest.org_rules.is_none() => return Ok(()),
+            Some(current) => current.clone(),
+            None => OrgSpec { name: org.to_string(), ..OrgSpec::default() },
+        };
+        if let Some(rules) = &manifest.org_rules {
+            let texts: Vec<&str> = rules.iter().map(String::as_str).collect();
+            let is_numbered = texts.iter().any(|rule| has_number(rule));
+            spec.rules = if is_numbered { rules.clone() } else { number_rules(&texts, &spec.rules) };
+        }
+        let in_document = |error: ManifestError| ManifestError {
+            path: error.path.replacen("org.rules", "org_rules", 1),
+            ..error
+        };
+        self.put(Key::Org(org.clone()), spec.into(), "org").map_err(in_document)
     }
 
     /// Adds an object with its final settings to the batch.

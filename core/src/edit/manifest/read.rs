@@ -32,6 +32,8 @@ pub struct Manifest {
     pub org: Slug,
     /// The values that the client must insert before it sends the document, by their paths.
     pub sources: Vec<(String, Source)>,
+    /// The rules of the organisation. `None`: they stay as they are, because other manifests can contain them.
+    pub(super) org_rules: Option<Vec<String>>,
     pub(super) domains: Vec<DomainEntry>,
     pub(super) sites: Vec<NamedEntry>,
     pub(super) resources: Vec<NamedEntry>,
@@ -79,6 +81,7 @@ impl Manifest {
             name,
             org,
             sources: Vec::new(),
+            org_rules: None,
             domains: Vec::new(),
             sites: Vec::new(),
             resources: Vec::new(),
@@ -98,14 +101,17 @@ impl Manifest {
                 format!("missing or unknown version: write `version: {VERSION}`"),
             ));
         }
-        only(top, "", &["version", "manifest", "org", "domains", "sites", "resources"])?;
+        only(top, "", &["version", "manifest", "org", "org_rules", "domains", "sites", "resources"])?;
         let name = required(top, "", "manifest", short_name)?;
         let org = required(top, "", "org", short_name)?;
+        check_rules(top, "", "org_rules")?;
+        let org_rules = top.get("org_rules").and_then(Value::as_array);
+        let org_rules = org_rules.map(|rules| rules.iter().filter_map(Value::as_str).map(str::to_owned).collect());
         let mut reader = Reader::default();
         let domains = reader.section(top, "domains", host_name, Reader::domain)?;
         let sites = reader.section(top, "sites", short_name, Reader::site)?;
         let resources = reader.section(top, "resources", short_name, Reader::resource)?;
-        Ok(Self { name, org, sources: reader.sources, domains, sites, resources, of_site: None })
+        Ok(Self { name, org, sources: reader.sources, org_rules, domains, sites, resources, of_site: None })
     }
 }
 
@@ -238,7 +244,7 @@ impl Reader {
         let special = ["renamed_from", "host", "rules", "targets"];
         let mut entry = self.entry(Kind::Resource, fields, path, &special)?;
         if let Some(rules) = fields.get("rules") {
-            check_rules(fields, path)?;
+            check_rules(fields, path, "rules")?;
             let access = entry.settings.entry("access").or_insert_with(|| json!({}));
             if !std::mem::replace(&mut access["rules"], rules.clone()).is_null() {
                 return Err(duplicate(&join(path, "rules"), &join(path, "access.rules"), "field"));
@@ -362,7 +368,7 @@ impl Reader {
                 ));
             }
         }
-        check_rules(fields, path)?;
+        check_rules(fields, path, "rules")?;
         Ok(access.into())
     }
 
@@ -411,11 +417,11 @@ fn in_lower_case(ports: Value, path: &str) -> Result<Value> {
     Ok(converted.into())
 }
 
-fn check_rules(fields: &Fields, path: &str) -> Result<()> {
-    let rules = list(fields, path, "rules")?;
+fn check_rules(fields: &Fields, path: &str, name: &str) -> Result<()> {
+    let rules = list(fields, path, name)?;
     if rules.len() > ACCESS_RULES_MAX {
         return Err(invalid(
-            &join(path, "rules"),
+            &join(path, name),
             format!("too many rules: the limit is {ACCESS_RULES_MAX}"),
         ));
     }

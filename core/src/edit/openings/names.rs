@@ -60,6 +60,11 @@ impl Judge<'_> {
             }
             _ => {}
         }
+        if let Some(former) = former.filter(|former| former.id != now.id)
+            && after.resource_spec(now.id).is_some_and(|spec| before.loses_org_rules(former, spec))
+        {
+            self.push(&Key::Resource(now.id), Some(host), OpeningKind::Exempt(now.host.clone()));
+        }
         if is_own {
             self.push(&Key::Resource(now.id), Some(host), OpeningKind::Published { is_public });
         }

@@ -68,6 +68,7 @@ impl RestrictionSpec {
             (limits.vpn == VpnAccess::Also, "VPN"),
             (limits.vpn == VpnAccess::Only, "VPN only"),
             (added.admit_seconds.is_some(), "admitted networks"),
+            (added.skip_org_rules, "exempt from the rules of the organisation"),
             (!limits.middlewares.is_empty(), "middlewares"),
             (limits.maintenance.is_set(), "maintenance"),
             (added.oidc.is_some(), "OpenID Connect client"),

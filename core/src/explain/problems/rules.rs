@@ -6,7 +6,8 @@ use super::Situation;
 use crate::{
     access::{
         blocking_rule,
-        summary::{DeadRule, Work, guards_ports, stored_dead_rules},
+        org_rules::OrgRules,
+        summary::{DeadRule, Work, dead_org_rules, guards_ports, stored_dead_rules},
     },
     model::{
         AccessSpec,
@@ -17,7 +18,7 @@ use crate::{
         traffic::PortKind,
     },
     state::changes::Record as _,
-    values::Slug,
+    values::{ResourceId, Slug},
 };
 
 impl Situation {
@@ -46,6 +47,30 @@ pub(super) fn without_database(situation: &Situation) -> Vec<ClusterProblem> {
         let is_unknown = |word: &str| unknown.iter().any(|name| word.eq_ignore_ascii_case(name));
         rule.split_whitespace().any(is_unknown)
     };
+    let texts = |summary: String, cause: String| {
+        (
+            summary,
+            cause,
+            "Add a location database to `dns.regions` in the configuration of each node, or remove the rule."
+                .to_owned(),
+        )
+    };
+    // One problem for an organisation, instead of one for each of its resources.
+    let orgs = state.orgs().values().filter(|org| state.org_rules(&org.id).iter().any(might_use));
+    let of_orgs = orgs.filter_map(|org| {
+        let rules = OrgRules::parse(state.org_rules(&org.id)).ok()?;
+        let cause = blocking_rule(rules.iter().cloned(), &unknown)?;
+        let affected = state.resources_of(&org.id).filter(|resource| {
+            resource.enabled && state.serves_web(resource) && !state.access_of(resource.id).skip_org_rules
+        });
+        let mut fails: Vec<ResourceId> = affected.map(|resource| resource.id).collect();
+        fails.sort_unstable();
+        let is_critical = !fails.is_empty();
+        let texts = texts(format!("the rules of org {} refuse visitors from the internet", org.id), cause);
+        let problem =
+            ClusterProblem::warning(ProblemKind::Rule, format!("org/{}", org.id), org.subject(state), texts);
+        Some(ClusterProblem { fails, ..problem }.critical_if(is_critical))
+    });
     let resources = state.resource_specs().filter(|(id, spec)| {
         spec.enabled
             && spec.access.rules.iter().chain(spec.access.rule_limits.iter().flatten()).any(might_use)
@@ -54,17 +79,15 @@ pub(super) fn without_database(situation: &Situation) -> Vec<ClusterProblem> {
     let problems = resources.filter_map(|(id, spec)| {
         let rules = spec.access.rules.iter().filter_map(|rule| Some(ParsedRule::stored(rule).ok()?.rule));
         let limits = AccessSpec::parse_rule_limits(&spec.access.rule_limits).unwrap_or_default();
-        let texts = (
+        let texts = texts(
             format!("{} refuses visitors from the internet", spec.full_domain),
             [rules.collect()].into_iter().chain(limits).find_map(|list| blocking_rule(list, &unknown))?,
-            "Add a location database to `dns.regions` in the configuration of each node, or remove the rule."
-                .to_owned(),
         );
         let subject = state.resources().get(&id)?.subject(state);
         let problem = ClusterProblem::warning(ProblemKind::Rule, id, subject, texts);
         Some(ClusterProblem { fails: vec![id], ..problem }.critical_if(true))
     });
-    problems.collect()
+    of_orgs.chain(problems).collect()
 }
 
 /// Returns whether a `deny` rule of a stored list might be dead, without parsing the list.
@@ -77,7 +100,7 @@ fn might_hide_denial(rules: &[String]) -> bool {
     rules.iter().any(|rule| denies(rule) && (has_others || has_several_conditions(rule)))
 }
 
-/// Finds the resources with a `deny` rule that never applies.
+/// Finds the organisations and resources with a `deny` rule that never applies.
 pub(super) fn dead_denials(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
     // One organisation must not use up the work for the others.
@@ -99,5 +122,12 @@ pub(super) fn dead_denials(situation: &Situation) -> Vec<ClusterProblem> {
         let subject = state.resources().get(&id)?.subject(state);
         Some(ClusterProblem::warning(ProblemKind::Rule, format!("{id}/dead"), subject, texts))
     });
-    problems.collect()
+    let orgs = state.orgs().values().filter(|org| might_hide_denial(state.org_rules(&org.id)));
+    let of_orgs = orgs.filter_map(|org| {
+        let id = &org.id;
+        let dead = dead_org_rules(state, id, &mut Work::for_list()).into_iter().find(DeadRule::fails_to_deny)?;
+        let texts = (dead.statement(&format!("org {id}")), dead.cause(), format!("{}.", dead.remedy()));
+        Some(ClusterProblem::warning(ProblemKind::Rule, format!("org/{id}/dead"), org.subject(state), texts))
+    });
+    of_orgs.chain(problems).collect()
 }

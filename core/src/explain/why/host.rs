@@ -314,12 +314,19 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
     for list in &settings.rule_limits {
         text.push_str(&format!(", limited by: {}", list.join("; ")));
     }
+    let org_rules = crate::model::rules::print_numbered(history.state.org_rules_for(resource));
+    if !org_rules.is_empty() {
+        text.push_str(&format!(", limited by the rules of org {}: {}", resource.org, org_rules.join("; ")));
+    } else if !history.state.org_rules(&resource.org).is_empty() {
+        text.push_str(&format!(", exempt from the rules of org {}", resource.org));
+    }
     let summary = AccessSummary::of(history.state, resource, &mut Work::for_resource());
-    if settings.has_rules() || !summary.ports.is_empty() || summary.tokens.is_some() {
+    if settings.has_rules() || !org_rules.is_empty() || !summary.ports.is_empty() || summary.tokens.is_some() {
         text.push_str(&format!(". Who can get in: {summary}"));
     }
     let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];
-    history.fact(text, [history.edit(&Object::Resource(resource.id), &fields)])
+    let of_org = history.edit(&Object::Org(resource.org.clone()), &["rules"]).filter(|_| !org_rules.is_empty());
+    history.fact(text, [history.edit(&Object::Resource(resource.id), &fields), of_org])
 }
 
 /// Lists the middlewares. Only Traefik knows whether they exist.

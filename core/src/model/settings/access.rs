@@ -61,6 +61,10 @@ pub struct AccessSpec {
     /// For the resource of a site, they follow from its restrictions.
     #[schemars(extend("x-level" = 5, "x-restore" = "stricter", "x-writer" = "cluster"))]
     pub rule_limits: Vec<Vec<String>>,
+    /// Whether the resource is exempt from the rules of its organisation.
+    #[schemars(extend("x-level" = 6, "x-restore" = "stricter", "x-stricter" = "off"))]
+    #[schemars(title = "Exempt from the rules of the organisation")]
+    pub skip_org_rules: bool,
     /// Origins of other sites whose scripts can use the resource, for example `https://app.example`.
     #[schemars(length(max = ORIGINS_MAX), extend("x-restore" = "stricter", "x-option" = "origin"))]
     pub origins: Vec<String>,
@@ -112,6 +116,7 @@ impl Default for AccessSpec {
             admit_seconds: None,
             rules: Vec::new(),
             rule_limits: Vec::new(),
+            skip_org_rules: false,
             origins: Vec::new(),
             isolated_grace_seconds: Some(ISOLATED_GRACE.as_secs()),
             requests_per_minute: None,
@@ -134,7 +139,7 @@ impl AccessSpec {
         }
         self.prepare_people(before)?;
         self.check_private_access()?;
-        self.prepare_rules(before.map_or(&[], |before| &before.rules))?;
+        prepare_rules(&mut self.rules, before.map_or(&[], |before| &before.rules), "rules of the resource")?;
         self.check_rule_limits(before)?;
         at_most("origins", "origins of the resource", self.origins.len(), ORIGINS_MAX)?;
         if let Some(origin) = self.origins.iter().find(|origin| !is_origin(origin)) {
@@ -162,7 +167,7 @@ impl AccessSpec {
         in_range("admitSeconds", "number of seconds", self.admit_seconds.unwrap_or(1), 1..=ADMIT_SECONDS_MAX)
     }
 
-    /// Returns whether any rules apply.
+    /// Returns whether the resource has rules, apart from those of its organisation.
     #[must_use]
     pub fn has_rules(&self) -> bool {
         !self.rules.is_empty() || !self.rule_limits.is_empty()
@@ -244,40 +249,40 @@ impl AccessSpec {
         );
         Err(InvalidSetting::new("basic", reason))
     }
+}
 
-    /// Replaces new rules with the texts to store, and sorts all by their numbers.
-    fn prepare_rules(&mut self, stored: &[String]) -> Checked {
-        at_most("rules", "rules of the resource", self.rules.len(), ACCESS_RULES_MAX)?;
-        let mut rules = BTreeMap::new();
-        for (position, rule) in self.rules.iter().enumerate() {
-            let field = format!("rules[{position}]");
-            let invalid = |reason: String| InvalidSetting::new(&field, reason);
-            let (number, is_marked, rest) = split_rule(rule).map_err(in_field(&field))?;
-            let check_length = |text: &str| match text.len() <= ACCESS_RULE_MAX {
-                true => Ok(()),
-                false => {
-                    Err(invalid(format!("rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit")))
-                }
-            };
-            check_length(rule)?;
-            if rule.contains(char::is_control) {
-                return Err(invalid(format!("invalid rule {rule:?}: it contains a control character")));
+/// Replaces new rules with the texts to store, and sorts all by their numbers. `what` names the list in errors.
+pub(super) fn prepare_rules(texts: &mut Vec<String>, stored: &[String], what: &str) -> Checked {
+    at_most("rules", what, texts.len(), ACCESS_RULES_MAX)?;
+    let mut rules = BTreeMap::new();
+    for (position, rule) in texts.iter().enumerate() {
+        let field = format!("rules[{position}]");
+        let invalid = |reason: String| InvalidSetting::new(&field, reason);
+        let (number, is_marked, rest) = split_rule(rule).map_err(in_field(&field))?;
+        let check_length = |text: &str| match text.len() <= ACCESS_RULE_MAX {
+            true => Ok(()),
+            false => {
+                Err(invalid(format!("rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit")))
             }
-            // Programs send back what they have read, also rules that an earlier version has accepted.
-            let printed = Some((number, rest.to_owned()));
-            let text = match stored
-                .iter()
-                .find(|known| *known == rule || (!is_marked && print_rule(known) == printed))
-            {
-                Some(known) => known.clone(),
-                None => rule_to_store(rule).map_err(in_field(&field))?.0,
-            };
-            check_length(&text)?;
-            if rules.insert(number, text).is_some() {
-                return Err(invalid(format!("there are two rules with the number {number}")));
-            }
+        };
+        check_length(rule)?;
+        if rule.contains(char::is_control) {
+            return Err(invalid(format!("invalid rule {rule:?}: it contains a control character")));
         }
-        self.rules = rules.into_values().collect();
-        Ok(())
+        // Programs send back what they have read, also rules that an earlier version has accepted.
+        let printed = Some((number, rest.to_owned()));
+        let text = match stored
+            .iter()
+            .find(|known| *known == rule || (!is_marked && print_rule(known) == printed))
+        {
+            Some(known) => known.clone(),
+            None => rule_to_store(rule).map_err(in_field(&field))?.0,
+        };
+        check_length(&text)?;
+        if rules.insert(number, text).is_some() {
+            return Err(invalid(format!("there are two rules with the number {number}")));
+        }
     }
+    *texts = rules.into_values().collect();
+    Ok(())
 }

@@ -6,11 +6,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BanEntries, BanSpec, Der, InvalidSetting, Key, SentValues, Settings, ban,
+    BanEntries, BanSpec, Der, InvalidSetting, Key, SentValues, Settings,
+    access::prepare_rules,
+    ban,
     invalid::{Checked, at_most, title},
 };
 use crate::{
-    model::access::{AUTHORITIES_MAX, AUTHORITY_SIZE_MAX},
+    model::access::{ACCESS_RULES_MAX, AUTHORITIES_MAX, AUTHORITY_SIZE_MAX},
     values::InvalidValue,
 };
 
@@ -45,6 +47,11 @@ pub struct OrgSpec {
     #[schemars(length(max = AUTHORITIES_MAX), extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "common"))]
     #[schemars(extend("x-writer" = "device authority"))]
     pub device_authorities: Vec<Der>,
+    /// Rules for all its resources, with their numbers, for example `10 deny country not DE`. They can only restrict access.
+    #[serde(default)]
+    #[schemars(title = "Rules for all applications", length(max = ACCESS_RULES_MAX))]
+    #[schemars(extend("x-level" = 6, "x-restore" = "stricter", "x-group" = "rules", "x-option" = "rule"))]
+    pub rules: Vec<String>,
     /// Networks that can't use the resources of the organisation.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, BanSpec>", extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "ban add"))]
@@ -85,6 +92,10 @@ impl Settings for OrgSpec {
                 "sessionLimitSeconds",
                 "invalid session limit: use 1 second or more",
             ));
+        }
+        let stored = before.map_or(&[][..], |before| &before.rules);
+        if self.rules != stored {
+            prepare_rules(&mut self.rules, stored, "rules of the organisation")?;
         }
         ban::prepare(&mut self.bans, &mut self.ban_exemptions)?;
         let Limits { first_port, last_port, .. } = self.limits;

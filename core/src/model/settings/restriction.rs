@@ -85,6 +85,9 @@ pub struct Additions {
     /// Whether they need a second factor.
     #[schemars(extend("x-level" = 6))]
     pub token_second_factor: bool,
+    /// Whether the resource is exempt from the rules of its organisation.
+    #[schemars(extend("x-level" = 6))]
+    pub skip_org_rules: bool,
 }
 
 /// Consecutive rules of operators.

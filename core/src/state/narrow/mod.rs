@@ -84,6 +84,7 @@ fn cluster(cluster: &mut ClusterSpec, now: &ClusterSpec) {
 }
 
 fn org(org: &mut OrgSpec, now: &OrgSpec) {
+    org.rules = rules::merge_of_org(&org.rules, &now.rules);
     bans::keep_bans(&mut org.bans, &now.bans);
     bans::limit_exemptions(&mut org.ban_exemptions, &now.ban_exemptions);
 }

@@ -23,7 +23,7 @@ pub(super) const UNIT: usize = 512;
 /// A sum that each change updates, so that no write has to read all objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Counter {
-    /// The sites, roles, API keys, unconfirmed accounts, resources and targets of an organisation, with their parts.
+    /// The rules, sites, roles, API keys, unconfirmed accounts, resources and targets of an organisation, with their parts.
     Objects(Slug),
     Ports(Slug),
     PrivatePorts(Slug),
@@ -51,6 +51,12 @@ fn count(state: &ClusterState, key: &Key, add: &mut dyn FnMut(Counter, u64)) {
             }
             add(Counter::Names(org()), 1 + spec.aliases.len() as u64);
             spec.names().for_each(|host| add(Counter::Children(org(), parent(host).into()), 1));
+        }
+        Key::Org(org) => {
+            let rules = state.org_spec(org).map_or(0, |spec| rules_weight(&spec.rules));
+            if rules > 0 {
+                add(Counter::Objects(org.clone()), rules);
+            }
         }
         Key::User(id) => {
             let invited_by = state.user_spec(*id).and_then(|spec| spec.only_org.clone());
@@ -164,6 +170,7 @@ pub(super) fn might_grow(before: &ClusterState, after: &ClusterState) -> bool {
 pub(super) fn parts(spec: &Spec) -> u64 {
     match spec {
         Spec::Resource(resource) => 1 + resource_weight(resource),
+        Spec::Org(org) => 1 + rules_weight(&org.rules),
         Spec::RecordSet(set) => set.values.len() as u64,
         _ => 1,
     }
@@ -175,8 +182,12 @@ fn resource_weight(spec: &ResourceSpec) -> u64 {
     headers.chain(redirects).map(units).sum::<u64>() + access_weight(&spec.access) + spec.aliases.len() as u64
 }
 
+fn rules_weight(rules: &[String]) -> u64 {
+    rules.iter().map(|rule| units(rule.len())).sum()
+}
+
 fn access_weight(settings: &AccessSpec) -> u64 {
-    let rules: u64 = settings.rules.iter().map(|rule| units(rule.len())).sum();
+    let rules = rules_weight(&settings.rules);
     let addresses = settings.oidc.iter().flat_map(|oidc| oidc.redirects.iter().chain(&oidc.logout_redirects));
     let redirects: u64 = addresses.map(|address| units(address.len())).sum();
     rules + redirects + (settings.basic.len() + settings.origins.len() + settings.guests.len()) as u64

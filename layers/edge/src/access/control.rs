@@ -121,6 +121,7 @@ mod tests {
             vpn: Default::default(),
             admits_networks: false,
             rule_limits: Vec::new(),
+            org_rules: None,
             cluster_requests_per_minute: None,
             devices: Default::default(),
         }

@@ -139,6 +139,7 @@ fn plan_of(resources: &[Option<(&str, u16, bool)>]) -> EdgePlan {
             vpn: Default::default(),
             admits_networks: false,
             rule_limits: Vec::new(),
+            org_rules: None,
             cluster_requests_per_minute: None,
             devices: Default::default(),
         });

@@ -245,6 +245,7 @@ pub(crate) async fn lab(settings: AccessSettings) -> (Lab, Target) {
         vpn: Default::default(),
         admits_networks: false,
         rule_limits: Vec::new(),
+        org_rules: None,
         cluster_requests_per_minute: None,
         devices: Default::default(),
     };

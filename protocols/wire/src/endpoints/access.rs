@@ -7,7 +7,7 @@ use pangolin_core::{HostName, ResourceId, SiteId, Slug};
 use super::{ExplainQuery, PageQuery, declaration::endpoints};
 use crate::{
     AccessExplanation, AccessKey, AccessKeyList, AccessPreview, AdmissionList, CreateAccessKey,
-    CreatedAccessKey, HandOver, HandedOver, ResourceAccess, RestrictionList, SetAccess,
+    CreatedAccessKey, HandOver, HandedOver, PreviewOrgRules, ResourceAccess, RestrictionList, SetAccess,
 };
 
 endpoints! {
@@ -25,6 +25,10 @@ endpoints! {
     /// Get whom a change of access settings would have refused or admitted in the last day. It changes nothing.
     PostAccessPreview(resource: ResourceId) = POST "/resource/{resourceId}/access/preview"
         { permission: Owner, body: SetAccess, response: 200 AccessPreview, secret_body: true, waits_for_postgres: false }
+    /// Get whom other rules of an organisation would have refused or admitted in the last day. It changes nothing.
+    /// The result covers all resources that are not exempt, and has the `resourceId` 0.
+    PostOrgRulesPreview(org: Slug) = POST "/org/{orgId}/rules/preview"
+        { permission: Owner, body: PreviewOrgRules, response: 200 AccessPreview, waits_for_postgres: false }
     /// Delete the access settings of a resource, which becomes public.
     /// Its client of OpenID Connect stays, with the users who get tokens.
     DeleteAccess(resource: ResourceId) = DELETE "/resource/{resourceId}/access"

@@ -215,6 +215,7 @@ impl Request<'_> {
                 .with_more_warnings([self.call.take_warnings(is_named), shortened(warnings)].concat()));
         }
         let mut unchecked = self.call.check_new_ports(state, &after, true).await?;
+        unchecked.extend(self.call.org_rule_warnings(state, &after));
         let mut affected = state.resources_of(&self.org).filter(|resource| {
             let [old, new] = preview::change([state, &after], resource).settings;
             old != new && after.resources().contains_key(&resource.id)

@@ -128,6 +128,7 @@ pub(crate) fn sentence(settings: &ResourceAccess, org: &str, has_key: bool) -> S
     if let Some(web) = &summary.web {
         clauses.extend(web_clause(settings, web, org, has_key));
         clauses.extend(web.openings());
+        clauses.extend(web.org_clause());
     }
     clauses.extend(summary.port_clauses());
     if summary.web.is_none() && summary.ports.iter().any(|group| group.people) {

@@ -1,0 +1,98 @@
+//! The rules of an organisation: their preview, and warnings about a change.
+
+use std::sync::Arc;
+
+use pangolin_core::{
+    ClusterState, Slug,
+    access::{
+        Location, blocking_rule, ipv6_warning,
+        org_rules::{OrgRules, denying_rule},
+        rule_warnings,
+        summary::changed_dead_rules,
+    },
+    model::{
+        Key,
+        record::Resource,
+        rules::{PlaceQuery, Rule},
+    },
+    values::{feature, listed, shortened},
+};
+use pangolin_wire::endpoints::PostOrgRulesPreview;
+
+use super::now;
+use crate::{
+    call::Call,
+    call_to::{CallTo, Reply},
+    failure::ApiFailure,
+    response::ApiResponse,
+    route_table::Routes,
+    settings::{batch_for, require_level},
+    traffic::preview::org_preview,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.add(preview);
+}
+
+async fn preview(call: CallTo<PostOrgRulesPreview>) -> Reply<PostOrgRulesPreview> {
+    let PostOrgRulesPreview(org) = call.path();
+    let state = &*call.state;
+    let key = Key::Org(org.clone());
+    let mut spec = state.org_spec(&org).ok_or_else(|| ApiFailure::missing(&key))?.clone();
+    spec.rules = call.body()?.rules;
+    require_level(state, feature::SIXTH, "a rule of an organisation")?;
+    let batch = batch_for(state, &key, Some(spec.into()))?;
+    let after = state.preview_settings(&batch, call.actor())?;
+    let found = org_preview(&call, [state, &after], &org).await;
+    let warnings = [call.org_rule_warnings(state, &after), changed_dead_rules(state, &after)].concat();
+    let message = "nothing was changed, because this is a preview";
+    Ok(ApiResponse::new(state.revision(), message, found).with_more_warnings(warnings))
+}
+
+impl Call {
+    /// Warns about changed rules of organisations that probably have another effect than expected.
+    pub(crate) fn org_rule_warnings(&self, before: &ClusterState, after: &ClusterState) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for org in before.orgs_with_changed_rules(after) {
+            let stored = after.org_rules(&org);
+            let Some(rules) = OrgRules::parse(stored).ok().filter(|rules| !rules.is_empty()) else { continue };
+            let resources: Vec<&Resource> =
+                after.resources_of(&org).filter(|resource| !after.access_of(resource.id).skip_org_rules).collect();
+            let used = rules.iter().map(Rule::uses_location).fold(PlaceQuery::default(), PlaceQuery::union);
+            warnings.extend(self.refused_caller(&org, &rules, used));
+            if used != PlaceQuery::default() {
+                let unknown = self.app.node.situation().unknown_conditions();
+                let blocking = blocking_rule(rules.iter().cloned(), &unknown);
+                warnings.extend(blocking.map(|cause| format!("the rules of org {org} refuse visitors: {cause}")));
+                // The warnings of any of these resources include those about its organisation.
+                if let Some(resource) = resources.first() {
+                    warnings.extend(self.app.node.location_warnings(after, resource));
+                }
+            }
+            warnings.extend(open_ports(after, &org, &resources));
+            warnings.extend(ipv6_warning(stored));
+            warnings.extend(stored.iter().flat_map(|rule| rule_warnings(rule)));
+        }
+        shortened(warnings)
+    }
+
+    /// Warns if the rules deny the address from which this request has come.
+    fn refused_caller(&self, org: &Slug, rules: &Arc<[Rule]>, used: PlaceQuery) -> Option<String> {
+        let client = self.request.caller.remote?.ip().to_canonical();
+        let (country, asn) = self.app.node.location(client, used).unwrap_or_default();
+        let rule = denying_rule(rules, client, Location { country: country.as_deref(), asn }, now())?;
+        Some(format!(
+            "the rule \"{rule}\" refuses your own address {client} at the applications of org {org}. The rules don't apply \
+             to the dashboard and the API, so you can remove it there, or with `pangolinctl org rules {org} --no-rule {}`",
+            rule.priority
+        ))
+    }
+}
+
+/// Names the resources with a public port that has no list of allowed networks.
+fn open_ports(state: &ClusterState, org: &Slug, resources: &[&Resource]) -> Option<String> {
+    let specs = resources.iter().filter_map(|resource| state.resource_spec(resource.id));
+    let open = specs.filter(|spec| spec.ports.values().any(|port| !port.is_limited()));
+    let hosts = listed(shortened(open.map(|spec| spec.full_domain.to_string()).collect()))?;
+    Some(format!("the rules of org {org} do not apply to the open ports of {hosts}"))
+}
