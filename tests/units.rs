@@ -4,11 +4,12 @@
 
 use std::{path::Path, process::Command};
 
-const UNITS: [&str; 4] = [
+const UNITS: [&str; 5] = [
     "pangolin.service",
     "pangolin-connector.service",
     "pangolin-agent@.service",
     "pangolin-agent-guard@.service",
+    "pangolin-requests@.service",
 ];
 
 /// Returns the messages of `systemd-analyze verify` about these units, or `None` if it is not installed.
@@ -35,7 +36,8 @@ fn verify(units: &[(&str, String)]) -> Option<String> {
 
 /// Returns a unit in which the program is replaced by one that exists on this host.
 fn unit(name: &str) -> String {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/packaging/systemd").join(name);
+    let folder = if name == "pangolin-requests@.service" { "crowdsec" } else { "systemd" };
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/packaging").join(folder).join(name);
     let text = std::fs::read_to_string(&file).expect("the unit");
     let program = std::env::current_exe().expect("this program");
     let command = format!("ExecStart={}", program.display());

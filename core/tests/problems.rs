@@ -5,6 +5,7 @@ mod addresses;
 mod databases;
 mod headline;
 mod health_checks;
+mod crowdsec;
 mod heartbeat;
 mod oidc;
 mod outages;

@@ -10,6 +10,19 @@ NEEDED=(cc:gcc make:make curl:curl dig:dnsutils jq:jq sqlite3:sqlite3 ip:iproute
 # These are installed only if their command is named.
 [[ $# -eq 0 ]] || NEEDED+=(qemu-system-x86_64:qemu-system-x86 busybox:busybox-static depmod:kmod xz:xz-utils tinyproxy:tinyproxy-bin mosquitto:mosquitto pip3:python3-pip sshd:openssh-server gpg:gpg gpg-agent:gpg-agent gpgv:gpgv keepalived:keepalived)
 
+# CrowdSec is only unpacked, because its installation registers with a central service. tests/bans/crowdsec/server.rs looks here.
+unpack_crowdsec() {
+    local folder="${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}/crowdsec"
+    [[ ! -d $folder ]] || return 0
+    rm -rf "$folder.new"
+    mkdir -p "$folder.new" &&
+        (cd "$folder.new" && apt-get download crowdsec && dpkg -x crowdsec_*.deb . && rm crowdsec_*.deb) > /dev/null 2>&1 &&
+        mv "$folder.new" "$folder"
+}
+if [[ $# -eq 0 ]]; then
+    unpack_crowdsec || echo "note: can't download Debian's crowdsec (try apt-get update); its tests are skipped"
+fi
+
 # Debian keeps the programs of Postgres out of the search path.
 SEARCH="$PATH:/usr/sbin:/sbin$(printf ':%s' /usr/lib/postgresql/*/bin)"
 missing=()

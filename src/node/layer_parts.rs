@@ -35,6 +35,7 @@ use crate::{
     serving::{
         ControlHost,
         connectors::{control::ConnectorBackend, endpoints::EndpointsFile, moves::TunnelMoves},
+        crowdsec::CrowdSecTask,
         floating::FloatingTask,
         reconcile::{
             layers::{Layers, LiveUpdates, SESSION_TOKENS},
@@ -267,6 +268,8 @@ impl LayerParts<'_> {
         let logging =
             backend.traffic.clone().run(edge.requests(), self.control.clone(), postgres, tasks.shutdown());
         tasks.spawn_traffic("requests", logging);
+        let crowdsec = CrowdSecTask::new(ctx.clone(), self.keyring.clone(), edge.clone());
+        tasks.spawn_traffic("crowdsec", crowdsec.run(tasks.shutdown()));
         backend.targets.serve(edge.clone(), self.results.clone());
         let relay = RelayHandler { direct: self.direct.clone(), cluster: ctx.cluster.clone() };
         ctx.peers.serve(Service::Relay, Arc::new(relay));

@@ -6,6 +6,7 @@ pub mod certificates;
 pub mod check_failure;
 pub mod cluster;
 mod command;
+pub mod crowdsec;
 pub mod database;
 pub mod decision;
 pub mod delegation;

@@ -69,7 +69,7 @@ impl ClusterState {
         found.extend(password.map(|(_, password)| (SealedPlace::MailServer, password)));
         let channels = self.alerts.keys().cloned().map(Key::AlertChannel);
         let providers = self.dns_providers.keys().cloned().map(Key::DnsProvider);
-        let single = [Key::Postgres, Key::Valkey, Key::Mail, Key::Heartbeat, Key::BackupBucket];
+        let single = [Key::Postgres, Key::Valkey, Key::Mail, Key::Heartbeat, Key::BackupBucket, Key::CrowdSec];
         let passwords = single.into_iter().chain(channels).chain(providers).filter_map(|key| {
             let password = match self.spec(&key)? {
                 Spec::Postgres(spec) => &spec.password,
@@ -77,6 +77,7 @@ impl ClusterState {
                 Spec::AlertChannel(spec) => &spec.webhook,
                 Spec::Heartbeat(spec) => &spec.webhook,
                 Spec::BackupBucket(spec) => &spec.secret,
+                Spec::CrowdSec(spec) => &spec.key,
                 Spec::DnsProvider(spec) => &spec.token,
                 Spec::Mail(spec) => &spec.oauth.as_ref()?.refresh_token,
                 _ => return None,
@@ -103,6 +104,7 @@ impl ClusterState {
             Spec::AlertChannel(spec) => Arc::make_mut(spec).webhook.as_mut(),
             Spec::Heartbeat(spec) => Arc::make_mut(spec).webhook.as_mut(),
             Spec::BackupBucket(spec) => Arc::make_mut(spec).secret.as_mut(),
+            Spec::CrowdSec(spec) => Arc::make_mut(spec).key.as_mut(),
             Spec::DnsProvider(spec) => Arc::make_mut(spec).token.as_mut(),
             Spec::Mail(spec) => {
                 Arc::make_mut(spec).oauth.as_mut().and_then(|oauth| oauth.refresh_token.as_mut())

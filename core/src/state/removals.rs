@@ -45,6 +45,7 @@ impl ClusterState {
             Object::Resource(id) => self.resources.get(id).map(|resource| resource.enabled),
             Object::Site(id) => self.sites.get(id).map(|site| site.enabled),
             Object::Domain(id) => self.domains.contains_key(id).then_some(true),
+            Object::Cluster if problem.kind == ProblemKind::CrowdSec => self.crowdsec().map(|_| true),
             Object::Cluster if problem.kind == ProblemKind::Alert => {
                 self.has_destination(problem).then_some(true)
             }

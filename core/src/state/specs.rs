@@ -57,6 +57,12 @@ impl ClusterState {
         self.specs.get(key)
     }
 
+    /// Returns the connection to CrowdSec, if there is one.
+    #[must_use]
+    pub fn crowdsec(&self) -> Option<&crate::model::CrowdSecSpec> {
+        self.get(&Key::CrowdSec)
+    }
+
     /// Returns the settings of an object with their type.
     #[must_use]
     pub fn get<T: OfKind>(&self, key: &Key) -> Option<&T> {

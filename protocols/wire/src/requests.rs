@@ -58,6 +58,10 @@ response! {
         site: Option<String>,
         /// Name of the other node whose tunnel was used.
         relay: Option<String>,
+        /// Whether a detector such as CrowdSec can count it towards a ban of `client`. False if the visitor is identified, uses
+        /// the VPN or is already banned, if a page of another origin has sent it, and if any of this is unknown.
+        #[serde(default)]
+        can_cause_ban: bool,
     }
 
     /// Response to `GET /requests`.

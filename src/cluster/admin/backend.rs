@@ -438,6 +438,15 @@ impl NodePort for ApiBackend {
         Box::pin(self.test_channel(name, channel))
     }
 
+    fn test_crowdsec(
+        &self,
+        spec: pangolin_core::model::CrowdSecSpec,
+    ) -> BoxFuture<'_, Result<Vec<String>, ApiFailure>> {
+        Box::pin(async move {
+            crate::serving::crowdsec::test_on_all_nodes(&self.ctx, self.keyring.as_ref(), &spec).await
+        })
+    }
+
     fn send_test_heartbeat(&self, heartbeat: HeartbeatSpec) -> BoxFuture<'_, Result<String, ApiFailure>> {
         Box::pin(self.test_heartbeat(heartbeat))
     }

@@ -45,6 +45,7 @@ pub struct Findings {
     pub downtimes: Sender<Vec<Downtime>>,
     pub shared_profiles: Sender<BTreeSet<String>>,
     pub heartbeat: Sender<Option<pangolin_core::model::alerts::HeartbeatCalls>>,
+    pub crowdsec: Sender<Option<pangolin_core::model::crowdsec::CrowdSecSeen>>,
     pub alert_tests: Sender<BTreeMap<Slug, pangolin_core::Timestamp>>,
     /// The floating addresses that an interface of this host has. It is not reported.
     pub floating_on_host: Sender<BTreeSet<IpAddr>>,

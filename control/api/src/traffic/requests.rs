@@ -145,6 +145,7 @@ fn merge(
 
 fn render(call: &Call, entry: LoggedRequest) -> VisitorRequest {
     let (target_id, site_id) = entry.target.unzip();
+    let can_cause_ban = entry.can_cause_ban();
     VisitorRequest {
         id: entry.id.to_string(),
         at: Moment(entry.at),
@@ -170,5 +171,6 @@ fn render(call: &Call, entry: LoggedRequest) -> VisitorRequest {
         site_id,
         site: site_id.and_then(|id| call.state.name_of(&Key::Site(id))),
         relay: entry.relay.map(|node| call.node_name(node)),
+        can_cause_ban,
     }
 }

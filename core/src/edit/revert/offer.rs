@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// The names in front of the fields of objects that are only a part of their subject.
-const PARTS: [&str; 10] = [
+const PARTS: [&str; 11] = [
     "zones",
     "issuers",
     "providers",
@@ -20,6 +20,7 @@ const PARTS: [&str; 10] = [
     "dnsProviders",
     "heartbeat",
     "backupBucket",
+    "crowdsec",
 ];
 
 /// Returns whether a person has changed settings that an undo can bring back. A later change can still prevent it.

@@ -33,8 +33,9 @@ pub fn restore(
         .spec_changes(then)
         // API keys that were created since remain, like all credentials.
         .filter(|change| !matches!((change.key, change.after), (Key::ApiKey(_), None)))
-        // A restore must not disconnect the database that records it, or redirect the copies of backups.
-        .filter(|change| !matches!(change.key, Key::Postgres | Key::Valkey | Key::BackupBucket))
+        // A restore must not disconnect the database that records it, redirect the copies of backups, or lift the bans of
+        // CrowdSec.
+        .filter(|change| !matches!(change.key, Key::Postgres | Key::Valkey | Key::BackupBucket | Key::CrowdSec))
         .map(|change| (change.key.clone(), change.after.map(|spec| sealed::as_in(now, spec))))
         .collect();
     let is_undone = |key: &Key| undone.is_some_and(|undone| undone.spec(key) == now.spec(key));

@@ -10,6 +10,7 @@ mod blueprints;
 mod capacity;
 mod certificates;
 mod clocks;
+pub mod crowdsec;
 mod databases;
 mod delegation;
 mod dns_providers;
@@ -178,6 +179,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         vpn::problems,
         oidc::missing_secrets,
         oidc::waiting_logouts,
+        crowdsec::problems,
     ];
     let moved = new_addresses(&situation.state, &situation.seen, situation.now);
     let actual = Situation { state: with_new_addresses(&situation.state, &moved), ..situation.clone() };

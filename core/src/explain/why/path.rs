@@ -146,6 +146,7 @@ fn stage_of(problem: &ClusterProblem, lacks_record: bool) -> Stage {
         ProblemKind::Certificate => Stage::Certificate,
         ProblemKind::Rule
         | ProblemKind::Vpn
+        | ProblemKind::CrowdSec
         | ProblemKind::Provider
         | ProblemKind::Mail
         | ProblemKind::Oidc => Stage::Access,

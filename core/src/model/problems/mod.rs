@@ -126,6 +126,8 @@ kinds! {
     Downtime = "downtime",
     /// A client of OpenID Connect has no secret, or does not receive its logouts.
     Oidc = "oidc",
+    /// Nodes can't read the decisions of CrowdSec, or there are too many.
+    CrowdSec = "crowdsec",
 }
 
 impl ProblemKind {

@@ -95,6 +95,8 @@ keys! {
     Heartbeat = "heartbeat",
     /// The bucket to which the nodes copy their backups.
     BackupBucket = "backup bucket",
+    /// The connection to CrowdSec, whose decisions ban visitors.
+    CrowdSec = "CrowdSec connection",
 }
 
 impl Kind {
@@ -160,6 +162,7 @@ impl Key {
             | Self::Valkey
             | Self::Heartbeat
             | Self::BackupBucket
+            | Self::CrowdSec
             | Self::AlertChannel(_) => Object::Cluster,
         }
     }

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{
     AlertChannelSpec, ApiKeySpec, BackupBucketSpec, CapacitySpec, ClusterSpec, DnsProviderSpec, DomainSpec,
-    FieldChange, HeartbeatSpec, InvalidSetting, IssuerSpec, Key, Kind, MailSpec, OrgSpec, PostgresSpec,
+    CrowdSecSpec, FieldChange, HeartbeatSpec, InvalidSetting, IssuerSpec, Key, Kind, MailSpec, OrgSpec, PostgresSpec,
     ProviderSpec, RecordSetSpec, ResourceSpec, RestrictionSpec, RoleSpec, Shape, SiteSpec, TargetSpec,
     UserSpec, ValkeySpec, ZoneSpec,
     fields::{self, Part},
@@ -157,6 +157,7 @@ specs! {
     DnsProvider(DnsProviderSpec),
     Heartbeat(HeartbeatSpec),
     BackupBucket(BackupBucketSpec),
+    CrowdSec(CrowdSecSpec),
 }
 
 fn text(json: &Value) -> Vec<u8> {

@@ -87,6 +87,7 @@ fn prefix(key: &Key) -> Option<String> {
         Key::Valkey => "valkey".to_owned(),
         Key::Heartbeat => "heartbeat".to_owned(),
         Key::BackupBucket => "backupBucket".to_owned(),
+        Key::CrowdSec => "crowdsec".to_owned(),
         Key::AlertChannel(name) => format!("alerts.{name}"),
         _ => return None,
     })
@@ -119,6 +120,7 @@ fn subject(key: &Key, state: &ClusterState) -> Subject {
         | Key::Valkey
         | Key::Heartbeat
         | Key::BackupBucket
+        | Key::CrowdSec
         | Key::AlertChannel(_) => None,
     };
     subject.unwrap_or_else(Subject::cluster)

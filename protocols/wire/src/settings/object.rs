@@ -31,6 +31,7 @@ impl ObjectName {
             (Kind::Valkey, "") => Key::Valkey,
             (Kind::Heartbeat, "") => Key::Heartbeat,
             (Kind::BackupBucket, "") => Key::BackupBucket,
+            (Kind::CrowdSec, "") => Key::CrowdSec,
             (_, "") => return None,
             (Kind::Org, _) => Key::Org(id.parse().ok()?),
             (Kind::ApiKey, _) => Key::ApiKey(id.to_owned()),
