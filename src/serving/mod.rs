@@ -3,6 +3,7 @@
 pub mod connectors;
 mod control_host;
 pub mod floating;
+pub mod locations;
 pub mod packages;
 pub mod reconcile;
 pub mod relay;

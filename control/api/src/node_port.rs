@@ -38,6 +38,7 @@ use crate::{
     failure::ApiFailure,
     identity::IdentityPort,
     keyring::KeyringPort,
+    locations::LocationPort,
     served::Confirmations,
     traffic::messages::{TrafficQuery, TrafficReply},
     used_ports::PortFindings,
@@ -222,6 +223,11 @@ pub trait NodePort: Send + Sync + 'static {
         _stored: Digest,
     ) -> BoxFuture<'a, Option<String>> {
         Box::pin(async { None })
+    }
+
+    /// Uploads of location databases. None on a witness.
+    fn locations(&self) -> Option<&dyn LocationPort> {
+        None
     }
 
     /// Backups of this node.

@@ -114,7 +114,7 @@ pub struct DroppedDatagrams {
     pub reason: String,
 }
 
-/// What the databases in `dns.regions` of a node contain.
+/// What the location databases of a node contain: those in `dns.regions`, and those of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocationDatabases {
     /// Whether one of them contains countries.
@@ -242,6 +242,8 @@ pub struct Report {
     pub directory_loss: Option<super::cluster::directory::DirectoryLoss>,
     /// The nodes whose certificates it refuses, because they are not valid at the time of its clock.
     pub misdated_peers: BTreeSet<NodeId>,
+    /// The digests of the location databases of the cluster that it uses, and can send to other nodes.
+    pub location_files: BTreeSet<String>,
 }
 
 /// An address of an interface of a node's host.
@@ -402,6 +404,7 @@ impl Report {
             connectors: BTreeMap::new(),
             dropped_datagrams: BTreeMap::new(),
             locations: None,
+            location_files: BTreeSet::new(),
             dropped_probes: None,
             sign_in_services: BTreeMap::new(),
             alert_errors: BTreeMap::new(),

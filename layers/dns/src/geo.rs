@@ -5,6 +5,7 @@ mod layout;
 mod unpack;
 
 use std::{
+    collections::BTreeSet,
     fmt, io,
     net::IpAddr,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -14,12 +15,19 @@ use std::{
 
 pub use files::GeoFiles;
 use maxminddb::{Reader, WithinOptions};
+use pangolin_core::{
+    Timestamp,
+    model::{LOCATION_TYPE_MAX, LocationKind},
+    values::Moment,
+};
 
 use self::layout::Record;
 
 /// The content of a database follows from its first records, and from one in this many of the others. Decoding millions
 /// of records would delay the start of a node by seconds.
 const SAMPLE: usize = 1000;
+/// The last second of the year 9999. Later times have no form in RFC 3339.
+const BUILD_EPOCH_MAX: u64 = 253_402_300_799;
 
 /// Why a database can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +80,30 @@ impl GeoDatabase {
     /// The file can't be read, or is not a valid database.
     pub fn open(path: &Path) -> Result<Self, GeoError> {
         Self::from_bytes(unpack::read(path)?)
+    }
+
+    /// Returns what it contains, which is at least one kind.
+    #[must_use]
+    pub fn kinds(&self) -> BTreeSet<LocationKind> {
+        let all = [
+            (LocationKind::Region, self.has_regions && !self.has_countries),
+            (LocationKind::Country, self.has_countries),
+            (LocationKind::Asn, self.has_asns),
+        ];
+        all.into_iter().filter(|(_, is_contained)| *is_contained).map(|(kind, _)| kind).collect()
+    }
+
+    /// Returns the printable ASCII characters of the type that its provider has written into it.
+    #[must_use]
+    pub fn database_type(&self) -> String {
+        let letters = self.reader.metadata().database_type.chars();
+        letters.filter(|letter| matches!(letter, ' '..='~')).take(LOCATION_TYPE_MAX).collect()
+    }
+
+    /// Returns when its provider has built it.
+    #[must_use]
+    pub fn built_at(&self) -> Moment {
+        Moment(Timestamp(self.reader.metadata().build_epoch.min(BUILD_EPOCH_MAX) * 1000))
     }
 
     /// Reads a database, or a tar archive with one.

@@ -54,11 +54,13 @@ pub enum Service {
     Served = 21,
     /// Trials of a DNS provider on a scratch name.
     DnsTrial = 22,
+    /// Files of location databases, and forwarded uploads.
+    Locations = 23,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -81,6 +83,7 @@ impl Service {
         Self::Packages,
         Self::Served,
         Self::DnsTrial,
+        Self::Locations,
     ];
 
     /// The service with this number.
@@ -120,6 +123,7 @@ impl Service {
             | Self::DnsTrial
             | Self::Checks
             | Self::Packages
+            | Self::Locations
             | Self::Bus => false,
         }
     }
@@ -128,7 +132,7 @@ impl Service {
     pub(crate) fn is_bulk(self) -> bool {
         matches!(
             self,
-            Self::Snapshot | Self::Relay | Self::Datagrams | Self::Traffic | Self::Checks | Self::Packages
+            Self::Snapshot | Self::Relay | Self::Datagrams | Self::Traffic | Self::Checks | Self::Packages | Self::Locations
         )
     }
 }
@@ -155,7 +159,7 @@ mod tests {
     #[test]
     fn service_numbers_do_not_change() {
         let numbers: Vec<u8> = Service::ALL.into_iter().map(|service| service as u8).collect();
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22]);
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23]);
         assert!(Service::ALL.into_iter().all(|s| Service::from_number(s as u8) == Some(s)));
         assert_eq!(Service::from_number(0), None);
     }

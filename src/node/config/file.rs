@@ -118,7 +118,7 @@ pub(super) struct EdgeSection {
 pub(super) struct DnsSection {
     /// Where the node answers DNS. `0.0.0.0` and `::` are not allowed.
     pub(super) listen: Option<Vec<SocketAddr>>,
-    /// Path or list of paths of location databases, for the regions of [DNS](dns.md) clients and for `country` and `asn` rules.
+    /// Path or list of paths of [location databases](locations.md) on this host. They take precedence over those of the cluster.
     /// If a file can't be used, the node starts without it, and `pangolind config` warns but exits with 0.
     pub(super) regions: Option<Paths>,
     /// Up to three resolvers that find the name servers of parent zones, such as `["192.0.2.53:53"]`. You can also name an

@@ -37,7 +37,8 @@ fn remarks(nodes: &[NodeLocation<'_>], has_rules: bool) -> Vec<String> {
     let database = names(&|node| node.lacks_database && !has_rules).map(|names| {
         format!(
             "the nodes are in several regions, but visitors do not reach the nearest one, because there is no location \
-             database on {names}: add one with countries to dns.regions in the configuration, or run `pangolinctl dns nearest off`"
+             database on {names}: add one with countries with `pangolinctl location-database add FILE`, or run \
+             `pangolinctl dns nearest off`"
         )
     });
     let region = names(&|node| node.region.is_none_or(|region| !has_rules && !has_position(region))).map(|names| {

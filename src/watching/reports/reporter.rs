@@ -83,6 +83,7 @@ impl Reporter {
         } = std::mem::replace(&mut self.sources, ReportSources::none());
         let mut failing_targets = self.ctx.findings.failing_targets.subscribe();
         let mut floating = self.ctx.findings.floating.subscribe();
+        let mut location_files = self.ctx.findings.location_files.subscribe();
         let mut deliveries = Deliveries::default();
         loop {
             let began = Instant::now();
@@ -122,6 +123,7 @@ impl Reporter {
                 ),
                 dropped_datagrams: self.ctx.dropped.recent(began),
                 locations: locations.borrow().clone(),
+                location_files: location_files.borrow_and_update().clone(),
                 services: self.connections.seen(),
                 sign_in_services: self.ctx.sign_in_health.report(&self.ctx.cluster.state()),
                 target_faults: failing
@@ -177,6 +179,7 @@ impl Reporter {
                     Ok(()) = connectors.changed() => {}
                     Ok(()) = failing_targets.changed() => {}
                     Ok(()) = floating.changed() => {}
+                    Ok(()) = location_files.changed() => {}
                     else => std::future::pending().await,
                 }
                 tokio::time::sleep(settle).await;
@@ -251,7 +254,7 @@ pub struct ReportSources {
     pub connectors: watch::Receiver<BTreeMap<SiteId, Vec<ConnectorSeen>>>,
     /// The same, by the digests of their secrets.
     pub connectors_by_secret: watch::Receiver<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>>,
-    /// What the databases in `dns.regions` contain. None on a witness.
+    /// What the location databases contain. None on a witness.
     pub locations: watch::Receiver<Option<LocationDatabases>>,
 }
 

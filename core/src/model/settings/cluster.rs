@@ -7,9 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BanEntries, BanSpec, InvalidSetting, Key, Logo, ScannerMode, Settings, ban,
+    BanEntries, BanSpec, InvalidSetting, Key, LocationFile, LocationFiles, Logo, ScannerMode, Settings, ban,
     dns::REGION_RULES_MAX,
     invalid::{Checked, at_most, in_range, refused, title},
+    location_database,
     port::check_network,
     routing::{ClientSource, PROXIES_MAX, check_proxy},
 };
@@ -50,7 +51,7 @@ pub struct ClusterSpec {
     #[schemars(with = "BTreeMap<String, Slug>", extend("x-restore" = "earlier", "x-group" = "regions"))]
     pub regions: BTreeMap<IpNet, Slug>,
     /// DNS answers with the nodes nearest to the client. This needs a delegated zone, a region for each node, and a location
-    /// database in `dns.regions`.
+    /// database.
     #[schemars(title = "Send visitors to the nearest node", extend("x-level" = 3, "x-restore" = "earlier"))]
     pub nearest_node: bool,
     /// Days for which Postgres keeps requests.
@@ -104,6 +105,11 @@ pub struct ClusterSpec {
     /// Networks to which no automatic ban applies.
     #[schemars(with = "BTreeMap<String, BanSpec>", extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "ban exempt"))]
     pub ban_exemptions: BanEntries,
+    /// The files with the locations of addresses that all nodes use, by kind: `country`, `asn` or `region`.
+    // A restore keeps them, because the nodes have deleted the earlier files.
+    #[schemars(with = "BTreeMap<String, LocationFile>", extend("x-level" = 6, "x-restore" = "current"))]
+    #[schemars(extend("x-writer" = "location-database add"))]
+    pub location_databases: LocationFiles,
 }
 
 impl Default for ClusterSpec {
@@ -127,6 +133,7 @@ impl Default for ClusterSpec {
             scanners: ScannerMode::Off,
             bans: BanEntries::new(),
             ban_exemptions: BanEntries::new(),
+            location_databases: LocationFiles::new(),
         }
     }
 }
@@ -171,6 +178,7 @@ impl Settings for ClusterSpec {
             ));
         }
         ban::prepare(&mut self.bans, &mut self.ban_exemptions)?;
+        location_database::check(&self.location_databases)?;
         at_most("proxies", "networks of proxies", self.proxies.len(), PROXIES_MAX)?;
         self.proxies.keys().try_for_each(check_proxy).map_err(refused("proxies"))?;
         at_most("regions", "rules about regions", self.regions.len(), REGION_RULES_MAX)?;

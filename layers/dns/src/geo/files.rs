@@ -40,6 +40,12 @@ impl GeoFiles {
         Self(paths.iter().map(open).collect())
     }
 
+    /// Whether the node has no paths of files.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Reads the files that have changed. Returns whether there is a new database.
     pub fn refresh(&mut self) -> bool {
         let mut has_new = false;

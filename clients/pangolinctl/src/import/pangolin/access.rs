@@ -86,7 +86,7 @@ impl<'a> Protected<'a> {
             }
         }
         if converted.iter().any(|rule| rule.contains(" country ") || rule.contains(" asn ")) {
-            notes.push("its rules need a location database on each node".to_owned());
+            notes.push("its rules need a location database".to_owned());
         }
         let numbered: Vec<String> = converted.iter().map(|rule| format!("1 {rule}")).collect();
         notes.extend(ipv6_warning(&numbered));

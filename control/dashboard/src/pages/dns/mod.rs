@@ -2,6 +2,7 @@
 
 mod delegation;
 mod domains;
+mod locations;
 mod provider;
 mod query;
 mod records;
@@ -35,6 +36,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/dns/{zone}", show);
     delegation::routes(routes);
     domains::routes(routes);
+    locations::routes(routes);
     provider::routes(routes);
     query::routes(routes);
     records::routes(routes);
