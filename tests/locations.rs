@@ -165,13 +165,16 @@ async fn a_database_that_is_added_at_one_node_works_at_all_until_it_is_replaced_
     fs::write(cluster.dir().join("country.mmdb"), visitor_in("DE")).expect("written");
     fs::write(cluster.dir().join("LICENSE.txt"), vec![b'a'; LOCATION_PART_MAX]).expect("written");
     let mut tar = Command::new("tar");
-    let archive = tar.args(["-c", "LICENSE.txt", "country.mmdb"]).current_dir(cluster.dir()).output().expect("tar");
+    let archive =
+        tar.args(["-c", "LICENSE.txt", "country.mmdb"]).current_dir(cluster.dir()).output().expect("tar");
     let added = add(&cluster, 1, &archive.stdout);
     assert!(added.contains("location database added: Test (country), built on 1970-01-01"), "{added}");
     assert!(!added.contains("warning"), "{added}");
     assert_eq!(refusals(), [false; 3]);
 
-    for (content, message) in [(&b"<html>Invalid license key"[..], "format MMDB"), (&b""[..], "the file is empty")] {
+    for (content, message) in
+        [(&b"<html>Invalid license key"[..], "format MMDB"), (&b""[..], "the file is empty")]
+    {
         let refused = add(&cluster, 0, content);
         assert!(refused.contains(message), "{refused}");
     }
@@ -205,7 +208,10 @@ async fn a_node_that_was_down_uses_its_former_database_until_it_can_copy_the_new
     add(&cluster, 0, &visitor_in("DE"));
     cluster.nodes[2].terminate(TIMEOUT).expect("stopped");
     let replaced = add(&cluster, 0, &visitor_in("FR"));
-    assert!(replaced.contains("replaced") && replaced.contains("has not been copied to n3 yet"), "{replaced}");
+    assert!(
+        replaced.contains("replaced") && replaced.contains("has not been copied to n3 yet"),
+        "{replaced}"
+    );
 
     // The receiving node is lost, and the only other copy is not available for now.
     cluster.nodes[0].kill();
@@ -235,7 +241,8 @@ async fn a_node_that_joins_copies_the_database_and_files_on_a_host_take_preceden
     fs::write(&own, visitor_in("FR")).expect("written");
     let config = cluster.nodes[0].config();
     let text = fs::read_to_string(&config).expect("read");
-    fs::write(&config, text.replace("[dns]\n", &format!("[dns]\nregions = {}\n", json!(own)))).expect("written");
+    fs::write(&config, text.replace("[dns]\n", &format!("[dns]\nregions = {}\n", json!(own))))
+        .expect("written");
     cluster.init().await.expect("it runs");
     refuse_france(&cluster).await;
     let added = add(&cluster, 0, &visitor_in("DE"));

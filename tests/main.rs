@@ -7,6 +7,7 @@ mod alerts;
 mod architecture;
 mod backups;
 mod bad_input;
+mod bans;
 mod blueprints;
 mod bucket;
 mod capacity;

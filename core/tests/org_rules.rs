@@ -31,7 +31,13 @@ fn rules(list: &str) -> Vec<Rule> {
 
 fn policy(public: bool, own: &str, of_org: &str) -> AccessPolicy {
     let pin = (!public).then_some(1);
-    AccessPolicy { public, pin, rules: rules(own), org_rules: rules(of_org).into(), ..AccessPolicy::default() }
+    AccessPolicy {
+        public,
+        pin,
+        rules: rules(own),
+        org_rules: rules(of_org).into(),
+        ..AccessPolicy::default()
+    }
 }
 
 /// Merges a change into an object, or creates it.
@@ -167,7 +173,8 @@ fn a_restore_keeps_newer_rules_and_an_ended_exemption_does_not_return() {
     let changed = with_rules(&then, &["20 deny path /b"]);
     let now = with_exemption(&changed, "open", false);
     let open = find(&now, Kind::Resource, "open");
-    let is_exempt = |state: &ClusterState| state.get::<ResourceSpec>(&open).expect("there").access.skip_org_rules;
+    let is_exempt =
+        |state: &ClusterState| state.get::<ResourceSpec>(&open).expect("there").access.skip_org_rules;
     let restored = restore(&now, &then, None, &|_| None).expect("prepared").after;
     assert_eq!(restored.org_rules(&slug("full")), ["10 deny path /a", "20 deny path /b"]);
     let undone = undo(&now, &changed, &now, &|_| None).expect("prepared").after;

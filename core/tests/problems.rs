@@ -2,10 +2,10 @@
 
 mod actions;
 mod addresses;
+mod crowdsec;
 mod databases;
 mod headline;
 mod health_checks;
-mod crowdsec;
 mod heartbeat;
 mod oidc;
 mod outages;

@@ -119,6 +119,7 @@ fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
             &[
                 "cluster banExemptions.203.0.113.0/24",
                 "cluster idleLimitSeconds",
+                "cluster locationDatabases.country",
                 "cluster orgInvitations",
                 "cluster proxies.192.0.2.0/24",
                 "cluster requestDiskMib",
@@ -254,7 +255,8 @@ fn withdrawn_access_stays_withdrawn() {
     let then = edited(&then, &[(&open, json!({ "compression": false }))]);
     let port = |change: Value| json!({ "ports": { "2053/udp": change } });
     let longer_ban = json!({ "bans": { "203.0.113.0/24": { "until": "2101-01-01T00:00:00Z" } } });
-    let shorter_exemption = json!({ "banExemptions": { "203.0.113.0/24": { "until": "2099-01-01T00:00:00Z" } } });
+    let shorter_exemption =
+        json!({ "banExemptions": { "203.0.113.0/24": { "until": "2099-01-01T00:00:00Z" } } });
     let mut covered = Vec::new();
     for (key, change) in [
         (&wiki, json!({ "enabled": false })),

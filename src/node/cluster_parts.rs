@@ -40,8 +40,8 @@ use crate::{
         failover::{Databases, socket},
     },
     serving::{
-        locations::Locations, packages::Packages, reconcile::keyring::KeyringSync, relay::published_services::PublishedServices,
-        served::ServedQueries,
+        locations::Locations, packages::Packages, reconcile::keyring::KeyringSync,
+        relay::published_services::PublishedServices, served::ServedQueries,
     },
     watching::{
         alerts::Alerts,

@@ -34,7 +34,10 @@ use crate::{
     },
     serving::{
         ControlHost,
-        connectors::{control::ConnectorBackend, endpoints::EndpointsFile, moves::TunnelMoves},
+        connectors::{
+            addresses::ConnectorAddresses, control::ConnectorBackend, endpoints::EndpointsFile,
+            moves::TunnelMoves,
+        },
         crowdsec::CrowdSecTask,
         floating::FloatingTask,
         reconcile::{
@@ -156,10 +159,14 @@ async fn open_dns(core: &Core, keyring: &Keys, tasks: &mut Tasks) -> anyhow::Res
         let _on = tasks.traffic().enter();
         DnsServer::bind(dns_config(&core.config, &keyring.now(), &geo_files))?
     };
-    let (locations_tx, locations) = watch::channel(Some(geo_files.report()));
-    if !core.config.dns_regions.is_empty() {
-        tasks.spawn("regions", regions::follow(geo_files, dns.clone(), locations_tx, tasks.shutdown()));
-    }
+    let of_cluster = core.backend.locations.load().await?;
+    let (locations_tx, locations) =
+        watch::channel(Some(regions::apply(&geo_files, &of_cluster.borrow(), &dns)));
+    tasks.spawn(
+        "regions",
+        regions::follow(geo_files, of_cluster, dns.clone(), locations_tx, tasks.shutdown()),
+    );
+    tasks.spawn_traffic("locations", core.backend.locations.clone().keep_copies(tasks.shutdown()));
     core.backend.zones.serve(dns.clone());
     Ok(OpenedDns { dns, dns_task, locations })
 }
@@ -255,6 +262,7 @@ impl LayerParts<'_> {
         let edge = &self.edge;
         edge.keep_foreign_ports_in(config.state_dir.join("foreign-ports.json"));
         backend.edge.get_or_init(|| edge.clone());
+        backend.traffic.serve_bans(edge);
         let bus =
             Arc::new(Bus::new(ctx.clone(), self.keyring.clone(), &backend.connections, gate, edge.clone()));
         ctx.peers
@@ -413,5 +421,8 @@ impl LayerParts<'_> {
         let moves =
             TunnelMoves { ctx: ctx.clone(), control: self.control.clone(), plan: self.tunnel_plans.clone() };
         tasks.spawn("moves", moves.run(tasks.shutdown()));
+        let addresses =
+            ConnectorAddresses { ctx: ctx.clone(), tunnel: self.tunnel.clone(), edge: self.edge.clone() };
+        tasks.spawn_traffic("connector addresses", addresses.run(tasks.shutdown()));
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod connectors;
 mod control_host;
+pub(crate) mod crowdsec;
 pub mod floating;
 pub mod locations;
 pub mod packages;

@@ -68,18 +68,21 @@ impl BanLab {
     /// Creates a site of `demo`, and registers a Newt at this address with the first node. Returns its control socket.
     pub(super) async fn connect_newt(&self, address: &str) -> Connection {
         let credentials = json!({ "newtId": random_id(), "secret": random_secret() });
-        let site = json!({ "name": "newt", "newtId": credentials["newtId"], "secret": credentials["secret"] });
+        let site =
+            json!({ "name": "newt", "newtId": credentials["newtId"], "secret": credentials["secret"] });
         let _: CreatedSite = self.client.put("/org/demo/site", &site).await.expect("a site");
         let host = self.control_host();
         let newt = self.visitor(address, &host);
         let body = credentials.to_string();
         let fields = format!("content-type: application/json\r\ncontent-length: {}\r\n", body.len());
         let head = newt.with(&fields).head("POST", "/api/v1/auth/newt/get-token");
-        let response = exchange(newt.connect(0).await, &format!("{head}connection: close\r\n\r\n{body}")).await;
+        let response =
+            exchange(newt.connect(0).await, &format!("{head}connection: close\r\n\r\n{body}")).await;
         let token = response.split("\"token\":\"").nth(1).and_then(|rest| rest.split('"').next());
         let token = token.unwrap_or_else(|| panic!("no token: {response}"));
         let mut socket = newt.open_websocket(0, &format!("/api/v1/ws?clientType=newt&token={token}")).await;
-        let data = json!({ "publicKey": BASE64_STANDARD.encode([1; 32]), "newtVersion": "1.13.0", "chainId": "1" });
+        let data =
+            json!({ "publicKey": BASE64_STANDARD.encode([1; 32]), "newtVersion": "1.13.0", "chainId": "1" });
         send_frame(&mut socket, &json!({ "type": "newt/wg/register", "data": data }).to_string()).await;
         socket
     }
@@ -107,7 +110,8 @@ impl<'a> Visitor<'a> {
 
     /// Returns the whole response.
     pub(super) async fn get(&self, node: usize, path: &str) -> String {
-        exchange(self.connect(node).await, &format!("{}connection: close\r\n\r\n", self.head("GET", path))).await
+        exchange(self.connect(node).await, &format!("{}connection: close\r\n\r\n", self.head("GET", path)))
+            .await
     }
 
     pub(super) async fn status(&self, node: usize, path: &str) -> u16 {

@@ -1,5 +1,6 @@
 //! Bans at real nodes. The nodes trust a proxy on loopback, so the tests choose the address of each visitor.
 
+mod crowdsec;
 mod lab;
 mod operators;
 mod scanners;

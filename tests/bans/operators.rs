@@ -79,7 +79,9 @@ async fn connections_to_ports_are_refused_and_ended(lab: &BanLab) {
     let service = start_echo().await;
     let port = free_port(&lab.cluster);
     let host = format!("echo.{}", lab.cluster.options.zone);
-    lab.ctl(&format!("--org demo publish {host} --site app --to tcp://{service} --port {port} --public --no-wait"));
+    lab.ctl(&format!(
+        "--org demo publish {host} --site app --to tcp://{service} --port {port} --public --no-wait"
+    ));
     let ports: Vec<_> = lab.cluster.nodes.iter().map(|node| SocketAddr::new(node.address, port)).collect();
     let mut streams = Vec::new();
     for at in &ports {

@@ -12,7 +12,9 @@ use tokio::{
     net::{TcpListener, TcpSocket},
 };
 
-use super::lab::{BanLab, CHALLENGE, NODES, Visitor, exchange, expect_echo, read_head, status_of, wait_for_end};
+use super::lab::{
+    BanLab, CHALLENGE, NODES, Visitor, exchange, expect_echo, read_head, status_of, wait_for_end,
+};
 use crate::{
     cases::accounts::Lab,
     hosts::{
@@ -121,7 +123,8 @@ async fn people_at_the_address_of_a_scanner_sign_in(lab: &BanLab) {
     let protected = format!("{}/a?b=1", wiki.service);
     wiki.browser.expect(&protected, |page| page.status == 200 && page.url == protected).await;
     let host = wiki.resource.full_domain.to_string();
-    let visit = format!("cookie: __Host-pangolin_visit={}\r\n", wiki.browser.cookies[&host]["__Host-pangolin_visit"]);
+    let visit =
+        format!("cookie: __Host-pangolin_visit={}\r\n", wiki.browser.cookies[&host]["__Host-pangolin_visit"]);
     let mut signed_in = lab.visitor(ADDRESS, &host).with(&visit).open_websocket(0, "/").await;
     let mut anonymous = lab.visitor(ADDRESS, &lab.app.host).open_websocket(0, "/").await;
 
@@ -149,7 +152,8 @@ async fn people_at_the_address_of_a_scanner_sign_in(lab: &BanLab) {
 /// Opens an address without cookies, and signs in through the link on the page of the ban.
 async fn sign_in_from_the_ban(wiki: &mut Lab, url: &str) -> Page {
     wiki.browser.cookies.clear();
-    let page = wiki.browser.expect(url, |page| page.status == 403 && page.text.contains("The ban ends at")).await;
+    let page =
+        wiki.browser.expect(url, |page| page.status == 403 && page.text.contains("The ban ends at")).await;
     let link = page.text.split("class=\"button\" href=\"").nth(1).and_then(|rest| rest.split('"').next());
     let link = link.unwrap_or_else(|| panic!("no link: {page:?}")).replace("&amp;", "&");
     let link = format!("{}{link}", origin(url));
@@ -204,7 +208,8 @@ async fn requests_of_others_and_speed_ban_nobody(lab: &BanLab, empty: &str) {
         socket.bind(SocketAddr::from(([127, 0, 0, 78], 0))).expect("bound");
         let stream = socket.connect(lab.cluster.nodes[0].https()).await.expect("a connection");
         let stream = BufReader::new(lab.https.secure(stream, empty).await.expect("TLS"));
-        let response = exchange(stream, &format!("{}connection: close\r\n\r\n", victim.head("GET", path))).await;
+        let response =
+            exchange(stream, &format!("{}connection: close\r\n\r\n", victim.head("GET", path))).await;
         assert_eq!(status_of(&response), 404, "{response}");
     }
     let mut connection = victim.connect(0).await;
@@ -220,7 +225,10 @@ async fn requests_of_others_and_speed_ban_nobody(lab: &BanLab, empty: &str) {
     lab.visitor("203.0.113.2", &lab.app.host).wait_for(403).await;
     lab.visitor(VICTIM, &lab.app.host).expect("/", 200).await;
     let scanners = lab.overview(0).await.scanners;
-    assert_eq!(scanners.iter().map(|known| known.network.to_string()).collect::<Vec<_>>(), ["203.0.113.2/32"]);
+    assert_eq!(
+        scanners.iter().map(|known| known.network.to_string()).collect::<Vec<_>>(),
+        ["203.0.113.2/32"]
+    );
 }
 
 async fn scanners_add_no_entries_to_the_log(lab: &BanLab, empty: &str) {

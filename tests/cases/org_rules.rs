@@ -41,7 +41,8 @@ async fn they_apply_to_public_and_protected_resources_unless_these_are_exempt() 
     assert_eq!(preview.examples[0].request, format!("GET {host}/closed/a"));
     assert_eq!(preview.examples[0].reason, format!("rule {RULE} of the organisation"));
 
-    let mut socket = BufReader::new(https.connect(cluster.nodes[1].https(), host).await.expect("a connection"));
+    let mut socket =
+        BufReader::new(https.connect(cluster.nodes[1].https(), host).await.expect("a connection"));
     let upgrade = format!(
         "GET /closed/socket HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
          sec-websocket-version: 13\r\nsec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"

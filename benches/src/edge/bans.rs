@@ -30,12 +30,7 @@ use super::{
     resource::Access,
     servers, start_node, use_processors,
 };
-use crate::{
-    check::Check,
-    print_line,
-    processes::cpu_seconds,
-    sample::median,
-};
+use crate::{check::Check, print_line, processes::cpu_seconds, sample::median};
 
 const NETWORKS: u32 = 100_000;
 /// Maximum CPU time with the list, compared with none.
@@ -137,7 +132,10 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
 
     let plain_index = plain.log_index().await?;
     let listed_index = listed.log_index().await?;
-    listed.run_command(&format!("ban source crowdsec http://{} --bouncer-key-file -", start_source()?), "0123456789abcdef0123456789abcdef")?;
+    listed.run_command(
+        &format!("ban source crowdsec http://{} --bouncer-key-file -", start_source()?),
+        "0123456789abcdef0123456789abcdef",
+    )?;
     listed.wait_for_list().await?;
 
     let mut ratios = Vec::new();
@@ -146,7 +144,9 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
         let early = number.is_multiple_of(2).then(|| listed.measure(script, options.seconds));
         let without = plain.measure(script, options.seconds)?;
         let with = early.unwrap_or_else(|| listed.measure(script, options.seconds))?;
-        print_line(&format!("round {number}: {with:.1} us CPU per request with the list, {without:.1} without"));
+        print_line(&format!(
+            "round {number}: {with:.1} us CPU per request with the list, {without:.1} without"
+        ));
         ratios.push(with / without);
     }
     // Three decimal places, because the limit is close to 1.

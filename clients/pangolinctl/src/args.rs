@@ -148,6 +148,9 @@ pub(crate) enum Command {
     /// Manage the packages that new hosts download from the nodes
     #[command(subcommand)]
     Package(package::Verb),
+    /// Manage the databases with the countries and AS numbers of addresses, which all nodes use
+    #[command(subcommand)]
+    LocationDatabase(crate::location_database::Verb),
     /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(backup::Verb),

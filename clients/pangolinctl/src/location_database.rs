@@ -10,8 +10,8 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::Subcommand;
 use pangolin_wire::{
-    AddLocationDatabase, LOCATION_PART_MAX, LocationDatabase, LocationDatabaseList, LocationPart, LocationUpload,
-    StartLocationUpload, bytes_text,
+    AddLocationDatabase, LOCATION_PART_MAX, LocationDatabase, LocationDatabaseList, LocationPart,
+    LocationUpload, StartLocationUpload, bytes_text,
     endpoints::{
         DeleteLocationDatabase, GetLocationDatabases, PutLocationDatabase, PutLocationPart, PutLocationUpload,
     },
@@ -67,7 +67,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::List => session.show(&session.call(GetLocationDatabases).await?, table),
         Verb::Remove { kind, confirmation } => {
-            confirmation.ask(&format!("remove the {kind} database. Rules that need it can then refuse all visitors"))?;
+            confirmation.ask(&format!(
+                "remove the {kind} database. Rules that need it can then refuse all visitors"
+            ))?;
             session.done(&session.call(DeleteLocationDatabase(kind)).await?)
         }
     }
@@ -75,7 +77,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 
 /// Sends a file in parts. Returns the ID of the upload.
 async fn upload(session: &Session, path: &Path) -> Result<String, Failure> {
-    let unreadable = |error: std::io::Error| Failure::usage(format!("can't read {}: {error}", path.display()));
+    let unreadable =
+        |error: std::io::Error| Failure::usage(format!("can't read {}: {error}", path.display()));
     // Before it is opened, because a pipe would wait for a writer.
     if !std::fs::metadata(path).map_err(unreadable)?.is_file() {
         return Err(Failure::usage(format!("{} is not a regular file", path.display()))

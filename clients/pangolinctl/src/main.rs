@@ -32,6 +32,7 @@ mod keyring;
 mod leader;
 mod legacy;
 mod local;
+mod location_database;
 mod mail;
 mod maintenance;
 mod manifest;
@@ -150,6 +151,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Visits(args) => history::visits(session, args).await,
         Command::Uptime(args) => history::uptime(session, args).await,
         Command::Usage(args) => usage::run(session, args).await,
+        Command::LocationDatabase(verb) => location_database::run(session, verb).await,
         Command::Package(verb) => package::run(session, verb).await,
         Command::Token(verb) => token::run(session, verb).await,
         Command::Backup(verb) => backup::run(session, verb).await,

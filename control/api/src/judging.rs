@@ -109,6 +109,7 @@ impl Call {
         let (batch, after, judgement, mut notes) =
             if is_long { without_blocking(preview).await? } else { preview()? };
         self.check_sign_in(&judgement)?;
+        notes.extend(self.org_rule_warnings(&state, &after));
         notes.extend(self.check_new_ports(&state, &after, false).await?);
         Ok((batch, Findings { openings: judgement.openings, notes }))
     }

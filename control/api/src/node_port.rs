@@ -312,6 +312,14 @@ pub trait NodePort: Send + Sync + 'static {
         Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node sends no alerts")) })
     }
 
+    /// Tries a connection to CrowdSec on all data nodes. Returns the names of those that have succeeded, at least one.
+    fn test_crowdsec(
+        &self,
+        _spec: pangolin_core::model::CrowdSecSpec,
+    ) -> BoxFuture<'_, Result<Vec<String>, ApiFailure>> {
+        Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node does not use CrowdSec")) })
+    }
+
     /// Calls the URL of the heartbeat. Returns the name of this node.
     fn send_test_heartbeat(&self, _heartbeat: HeartbeatSpec) -> BoxFuture<'_, Result<String, ApiFailure>> {
         Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node sends no heartbeat")) })

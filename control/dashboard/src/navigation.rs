@@ -96,6 +96,7 @@ pub(super) const DNS: Tabs = Tabs {
         place("Domains", "/dns", Need::Read),
         place("Test a query", "/dns/query", Need::Read),
         place("Regions", "/dns/regions", Need::ReadCluster),
+        place("Location databases", "/dns/locations", Need::ReadCluster),
         place("Transfer keys", "/dns/transfer-keys", Need::ReadCluster),
     ],
 };

@@ -13,8 +13,8 @@ impl LoggedRequest {
         // Stored entries have no other field for a ban than the beginning of their reason.
         let reason = self.reason.as_deref().unwrap_or_default();
         let sources = [BanSource::Operator, BanSource::Scanner, BanSource::CrowdSec];
-        let is_banned =
-            self.outcome == RequestOutcome::Refused && sources.iter().any(|source| reason.starts_with(source.refusal()));
+        let is_banned = self.outcome == RequestOutcome::Refused
+            && sources.iter().any(|source| reason.starts_with(source.refusal()));
         self.protocol == Protocol::Http
             && self.user.is_none()
             && !is_banned
@@ -47,7 +47,12 @@ mod tests {
         let none = LoggedCredentials::default();
         let request = |credentials| LoggedRequest {
             credentials,
-            ..LoggedRequest::new(EdgeRequestId([0; 16]), Some(ResourceId(1)), Protocol::Http, [192, 0, 2, 1].into())
+            ..LoggedRequest::new(
+                EdgeRequestId([0; 16]),
+                Some(ResourceId(1)),
+                Protocol::Http,
+                [192, 0, 2, 1].into(),
+            )
         };
         let refused = |reason: &str| LoggedRequest {
             outcome: RequestOutcome::Refused,

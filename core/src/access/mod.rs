@@ -1,6 +1,7 @@
 //! Access control for published services. [`check_access`] decides about each request, based on the policy of the
 //! resource and the properties of the request. There is no default access: missing or invalid data means no access.
 
+mod attribution;
 pub mod bans;
 mod credentials;
 pub mod device;

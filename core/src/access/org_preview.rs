@@ -67,11 +67,12 @@ impl OrgPreview {
             Scope::Org(org) => org,
         };
         let unchanged = |resource: &Resource| {
-            let settings =
-                PlannedAccess::without_keys(state, resource).map(|own| PlannedAccess { org_rules: None, ..own });
+            let settings = PlannedAccess::without_keys(state, resource)
+                .map(|own| PlannedAccess { org_rules: None, ..own });
             AccessChange { resource: resource.id, settings: [settings.clone(), settings] }
         };
-        let resources = state.resources_of(org).filter(|resource| !state.access_of(resource.id).skip_org_rules);
+        let resources =
+            state.resources_of(org).filter(|resource| !state.access_of(resource.id).skip_org_rules);
         Cow::Owned(resources.map(unchanged).collect())
     }
 

@@ -112,7 +112,12 @@ impl ClusterState {
 
 /// Returns the rule of an organisation that denies `GET /` to a client, also with a known device.
 #[must_use]
-pub fn denying_rule(rules: &Arc<[Rule]>, client: IpAddr, place: Location<'_>, now: Timestamp) -> Option<Rule> {
+pub fn denying_rule(
+    rules: &Arc<[Rule]>,
+    client: IpAddr,
+    place: Location<'_>,
+    now: Timestamp,
+) -> Option<Rule> {
     let host: HostName = "application.test".parse().ok()?;
     let policy = AccessPolicy { public: true, org_rules: Arc::clone(rules), ..AccessPolicy::default() };
     let device = ClientDevice::Known { person: None, until: Timestamp(u64::MAX) };

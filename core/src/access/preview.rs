@@ -207,7 +207,8 @@ impl<'a> Replay<'a> {
                 let affected = if is_admitted { &mut self.tally.admitted } else { &mut self.tally.refused };
                 affected.requests += 1;
                 affected.add_example(&request.visitor(), 1, || {
-                    let owner = if matches!(reason, Reason::OrgRule { .. }) { " of the organisation" } else { "" };
+                    let owner =
+                        if matches!(reason, Reason::OrgRule { .. }) { " of the organisation" } else { "" };
                     let rule = self.policies[1].rule(reason).map(|rule| format!("rule {rule}{owner}"));
                     let host = if self.names_host { self.resource.host.as_str() } else { "" };
                     (

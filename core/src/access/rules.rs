@@ -25,7 +25,8 @@ pub(super) fn find(
     let mut found = find_in(&policy.rules, Action::Pass, policy, request, &mut path)?
         .map(|Match { priority, action, ambiguous }| (action, Reason::Rule { priority, ambiguous }));
     for (list, rules) in policy.rule_limits.iter().enumerate() {
-        if let Some(Match { priority, action, .. }) = find_in(rules, Action::Pass, policy, request, &mut path)?
+        if let Some(Match { priority, action, .. }) =
+            find_in(rules, Action::Pass, policy, request, &mut path)?
             && action < found.map_or(Action::Pass, |(known, _)| known)
         {
             found = Some((action, Reason::RuleLimit { list, priority }));

@@ -242,6 +242,10 @@ pub struct Report {
     pub directory_loss: Option<super::cluster::directory::DirectoryLoss>,
     /// The nodes whose certificates it refuses, because they are not valid at the time of its clock.
     pub misdated_peers: BTreeSet<NodeId>,
+    /// The state of its list of the decisions of CrowdSec.
+    pub crowdsec: Option<super::crowdsec::CrowdSecSeen>,
+    /// The public addresses from which its tunnels come, if no control socket of the site has the same one.
+    pub tunnel_addresses: BTreeMap<SiteId, IpAddr>,
     /// The digests of the location databases of the cluster that it uses, and can send to other nodes.
     pub location_files: BTreeSet<String>,
 }
@@ -409,6 +413,7 @@ impl Report {
             sign_in_services: BTreeMap::new(),
             alert_errors: BTreeMap::new(),
             heartbeat: None,
+            crowdsec: None,
             alert_tests: BTreeMap::new(),
             failing_targets: BTreeMap::new(),
             target_faults: BTreeMap::new(),
@@ -428,6 +433,7 @@ impl Report {
             traefik: None,
             downtimes: Vec::new(),
             serving_unhealthy: BTreeMap::new(),
+            tunnel_addresses: BTreeMap::new(),
             ..self
         }
     }

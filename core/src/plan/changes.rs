@@ -151,6 +151,7 @@ impl ClusterState {
                 | Key::Valkey
                 | Key::Heartbeat
                 | Key::BackupBucket
+                | Key::CrowdSec
                 | Key::AlertChannel(_)
                 | Key::Restriction(..) => {}
             }

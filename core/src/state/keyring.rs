@@ -69,7 +69,8 @@ impl ClusterState {
         found.extend(password.map(|(_, password)| (SealedPlace::MailServer, password)));
         let channels = self.alerts.keys().cloned().map(Key::AlertChannel);
         let providers = self.dns_providers.keys().cloned().map(Key::DnsProvider);
-        let single = [Key::Postgres, Key::Valkey, Key::Mail, Key::Heartbeat, Key::BackupBucket, Key::CrowdSec];
+        let single =
+            [Key::Postgres, Key::Valkey, Key::Mail, Key::Heartbeat, Key::BackupBucket, Key::CrowdSec];
         let passwords = single.into_iter().chain(channels).chain(providers).filter_map(|key| {
             let password = match self.spec(&key)? {
                 Spec::Postgres(spec) => &spec.password,

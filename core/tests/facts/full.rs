@@ -53,6 +53,9 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
                 "autopilot": { "stableMs": 1, "exchangeAfterS": null, "removeAfterS": 600 },
                 "proxies": { "192.0.2.0/24": "proxy-protocol" }, "regions": { "198.51.100.0/24": "eu" },
                 "controlAliases": ["old.demo.test"],
+                "locationDatabases": {
+                    "country": { "sha256": "0f".repeat(32), "size": 9, "databaseType": "Test", "builtAt": "2026-01-02T00:00:00.000Z" },
+                },
                 "nearestNode": true, "requestLogDays": 30, "requestLogRows": 1000, "requestDiskMib": 100,
                 "idleLimitSeconds": 900, "operatorName": "Full Ltd", "logo": "data:image/png;base64,iVBORw0KGgo=",
             }),
@@ -203,6 +206,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             Key::Heartbeat,
             json!({ "server": "https://monitor.test", "webhook": sealed(), "intervalSeconds": 120, "roots": ["AQID"] }),
         ),
+        (Key::CrowdSec, json!({ "url": "https://crowdsec.test", "key": sealed(), "roots": ["AQID"] })),
         (
             Key::BackupBucket,
             json!({
@@ -281,6 +285,13 @@ pub(crate) fn full_cluster() -> ClusterState {
     all.extend([private, client]);
     for (key, mut json) in all {
         set_named_options(key.kind().shape(), &mut json);
+        if matches!(key, Key::Cluster | Key::Org(_)) {
+            json["bans"] = json!({ "203.0.113.0/24": { "until": "2100-01-01T00:00:00Z", "reason": "spam" } });
+            json["banExemptions"] = json["bans"].clone();
+        }
+        if key == Key::Cluster {
+            json["scanners"] = "observe".into();
+        }
         // These lists are newer than the recorded batch of `objects`.
         if key.kind() == Kind::Org {
             json["rules"] = json!(["10 deny path /internal/*"]);

@@ -251,7 +251,8 @@ impl ClientConnection {
         *is_hidden = route.hide_from_search;
         let client = forwarded.unwrap_or_else(|| self.peer.ip());
         let bans = &self.context.bans;
-        let standing = bans.of_request(route.org.as_ref(), client, request.uri().path(), self.profile.is_some());
+        let standing =
+            bans.of_request(route.org.as_ref(), client, request.uri().path(), self.profile.is_some());
         if let Some(ban) = standing.ban.as_ref().filter(|ban| !ban.source.is_automatic()) {
             trace.refused(&ban.to_string(), None);
             return Ok(self.banned(ban, client, host, request.method(), id));
@@ -271,7 +272,11 @@ impl ClientConnection {
         let record = |end: ProbeEnd, is_identified: bool| {
             let Some(org) = route.org.as_ref().filter(|_| !is_identified) else { return };
             if is_scanner {
-                bans.add_request(org, client, matches!(end, ProbeEnd::Answered(status) if status.as_u16() < 400));
+                bans.add_request(
+                    org,
+                    client,
+                    matches!(end, ProbeEnd::Answered(status) if status.as_u16() < 400),
+                );
             }
             probe.iter().for_each(|probe| bans.add_probe(org, client, probe, end));
         };
@@ -292,7 +297,14 @@ impl ClientConnection {
     }
 
     /// Returns the page for a ban that nobody passes.
-    fn banned(&self, ban: &Ban, client: IpAddr, host: &Host, method: &Method, id: &HeaderValue) -> Response<EdgeBody> {
+    fn banned(
+        &self,
+        ban: &Ban,
+        client: IpAddr,
+        host: &Host,
+        method: &Method,
+        id: &HeaderValue,
+    ) -> Response<EdgeBody> {
         self.context.bans.count_refusal(ban);
         self.page(&page::banned(ban, client), host, method, id)
     }
@@ -336,7 +348,12 @@ impl ClientConnection {
     }
 
     /// Checks the access of the visitor.
-    async fn admit(&self, routed: &Routed<'_>, request: Request<RequestBody>, standing: &Standing) -> Result<AccessOutcome, Page> {
+    async fn admit(
+        &self,
+        routed: &Routed<'_>,
+        request: Request<RequestBody>,
+        standing: &Standing,
+    ) -> Result<AccessOutcome, Page> {
         let Routed { route, host, id, trace, forwarded, source } = *routed;
         if route.devices().is_some() {
             // Browsers share connections between names, but select a certificate for one name.

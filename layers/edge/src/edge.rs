@@ -32,7 +32,6 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use zeroize::Zeroizing;
 
 use crate::{
-    bans::Bans,
     accept::{self, Scheme},
     access::{
         cluster_rate::ClusterRates,
@@ -40,6 +39,7 @@ use crate::{
         rate::RateLimits,
     },
     balance::TargetCondition,
+    bans::Bans,
     certificates::{LoadedCertificates, OpenKey, parse_key_pair},
     compression::Compressors,
     config::EdgeConfig,

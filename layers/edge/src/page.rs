@@ -207,7 +207,9 @@ pub(crate) fn banned(ban: &Ban, client: IpAddr) -> Page {
     let mut text = match ban.source {
         BanSource::Operator => format!("The operator of this service has banned your address, {client}."),
         BanSource::Scanner => {
-            format!("A program at your address, {client}, has searched this service for secret files or known holes.")
+            format!(
+                "A program at your address, {client}, has searched this service for secret files or known holes."
+            )
         }
         BanSource::CrowdSec => format!("CrowdSec has reported your address, {client}."),
     };
@@ -215,7 +217,13 @@ pub(crate) fn banned(ban: &Ban, client: IpAddr) -> Page {
         text += &format!(" Reason: {}", ban.reason);
     }
     let kind = PageKind::Banned(ban.until);
-    Page { status: StatusCode::FORBIDDEN, title: "Your address is banned", text: text.into(), command: None, kind }
+    Page {
+        status: StatusCode::FORBIDDEN,
+        title: "Your address is banned",
+        text: text.into(),
+        command: None,
+        kind,
+    }
 }
 
 /// Returns the response with a page. It also shows the node and the request ID, but no input of the client.

@@ -56,11 +56,13 @@ pub enum Service {
     DnsTrial = 22,
     /// Files of location databases, and forwarded uploads.
     Locations = 23,
+    /// The decisions of CrowdSec, and tests of a connection to it.
+    CrowdSec = 24,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Raft,
         Self::Snapshot,
         Self::Propose,
@@ -84,6 +86,7 @@ impl Service {
         Self::Served,
         Self::DnsTrial,
         Self::Locations,
+        Self::CrowdSec,
     ];
 
     /// The service with this number.
@@ -124,6 +127,7 @@ impl Service {
             | Self::Checks
             | Self::Packages
             | Self::Locations
+            | Self::CrowdSec
             | Self::Bus => false,
         }
     }
@@ -132,7 +136,14 @@ impl Service {
     pub(crate) fn is_bulk(self) -> bool {
         matches!(
             self,
-            Self::Snapshot | Self::Relay | Self::Datagrams | Self::Traffic | Self::Checks | Self::Packages | Self::Locations
+            Self::CrowdSec
+                | Self::Snapshot
+                | Self::Relay
+                | Self::Datagrams
+                | Self::Traffic
+                | Self::Checks
+                | Self::Packages
+                | Self::Locations
         )
     }
 }
@@ -159,7 +170,10 @@ mod tests {
     #[test]
     fn service_numbers_do_not_change() {
         let numbers: Vec<u8> = Service::ALL.into_iter().map(|service| service as u8).collect();
-        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23]);
+        assert_eq!(
+            numbers,
+            [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24]
+        );
         assert!(Service::ALL.into_iter().all(|s| Service::from_number(s as u8) == Some(s)));
         assert_eq!(Service::from_number(0), None);
     }

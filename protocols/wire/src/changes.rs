@@ -17,7 +17,7 @@ use serde_json::Value;
 use crate::{EventSubject, Setting};
 
 /// The first parts of fields that belong to another kind of object than their subject.
-const PARTS: [(&str, Kind); 10] = [
+const PARTS: [(&str, Kind); 11] = [
     ("zones", Kind::Zone),
     ("issuers", Kind::Issuer),
     ("providers", Kind::Provider),
@@ -28,6 +28,7 @@ const PARTS: [(&str, Kind); 10] = [
     ("alerts", Kind::AlertChannel),
     ("heartbeat", Kind::Heartbeat),
     ("backupBucket", Kind::BackupBucket),
+    ("crowdsec", Kind::CrowdSec),
 ];
 
 /// The names of fields whose options say too little on their own.
@@ -363,7 +364,13 @@ fn edits_have_the_words_of_the_forms() {
         (&Object::Cluster, "bans.192.0.2.0/24", "", "{}", "added the ban of 192.0.2.0/24"),
         (&Object::Cluster, "bans.::/0", "", r#"{"reason":"spam"}"#, "added the ban of ::/0 (reason spam)"),
         (&Object::Cluster, "bans.192.0.2.0/24.until", "1", "2", "end of the ban of 192.0.2.0/24 1 → 2"),
-        (&Object::Cluster, "banExemptions.192.0.2.0/24", "{}", "", "removed the ban exemption of 192.0.2.0/24"),
+        (
+            &Object::Cluster,
+            "banExemptions.192.0.2.0/24",
+            "{}",
+            "",
+            "removed the ban exemption of 192.0.2.0/24",
+        ),
         (&resource, "niceId", "a", "b", "short name a → b"),
         (&Object::Cluster, "mail.port", "25", "587", "port of the mail server 25 → 587"),
         (&Object::Cluster, "providers.id.name", "a", "b", "name of the identity provider id a → b"),

@@ -13,8 +13,20 @@ const NODES_MIN: usize = 10_000;
 /// Only aliases can reach this.
 const NODES_PER_BYTE: usize = 10;
 /// The fields that are written first, in this order. The others are sorted by name.
-const FIRST: [&str; 12] =
-    ["version", "manifest", "org", "org_rules", "domains", "sites", "resources", "name", "host", "site", "url", "type"];
+const FIRST: [&str; 12] = [
+    "version",
+    "manifest",
+    "org",
+    "org_rules",
+    "domains",
+    "sites",
+    "resources",
+    "name",
+    "host",
+    "site",
+    "url",
+    "type",
+];
 
 /// Why a text can't be read, or a document can't be written.
 #[derive(Debug, thiserror::Error)]

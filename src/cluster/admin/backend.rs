@@ -88,6 +88,8 @@ const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The parts of this node that the API uses.
 #[derive(Clone)]
 pub struct ApiBackend {
+    /// The location databases of the cluster.
+    pub locations: crate::serving::locations::Locations,
     /// The packages that it offers to new hosts.
     pub packages: Packages,
     /// This node and its connections to the cluster.
@@ -223,6 +225,11 @@ impl ApiBackend {
 }
 
 impl NodePort for ApiBackend {
+    fn locations(&self) -> Option<&dyn pangolin_api::LocationPort> {
+        self.keyring.as_ref()?;
+        Some(&self.locations)
+    }
+
     fn packages(&self) -> BoxFuture<'_, Vec<pangolin_wire::Package>> {
         Box::pin(self.packages.list())
     }

@@ -113,7 +113,8 @@ impl ConnectorAddresses {
         let stats = self.tunnel.stats().await.unwrap_or_default();
         let tunnels = self.tunnel.seen().borrow().clone();
         let live = tunnels.into_iter().filter(|(_, seen)| seen.alive);
-        let addresses = live.filter_map(|(site, _)| Some((site, stats.get(&site)?.endpoint?.ip().to_canonical())));
+        let addresses =
+            live.filter_map(|(site, _)| Some((site, stats.get(&site)?.endpoint?.ip().to_canonical())));
         addresses.filter(|(_, address)| !is_private(*address)).collect()
     }
 }

@@ -113,13 +113,20 @@ pub(super) struct Decisions {
 
 impl Decisions {
     /// Applies a response, which has all decisions if it `is_complete`. Returns whether anything has changed.
-    pub(super) fn apply(&mut self, body: &[u8], is_complete: bool, now: Timestamp) -> serde_json::Result<bool> {
+    pub(super) fn apply(
+        &mut self,
+        body: &[u8],
+        is_complete: bool,
+        now: Timestamp,
+    ) -> serde_json::Result<bool> {
         let stream: Stream<'_> = serde_json::from_slice(body)?;
         let before = if is_complete { std::mem::take(self).by_id } else { BTreeMap::new() };
         let mut has_changed = false;
         for new in stream.new.unwrap_or_default() {
             let Some(network) = new.banned_network() else { continue };
-            let Some(remaining) = remaining_time(&new.duration).filter(|time| !time.is_zero()) else { continue };
+            let Some(remaining) = remaining_time(&new.duration).filter(|time| !time.is_zero()) else {
+                continue;
+            };
             let end = now + remaining;
             let known_end = before.get(&new.id).map(|known| known.ban.until);
             let until = known_end.filter(|known| known.since(end).max(end.since(*known)) < END_TOLERANCE);
@@ -241,13 +248,17 @@ mod tests {
             assert!(decisions.apply(body.as_bytes(), true, Timestamp(0)).is_err(), "{body}");
         }
         assert_eq!(ends(&decisions), ["192.0.2.1/32 60"]);
-        assert!(decisions.apply(br#"{"deleted":null,"new":null}"#, true, Timestamp(0)).expect("no decisions"));
+        assert!(
+            decisions.apply(br#"{"deleted":null,"new":null}"#, true, Timestamp(0)).expect("no decisions")
+        );
     }
 
     #[test]
     fn the_oldest_decisions_are_dropped_at_the_limit() {
         let decision = |id: usize| {
-            format!(r#"{{"id":{id},"duration":"1h","scope":"Ip","type":"ban","value":"192.0.2.1","scenario":"{id}"}}"#)
+            format!(
+                r#"{{"id":{id},"duration":"1h","scope":"Ip","type":"ban","value":"192.0.2.1","scenario":"{id}"}}"#
+            )
         };
         let all: Vec<String> = (0..DECISIONS_MAX + 2).map(decision).collect();
         let body = format!(r#"{{"deleted":null,"new":[{}]}}"#, all.join(","));

@@ -31,7 +31,10 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Later versions can append variants and fields.
 #[derive(Serialize, Deserialize)]
 enum Request {
-    List { source: Digest, known: Version },
+    List {
+        source: Digest,
+        known: Version,
+    },
     /// Contains the settings as JSON, in which they can gain fields.
     Test(String),
 }
@@ -77,7 +80,10 @@ impl Exchange {
                 let offer = self.offer.load_full().filter(|offer| offer.source == source);
                 let offer = offer.ok_or("this node has other settings for CrowdSec")?;
                 let encoding = spawn_blocking(move || {
-                    codec::encode(&ListResponse { confirmation: offer.confirmation, update: offer.list.update_for(known) })
+                    codec::encode(&ListResponse {
+                        confirmation: offer.confirmation,
+                        update: offer.list.update_for(known),
+                    })
                 });
                 encoding.await.map_err(Refusal::because)?.map(Bytes::from).map_err(Refusal::because)
             }
@@ -92,7 +98,12 @@ impl Handler for Exchange {
 }
 
 /// Asks a node what has changed since the version `known`.
-pub(super) async fn fetch(peers: &Peers, node: NodeId, source: Digest, known: Version) -> anyhow::Result<ListResponse> {
+pub(super) async fn fetch(
+    peers: &Peers,
+    node: NodeId,
+    source: Digest,
+    known: Version,
+) -> anyhow::Result<ListResponse> {
     let request = codec::encode(&Request::List { source, known })?;
     let body = peers.request(node, Service::CrowdSec, request.into(), FETCH_TIMEOUT).await?;
     Ok(spawn_blocking(move || codec::decode_grown::<ListResponse>(&body, MESSAGE_MAX)).await??)
@@ -103,7 +114,12 @@ async fn test_here(keys: &Keys, spec: &CrowdSecSpec) -> Result<(), ReadError> {
 }
 
 /// Returns why a node can't use these settings, if it can't.
-async fn test_at(ctx: &NodeContext, keys: Option<&Keys>, node: NodeId, spec: &CrowdSecSpec) -> anyhow::Result<Option<String>> {
+async fn test_at(
+    ctx: &NodeContext,
+    keys: Option<&Keys>,
+    node: NodeId,
+    spec: &CrowdSecSpec,
+) -> anyhow::Result<Option<String>> {
     if let Some(keys) = keys.filter(|_| node == ctx.node) {
         return Ok(test_here(keys, spec).await.err().map(|error| error.to_string()));
     }
@@ -136,7 +152,8 @@ pub(crate) async fn test_on_all_nodes(
     if !reached.is_empty() {
         return Ok(reached);
     }
-    let errors: Vec<String> = by_error.iter().map(|(error, names)| format!("{}: {error}", list_in_words(names))).collect();
+    let errors: Vec<String> =
+        by_error.iter().map(|(error, names)| format!("{}: {error}", list_in_words(names))).collect();
     Err(ApiFailure::new(Code::Conflict, format!("no node can use CrowdSec at {}: {}", spec.url, errors.join("; "))).hint(
         "Check the URL with `cscli lapi status`, and create a key with `cscli bouncers add pangolin`. A private \
          certificate authority needs --roots. Nothing was saved.",

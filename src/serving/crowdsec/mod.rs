@@ -100,7 +100,8 @@ impl CrowdSecTask {
     /// Creates the task, and starts to respond to other nodes.
     pub(crate) fn new(ctx: NodeContext, keys: Keys, edge: Edge) -> Self {
         let offer: Arc<ArcSwapOption<Offer>> = Arc::default();
-        ctx.peers.serve(Service::CrowdSec, Arc::new(Exchange { keys: keys.clone(), offer: Arc::clone(&offer) }));
+        ctx.peers
+            .serve(Service::CrowdSec, Arc::new(Exchange { keys: keys.clone(), offer: Arc::clone(&offer) }));
         Self { ctx, keys, edge, offer, list: VersionedList::default() }
     }
 
@@ -181,7 +182,9 @@ impl CrowdSecTask {
         let reports = self.ctx.reports.snapshot();
         reports
             .fresh(clock::steady())
-            .filter(|(node, report)| *node != self.ctx.node && !report.stopping && !self.ctx.peers.is_suspect(*node))
+            .filter(|(node, report)| {
+                *node != self.ctx.node && !report.stopping && !self.ctx.peers.is_suspect(*node)
+            })
             .filter_map(|(node, report)| Some((node, report.crowdsec.clone()?)))
             .filter(|(_, seen)| seen.source == source)
             .collect()
@@ -191,7 +194,8 @@ impl CrowdSecTask {
         let Some(reader) = source.reader.as_mut().filter(|reader| reader.is_due()) else { return };
         match reader.poll(self.ctx.node, &self.list).await {
             Ok(next) => {
-                let confirmation = Confirmation { at: Some(clock::now()), is_live: true, omitted: reader.omitted() };
+                let confirmation =
+                    Confirmation { at: Some(clock::now()), is_live: true, omitted: reader.omitted() };
                 if let Some(next) = next {
                     self.set_list(next);
                 }
@@ -245,14 +249,18 @@ impl CrowdSecTask {
         let confirmation = source.confirmation;
         self.offer.store(Some(Arc::new(Offer { source: source.id, confirmation, list: self.list.clone() })));
         self.ctx.findings.crowdsec.send_modify(|seen| {
-            let reported = seen.as_ref().filter(|seen| seen.source == source.id).and_then(|seen| seen.last_success);
-            let is_recent = |at: &Timestamp| confirmation.at.is_some_and(|last| last >= *at && last < *at + REPORT_STEP);
+            let reported =
+                seen.as_ref().filter(|seen| seen.source == source.id).and_then(|seen| seen.last_success);
+            let is_recent =
+                |at: &Timestamp| confirmation.at.is_some_and(|last| last >= *at && last < *at + REPORT_STEP);
             *seen = Some(CrowdSecSeen {
                 source: source.id,
                 is_reader: source.reader.is_some(),
                 networks: self.list.bans.len() as u64,
                 omitted: confirmation.omitted,
-                last_success: reported.filter(|at| source.error.is_none() && is_recent(at)).or(confirmation.at),
+                last_success: reported
+                    .filter(|at| source.error.is_none() && is_recent(at))
+                    .or(confirmation.at),
                 is_outdated: source.confirmed.elapsed() > OUTDATED_AFTER,
                 error: source.error.clone(),
             });

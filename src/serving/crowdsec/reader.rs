@@ -51,7 +51,11 @@ impl Reader {
     }
 
     /// Sends one request. Returns the successor of `list`, if the decisions differ from it.
-    pub(super) async fn poll(&mut self, node: NodeId, list: &VersionedList) -> Result<Option<VersionedList>, ReadError> {
+    pub(super) async fn poll(
+        &mut self,
+        node: NodeId,
+        list: &VersionedList,
+    ) -> Result<Option<VersionedList>, ReadError> {
         let began = Instant::now();
         // The list can be that of another reader.
         let must_compare = self.next_repair.is_none();
@@ -62,7 +66,8 @@ impl Reader {
         let applying = spawn_blocking(move || -> Result<_, ReadError> {
             let now = clock::now();
             let has_changed = decisions.apply(&body, is_complete, now).map_err(|_| ReadError::Content)?;
-            let bans = (has_changed || must_compare).then(|| decisions.list()).filter(|bans| *bans != *list.bans);
+            let bans =
+                (has_changed || must_compare).then(|| decisions.list()).filter(|bans| *bans != *list.bans);
             let version = Version { node, at: now.max(list.version.at + Duration::from_millis(1)) };
             Ok((decisions, bans.map(|bans| list.followed_by(bans, version))))
         });
@@ -71,7 +76,8 @@ impl Reader {
         // The task runs once a second, and must not miss its turn by a moment.
         self.next_poll = began + POLL_INTERVAL - super::TICK / 2;
         if is_complete {
-            self.next_repair = Some(Instant::now() + (began.elapsed() * REPAIR_FACTOR).clamp(REPAIR_MIN, REPAIR_MAX));
+            self.next_repair =
+                Some(Instant::now() + (began.elapsed() * REPAIR_FACTOR).clamp(REPAIR_MIN, REPAIR_MAX));
         }
         Ok(next)
     }

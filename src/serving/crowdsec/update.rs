@@ -85,7 +85,9 @@ impl VersionedList {
     pub(super) fn updated(&self, update: &Update) -> Option<Self> {
         let mut bans: BTreeMap<IpNet, ListedBan> = match update.base {
             base if base == Version::default() => BTreeMap::new(),
-            base if base == self.version => self.bans.iter().map(|(network, ban)| (network, ban.clone())).collect(),
+            base if base == self.version => {
+                self.bans.iter().map(|(network, ban)| (network, ban.clone())).collect()
+            }
             _ => return None,
         };
         for network in &update.removed {
@@ -141,7 +143,8 @@ mod tests {
 
     #[test]
     fn the_longest_list_fits_into_a_message() {
-        let list = VersionedList { version: version(1), bans: Arc::new(bans(0..DECISIONS_MAX)), last_update: None };
+        let list =
+            VersionedList { version: version(1), bans: Arc::new(bans(0..DECISIONS_MAX)), last_update: None };
         let bytes = codec::encode(&list.update_for(Version::default()).expect("an update")).expect("encoded");
         let update: Update = codec::decode_grown(&bytes, MESSAGE_MAX).expect("decoded");
         assert_eq!(update.changed.len(), DECISIONS_MAX);

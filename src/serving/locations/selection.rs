@@ -17,11 +17,17 @@ pub(super) struct Candidate<'a> {
 pub(super) fn select(wanted: &LocationFiles, candidates: &[Candidate<'_>]) -> Vec<String> {
     let is_wanted = |candidate: &Candidate<'_>| wanted.values().any(|file| file.sha256 == candidate.sha256);
     let is_missing = |kind: &LocationKind| {
-        wanted.get(kind).is_some_and(|file| candidates.iter().all(|candidate| candidate.sha256 != file.sha256))
+        wanted
+            .get(kind)
+            .is_some_and(|file| candidates.iter().all(|candidate| candidate.sha256 != file.sha256))
     };
-    let mut used: Vec<&Candidate<'_>> =
-        candidates.iter().filter(|candidate| is_wanted(candidate) || candidate.kinds.iter().any(is_missing)).collect();
-    used.sort_by_key(|candidate| (!is_wanted(candidate), candidate.kinds.len(), candidate.kinds.first().copied()));
+    let mut used: Vec<&Candidate<'_>> = candidates
+        .iter()
+        .filter(|candidate| is_wanted(candidate) || candidate.kinds.iter().any(is_missing))
+        .collect();
+    used.sort_by_key(|candidate| {
+        (!is_wanted(candidate), candidate.kinds.len(), candidate.kinds.first().copied())
+    });
     used.into_iter().map(|candidate| candidate.sha256.to_owned()).collect()
 }
 
@@ -55,11 +61,13 @@ mod tests {
             let mut wanted = LocationFiles::new();
             for name in added.split_whitespace() {
                 let built_at = Moment(Timestamp(0));
-                let file = LocationFile { sha256: name.to_owned(), size: 1, database_type: String::new(), built_at };
+                let file =
+                    LocationFile { sha256: name.to_owned(), size: 1, database_type: String::new(), built_at };
                 wanted.extend(kinds(name).into_iter().map(|kind| (kind, file.clone())));
             }
             let files: Vec<_> = stored.split_whitespace().map(|name| (name, kinds(name))).collect();
-            let candidates: Vec<_> = files.iter().map(|file| Candidate { sha256: file.0, kinds: &file.1 }).collect();
+            let candidates: Vec<_> =
+                files.iter().map(|file| Candidate { sha256: file.0, kinds: &file.1 }).collect();
             assert_eq!(select(&wanted, &candidates).join(" "), expected, "{added} with {stored}");
         }
     }

@@ -117,7 +117,11 @@ impl LocationStore {
 
     /// Checks a file and keeps it. A copy has an `expected` digest, an upload has none. Returns its entries for the
     /// settings. Blocks.
-    pub(super) fn accept(&self, partial: &PartialFile, expected: Option<&str>) -> Result<LocationFiles, StoreError> {
+    pub(super) fn accept(
+        &self,
+        partial: &PartialFile,
+        expected: Option<&str>,
+    ) -> Result<LocationFiles, StoreError> {
         let (sha256, mut stored) = read(partial.path(), expected)?;
         stored.uploaded = expected.is_none().then(Instant::now);
         let file = LocationFile {
@@ -151,7 +155,10 @@ impl LocationStore {
             size == files.get(sha256).map(|file| file.size)
         };
         Selection {
-            databases: used.iter().filter_map(|sha256| Some(Arc::clone(&files.get(sha256)?.database))).collect(),
+            databases: used
+                .iter()
+                .filter_map(|sha256| Some(Arc::clone(&files.get(sha256)?.database)))
+                .collect(),
             on_disk: used.iter().filter(|sha256| is_on_disk(sha256)).cloned().collect(),
             has_unused: files.iter().any(|(sha256, file)| !used.contains(sha256) && !file.awaits_settings()),
         }

@@ -56,7 +56,9 @@ pub(super) enum UploadError {
     Unknown,
     #[error("invalid part: send at most {} MiB in Base64", LOCATION_PART_MAX >> 20)]
     Encoding,
-    #[error("invalid part: the upload has {received} of {size} bytes, and a part must not leave a gap or exceed the size")]
+    #[error(
+        "invalid part: the upload has {received} of {size} bytes, and a part must not leave a gap or exceed the size"
+    )]
     Position { received: u64, size: u64 },
     #[error("the upload is incomplete: it has {received} of {size} bytes")]
     Incomplete { received: u64, size: u64 },
@@ -115,7 +117,10 @@ impl Uploads {
         }
         let id = format!("{}-{}", node.0, Uuid::new_v4().simple());
         let file = self.store.create()?;
-        open.insert(id.clone(), Upload { file, size, received: 0, last_request: Instant::now(), accepted: None });
+        open.insert(
+            id.clone(),
+            Upload { file, size, received: 0, last_request: Instant::now(), accepted: None },
+        );
         Ok(id)
     }
 
@@ -193,11 +198,15 @@ impl Locations {
             spawn_blocking(move || uploads.run(step)).await.map_err(internal)?
         } else {
             let body = serde_json::to_vec(&step).map_err(internal)?;
-            let reply = self.ctx.peers.request(holder, Service::Locations, body.into(), FORWARD_TIMEOUT).await;
+            let reply =
+                self.ctx.peers.request(holder, Service::Locations, body.into(), FORWARD_TIMEOUT).await;
             let reply = reply.map_err(|error| {
                 let name = state.node_name(holder);
-                ApiFailure::new(Code::Behind, format!("node {name} stores the upload, and does not respond: {error}"))
-                    .hint("Upload the file again.")
+                ApiFailure::new(
+                    Code::Behind,
+                    format!("node {name} stores the upload, and does not respond: {error}"),
+                )
+                .hint("Upload the file again.")
             })?;
             serde_json::from_slice(&reply).map_err(internal)?
         };
@@ -234,7 +243,9 @@ mod tests {
         let uploads = Uploads::new(Arc::new(LocationStore::new(directory.path().to_owned())));
         let id = uploads.start(NodeId(1), 6).expect("started");
         let send = |offset: u64, data: &str| {
-            uploads.run(UploadStep::Part(LocationPart { upload_id: id.clone(), offset, data: data.to_owned() })).err()
+            uploads
+                .run(UploadStep::Part(LocationPart { upload_id: id.clone(), offset, data: data.to_owned() }))
+                .err()
         };
         let finish = || uploads.run(UploadStep::Finish(id.clone())).err();
         let misplaced = || Some(UploadError::Position { received: 3, size: 6 });

@@ -44,6 +44,8 @@ pub struct Findings {
     pub is_shut_down: Sender<bool>,
     pub downtimes: Sender<Vec<Downtime>>,
     pub shared_profiles: Sender<BTreeSet<String>>,
+    pub location_files: Sender<BTreeSet<String>>,
+    pub tunnel_addresses: Sender<BTreeMap<pangolin_core::SiteId, IpAddr>>,
     pub heartbeat: Sender<Option<pangolin_core::model::alerts::HeartbeatCalls>>,
     pub crowdsec: Sender<Option<pangolin_core::model::crowdsec::CrowdSecSeen>>,
     pub alert_tests: Sender<BTreeMap<Slug, pangolin_core::Timestamp>>,

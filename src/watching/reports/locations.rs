@@ -90,7 +90,7 @@ fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(impl Display, PlaceQuery)
         warnings.extend(names(Some(false)).map(|names| {
             format!(
                 "{names} can't evaluate {rules}, so the strictest rule applies to all public addresses: add a \
-                 database with {content} to dns.regions in the configuration of each node"
+                 database with {content} with `pangolinctl location-database add FILE`, or check the files in dns.regions"
             )
         }));
         warnings.extend(names(None).map(|names| {

@@ -161,6 +161,8 @@ impl Reporter {
                 alert_tests: self.ctx.findings.alert_tests.borrow().clone(),
                 directory_loss: self.ctx.cluster.directory().loss(),
                 misdated_peers: self.ctx.peers.misdated(),
+                crowdsec: self.ctx.findings.crowdsec.borrow().clone(),
+                tunnel_addresses: self.ctx.findings.tunnel_addresses.borrow().clone(),
             };
             let is_running = !report.stopping;
             self.send(report, &mut deliveries);

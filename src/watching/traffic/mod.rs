@@ -308,6 +308,9 @@ impl Traffic {
             TrafficQuery::Preview(changes, since) => {
                 self.search(move |this| this.0.preview(&changes, since, deadline)).await
             }
+            TrafficQuery::OrgPreview(preview, since) => {
+                self.search(move |this| this.0.org_preview(&preview, since, deadline)).await
+            }
             TrafficQuery::Tunnel(site) => {
                 self.search(move |this| TrafficReply::Tunnel(this.tunnel(site))).await
             }
@@ -326,7 +329,9 @@ impl Traffic {
                 let edge = self.0.edge.get().ok_or("it is starting")?.clone();
                 self.search(move |_| bans::list(edge.bans(), &filter)).await
             }
-            TrafficQuery::Ban(check) => Ok(bans::find(self.0.edge.get().ok_or("it is starting")?.bans(), &check)),
+            TrafficQuery::Ban(check) => {
+                Ok(bans::find(self.0.edge.get().ok_or("it is starting")?.bans(), &check))
+            }
             TrafficQuery::Backups => self.0.backups.summary().await.map(TrafficReply::Backups),
             TrafficQuery::JoinCheck(token) => Ok(TrafficReply::JoinCheck(self.0.ctx.join_checks.get(token))),
         }

@@ -145,7 +145,12 @@ impl Shared {
         TrafficReply::Preview(tallies, start)
     }
 
-    pub(super) fn org_preview(&self, preview: &OrgPreview, since: Timestamp, deadline: Instant) -> TrafficReply {
+    pub(super) fn org_preview(
+        &self,
+        preview: &OrgPreview,
+        since: Timestamp,
+        deadline: Instant,
+    ) -> TrafficReply {
         let state = self.ctx.cluster.state();
         let changes = preview.changes(&state);
         let Replayed { tallies, start } = self.replay(preview.replays(&state, &changes), since, deadline);

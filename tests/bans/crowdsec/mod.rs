@@ -52,7 +52,8 @@ async fn is_banned(lab: &BanLab, node: usize, address: &str) -> bool {
 async fn expect_in_time(lab: &BanLab, address: &str, expected: bool) {
     let began = Instant::now();
     for node in running_nodes(lab) {
-        wait_for(address, || async move { (is_banned(lab, node, address).await == expected).then_some(()) }).await;
+        wait_for(address, || async move { (is_banned(lab, node, address).await == expected).then_some(()) })
+            .await;
     }
     assert!(began.elapsed() < DELAY_MAX, "{address}: {:?}", began.elapsed());
 }
@@ -135,17 +136,23 @@ async fn the_parser_gets_a_scanner_banned_but_not_the_reader_of_a_foreign_page()
             visitor.get(number % NODES, &format!("/v{number}/.env")).await;
         }
     }
-    let log = || pangolinctl(&lab.cluster, 0, &["requests", "--org", "demo", "--limit", "1000", "-o", "json"]).stdout;
-    let lines =
-        wait_for("all requests", || async { Some(log()).filter(|lines| lines.matches("/.env").count() == 2 * PROBES) }).await;
+    let log = || {
+        pangolinctl(&lab.cluster, 0, &["requests", "--org", "demo", "--limit", "1000", "-o", "json"]).stdout
+    };
+    let lines = wait_for("all requests", || async {
+        Some(log()).filter(|lines| lines.matches("/.env").count() == 2 * PROBES)
+    })
+    .await;
     let as_in_journal = |line: &str| ["Jan 01 10:00:00 n1 pangolin-requests[7]: ", line, "\n"].concat();
     server.append_requests(&lines.lines().map(as_in_journal).collect::<String>());
 
     expect_in_time(&lab, SCANNER, true).await;
     let decisions = server.cscli("decisions list -o raw");
     assert!(decisions.contains("http-sensitive-files") && !decisions.contains(READER), "{decisions}");
-    let refusal =
-        wait_for("a refusal", || async { log().lines().find(|line| line.contains("banned by")).map(str::to_owned) }).await;
+    let refusal = wait_for("a refusal", || async {
+        log().lines().find(|line| line.contains("banned by")).map(str::to_owned)
+    })
+    .await;
     assert!(refusal.contains(r#""canCauseBan":false"#), "{refusal}");
 }
 
@@ -155,7 +162,8 @@ async fn a_list_of_100000_networks_reaches_all_nodes_without_a_log_entry() {
     const COUNT: u32 = 100_000;
     let Some(mut server) = CrowdSec::prepare() else { return };
     server.start().await;
-    let address = |number: u32| Ipv4Addr::from_bits(Ipv4Addr::new(198, 18, 0, 0).to_bits() + number).to_string();
+    let address =
+        |number: u32| Ipv4Addr::from_bits(Ipv4Addr::new(198, 18, 0, 0).to_bits() + number).to_string();
     let rows: Vec<String> = (0..COUNT).map(|number| format!("{},4h\n", address(number))).collect();
     server.write("list.csv", &format!("value,duration\n{}", rows.concat()));
     server.cscli("decisions import --input list.csv");
@@ -163,7 +171,10 @@ async fn a_list_of_100000_networks_reaches_all_nodes_without_a_log_entry() {
     connect(&lab, &server, 0, KEY);
     let before = lab.cluster.status().await.expect("the status").revision;
     for node in 0..NODES {
-        wait_for("the whole list", || async { (lab.overview(node).await.listed == u64::from(COUNT)).then_some(()) }).await;
+        wait_for("the whole list", || async {
+            (lab.overview(node).await.listed == u64::from(COUNT)).then_some(())
+        })
+        .await;
     }
     expect_in_time(&lab, &address(COUNT - 1), true).await;
     for number in 0..10 {

@@ -77,7 +77,8 @@ impl CrowdSec {
             },
             "prometheus": { "enabled": false },
         });
-        let acquisition = json!({ "filename": dir.join("requests.log"), "labels": { "type": "pangolin-requests" } });
+        let acquisition =
+            json!({ "filename": dir.join("requests.log"), "labels": { "type": "pangolin-requests" } });
         self.write("config.yaml", &config.to_string());
         self.write("acquis.yaml", &acquisition.to_string());
         self.write("credentials.yaml", "");
@@ -142,7 +143,8 @@ impl CrowdSec {
     /// Starts the Local API, the parsers and the scenario.
     pub(super) async fn start_with_parser(&mut self) {
         let log = self.spawn(&[]);
-        let is_ready = || fs::read_to_string(&log).is_ok_and(|text| text.contains("Starting processing data"));
+        let is_ready =
+            || fs::read_to_string(&log).is_ok_and(|text| text.contains("Starting processing data"));
         wait_for("CrowdSec reads its log", || async { is_ready().then_some(()) }).await;
     }
 

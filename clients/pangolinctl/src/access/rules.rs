@@ -78,7 +78,8 @@ pub(crate) async fn of_org(
         (false, true) => {
             let current: OrgRuleList = session.parse_exact(&session.call(GetOrgRules(org.clone())).await?)?;
             let answer = session.send(PostOrgRulesPreview(org), &request.preview(&current.rules)).await?;
-            return session.show(&answer, |preview| format!("{}\n{}", preview_text(&preview), answer.message));
+            return session
+                .show(&answer, |preview| format!("{}\n{}", preview_text(&preview), answer.message));
         }
         (true, false) => session.call(GetOrgRules(org)).await?,
         (false, false) => session.send(PostOrgRules(org), &request).await?,
@@ -92,7 +93,8 @@ pub(crate) async fn of_org(
 
 fn describe(list: OrgRuleList) -> String {
     const COLUMN: usize = "exempt  ".len();
-    let mut exempt: Vec<String> = list.exempt.iter().map(|resource| resource.full_domain.to_string()).collect();
+    let mut exempt: Vec<String> =
+        list.exempt.iter().map(|resource| resource.full_domain.to_string()).collect();
     exempt.extend((list.more_exempt > 0).then(|| format!("and {} more", list.more_exempt)));
     print::pairs([("rules", lines(&numbered(&list.rules), COLUMN)), ("exempt", lines(&exempt, COLUMN))])
 }

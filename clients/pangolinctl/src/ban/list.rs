@@ -10,7 +10,8 @@ use crate::{
 
 pub(super) fn show(session: &Session, answer: &ClientResponse) -> Result<(), Failure> {
     session.show(answer, |overview: BanOverview| {
-        let missing = overview.unavailable.as_ref().map(|why| format!("automatic bans are missing, because {why}"));
+        let missing =
+            overview.unavailable.as_ref().map(|why| format!("automatic bans are missing, because {why}"));
         session.warn(&missing);
         text(&overview)
     })
@@ -29,12 +30,18 @@ fn text(overview: &BanOverview) -> String {
     }
     if overview.listed > 0 {
         let count = overview.listed;
-        parts.push(format!("Networks that CrowdSec bans: {count}. To check one: pangolinctl ban list ADDRESS"));
+        parts.push(format!(
+            "Networks that CrowdSec bans: {count}. To check one: pangolinctl ban list ADDRESS"
+        ));
     }
     parts.push(
         match overview.scanner_mode.as_str() {
-            "off" => "Scanners are not recognised. To list them: pangolinctl settings cluster --scanners observe",
-            "observe" => "Scanners are only observed. To ban them: pangolinctl settings cluster --scanners ban",
+            "off" => {
+                "Scanners are not recognised. To list them: pangolinctl settings cluster --scanners observe"
+            }
+            "observe" => {
+                "Scanners are only observed. To ban them: pangolinctl settings cluster --scanners ban"
+            }
             _ => "Scanners are banned automatically.",
         }
         .to_owned(),

@@ -11,7 +11,8 @@ use pangolin_wire::{
     AddBan, CallerInfo, RemoveBan,
     endpoints::{
         BanQuery, GetBans, GetCaller, GetOrgBans, PostBanExemptionRemoval, PostBanRemoval,
-        PostOrgBanExemptionRemoval, PostOrgBanRemoval, PutBan, PutBanExemption, PutOrgBan, PutOrgBanExemption,
+        PostOrgBanExemptionRemoval, PostOrgBanRemoval, PutBan, PutBanExemption, PutOrgBan,
+        PutOrgBanExemption,
     },
 };
 
@@ -68,7 +69,12 @@ pub(crate) struct Entry {
 
 impl Entry {
     fn into_request(self, force: bool) -> AddBan {
-        AddBan { network: self.network, seconds: self.time.map(|time| time.as_secs()), reason: self.reason, force }
+        AddBan {
+            network: self.network,
+            seconds: self.time.map(|time| time.as_secs()),
+            reason: self.reason,
+            force,
+        }
     }
 }
 
@@ -128,7 +134,8 @@ async fn scope(session: &Session, needed: Right) -> Result<Option<Slug>, Failure
     let caller: CallerInfo = session.parse(&session.call(GetCaller).await?)?;
     if caller.cluster >= Some(needed) {
         if let Some(org) = session.org.as_ref().filter(|_| needed == Right::Administer) {
-            let text = format!("PANGOLIN_ORG does not limit this command: for org {org} alone, use --org {org}");
+            let text =
+                format!("PANGOLIN_ORG does not limit this command: for org {org} alone, use --org {org}");
             print::warning(&text, session.is_json());
         }
         return Ok(None);

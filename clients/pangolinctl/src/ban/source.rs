@@ -70,7 +70,11 @@ impl Connection {
                     .hint("Use --bouncer-key-file FILE, or --bouncer-key-file - for standard input."));
             }
         };
-        Ok(SetCrowdSec { url: self.url, key: secret::key_in(&key)?, roots: self.roots.as_ref().map(pem).transpose()? })
+        Ok(SetCrowdSec {
+            url: self.url,
+            key: secret::key_in(&key)?,
+            roots: self.roots.as_ref().map(pem).transpose()?,
+        })
     }
 }
 

@@ -42,6 +42,16 @@ pub(super) fn routes(routes: &mut Routes) {
 
 async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanation> {
     let GetAccessExplanation(id) = call.path();
+    let query = call.query()?;
+    explain_visitor(Call::clone(&call), id, query).await
+}
+
+/// Explains what happens to the visitor that a query describes.
+pub(super) async fn explain_visitor(
+    call: Call,
+    id: ResourceId,
+    query: ExplainQuery,
+) -> Result<ApiResponse<AccessExplanation>, ApiFailure> {
     let resource = call.view().resource(id)?;
     let ExplainQuery {
         user,
@@ -59,7 +69,7 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         device,
         vpn,
         port,
-    } = call.query()?;
+    } = query;
     let port: Option<PortKind> = port
         .map(|port| port.parse::<PortKind>().map_err(|error| ApiFailure::invalid(error).field("port")))
         .transpose()?;
@@ -128,6 +138,7 @@ async fn explain(call: CallTo<GetAccessExplanation>) -> Reply<GetAccessExplanati
         Some(kind) => port_explanation(&call.state, id, kind, &policy, &request),
         None => explanation(&policy, &request),
     };
+    super::bans::visitor::add_ban(&call, resource, port, &policy, &request, &mut explanation).await;
     if let Some(user) = user.filter(|_| port.is_none_or(|kind| call.state.port_spec(id, kind).is_none())) {
         name_user(&call.state, resource, user, &mut explanation);
     }

@@ -34,7 +34,9 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 fn find(state: &ClusterState) -> Result<&CrowdSecSpec, ApiFailure> {
-    state.crowdsec().ok_or_else(|| ApiFailure::new(Code::NotFound, "the cluster is not connected to CrowdSec"))
+    state
+        .crowdsec()
+        .ok_or_else(|| ApiFailure::new(Code::NotFound, "the cluster is not connected to CrowdSec"))
 }
 
 fn render(call: &Call, state: &ClusterState) -> CrowdSecStatus {
@@ -57,7 +59,8 @@ fn base_url(typed: &str) -> Option<String> {
     let url: Uri = typed.trim().parse().ok()?;
     let scheme = url.scheme_str().filter(|scheme| ["http", "https"].contains(scheme))?;
     let authority = url.authority().filter(|authority| !authority.host().is_empty())?;
-    let has_valid_port = authority.as_str() == authority.host() || authority.port_u16().is_some_and(|port| port > 0);
+    let has_valid_port =
+        authority.as_str() == authority.host() || authority.port_u16().is_some_and(|port| port > 0);
     let path = url.path().trim_end_matches('/').trim_end_matches("/v1");
     (has_valid_port && !typed.contains(['@', '?', '#'])).then(|| format!("{scheme}://{authority}{path}"))
 }
@@ -75,13 +78,18 @@ fn plain_text_warning(url: &str) -> Option<String> {
 fn wanted(call: &Call, request: &SetCrowdSec) -> Result<CrowdSecSpec, ApiFailure> {
     // The message omits the value, which might contain a password.
     let url = base_url(&request.url).ok_or_else(|| {
-        ApiFailure::invalid("invalid URL: use a form such as http://127.0.0.1:8080, without a user or a query").field("url")
+        ApiFailure::invalid(
+            "invalid URL: use a form such as http://127.0.0.1:8080, without a user or a query",
+        )
+        .field("url")
     })?;
     let key = request.key.trim();
     if !(1..=KEY_MAX).contains(&key.len()) || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(ApiFailure::invalid(format!("invalid key: use 1 to {KEY_MAX} ASCII characters without spaces"))
-            .field("key")
-            .hint("`cscli bouncers add pangolin -o raw` prints only the key."));
+        return Err(ApiFailure::invalid(format!(
+            "invalid key: use 1 to {KEY_MAX} ASCII characters without spaces"
+        ))
+        .field("key")
+        .hint("`cscli bouncers add pangolin -o raw` prints only the key."));
     }
     let mut spec = CrowdSecSpec {
         url,
@@ -107,7 +115,9 @@ async fn set(call: CallTo<PutCrowdSec>) -> Reply<PutCrowdSec> {
     if let [only] = reached.as_slice()
         && data_nodes > 1
     {
-        warnings.push(format!("only node {only} reaches CrowdSec: while it is down, the others get no new decisions"));
+        warnings.push(format!(
+            "only node {only} reaches CrowdSec: while it is down, the others get no new decisions"
+        ));
     }
     let message = format!("connection to CrowdSec tested by {}, and saved", list_in_words(&reached));
     Ok(ApiResponse::new(changed.revision, message, render(&call, &changed.state)).with_warnings(warnings))

@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, time::Duration};
 use pangolin_core::{
     ClusterState,
     explain::problems::Situation,
-    model::{ClusterSpec, Key, LOCATION_FILE_MAX, LocationFile, LocationFiles, LocationKind, record::NodeRole},
+    model::{
+        ClusterSpec, Key, LOCATION_FILE_MAX, LocationFile, LocationFiles, LocationKind, record::NodeRole,
+    },
     values::feature,
 };
 use pangolin_wire::{
@@ -54,8 +56,9 @@ fn render(situation: &Situation, file: &LocationFile, kinds: &BTreeSet<LocationK
     let mut nodes = Vec::new();
     let mut missing_nodes = Vec::new();
     for node in situation.state.nodes().values().filter(|node| node.spec.role == NodeRole::Data) {
-        let has_file =
-            situation.reports().any(|(id, report)| id == node.id && report.location_files.contains(&file.sha256));
+        let has_file = situation
+            .reports()
+            .any(|(id, report)| id == node.id && report.location_files.contains(&file.sha256));
         let names = if has_file { &mut nodes } else { &mut missing_nodes };
         names.push(node.spec.name.to_string());
     }
@@ -85,7 +88,8 @@ async fn start_upload(call: CallTo<PutLocationUpload>) -> Reply<PutLocationUploa
     }
     if size > LOCATION_FILE_MAX {
         let limit = LOCATION_FILE_MAX >> 20;
-        let message = format!("the file is larger than {limit} MiB, the limit for location databases of the cluster");
+        let message =
+            format!("the file is larger than {limit} MiB, the limit for location databases of the cluster");
         return Err(ApiFailure::new(Code::TooLarge, message)
             .field("size")
             .hint("Use a database with countries instead of cities, or compress it with gzip."));
@@ -120,9 +124,10 @@ async fn add(call: CallTo<PutLocationDatabase>) -> Reply<PutLocationDatabase> {
     }
     let kinds: BTreeSet<LocationKind> = added.keys().copied().collect();
     let database = render(&call.app.node.situation(), file, &kinds);
-    let older = replaced.values().any(|former| former.built_at > file.built_at).then(|| {
-        format!("the file was built on {}, and has replaced a newer one", database.build_date())
-    });
+    let older = replaced
+        .values()
+        .any(|former| former.built_at > file.built_at)
+        .then(|| format!("the file was built on {}, and has replaced a newer one", database.build_date()));
     let warnings = copy_warning(&database.nodes, &database.missing_nodes).into_iter().chain(older);
     let message = match &replaced {
         former if *former == added => "location database unchanged",
@@ -159,7 +164,10 @@ async fn remove(call: CallTo<DeleteLocationDatabase>) -> Reply<DeleteLocationDat
         .ok_or_else(|| ApiFailure::invalid(format!("invalid kind {name:?}: use country, asn or region")))?;
     let change = |spec: &mut ClusterSpec| {
         let Some(removed) = spec.location_databases.remove(&kind) else {
-            return Err(ApiFailure::new(Code::NotFound, format!("the cluster has no {} database", kind.as_str())));
+            return Err(ApiFailure::new(
+                Code::NotFound,
+                format!("the cluster has no {} database", kind.as_str()),
+            ));
         };
         spec.location_databases.retain(|_, file| file.sha256 != removed.sha256);
         Ok(())

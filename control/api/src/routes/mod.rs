@@ -18,6 +18,7 @@ mod cluster;
 mod connectors;
 mod control_host;
 mod credentials;
+mod crowdsec;
 mod databases;
 mod device;
 mod dns;
@@ -30,6 +31,7 @@ mod import;
 mod inquiries;
 mod key;
 mod keyring;
+mod locations;
 pub(crate) mod manifest;
 pub(crate) mod member;
 mod node;
@@ -37,6 +39,8 @@ mod node_conditions;
 mod oidc;
 mod oidc_keys;
 mod org;
+mod org_rule_list;
+mod org_rules;
 pub(crate) mod pangolin;
 mod patch;
 mod person;
@@ -97,6 +101,8 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         node::routes,
         node_conditions::routes,
         org::routes,
+        org_rule_list::routes,
+        org_rules::routes,
         user::routes,
         member::routes,
         status_page::routes,
@@ -115,6 +121,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         pangolin::routes,
         target::routes,
         dns::routes,
+        locations::routes,
         signing::routes,
         what_if::routes,
         whoami::routes,
@@ -140,6 +147,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         account::routes,
         alerts::routes,
         heartbeat::routes,
+        crowdsec::routes,
         dns_providers::routes,
         device::routes,
         vpn::routes,

@@ -59,13 +59,15 @@ async fn update(call: CallTo<PostOrgRules>) -> Reply<PostOrgRules> {
     let warnings: Vec<String> =
         missing.map(|(number, _)| format!("org {org} has no rule {number}, so it was not removed")).collect();
     let list = render(&call, &changed.state, &org);
-    Ok(ApiResponse::new(changed.revision, format!("rules of org {org} saved"), list).with_more_warnings(warnings))
+    Ok(ApiResponse::new(changed.revision, format!("rules of org {org} saved"), list)
+        .with_more_warnings(warnings))
 }
 
 /// Returns the patch of the settings that makes these changes to the `stored` rules.
 fn patch(wanted: &SetOrgRules, stored: &[String]) -> Value {
     let kept = stored.iter().filter(|rule| !is_named(&wanted.rules, rule)).cloned();
-    let new = wanted.rules.iter().filter_map(|(number, rule)| Some(format!("{number} {}", rule.as_ref()?.trim())));
+    let new =
+        wanted.rules.iter().filter_map(|(number, rule)| Some(format!("{number} {}", rule.as_ref()?.trim())));
     let rules: Vec<String> = kept.chain(new).collect();
     json!({ "rules": rules })
 }
@@ -74,7 +76,10 @@ fn render(call: &Call, state: &ClusterState, org: &Slug) -> OrgRuleList {
     let mut exempt: Vec<ExemptResource> = state
         .resources_of(org)
         .filter(|resource| state.access_of(resource.id).skip_org_rules)
-        .map(|resource| ExemptResource { nice_id: resource.nice_id.clone(), full_domain: resource.host.clone() })
+        .map(|resource| ExemptResource {
+            nice_id: resource.nice_id.clone(),
+            full_domain: resource.host.clone(),
+        })
         .collect();
     exempt.sort_by(|one, other| one.full_domain.as_str().cmp(other.full_domain.as_str()));
     let more_exempt = exempt.len().saturating_sub(EXEMPT_MAX);

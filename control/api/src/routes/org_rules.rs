@@ -55,15 +55,20 @@ impl Call {
         let mut warnings = Vec::new();
         for org in before.orgs_with_changed_rules(after) {
             let stored = after.org_rules(&org);
-            let Some(rules) = OrgRules::parse(stored).ok().filter(|rules| !rules.is_empty()) else { continue };
-            let resources: Vec<&Resource> =
-                after.resources_of(&org).filter(|resource| !after.access_of(resource.id).skip_org_rules).collect();
+            let Some(rules) = OrgRules::parse(stored).ok().filter(|rules| !rules.is_empty()) else {
+                continue;
+            };
+            let resources: Vec<&Resource> = after
+                .resources_of(&org)
+                .filter(|resource| !after.access_of(resource.id).skip_org_rules)
+                .collect();
             let used = rules.iter().map(Rule::uses_location).fold(PlaceQuery::default(), PlaceQuery::union);
             warnings.extend(self.refused_caller(&org, &rules, used));
             if used != PlaceQuery::default() {
                 let unknown = self.app.node.situation().unknown_conditions();
                 let blocking = blocking_rule(rules.iter().cloned(), &unknown);
-                warnings.extend(blocking.map(|cause| format!("the rules of org {org} refuse visitors: {cause}")));
+                warnings
+                    .extend(blocking.map(|cause| format!("the rules of org {org} refuse visitors: {cause}")));
                 // The warnings of any of these resources include those about its organisation.
                 if let Some(resource) = resources.first() {
                     warnings.extend(self.app.node.location_warnings(after, resource));

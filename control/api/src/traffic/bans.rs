@@ -131,7 +131,8 @@ impl Call {
         let own = self.app.node.situation().node;
         let mut errors = Vec::new();
         for is_own in [true, false] {
-            let query_for = |node: &Node| (has_edge(node) && (node.id == own) == is_own).then(|| query.clone());
+            let query_for =
+                |node: &Node| (has_edge(node) && (node.id == own) == is_own).then(|| query.clone());
             let (replies, unavailable) = self.ask_nodes(query_for, expected).await;
             if let Some((_, reply)) = replies.into_iter().next() {
                 return Ok(reply);

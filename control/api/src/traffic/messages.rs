@@ -48,6 +48,8 @@ pub enum TrafficQuery {
     VpnUse(Vec<Ipv4Addr>),
     /// Ask the connector of a site.
     Inquiry(SiteId, Inquiry),
+    /// Like `Preview`, with the rules of an organisation. It has the same reply.
+    OrgPreview(pangolin_core::access::org_preview::OrgPreview, Timestamp),
     /// List the scanners and the decisions of CrowdSec.
     Bans(BanFilter),
     /// Find the automatic ban of a client.

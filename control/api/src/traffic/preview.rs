@@ -101,7 +101,13 @@ async fn ask(call: &Call, query: &TrafficQuery, since: Timestamp) -> Results {
 }
 
 /// `destination` names the resources in the summary.
-fn render(call: &Call, id: ResourceId, destination: &str, tally: Tally, limits: Vec<String>) -> AccessPreview {
+fn render(
+    call: &Call,
+    id: ResourceId,
+    destination: &str,
+    tally: Tally,
+    limits: Vec<String>,
+) -> AccessPreview {
     AccessPreview {
         resource_id: id,
         summary: summary(destination, &tally),

@@ -61,7 +61,11 @@ impl AutomaticBans {
         self.lock().is_down = true;
     }
 
-    pub(crate) fn reply(&self, state: &ClusterState, query: &TrafficQuery) -> Result<TrafficReply, TrafficError> {
+    pub(crate) fn reply(
+        &self,
+        state: &ClusterState,
+        query: &TrafficQuery,
+    ) -> Result<TrafficReply, TrafficError> {
         let known = self.lock();
         let settings = PlannedBans::of(state);
         let scanners = known.scanners.iter();
@@ -71,7 +75,8 @@ impl AutomaticBans {
                 Ok(TrafficReply::Bans(filter.select(scanners.cloned().collect(), &known.list, now())))
             }
             TrafficQuery::Ban(BanCheck { org, client, is_port, at }) if !known.is_down => {
-                let scanner = scanners.find(|one| !is_port && one.org_id == *org && one.network.contains(client));
+                let scanner =
+                    scanners.find(|one| !is_port && one.org_id == *org && one.network.contains(client));
                 let scanner = scanner.map(|one| Ban {
                     network: one.network,
                     source: BanSource::Scanner,

@@ -10,7 +10,9 @@ use pangolin_core::{
 use pangolin_wire::{Code, Moment};
 use serde_json::{Value, json};
 
-use crate::{Server, automatic_bans::now, callers::TestCaller, catalog::create_objects, server::TestResponse};
+use crate::{
+    Server, automatic_bans::now, callers::TestCaller, catalog::create_objects, server::TestResponse,
+};
 
 async fn send(server: &Server, line: &str, body: Value) -> TestResponse {
     TestCaller::operator().call(server, line, body).await
@@ -24,7 +26,11 @@ fn named(network: &str) -> Value {
 #[track_caller]
 fn assert_says(response: &TestResponse, parts: &[&str]) {
     let text = format!("{} {}", response.body["message"], response.body["warnings"]);
-    assert!(response.status.is_success() && parts.iter().all(|part| text.contains(part)), "{}", response.body);
+    assert!(
+        response.status.is_success() && parts.iter().all(|part| text.contains(part)),
+        "{}",
+        response.body
+    );
 }
 
 async fn networks(server: &Server, caller: &TestCaller, path: &str, list: &str) -> Vec<String> {
@@ -36,7 +42,8 @@ async fn networks(server: &Server, caller: &TestCaller, path: &str, list: &str) 
 /// Stores bans of the cluster without the API.
 async fn store(server: &Server, bans: impl IntoIterator<Item = (IpNet, BanSpec)>) {
     let state = server.cluster.state();
-    let spec = ClusterSpec { bans: bans.into_iter().collect(), ..state.cluster_spec().expect("a cluster").clone() };
+    let spec =
+        ClusterSpec { bans: bans.into_iter().collect(), ..state.cluster_spec().expect("a cluster").clone() };
     let mut batch = Batch::default();
     batch.put(&state, Key::Cluster, &spec.into());
     for body in batch.into_bodies().expect("a batch") {
@@ -117,7 +124,11 @@ async fn a_full_list_refuses_more_bans_until_one_expires() {
     };
     store(&server, full(Moment(now() + Duration::from_secs(3600)))).await;
     let refused = send(&server, "PUT /ban", named("198.51.100.7")).await;
-    assert!(refused.status.is_client_error() && refused.body.to_string().contains("1000"), "{}", refused.body);
+    assert!(
+        refused.status.is_client_error() && refused.body.to_string().contains("1000"),
+        "{}",
+        refused.body
+    );
     server.ok("POST /ban/remove", named("2001:db8:1::/48")).await;
     server.ok("PUT /ban", named("198.51.100.7")).await;
 
@@ -159,11 +170,17 @@ async fn removing_an_automatic_ban_stores_an_exemption_until_its_end() {
     assert_says(&removed, &[&format!("exempt in org lab until {end}")]);
     server.ok("PUT /ban", named("198.51.100.7")).await;
     assert_says(&send(&server, "POST /ban/remove", named("198.51.100.7")).await, &["an automatic ban of"]);
-    assert_says(&send(&server, "POST /ban/remove", named("198.51.100.7")).await, &["exempt in the whole cluster"]);
+    assert_says(
+        &send(&server, "POST /ban/remove", named("198.51.100.7")).await,
+        &["exempt in the whole cluster"],
+    );
     let overview = server.ok("GET /bans?address=198.51.100.7", Value::Null).await;
     assert!(overview["listed"] == 1 && overview["bans"][0]["source"] == "crowdsec", "{overview}");
     let operator = TestCaller::operator();
-    assert_eq!(networks(&server, &operator, "/bans", "exemptions").await, ["198.51.100.7/32", "203.0.113.9/32"]);
+    assert_eq!(
+        networks(&server, &operator, "/bans", "exemptions").await,
+        ["198.51.100.7/32", "203.0.113.9/32"]
+    );
 
     server.automatic_bans.stop();
     assert!(server.ok("GET /bans", Value::Null).await["unavailable"].is_string());

@@ -23,6 +23,7 @@ mod oidc;
 mod one_node;
 mod openapi;
 mod openings;
+mod org_rules;
 mod organisations;
 mod pangolin;
 mod permissions;

@@ -32,13 +32,18 @@ async fn responses_name_the_rule_until_the_resource_is_exempt() {
     assert_eq!(server.ok(&explain, Value::Null).await["result"], "allow");
 
     let removed = owner.call(&server, SETTINGS, json!({ "rules": [] })).await;
-    assert!(removed.body["warnings"].to_string().contains("org lab no longer has the rule"), "{}", removed.body);
+    assert!(
+        removed.body["warnings"].to_string().contains("org lab no longer has the rule"),
+        "{}",
+        removed.body
+    );
 }
 
 #[tokio::test]
 async fn invalid_rules_are_refused_and_a_preview_changes_nothing() {
     let server = Server::start().await;
-    let access = format!("GET /resource/{}/access", create_objects(&server, "lab").await.resource.resource_id);
+    let access =
+        format!("GET /resource/{}/access", create_objects(&server, "lab").await.resource.resource_id);
     let preview = "POST /org/lab/rules/preview";
     let too_many: Vec<String> = (1..=101).map(|number| format!("{number} deny")).collect();
     for line in [SETTINGS, preview] {

@@ -30,7 +30,7 @@ const CASES: &[([u16; 8], &str)] = &[
         "GetOrg GetOrgLimits GetSites GetSiteByName GetSite GetSitePaths GetSiteTargets GetConnectors GetInvitations GetPendingMembers
         GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
         GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
-        GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetRoles GetRole GetApiKey GetAccess
+        GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetOrgRules GetRoles GetRole GetApiKey GetAccess
         GetOrgBans GetAccessExplanation GetAdmissions GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
         GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions GetOidc",
     ),
@@ -38,11 +38,11 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, 403, OK, 403, 404, 404, 404, 401],
         "PutSite PostSite DeleteSite PostSiteSecret PostSiteRegion PutInvitation PutProvisioningKey DeleteProvisioningKey
         PutDomain DeleteDomain PutResource PostResource PostResourceRename PostResourceAliases DeleteResource PostAnswers PostBalancing PostHeaders PostRedirect
-        PostMaintenance PostAccessPreview GetSiteContainers PostSiteTest PutMember DeleteMember DeleteConnector DeleteInvitation
+        PostMaintenance PostAccessPreview PostOrgRulesPreview GetSiteContainers PostSiteTest PutMember DeleteMember DeleteConnector DeleteInvitation
         PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
         PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
         PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
-        PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgSignIn
+        PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgRules PostOrgSignIn
         PutOrgBan PostOrgBanRemoval PutOrgBanExemption PostOrgBanExemptionRemoval
         PostObjectSettings PutApplication GetObjectExport DeleteRestrictions PostSiteHandOver
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
@@ -60,8 +60,8 @@ const CASES: &[([u16; 8], &str)] = &[
         "GetStatus GetSettings GetAutopilot GetTokens GetProxies GetNodes GetNode GetJournal GetBackups GetKeyring GetUsers
         GetUser GetUserSessions GetIdentityProviders GetMailServer GetRegions GetTransferKeys GetIssuers GetPostgres
         GetUpgradeNotes GetDnsProviders GetNodeConditions GetNodeJournal GetBackupSummaries GetJoinCheck GetNearestNode
-        GetValkey GetWhatIf GetHeartbeat GetAlertChannels GetAccountLinks GetDevices GetVpn GetVpnProfiles GetUserDevices GetRequestRetention
-        GetBackupBucket GetControlAliases GetControlHost GetPackages GetFloatingAddresses
+        GetValkey GetWhatIf GetCrowdSec GetHeartbeat GetAlertChannels GetAccountLinks GetDevices GetVpn GetVpnProfiles GetUserDevices GetRequestRetention
+        GetBackupBucket GetControlAliases GetControlHost GetPackages GetLocationDatabases GetFloatingAddresses
         GetBans GetNodeLoads GetDatabase GetDatabaseCheck GetDatabaseFailover GetOidcKeys",
     ),
     (
@@ -79,7 +79,8 @@ const CASES: &[([u16; 8], &str)] = &[
         PostTimeReset PutDnsProvider PostDnsProviderResume DeleteDnsProvider
         PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
         PutVpn DeleteVpn PutVpnProfile PutFloatingAddress PostFloatingMove PostFloatingResume DeleteFloatingAddress
-        PutAlertChannel DeleteAlertChannel PostAlertTest PutHeartbeat DeleteHeartbeat PostHeartbeatTest PostRequestRetention PostNearestNode
+        PutAlertChannel DeleteAlertChannel PostAlertTest PutCrowdSec DeleteCrowdSec PutHeartbeat DeleteHeartbeat PostHeartbeatTest PutLocationUpload PutLocationPart PutLocationDatabase DeleteLocationDatabase
+        PostRequestRetention PostNearestNode
         PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause PostDatabaseResume PostDatabaseRebuild
         PostDatabaseRelease PostDatabaseSettings PostOidcKeyRotation",
     ),
@@ -88,17 +89,18 @@ const CASES: &[([u16; 8], &str)] = &[
 
 /// The routes that can create credentials, grant access or remove a node, so that a user must have signed in recently.
 const RECENT_SIGN_IN: &str = "
+    PutLocationDatabase DeleteLocationDatabase
     PostControlHost PostControlHostRemove PostResourceRename PutMember PutFloatingAddress PostOidc PostOidcKeyRotation
     PostBackupExport PutBackupBucket DeleteBackupBucket
     PutImportedUser DeleteRestrictions PostSiteHandOver PutDnsProvider PostDnsProviderResume
-    PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgSignIn PutRole PostRole PutApiKey
+    PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgRules PostOrgSignIn PutRole PostRole PutApiKey
     PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic
     PostResourceRoles PostResourceRoleAdd PostResourceRoleRemove PostResourceUsers PostResourceUserAdd PostResourceUserRemove
     PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
     PostTimeReset PutIdentityProvider PutMailServer PutToken PutNodeReplacement PostRestore PostUndo PostRecoveryKey PostKeyringEscrow
     PutPostgres PutValkey PutSite PostSiteSecret PutInvitation PutProvisioningKey PutAccessKey PutAccess PostAccess
     DeleteAccess PostResourceSettings PutManifest PutTransferKey PostSecondary PostProxy PostUserResume PutUserToken
-    DeleteUserCredential PutVpn PutVpnProfile PutDevice PutDeviceAuthorities PutAlertChannel PutHeartbeat PutApplication DeleteNode PostDatabaseAdopt";
+    DeleteUserCredential PutVpn PutVpnProfile PutDevice PutDeviceAuthorities PutAlertChannel PutCrowdSec DeleteCrowdSec PutHeartbeat PutApplication DeleteNode PostDatabaseAdopt";
 
 fn is_in(list: &str, route: &Declaration) -> bool {
     list.split_whitespace().any(|name| name == route.name)

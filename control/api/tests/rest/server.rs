@@ -128,7 +128,19 @@ impl Server {
                 });
             }
         });
-        Self { api, cluster, backups, automatic_bans, writes, socket, tls, ca, bearer, _tasks: tasks, _dir: dir }
+        Self {
+            api,
+            cluster,
+            backups,
+            automatic_bans,
+            writes,
+            socket,
+            tls,
+            ca,
+            bearer,
+            _tasks: tasks,
+            _dir: dir,
+        }
     }
 
     /// A client with the rights of an operator.

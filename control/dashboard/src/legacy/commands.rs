@@ -45,6 +45,8 @@ const PLACES: &[(&str, &str)] = &[
     ("floating", "“Cluster › Floating addresses”"),
     ("heartbeat set", "the heartbeat in “Settings › Alerts”"),
     ("key create", "“People › API keys”"),
+    ("location-database list", "“Cluster › DNS › Location databases”"),
+    ("location-database remove", "“Remove” in “Cluster › DNS › Location databases”"),
     ("mail set", "“People › Sign-in and mail”"),
     ("mail test", "“Send a test” in “People › Sign-in and mail”"),
     ("node promote", "“Make voter” on the node's page"),

@@ -191,7 +191,8 @@ async fn done(ctx: PageContext) -> Shown {
 
 /// Probes the application, and shows what prevents visitors from using it.
 async fn check(ctx: &PageContext, host: &HostName) -> Markup {
-    let query = WhyQuery { name: host.to_string(), kind: Some("host".to_owned()), candidates: None, from: None };
+    let query =
+        WhyQuery { name: host.to_string(), kind: Some("host".to_owned()), candidates: None, from: None };
     let found = overview::optional(ctx.get_with(GetWhy, query)).await;
     let (finding, problems) = found.map(|found| (found.finding, found.problems)).unwrap_or_default();
     let (tone, words) = match finding.as_ref().map(|finding| finding.state.as_str()) {

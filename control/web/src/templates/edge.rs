@@ -85,7 +85,10 @@ mod tests {
     fn the_page_of_a_ban_names_its_end_and_offers_the_sign_in() {
         let info = PageInfo { can_reload: true, ..PageInfo::default() };
         let permanent = error_page(&page(PageKind::Banned(None), None), info);
-        assert!(permanent.contains("<h1>T</h1><p>&lt;b&gt; run x.</p><p>The ban has no end date.</p>"), "{permanent}");
+        assert!(
+            permanent.contains("<h1>T</h1><p>&lt;b&gt; run x.</p><p>The ban has no end date.</p>"),
+            "{permanent}"
+        );
         assert!(!permanent.contains("<a ") && !permanent.contains("<script"), "{permanent}");
         let info = PageInfo { sign_in: Some("/a?path=\"&ban=1"), ..PageInfo::default() };
         let html = error_page(&page(PageKind::Banned(Some(Timestamp(60_000))), None), info);

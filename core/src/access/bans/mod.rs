@@ -92,7 +92,8 @@ impl BanList {
     /// Returns the ban that lasts longest for a client.
     #[must_use]
     pub fn ban(&self, client: IpAddr, now: Timestamp) -> Option<Ban> {
-        let found = self.around(client).filter(|found| found.1.until > now).max_by_key(|found| found.1.until)?;
+        let found =
+            self.around(client).filter(|found| found.1.until > now).max_by_key(|found| found.1.until)?;
         Some(Ban {
             network: found.0,
             source: BanSource::CrowdSec,
@@ -136,9 +137,10 @@ impl PlannedBans {
     #[must_use]
     pub fn of(state: &ClusterState) -> Self {
         let Some(cluster) = state.cluster_spec() else { return Self::default() };
-        let nodes = state.nodes().values().flat_map(|node| {
-            node.spec.public_addresses.iter().copied().chain([node.spec.peer_address.ip()])
-        });
+        let nodes = state
+            .nodes()
+            .values()
+            .flat_map(|node| node.spec.public_addresses.iter().copied().chain([node.spec.peer_address.ip()]));
         let floating = state.floating_addresses().map(|floating| floating.0);
         let own = nodes.chain(floating).map(IpNet::from).chain(cluster.proxies.keys().copied());
         let mut planned = Self {
@@ -191,7 +193,8 @@ impl PlannedBans {
     #[must_use]
     pub fn is_exempt(&self, org: &Slug, client: IpAddr, now: Timestamp) -> bool {
         let scopes = [&self.cluster].into_iter().chain(self.orgs.get(org));
-        self.is_own(client) || scopes.flat_map(|scope| scope.exemptions.around(client)).any(|end| *end.1 > now)
+        self.is_own(client)
+            || scopes.flat_map(|scope| scope.exemptions.around(client)).any(|end| *end.1 > now)
     }
 }
 
@@ -240,7 +243,11 @@ mod tests {
             (Some(&home), "198.51.101.7", 5, None),
         ] {
             let found = bans.by_operator(org, address(client), Timestamp(now));
-            assert_eq!(found.map(|ban| ban.network.to_string()).as_deref(), expected, "{org:?} {client} {now}");
+            assert_eq!(
+                found.map(|ban| ban.network.to_string()).as_deref(),
+                expected,
+                "{org:?} {client} {now}"
+            );
         }
         for (org, now, expected) in [(&home, 5, true), (&home, 10, false), (&work, 5, false)] {
             assert_eq!(bans.is_exempt(org, address("203.0.113.1"), Timestamp(now)), expected, "{org} {now}");

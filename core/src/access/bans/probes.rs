@@ -8,8 +8,19 @@ const PATH_MAX: usize = 200;
 const DEPTH_MAX: usize = 3;
 
 /// Folders that no web server should offer.
-const SECRET_FOLDERS: &[&str] =
-    &[".git", ".svn", ".hg", ".aws", ".ssh", ".docker", ".kube", ".vscode", ".idea", "_profiler", "_ignition"];
+const SECRET_FOLDERS: &[&str] = &[
+    ".git",
+    ".svn",
+    ".hg",
+    ".aws",
+    ".ssh",
+    ".docker",
+    ".kube",
+    ".vscode",
+    ".idea",
+    "_profiler",
+    "_ignition",
+];
 /// Beginnings of the names of such files, so that `.env.local` and `wp-config.php.bak` match, too.
 const SECRET_FILES: &[&str] = &[
     ".env",

@@ -59,7 +59,9 @@ impl DeadRule {
         }
     }
 
-    fn warning(&self, owner: &str) -> String {
+    /// Returns the statement with its cause and remedy. `owner` names the resource or the organisation.
+    #[must_use]
+    pub fn warning(&self, owner: &str) -> String {
         format!("{}: {}. {}", self.statement(owner), self.cause(), self.remedy())
     }
 

@@ -20,7 +20,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    dead_rules::{DeadRule, changed_dead_rules, dead_org_rules, dead_rule_warnings, dead_rules, stored_dead_rules},
+    dead_rules::{
+        DeadRule, changed_dead_rules, dead_org_rules, dead_rule_warnings, dead_rules, stored_dead_rules,
+    },
     ports::PortAccess,
     text::RuleScope,
     tokens::TokenAccess,

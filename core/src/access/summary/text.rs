@@ -207,7 +207,8 @@ impl WebAccess {
             Reach::Part => self.visitors(audience),
             Reach::Nothing => Some(self.visitors(audience).unwrap_or_else(|| "Protected".to_owned())),
         };
-        let mut clauses: Vec<String> = first.into_iter().chain(self.openings()).chain(self.org_clause()).collect();
+        let mut clauses: Vec<String> =
+            first.into_iter().chain(self.openings()).chain(self.org_clause()).collect();
         let is_address = |clause: &str| clause.split(' ').next().is_some_and(|word| word.contains('@'));
         let sentence = clauses.first_mut().filter(|clause| !is_address(clause));
         if let Some(start) = sentence.and_then(|clause| clause.get_mut(..1)) {

@@ -101,7 +101,9 @@ impl WebAccess {
             methods.push(AccessMethod::Device);
         }
         if found.is_open_by_default {
-            found.restricted.extend(found.denied_by_org.values().map(|rule| ((rule.priority, rule.text()), *rule)));
+            found
+                .restricted
+                .extend(found.denied_by_org.values().map(|rule| ((rule.priority, rule.text()), *rule)));
         }
         let denies = |rule: &Rule| rule.action == Some(Action::Deny);
         Self {

@@ -106,7 +106,8 @@ impl Manifest {
         let org = required(top, "", "org", short_name)?;
         check_rules(top, "", "org_rules")?;
         let org_rules = top.get("org_rules").and_then(Value::as_array);
-        let org_rules = org_rules.map(|rules| rules.iter().filter_map(Value::as_str).map(str::to_owned).collect());
+        let org_rules =
+            org_rules.map(|rules| rules.iter().filter_map(Value::as_str).map(str::to_owned).collect());
         let mut reader = Reader::default();
         let domains = reader.section(top, "domains", host_name, Reader::domain)?;
         let sites = reader.section(top, "sites", short_name, Reader::site)?;
@@ -420,10 +421,7 @@ fn in_lower_case(ports: Value, path: &str) -> Result<Value> {
 fn check_rules(fields: &Fields, path: &str, name: &str) -> Result<()> {
     let rules = list(fields, path, name)?;
     if rules.len() > ACCESS_RULES_MAX {
-        return Err(invalid(
-            &join(path, name),
-            format!("too many rules: the limit is {ACCESS_RULES_MAX}"),
-        ));
+        return Err(invalid(&join(path, name), format!("too many rules: the limit is {ACCESS_RULES_MAX}")));
     }
     let mut first = None;
     for (path, rule) in rules {

@@ -59,7 +59,8 @@ fn lost_bans(old: &BanEntries, new: &BanEntries, now: Timestamp) -> Vec<BanOpeni
 
 fn new_exemptions(old: &BanEntries, new: &BanEntries, now: Timestamp) -> Vec<BanOpening> {
     let current = new.iter().filter(|(_, exemption)| exemption.end() > now);
-    let longer = current.filter(|(network, later)| old.get(*network).is_none_or(|was| was.end() < later.end()));
+    let longer =
+        current.filter(|(network, later)| old.get(*network).is_none_or(|was| was.end() < later.end()));
     longer.map(|(network, exemption)| BanOpening::Exempted(*network, exemption.until)).collect()
 }
 
@@ -116,7 +117,8 @@ mod tests {
         let network: IpNet = "192.0.2.0/24".parse().expect("a network");
         let at = |time| Moment(Timestamp(time));
         let entries = |end: Option<u64>| -> BanEntries {
-            let terms = |end: u64| BanSpec { until: (end != PERMANENT).then(|| at(end)), reason: String::new() };
+            let terms =
+                |end: u64| BanSpec { until: (end != PERMANENT).then(|| at(end)), reason: String::new() };
             end.map(|end| (network, terms(end))).into_iter().collect()
         };
         for (old, new, as_ban, as_exemption) in [

@@ -1,12 +1,16 @@
 //! What each kind of object opens when it is created, changed or deleted, and new credentials.
 
+use std::collections::BTreeSet;
+
 use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::{Judge, OpeningKind, unprotected_ports};
 use crate::{
+    access::org_rules::OrgRules,
     model::{
         ClusterSpec, Key, Spec, TargetSpec, UserSpec,
         access::{ANY_DOMAIN, IdentityProvider, includes_guest},
+        rules::Action,
     },
     state::{SpecChange, edits, kind_and_name, url, without_new_access},
     values::{HostName, Slug},
@@ -29,6 +33,7 @@ impl Judge<'_> {
             | Key::Valkey
             | Key::Heartbeat
             | Key::BackupBucket
+            | Key::CrowdSec
             | Key::AlertChannel(_) => return,
             // Only the resource that follows from it is served.
             Key::Restriction(..) => return,
@@ -45,7 +50,10 @@ impl Judge<'_> {
             }
             Key::Target(_) => self.compare_target(key),
             Key::Cluster => self.compare_proxies(),
-            Key::Org(org) => self.compare_org(org),
+            Key::Org(org) => {
+                self.compare_org_rules(org);
+                self.compare_org(org);
+            }
             Key::Role(_) => {}
             Key::Provider(_) | Key::User(_) | Key::ApiKey(_) | Key::Site(_) if old.is_none() => {
                 self.push(key, None, OpeningKind::Created(kind_and_name(key, after, before)));
@@ -64,7 +72,11 @@ impl Judge<'_> {
 
     /// Finds the fields whose new values give more access.
     pub(super) fn compare_settings(&mut self, key: &Key, host: Option<&HostName>, old: &Spec, new: &Spec) {
-        let strict = without_new_access(new, old, self.before);
+        let mut strict = without_new_access(new, old, self.before);
+        // Digests don't show what a location database contains, and a warning for each update would hide the real ones.
+        if let (Spec::Cluster(strict), Spec::Cluster(new)) = (&mut strict, new) {
+            std::sync::Arc::make_mut(strict).location_databases.clone_from(&new.location_databases);
+        }
         if strict != *new {
             let edits =
                 edits(SpecChange { key, before: Some(&strict), after: Some(new) }, self.before, self.after);
@@ -100,6 +112,19 @@ impl Judge<'_> {
         }
     }
 
+    /// Finds the rules of an organisation that kept visitors out, and were replaced or removed.
+    fn compare_org_rules(&mut self, org: &Slug) {
+        let was = self.before.org_rules(org);
+        let Some(new) = self.after.org_spec(org).filter(|new| new.rules != was) else { return };
+        let earlier = OrgRules::parse(was).unwrap_or_default();
+        let kept = OrgRules::parse(&new.rules).unwrap_or_default();
+        for rule in earlier.iter() {
+            if matches!(rule.action, Some(Action::Deny | Action::Pass)) && !kept.contains(rule) {
+                self.push(&Key::Org(org.clone()), None, OpeningKind::OrgRule(org.clone(), rule.clone()));
+            }
+        }
+    }
+
     fn compare_org(&mut self, org: &Slug) {
         let [was, is] =
             [self.before, self.after].map(|state| state.org_spec(org).map(|org| org.second_factor));
@@ -132,8 +157,12 @@ impl Judge<'_> {
             let mut words = rule.split_whitespace();
             words.any(|word| ["net", "country", "asn"].iter().any(|kind| word.eq_ignore_ascii_case(kind)))
         };
-        let resources = self.after.resource_specs().filter(|(_, spec)| {
+        let after = self.after;
+        let orgs: BTreeSet<&Slug> =
+            after.orgs().keys().filter(|org| after.org_rules(org).iter().any(checks_address)).collect();
+        let resources = after.resource_specs().filter(|(_, spec)| {
             spec.access.rules.iter().chain(spec.access.rule_limits.iter().flatten()).any(checks_address)
+                || (!spec.access.skip_org_rules && orgs.contains(&spec.org_id))
         });
         let hosts: Vec<HostName> = resources.map(|(_, spec)| spec.full_domain.clone()).collect();
         if !hosts.is_empty() {

@@ -58,8 +58,12 @@ pub enum OpeningKind {
     Rule(Rule),
     /// These rules have limited the others, and are gone.
     RuleLimit(Vec<String>),
+    /// This rule of this organisation has kept visitors out, and is gone.
+    OrgRule(Slug, Rule),
     /// The resource no longer needs a known device.
     Device,
+    /// The name now belongs to this resource, to which the rules of the organisation don't apply.
+    Exempt(HostName),
     /// The application no longer needs a VPN profile.
     VpnOnly,
     /// The targets of this private port are now behind a public one.
@@ -158,7 +162,14 @@ impl fmt::Display for Opening {
             }
             K::Rule(rule) => write!(f, "{host} no longer has the rule \"{rule}\""),
             K::RuleLimit(rules) => write!(f, "{host} no longer has the rule limit \"{}\"", join(rules)),
+            K::OrgRule(org, rule) => write!(f, "org {org} no longer has the rule \"{rule}\""),
             K::Device => write!(f, "{host} no longer needs a known device"),
+            K::Exempt(by) => {
+                write!(
+                    f,
+                    "the rules of the organisation no longer apply to {host}: the resource {by} serves it"
+                )
+            }
             K::VpnOnly => write!(f, "{host} can now be reached without the VPN"),
             K::Private(port) => {
                 write!(f, "the service at the private port {port} of {host} now has a public port")

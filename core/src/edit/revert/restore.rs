@@ -35,7 +35,9 @@ pub fn restore(
         .filter(|change| !matches!((change.key, change.after), (Key::ApiKey(_), None)))
         // A restore must not disconnect the database that records it, redirect the copies of backups, or lift the bans of
         // CrowdSec.
-        .filter(|change| !matches!(change.key, Key::Postgres | Key::Valkey | Key::BackupBucket | Key::CrowdSec))
+        .filter(|change| {
+            !matches!(change.key, Key::Postgres | Key::Valkey | Key::BackupBucket | Key::CrowdSec)
+        })
         .map(|change| (change.key.clone(), change.after.map(|spec| sealed::as_in(now, spec))))
         .collect();
     let is_undone = |key: &Key| undone.is_some_and(|undone| undone.spec(key) == now.spec(key));
@@ -114,7 +116,10 @@ pub fn restore(
 /// `current` limits its access.
 fn omit_protected_aliases(earlier: &mut ResourceSpec, current: &ResourceSpec, now: &ClusterState) {
     earlier.aliases.retain(|alias| {
-        current.has_name(alias) || now.resource_at(alias).is_none_or(|other| !refuses_some(now, other.id))
+        current.has_name(alias)
+            || now
+                .resource_at(alias)
+                .is_none_or(|other| !refuses_some(now, other.id) && !now.loses_org_rules(other, current))
     });
 }
 

@@ -60,7 +60,8 @@ impl<'a> CrowdSecReports<'a> {
 pub(super) fn problems(situation: &Situation) -> Vec<ClusterProblem> {
     let Some(spec) = situation.state.crowdsec() else { return Vec::new() };
     let reports = CrowdSecReports::new(situation, spec);
-    let warning = |key: &str, texts| ClusterProblem::warning(ProblemKind::CrowdSec, key, Subject::cluster(), texts);
+    let warning =
+        |key: &str, texts| ClusterProblem::warning(ProblemKind::CrowdSec, key, Subject::cluster(), texts);
     let outage = reports.error().map(|cause| {
         let remedy = format!(
             "Check that CrowdSec runs at {}, and that `cscli bouncers list` contains the bouncer. Until then, known bans \
@@ -71,7 +72,8 @@ pub(super) fn problems(situation: &Situation) -> Vec<ClusterProblem> {
     });
     let overflow = reports.newest().filter(|seen| seen.omitted > 0).map(|seen| {
         let cause = format!("the oldest {} of them are beyond the limit, and don't apply", seen.omitted);
-        let remedy = "Subscribe to fewer blocklists, or delete decisions with `cscli decisions delete`.".to_owned();
+        let remedy =
+            "Subscribe to fewer blocklists, or delete decisions with `cscli decisions delete`.".to_owned();
         warning("limit", ("CrowdSec has too many decisions".to_owned(), cause, remedy))
     });
     outage.into_iter().chain(overflow).collect()

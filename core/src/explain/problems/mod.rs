@@ -18,6 +18,7 @@ pub mod downtime;
 mod floating;
 mod health_checks;
 mod hidden_names;
+mod locations;
 mod nodes;
 mod oidc;
 mod outdated;
@@ -174,6 +175,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         databases::supervised,
         state_directory::losses,
         state_size::nearly_full,
+        locations::lost_files,
         rules::without_database,
         rules::dead_denials,
         vpn::problems,

@@ -51,7 +51,7 @@ pub(super) fn without_database(situation: &Situation) -> Vec<ClusterProblem> {
         (
             summary,
             cause,
-            "Add a location database to `dns.regions` in the configuration of each node, or remove the rule."
+            "Add a location database with `pangolinctl location-database add FILE`, or remove the rule."
                 .to_owned(),
         )
     };
@@ -125,7 +125,8 @@ pub(super) fn dead_denials(situation: &Situation) -> Vec<ClusterProblem> {
     let orgs = state.orgs().values().filter(|org| might_hide_denial(state.org_rules(&org.id)));
     let of_orgs = orgs.filter_map(|org| {
         let id = &org.id;
-        let dead = dead_org_rules(state, id, &mut Work::for_list()).into_iter().find(DeadRule::fails_to_deny)?;
+        let dead =
+            dead_org_rules(state, id, &mut Work::for_list()).into_iter().find(DeadRule::fails_to_deny)?;
         let texts = (dead.statement(&format!("org {id}")), dead.cause(), format!("{}.", dead.remedy()));
         Some(ClusterProblem::warning(ProblemKind::Rule, format!("org/{id}/dead"), org.subject(state), texts))
     });

@@ -321,11 +321,13 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         text.push_str(&format!(", exempt from the rules of org {}", resource.org));
     }
     let summary = AccessSummary::of(history.state, resource, &mut Work::for_resource());
-    if settings.has_rules() || !org_rules.is_empty() || !summary.ports.is_empty() || summary.tokens.is_some() {
+    if settings.has_rules() || !org_rules.is_empty() || !summary.ports.is_empty() || summary.tokens.is_some()
+    {
         text.push_str(&format!(". Who can get in: {summary}"));
     }
     let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];
-    let of_org = history.edit(&Object::Org(resource.org.clone()), &["rules"]).filter(|_| !org_rules.is_empty());
+    let of_org =
+        history.edit(&Object::Org(resource.org.clone()), &["rules"]).filter(|_| !org_rules.is_empty());
     history.fact(text, [history.edit(&Object::Resource(resource.id), &fields), of_org])
 }
 

@@ -34,7 +34,11 @@ pub fn print_rule(stored: &str) -> Option<(u32, String)> {
 /// Returns stored rules as [`print_rule`] shows them, each after its number.
 #[must_use]
 pub fn print_numbered(stored: &[String]) -> Vec<String> {
-    stored.iter().filter_map(|rule| print_rule(rule)).map(|(number, rule)| format!("{number} {rule}")).collect()
+    stored
+        .iter()
+        .filter_map(|rule| print_rule(rule))
+        .map(|(number, rule)| format!("{number} {rule}"))
+        .collect()
 }
 
 /// Distance between the numbers of rules that have none in the document.

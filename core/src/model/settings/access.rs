@@ -261,9 +261,7 @@ pub(super) fn prepare_rules(texts: &mut Vec<String>, stored: &[String], what: &s
         let (number, is_marked, rest) = split_rule(rule).map_err(in_field(&field))?;
         let check_length = |text: &str| match text.len() <= ACCESS_RULE_MAX {
             true => Ok(()),
-            false => {
-                Err(invalid(format!("rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit")))
-            }
+            false => Err(invalid(format!("rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit"))),
         };
         check_length(rule)?;
         if rule.contains(char::is_control) {

@@ -42,7 +42,9 @@ impl LocationKind {
     /// Returns the kind with this name, in any case.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        [Self::Region, Self::Country, Self::Asn].into_iter().find(|kind| kind.as_str().eq_ignore_ascii_case(name))
+        [Self::Region, Self::Country, Self::Asn]
+            .into_iter()
+            .find(|kind| kind.as_str().eq_ignore_ascii_case(name))
     }
 }
 
@@ -104,10 +106,18 @@ mod tests {
 
     #[test]
     fn only_a_digest_can_name_a_file() {
-        for (sha256, is_valid) in
-            [("0f".repeat(32), true), ("0F".repeat(32), false), ("0f".repeat(31), false), ("../a".repeat(16), false)]
-        {
-            let file = LocationFile { sha256, size: 1, database_type: String::new(), built_at: Moment(Timestamp(0)) };
+        for (sha256, is_valid) in [
+            ("0f".repeat(32), true),
+            ("0F".repeat(32), false),
+            ("0f".repeat(31), false),
+            ("../a".repeat(16), false),
+        ] {
+            let file = LocationFile {
+                sha256,
+                size: 1,
+                database_type: String::new(),
+                built_at: Moment(Timestamp(0)),
+            };
             let files = LocationFiles::from([(LocationKind::Asn, file)]);
             assert_eq!(check(&files).is_ok(), is_valid, "{files:?}");
         }

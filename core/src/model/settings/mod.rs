@@ -18,6 +18,7 @@ mod batch_refusal;
 mod blueprint;
 mod branding;
 mod cluster;
+mod crowdsec;
 pub mod dns;
 mod dns_provider;
 mod domain;
@@ -64,6 +65,7 @@ pub use blueprint::{
 };
 pub use branding::{LOGO_MAX, Logo, Operator};
 pub use cluster::{CapacitySpec, ClusterSpec};
+pub use crowdsec::CrowdSecSpec;
 pub use dns_provider::{DNS_PROVIDERS_MAX, DnsApi, DnsProviderSpec, WebhookChanges};
 pub use domain::{DomainSpec, RecordSetSpec, ZoneSpec};
 pub use grant::{Grant, Grants};
@@ -73,7 +75,9 @@ pub use icon::Icon;
 pub use invalid::InvalidSetting;
 pub use issuer::{ExternalAccountSpec, IssuerSpec};
 pub use key::{Key, Kind};
-pub use location_database::{LOCATION_FILE_MAX, LOCATION_TYPE_MAX, LocationFile, LocationFiles, LocationKind};
+pub use location_database::{
+    LOCATION_FILE_MAX, LOCATION_TYPE_MAX, LocationFile, LocationFiles, LocationKind,
+};
 pub use maintenance::{MAINTENANCE_TEXT_MAX, MaintenanceSpec};
 pub use maintenance_schedule::{MaintenanceSchedule, ScheduleDays, StoredSchedule};
 pub use oidc::OidcSpec;

@@ -8,10 +8,10 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    AlertChannelSpec, ApiKeySpec, BackupBucketSpec, CapacitySpec, ClusterSpec, DnsProviderSpec, DomainSpec,
-    CrowdSecSpec, FieldChange, HeartbeatSpec, InvalidSetting, IssuerSpec, Key, Kind, MailSpec, OrgSpec, PostgresSpec,
-    ProviderSpec, RecordSetSpec, ResourceSpec, RestrictionSpec, RoleSpec, Shape, SiteSpec, TargetSpec,
-    UserSpec, ValkeySpec, ZoneSpec,
+    AlertChannelSpec, ApiKeySpec, BackupBucketSpec, CapacitySpec, ClusterSpec, CrowdSecSpec, DnsProviderSpec,
+    DomainSpec, FieldChange, HeartbeatSpec, InvalidSetting, IssuerSpec, Key, Kind, MailSpec, OrgSpec,
+    PostgresSpec, ProviderSpec, RecordSetSpec, ResourceSpec, RestrictionSpec, RoleSpec, Shape, SiteSpec,
+    TargetSpec, UserSpec, ValkeySpec, ZoneSpec,
     fields::{self, Part},
 };
 use crate::{

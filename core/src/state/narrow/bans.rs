@@ -38,7 +38,10 @@ mod tests {
     fn entries(list: &[(u8, u64)]) -> BanEntries {
         let entry = |host: u8, end: u64| {
             let until = (end > 0).then_some(Moment(Timestamp(end)));
-            (format!("192.0.2.{host}/32").parse().expect("a network"), BanSpec { until, reason: String::new() })
+            (
+                format!("192.0.2.{host}/32").parse().expect("a network"),
+                BanSpec { until, reason: String::new() },
+            )
         };
         list.iter().map(|listed| entry(listed.0, listed.1)).collect()
     }

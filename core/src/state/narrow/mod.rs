@@ -12,8 +12,8 @@ use ipnet::IpNet;
 
 use crate::{
     model::{
-        AccessSpec, ClusterSpec, MailSpec, OrgSpec, PortName, PortSpec, ProviderSpec, ResourceSpec, ScannerMode, SiteSpec, Spec, TargetSpec,
-        UsersSpec,
+        AccessSpec, ClusterSpec, MailSpec, OrgSpec, PortName, PortSpec, ProviderSpec, ResourceSpec,
+        ScannerMode, SiteSpec, Spec, TargetSpec, UsersSpec,
         access::{ANY_DOMAIN, RULE_LIMITS_MAX, VpnAccess, includes_guest},
         traffic::{NETWORKS_MAX, PortKind},
     },

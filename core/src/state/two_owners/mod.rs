@@ -75,6 +75,7 @@ impl RestrictionSpec {
             device: limits.device,
             vpn: if declared.private { VpnAccess::Only } else { limits.vpn },
             admit_seconds: added.admit_seconds,
+            skip_org_rules: added.skip_org_rules,
             origins: added.origins.clone(),
             isolated_grace_seconds: limits.isolated_grace_seconds,
             requests_per_minute: limits.requests_per_minute,
@@ -201,6 +202,7 @@ impl RestrictionSpec {
             requests_per_minute,
             cluster_requests_per_minute,
             oidc,
+            skip_org_rules,
             public,
             pin: _,
             password: _,
@@ -211,6 +213,7 @@ impl RestrictionSpec {
         } = &spec.access;
         self.added.origins.clone_from(origins);
         self.added.admit_seconds = *admit_seconds;
+        self.added.skip_org_rules = *skip_org_rules;
         self.added.oidc.clone_from(oidc);
         self.added.private_ports.clone_from(&spec.private_ports);
         let limits = &mut self.limits;

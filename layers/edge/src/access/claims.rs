@@ -203,10 +203,19 @@ impl Claims {
         }
     }
 
+    /// Marks a request through the VPN whose profile has ended or is locked. The log would not show that it can forge its address.
+    pub(super) fn mark_vpn(&self, proof: &Proof, mut credentials: LoggedCredentials) -> LoggedCredentials {
+        if self.profile.is_some() && proof.users().next().is_none() {
+            credentials.profile_factors = 1;
+        }
+        credentials
+    }
+
     /// Returns what the log keeps of a request to a resource without access settings.
     pub(super) fn unchecked(&self, has_basic: bool) -> LoggedCredentials {
         LoggedCredentials {
             has_basic: (!has_basic).then_some(false),
+            profile_factors: self.profile.is_some().into(),
             is_websocket: self.kind.kind() == RequestKind::WebSocket,
             is_preflight: self.kind.kind() == RequestKind::Preflight,
             is_cross_origin: self.cross_origin,

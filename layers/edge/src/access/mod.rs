@@ -349,12 +349,14 @@ async fn check(
             result = check_access(policy, &facts);
         }
     }
-    if let Some(name) = facts.mail.or(basic_user.as_deref()).filter(|_| proof.logged_user(control).is_none()) {
+    if let Some(name) = facts.mail.or(basic_user.as_deref()).filter(|_| proof.logged_user(control).is_none())
+    {
         trace.set_user(name);
     }
     let credentials = LoggedCredentials::of(policy, &facts, has_basic && facts.basic.is_none());
-    trace.set_credentials(credentials, claims.access_key(&proof));
-    let is_identified = (standing.is_scanner || standing.ban.is_some()) && bans::is_identified(policy, &facts);
+    trace.set_credentials(claims.mark_vpn(&proof, credentials), claims.access_key(&proof));
+    let is_identified =
+        (standing.is_scanner || standing.ban.is_some()) && bans::is_identified(policy, &facts);
     // A node that can't check the credentials says so, because the client should try again.
     if let Some(ban) = standing.ban.as_ref().filter(|_| !is_identified && result.access != Access::Unsure) {
         return (Decision::Banned(ban.clone(), result.access), result.reason);
@@ -365,7 +367,12 @@ async fn check(
             Decision::Refused(Refused::LOCKED_PROFILE)
         }
         Some(Refused::DENIED) => {
-            gate.record_refusal(visitor, claims.client, proof.logged_user(control), &result.reason.to_string());
+            gate.record_refusal(
+                visitor,
+                claims.client,
+                proof.logged_user(control),
+                &result.reason.to_string(),
+            );
             Decision::Refused(denied(&facts, result.reason))
         }
         Some(refused) => Decision::Refused(refused),

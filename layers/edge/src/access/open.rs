@@ -150,8 +150,14 @@ pub(crate) async fn watch(context: &Arc<EdgeContext>) {
             let snapshot = context.snapshot.load_full();
             let now = now();
             let gate = &*context.gate;
-            let round =
-                Round { gate, bans: &context.bans, version: gate.version(), snapshot: &snapshot, now, isolated: gate.isolated() };
+            let round = Round {
+                gate,
+                bans: &context.bans,
+                version: gate.version(),
+                snapshot: &snapshot,
+                now,
+                isolated: gate.isolated(),
+            };
             watched.retain_mut(|(request, last, pause)| {
                 let Some(open) = request.upgrade() else { return false };
                 round.check(&open, last);

@@ -9,7 +9,9 @@ use std::{
 use pangolin_core::{
     Timestamp,
     access::{
-        Access, Location, Reason, RequestFacts, bans::Ban, check_access,
+        Access, Location, Reason, RequestFacts,
+        bans::Ban,
+        check_access,
         ports::{OTHER_ADDRESS, PortEntry, PortGuard},
         vpn::NetworkFacts,
     },
@@ -22,7 +24,9 @@ use tokio::{
 };
 
 use super::{open::INTERVAL, rule_of};
-use crate::{SessionState, bans::Entrance, context::EdgeContext, request_log::Trace, snapshot::Port, vpn::VpnClient};
+use crate::{
+    SessionState, bans::Entrance, context::EdgeContext, request_log::Trace, snapshot::Port, vpn::VpnClient,
+};
 
 /// Without any change, flows are checked at multiples of this time, for rules about times and for the grace time.
 const RECHECK_MS: u64 = 5000;
@@ -103,7 +107,10 @@ impl PortClient {
         ban.iter().for_each(|ban| context.bans.count_refusal(ban));
         let permit = ban
             .as_ref()
-            .map_or_else(|| check(context, &port, peer, state.as_ref()), |ban| Err(Reason::Because(ban.source.refusal())))
+            .map_or_else(
+                || check(context, &port, peer, state.as_ref()),
+                |ban| Err(Reason::Because(ban.source.refusal())),
+            )
             .and_then(|_| port.permit(proven.ip()).ok_or(Reason::Because(TOO_MANY)));
         // Anyone can forge the source of a datagram.
         if permit.is_err() && vpn.is_none() && matches!(port.kind, PortKind::Udp(_)) {

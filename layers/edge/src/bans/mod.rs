@@ -172,13 +172,21 @@ impl Bans {
     }
 
     /// Returns what the bans mean for a request to a resource. `org` is none for a withheld name.
-    pub(crate) fn of_request(&self, org: Option<&Slug>, client: IpAddr, path: &str, uses_vpn: bool) -> Standing {
+    pub(crate) fn of_request(
+        &self,
+        org: Option<&Slug>,
+        client: IpAddr,
+        path: &str,
+        uses_vpn: bool,
+    ) -> Standing {
         let is_challenge = path.strip_prefix(CHALLENGE_PATH).is_some_and(is_plain);
         let Some(org) = org.filter(|_| !is_challenge) else { return Standing::default() };
         let now = clock::now();
         match uses_vpn {
             // The profile identifies its person.
-            true => Standing { ban: self.planned.load().by_operator(Some(org), client, now), is_scanner: false },
+            true => {
+                Standing { ban: self.planned.load().by_operator(Some(org), client, now), is_scanner: false }
+            }
             false => self.standing(org, client, Entrance::Web, now),
         }
     }
@@ -197,7 +205,10 @@ impl Bans {
     /// Counts a probe if it has found nothing.
     pub(crate) fn add_probe(&self, org: &Slug, client: IpAddr, probe: &Probe, end: ProbeEnd) {
         // A router or a container runtime can give all its clients the same private address.
-        if probe.counts(end) && !is_private(client.to_canonical()) && !self.is_exempt(org, client, clock::now()) {
+        if probe.counts(end)
+            && !is_private(client.to_canonical())
+            && !self.is_exempt(org, client, clock::now())
+        {
             // The time is read under the lock, so that `changes` misses nothing.
             self.scanners.write().add_probe(Instant::now(), org, client_network(client), &probe.name);
         }
@@ -295,7 +306,11 @@ mod tests {
             ("/.well-known/acme-challenge/%2e%2e/%2e%2e/admin", true, true),
         ] {
             assert_eq!(bans.at_control_host(client, path).is_some(), at_control_host, "{path}");
-            assert_eq!(bans.of_request(Some(&home), client, path, false).ban.is_some(), at_resource, "{path}");
+            assert_eq!(
+                bans.of_request(Some(&home), client, path, false).ban.is_some(),
+                at_resource,
+                "{path}"
+            );
         }
     }
 

@@ -36,7 +36,9 @@ impl Probe {
     pub(super) fn counts(&self, end: ProbeEnd) -> bool {
         match end {
             ProbeEnd::Refused => true,
-            ProbeEnd::Answered(status) => !self.has_cookie && matches!(status.as_u16(), 401 | 403 | 404 | 410),
+            ProbeEnd::Answered(status) => {
+                !self.has_cookie && matches!(status.as_u16(), 401 | 403 | 404 | 410)
+            }
         }
     }
 }

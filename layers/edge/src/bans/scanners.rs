@@ -238,7 +238,9 @@ impl Scanners {
 }
 
 fn current(table: &RecentMap<Key, Option<Prober>>, now: Instant) -> impl Iterator<Item = (IpAddr, &Prober)> {
-    table.iter().filter_map(move |entry| Some((entry.0.1, entry.1.as_ref().filter(|known| known.until > now)?)))
+    table
+        .iter()
+        .filter_map(move |entry| Some((entry.0.1, entry.1.as_ref().filter(|known| known.until > now)?)))
 }
 
 #[cfg(test)]

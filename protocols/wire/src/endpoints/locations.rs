@@ -2,8 +2,8 @@
 
 use super::declaration::endpoints;
 use crate::{
-    AddLocationDatabase, LOCATION_PART_MAX, LocationDatabase, LocationDatabaseList, LocationPart, LocationUpload,
-    StartLocationUpload,
+    AddLocationDatabase, LOCATION_PART_MAX, LocationDatabase, LocationDatabaseList, LocationPart,
+    LocationUpload, StartLocationUpload,
 };
 
 /// Largest body with a part. Base64 needs four bytes for three.

@@ -182,7 +182,8 @@ async fn add(
     let changed = change(call, org, network, edit).await?;
     // A concurrent request might have removed it already.
     let stored = list.of(&changed.state, org).and_then(|entries| entries.get(&network)).cloned();
-    let terms = stored.unwrap_or_else(|| BanSpec { until, reason: request.reason.clone().unwrap_or_default() });
+    let terms =
+        stored.unwrap_or_else(|| BanSpec { until, reason: request.reason.clone().unwrap_or_default() });
     let effect = if list == List::Bans { "banned" } else { "exempt from automatic bans" };
     let message = format!("{network} is {effect} in {} {}", scope_text(org), until_text(terms.until));
     let warnings = match list {
@@ -207,16 +208,26 @@ fn remaining_bans(state: &ClusterState, org: Option<&Slug>, network: IpNet) -> V
 }
 
 /// Returns the latest end of the automatic bans that apply to a whole network.
-fn automatic_end(state: &ClusterState, org: Option<&Slug>, network: IpNet, found: &FoundBans) -> Option<Moment> {
+fn automatic_end(
+    state: &ClusterState,
+    org: Option<&Slug>,
+    network: IpNet,
+    found: &FoundBans,
+) -> Option<Moment> {
     let is_exempt = List::Exemptions.current(state, org, now()).iter().any(|exemption| {
         exemption.network.contains(&network) && (org.is_some() || exemption.org_id.is_none())
     });
-    let scanners = found.scanners.iter().filter(|scanner| scanner.banned && scanner.network.contains(&network));
+    let scanners =
+        found.scanners.iter().filter(|scanner| scanner.banned && scanner.network.contains(&network));
     let decision = found.decision.iter().filter(|ban| !is_exempt && ban.network.contains(&network));
     scanners.map(|scanner| scanner.until).chain(decision.filter_map(|ban| ban.until)).max()
 }
 
-async fn remove_ban(call: &Call, org: Option<&Slug>, request: RemoveBan) -> Result<ApiResponse<()>, ApiFailure> {
+async fn remove_ban(
+    call: &Call,
+    org: Option<&Slug>,
+    request: RemoveBan,
+) -> Result<ApiResponse<()>, ApiFailure> {
     let network = network::parse(&request.network)?;
     let scope = scope_text(org);
     let found = call.automatic_bans(BanFilter { org: org.cloned(), address: Some(network.addr()) }).await;
@@ -224,7 +235,8 @@ async fn remove_ban(call: &Call, org: Option<&Slug>, request: RemoveBan) -> Resu
     let missing = || {
         let mut notes = remaining_bans(&call.state, org, network);
         notes.truncate(1);
-        notes.extend(found.as_ref().err().map(|error| format!("automatic bans are unknown, because {error}")));
+        notes
+            .extend(found.as_ref().err().map(|error| format!("automatic bans are unknown, because {error}")));
         notes.insert(0, format!("there is no ban of {network} in {scope}"));
         ApiFailure::new(Code::NotFound, notes.join("; ")).field("network").hint(format!(
             "To see what contains it, run `pangolinctl ban list {}`. Remove a ban with its own network and --org.",
@@ -248,11 +260,15 @@ async fn remove_ban(call: &Call, org: Option<&Slug>, request: RemoveBan) -> Resu
     let stored = List::Bans.of(&call.state, org).and_then(|bans| bans.get(&network));
     let message = match automatic {
         Some(end) if stored.is_none_or(|ban| ban.end() <= now()) => {
-            format!("automatic ban of {network} removed: it is exempt in {scope} until {end}, when the ban ends")
+            format!(
+                "automatic ban of {network} removed: it is exempt in {scope} until {end}, when the ban ends"
+            )
         }
         _ => {
             warnings.extend(automatic.map(|end| {
-                format!("an automatic ban of {network} still applies until {end}. To remove it too, repeat this")
+                format!(
+                    "an automatic ban of {network} still applies until {end}. To remove it too, repeat this"
+                )
             }));
             format!("ban of {network} in {scope} removed")
         }

@@ -34,9 +34,10 @@ pub(super) fn overlaps(one: IpNet, other: IpNet) -> bool {
 
 /// Returns a warning if a ban contains addresses to which it never applies.
 pub(super) fn own_addresses_warning(state: &ClusterState, network: IpNet) -> Option<String> {
-    let of_nodes = state.nodes().values().flat_map(|node| {
-        node.spec.public_addresses.iter().copied().chain([node.spec.peer_address.ip()])
-    });
+    let of_nodes = state
+        .nodes()
+        .values()
+        .flat_map(|node| node.spec.public_addresses.iter().copied().chain([node.spec.peer_address.ip()]));
     let mut addresses = of_nodes.chain(state.floating_addresses().map(|floating| floating.0));
     let mut proxies = state.cluster_spec().into_iter().flat_map(|spec| spec.proxies.keys());
     let has_node = addresses.any(|address| network.contains(&address));

@@ -106,6 +106,7 @@ pub(in crate::routes) fn add_refusal(verdict: &mut Verdict, client: IpAddr, visi
     if ![Finding::FAILS, Finding::OFF].contains(&verdict.finding.state.as_str()) {
         let words = format!("refuses {client}");
         verdict.text = format!("{words}: {}", visit.reason);
-        verdict.finding = Finding { state: Finding::FAILS.to_owned(), words, reason: Some(visit.reason.clone()) };
+        verdict.finding =
+            Finding { state: Finding::FAILS.to_owned(), words, reason: Some(visit.reason.clone()) };
     }
 }

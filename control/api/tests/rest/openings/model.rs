@@ -57,7 +57,8 @@ pub(super) fn reached(state: &ClusterState) -> Reached {
     let is_trusted = !state.cluster_spec().expect("a cluster").proxies.is_empty();
     for (client, (address, is_proxied)) in CLIENTS.into_iter().enumerate() {
         let peer = IpAddr::from(if is_proxied { PROXY } else { address });
-        let is_banned = plan.bans.by_operator(Some(&"lab".parse().expect("a name")), peer, Timestamp(1)).is_some();
+        let is_banned =
+            plan.bans.by_operator(Some(&"lab".parse().expect("a name")), peer, Timestamp(1)).is_some();
         for port in plan.ports.iter().filter(|port| port.kind != PortKind::Tls && !is_banned) {
             if port.rules.admits(peer)
                 && !(port.admits_networks && port.rules.allow.is_empty())

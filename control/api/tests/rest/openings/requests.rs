@@ -124,6 +124,7 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("DeleteSite v1", "", Nothing),
     ("PostOrgSignIn", r#"{"secondFactor": true}"#, Nothing),
     ("PostOrgSignIn", r#"{"secondFactor": false}"#, Everywhere(USERS)),
+    ("PostOrgRules", r#"{"rules": {"10": "deny method PURGE"}}"#, Nothing),
     ("PutRole", r#"{"name": "staff"}"#, Nothing),
     ("DeleteRole", "", Removal),
     ("PutUser", r#"{"email": "ada@example.com", "name": "Ada"}"#, Nothing),
@@ -162,8 +163,9 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PostRestore", r#"{"at": "$REVISION"}"#, Nothing),
 ];
 
-/// These routes only create, replace or show the credential or right that they name, and always need a recent sign-in.
+/// These routes only create, replace or show the credential, right or location database that they name, and always need a recent sign-in.
 pub(super) const CREDENTIALS: &str = "
+    PutLocationDatabase DeleteLocationDatabase
     PutApiKey PostRole PutUserLink PutAdministratorLink PutUserToken PutDevice PutDeviceAuthorities DeleteSecondFactor
     DeleteUserCredential PutIdentityProvider PutMailServer PostSiteSecret PutInvitation PutProvisioningKey PutToken
     PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset PutMember PutVpn PutVpnProfile
@@ -177,11 +179,11 @@ pub(super) const OPEN_NOTHING: &str = "
     DeleteDevice DeleteDeviceAuthorities PutRevokedDevice DeleteIdentityProvider DeleteMailServer PostMailTest
     PutFloatingAddress PostFloatingMove PostFloatingResume DeleteFloatingAddress
     PutDnsProvider PostDnsProviderResume DeleteDnsProvider PostControlHost PostControlHostRemove
-    PutHeartbeat DeleteHeartbeat PostHeartbeatTest PutBackupBucket DeleteBackupBucket PostBackupBucketTest
+    PutCrowdSec DeleteCrowdSec PutHeartbeat DeleteHeartbeat PostHeartbeatTest PutLocationUpload PutLocationPart PutBackupBucket DeleteBackupBucket PostBackupBucketTest
     PutAlertChannel DeleteAlertChannel PostAlertTest PostSiteTest PostRequestRetention PutPostgres DeletePostgres PutValkey DeleteValkey
     PutCertificate DeleteCertificate PostCertificateRenew PostCertificateRevoke PutIssuer DeleteIssuer PostIssuerAccountKey
     PutRecord PostRecord PostRecordRemove PostZoneImport PutSigning DeleteSigning PutRollover PostRollover PostRegion
     PostNearestNode PostAutopilot PostLeave PostDisband PostLeaderTransfer PostUpgrade PostNode DeleteNode PostNodePromote
-    PostNodeCapacity PutNodeService PutBackup PostBackupExport PostBackupsVerify PostAccessPreview PostRestorePreview PostUndoPreview PostKeyringRotate
+    PostNodeCapacity PutNodeService PutBackup PostBackupExport PostBackupsVerify PostAccessPreview PostOrgRulesPreview PostRestorePreview PostUndoPreview PostKeyringRotate
     PostKeyringRetire PostReplaceAuthority PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause
     PostDatabaseResume PostDatabaseRebuild PostDatabaseRelease PostDatabaseSettings";

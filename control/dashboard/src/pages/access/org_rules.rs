@@ -67,7 +67,8 @@ impl OrgAccess {
         let list = Arc::new(self.list.clone());
         let stored = self.list.rules.clone();
         let request = Arc::new(move |fields: &Value| {
-            change::read_request(fields, &convert, &stored).map(|request| SetOrgRules { rules: request.rules })
+            change::read_request(fields, &convert, &stored)
+                .map(|request| SetOrgRules { rules: request.rules })
         });
         let for_question = request.clone();
         let for_effects = request.clone();
@@ -115,7 +116,8 @@ async fn show(ctx: PageContext) -> Shown {
     let rows = list.exempt.iter().map(|resource| {
         let tab = format!("/resources/{org}/{}/access", resource.nice_id);
         let host = resource.full_domain.as_str();
-        let change = action(can_change, &format!("{tab}/exemption"), "Change", &format!("the exemption of {host}"));
+        let change =
+            action(can_change, &format!("{tab}/exemption"), "Change", &format!("the exemption of {host}"));
         [html! { a href=(tab) { (host) } }, change]
     });
     let empty = "No application is exempt. To exempt one, open its Access tab.";
@@ -150,7 +152,11 @@ pub(super) fn inherited(access: &Access) -> Markup {
         a href=(path(&access.resource.org_id)) { "Open" span.hidden { " the rules of the organisation" } }
         @if settings.skip_org_rules || !list.is_empty() { (access.action("exemption", verb, "")) }
     } };
-    section("Rules of the organisation", aside, table("org-rules", ["Applies to", "Action|whole"], rows, empty))
+    section(
+        "Rules of the organisation",
+        aside,
+        table("org-rules", ["Applies to", "Action|whole"], rows, empty),
+    )
 }
 
 async fn exemption(ctx: PageContext) -> Prepared {
@@ -164,7 +170,11 @@ async fn exemption(ctx: PageContext) -> Prepared {
         .button("Save the exemption")
         .notice("Exemption saved");
     Ok(match is_exempt {
-        true => form.consequence("Without the exemption, the rules also end open connections that they deny."),
-        false => form.warning(format!("With the exemption, visitors whom these rules deny can reach {host}.")),
+        true => {
+            form.consequence("Without the exemption, the rules also end open connections that they deny.")
+        }
+        false => {
+            form.warning(format!("With the exemption, visitors whom these rules deny can reach {host}."))
+        }
     })
 }

@@ -142,7 +142,8 @@ pub(super) fn about_rules(
 /// Returns the question about a change of the rules of an organisation.
 pub(super) fn about_org_rules(list: &OrgRuleList, request: &SetOrgRules) -> Option<Question> {
     let denies_all = |rules: &RuleList| {
-        let policy = AccessPolicy { org_rules: parsed(rules).into(), public: true, ..AccessPolicy::default() };
+        let policy =
+            AccessPolicy { org_rules: parsed(rules).into(), public: true, ..AccessPolicy::default() };
         WebAccess::of(&policy, &mut Work::for_resource()).denies_all
     };
     let effect = (denies_all(&changed(&list.rules, &request.rules)) && !denies_all(&list.rules))
@@ -164,7 +165,7 @@ fn about_list(
     let blocking = |rules| blocking_rule(parsed(rules), unknown);
     if let Some(reason) = blocking(&after).filter(|reason| Some(reason) != blocking(before).as_ref()) {
         sentences.push(format!(
-            "This would refuse everyone from the internet: {reason}. First add a location database to `dns.regions` on each node."
+            "This would refuse everyone from the internet: {reason}. First add a location database: see “Cluster › DNS › Location databases”."
         ));
     }
     sentences.extend(effect);

@@ -32,7 +32,11 @@ const ACTIONS: Actions = [
 pub(super) const ORG_ACTIONS: Actions = [
     ("deny", "deny", "Deny: no one has access"),
     ("pass", "require sign-in", "Require sign-in: no rule of a protected application can skip the sign-in"),
-    ("allow", "leave to the application", "Leave to the application: skip the other rules of the organisation"),
+    (
+        "allow",
+        "leave to the application",
+        "Leave to the application: skip the other rules of the organisation",
+    ),
     ("off", "off", "Off: keep the rule, but don't use it"),
 ];
 
@@ -86,7 +90,11 @@ impl Owner {
     }
 
     /// Returns a form with a function that converts the values of its fields to the request.
-    fn change_with(&self, title: String, convert: impl Fn(&Value) -> Value + Send + Sync + 'static) -> ChangeForm {
+    fn change_with(
+        &self,
+        title: String,
+        convert: impl Fn(&Value) -> Value + Send + Sync + 'static,
+    ) -> ChangeForm {
         match self {
             Self::Resource(access) => access.change_with(title, RoleNames::new(), convert),
             Self::Org(org) => org.change_with(title, convert),
@@ -130,7 +138,8 @@ pub(super) fn editor(
     });
     let empty = "No rules. They deny or allow requests by network, country, path, method, time or device.";
     let aside = html! { span.links { span { "the first match applies" } (link("new", "Add a rule", "")) } };
-    let content = html! { (table("rules", ["Applies to", "Action|whole", "Actions|actions"], rows, empty)) (notes) };
+    let content =
+        html! { (table("rules", ["Applies to", "Action|whole", "Actions|actions"], rows, empty)) (notes) };
     section("Rules", aside, content)
 }
 
@@ -168,15 +177,26 @@ fn rule_form(owner: &Owner, title: String, current: Option<(u32, &str)>) -> Chan
         parsed => parsed.map_err(|_| "Enter a whole number".to_owned()),
     };
     let examples = html! { dl.facts.once { @for (name, example) in EXAMPLES { dt { (name) } dd { code { (example) } } } } };
-    let note = if let Owner::Resource(access) = owner { manager_note(&access.spec) } else { html! {} };
+    let note = if let Owner::Resource(access) = owner {
+        manager_note(&access.spec)
+    } else {
+        html! {}
+    };
     let actions = if matches!(owner, Owner::Org(_)) { ORG_ACTIONS } else { ACTIONS };
     let mut form = owner
         .change_with(title, move |fields| request(fields, former))
         .introduction(html! { (note) details.once { summary { "Examples of values" } (examples) } })
         .fields(conditions::fields(conditions))
         .fields([
-            Field::radios("action", "Action", actions.map(|(action, _, label)| (action, label))).value(action).required(),
-            Field::number("number", "Number").value(former.unwrap_or(next)).hint("The lowest number is checked first.").parsed(unused).required().advanced(),
+            Field::radios("action", "Action", actions.map(|(action, _, label)| (action, label)))
+                .value(action)
+                .required(),
+            Field::number("number", "Number")
+                .value(former.unwrap_or(next))
+                .hint("The lowest number is checked first.")
+                .parsed(unused)
+                .required()
+                .advanced(),
         ])
         .consequence("A rule without conditions applies to every request.")
         .button("Save the rule")
@@ -187,7 +207,9 @@ fn rule_form(owner: &Owner, title: String, current: Option<(u32, &str)>) -> Chan
         );
     }
     let Owner::Resource(access) = owner else {
-        return form.consequence("You can still open the dashboard and sign in, because the rule does not apply there.");
+        return form.consequence(
+            "You can still open the dashboard and sign in, because the rule does not apply there.",
+        );
     };
     match access.is_public() && !access.settings.device {
         true => form

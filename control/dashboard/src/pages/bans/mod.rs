@@ -35,7 +35,11 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 /// Reads the lists of an organisation, or else those of the whole cluster.
-async fn read(ctx: &PageContext, org: Option<&Slug>, address: Option<IpAddr>) -> Result<BanOverview, Failure> {
+async fn read(
+    ctx: &PageContext,
+    org: Option<&Slug>,
+    address: Option<IpAddr>,
+) -> Result<BanOverview, Failure> {
     let query = BanQuery { address };
     match org {
         Some(org) => ctx.get_with(GetOrgBans(org.clone()), query).await,
@@ -61,11 +65,16 @@ async fn show(ctx: PageContext) -> Shown {
     if let Some(part) = typed.filter(|_| address.is_none()) {
         keep_matches(&mut overview, &part.to_lowercase());
     }
-    let source = if ctx.sees_cluster() { crowdsec::section(&ctx).await? } else { html! {} };
+    let source = if ctx.sees_cluster() {
+        crowdsec::section(&ctx).await?
+    } else {
+        html! {}
+    };
     let own = [("org", org.map_or("", Slug::as_str))];
     let can_add = org.map_or_else(|| ctx.can_change_anything(), |org| ctx.can_change(Some(org)));
     let ban = html! { @if can_add { a.button.primary href=(text::address("/bans/new", &own)) { "Ban an address" } } };
-    let exempt = html! { @if can_add { a href=(text::address("/bans/exempt", &own)) { "Add an exemption" } } };
+    let exempt =
+        html! { @if can_add { a href=(text::address("/bans/exempt", &own)) { "Add an exemption" } } };
     let main = html! {
         (title("Bans", "Addresses that can't reach your applications, and scanners that look for holes in them.", ban))
         (activity_tabs(&ctx))
@@ -98,7 +107,8 @@ fn keep_matches(overview: &mut BanOverview, part: &str) {
 /// Links to the organisations of a user who has several, and who can't read the cluster.
 fn org_picks(ctx: &PageContext) -> Markup {
     let names = ctx.caller.orgs.keys().map(Slug::as_str).enumerate();
-    let choices: Vec<_> = names.map(|(position, name)| (name, if position == 0 { "" } else { name })).collect();
+    let choices: Vec<_> =
+        names.map(|(position, name)| (name, if position == 0 { "" } else { name })).collect();
     html! { @if !ctx.sees_cluster() && choices.len() > 1 { (picks(ctx, "Organisation", "org", &choices)) } }
 }
 

@@ -72,7 +72,8 @@ async fn list(ctx: PageContext) -> Shown {
 async fn remove(ctx: PageContext) -> Prepared {
     let kind: String = ctx.parameter("kind")?;
     let databases = ctx.get(GetLocationDatabases).await?.databases;
-    let database = databases.iter().find(|database| database.kinds.contains(&kind)).ok_or(PageError::NotFound)?;
+    let database =
+        databases.iter().find(|database| database.kinds.contains(&kind)).ok_or(PageError::NotFound)?;
     let title = format!("Remove the {} database", database.kinds.join(" and "));
     Ok(ChangeForm::new(title, &DeleteLocationDatabase(kind.clone()))
         .below("DNS", "/dns")

@@ -23,7 +23,7 @@ const PAGES: [Place; 5] = [
 ];
 
 /// What people do. An action for one object leads to the list of such objects.
-const ACTIONS: [Place; 21] = [
+const ACTIONS: [Place; 22] = [
     place("Publish an application, or a TCP or UDP port", "/resources/new", Need::Change),
     place("Apply a file", "/resources/apply", Need::Change),
     place("Connect a site", "/sites/new", Need::Change),
@@ -44,6 +44,7 @@ const ACTIONS: [Place; 21] = [
     place("Add an identity provider", "/identity/new-provider", Need::ChangeCluster),
     place("Rotate the key for OpenID Connect", "/settings/cluster/rotate-oidc-key", Need::ChangeCluster),
     place("Create an organisation", "/settings/new-org", Need::ChangeCluster),
+    place("Restrict all applications by country or network (geoblocking)", "/settings", Need::Change),
     place("Undo a change", "/events", Need::ChangeCluster),
 ];
 
@@ -211,6 +212,7 @@ mod tests {
             ("smtp", "/identity/mail/edit"),
             ("status", "/settings/status-pages"),
             ("drain", "/nodes"),
+            ("geoblocking", "/settings"),
             ("backup", "/backups"),
             ("scanner", "/bans"),
             ("block ip", "/bans/new"),
