@@ -1,6 +1,6 @@
 //! Decides whether a request counts as a probe of its client. In doubt it does not, because a ban can hit a whole household.
 
-use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use pangolin_core::access::bans::probe_of;
 
 use crate::access::client;
@@ -27,9 +27,12 @@ impl Probe {
     pub(crate) fn of<B>(request: &Request<B>) -> Option<Self> {
         let name = probe_of(request.uri().path())?;
         let headers = request.headers();
-        // Programs that synchronise files ask for any name.
-        let has_credentials = headers.contains_key(header::AUTHORIZATION) || client::token(headers).is_some();
-        (!has_credentials && !is_from_page(headers))
+        // Programs that synchronise files ask for any name. Many WebDAV clients send credentials only after status 401.
+        let is_usual = [Method::GET, Method::HEAD, Method::POST].contains(request.method());
+        let has_credentials = headers.contains_key(header::AUTHORIZATION)
+            || client::token(headers).is_some()
+            || client::split_token_in_query(request.uri()).is_some();
+        (is_usual && !has_credentials && !is_from_page(headers))
             .then(|| Self { name, has_cookie: headers.contains_key(header::COOKIE) })
     }
 
@@ -46,13 +49,18 @@ impl Probe {
 /// Returns whether a page or a mail might have started a request. Pages of the same origin count, too: people can put images
 /// into wikis and forums.
 fn is_from_page(headers: &HeaderMap) -> bool {
-    // Browsers prefetch for a page with `Sec-Fetch-Site: none`.
-    const MARKS: [&str; 5] = ["referer", "origin", "sec-purpose", "purpose", "x-moz"];
+    // A browser opens the link in a mail program with `Sec-Fetch-Site: none`, so its value does not matter. The last field is
+    // that of Apple's media player, which loads videos for pages.
+    const MARKS: [&str; 7] =
+        ["sec-fetch-site", "referer", "origin", "sec-purpose", "purpose", "x-moz", "x-playback-session-id"];
+    // Outlook and Word load images without any of the other signs.
+    const AGENTS: [&str; 3] = ["ms-office", "Microsoft Office", "Microsoft Outlook"];
     // Old browsers and mail programs send no `Sec-Fetch-Site`, and a page can hide its address.
     const PARTS: [&str; 4] = ["image/", "video/", "audio/", "text/css"];
     let accept = headers.get(header::ACCEPT).map_or(&b""[..], HeaderValue::as_bytes);
-    headers.get("sec-fetch-site").is_some_and(|site| site != "none")
-        || MARKS.iter().any(|name| headers.contains_key(*name))
+    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    MARKS.iter().any(|name| headers.contains_key(*name))
+        || AGENTS.iter().any(|name| agent.contains(*name))
         || PARTS.iter().any(|kind| accept.starts_with(kind.as_bytes()))
 }
 
@@ -65,7 +73,10 @@ mod tests {
         let missing = ProbeEnd::Answered(StatusCode::NOT_FOUND);
         for (path, field, end, expected) in [
             ("/.env?x", ("accept", "*/*"), missing, true),
-            ("/.env", ("sec-fetch-site", "none"), ProbeEnd::Refused, true),
+            ("/.env", ("user-agent", "Mozilla/5.0"), ProbeEnd::Refused, true),
+            ("/.env", ("sec-fetch-site", "none"), ProbeEnd::Refused, false),
+            ("/.env", ("user-agent", "Mozilla/4.0 (compatible; ms-office; MSOffice 16)"), missing, false),
+            ("/.env", ("x-playback-session-id", "1"), missing, false),
             ("/.env", ("cookie", "a=b"), ProbeEnd::Refused, true),
             ("/.env", ("cookie", "a=b"), missing, false),
             ("/.env", ("accept", "*/*"), ProbeEnd::Answered(StatusCode::OK), false),
@@ -82,6 +93,14 @@ mod tests {
             let request = Request::get(path).header(field.0, field.1).body(()).expect("a request");
             let counts = Probe::of(&request).is_some_and(|probe| probe.counts(end));
             assert_eq!(counts, expected, "{path} {field:?} {end:?}");
+        }
+    }
+
+    #[test]
+    fn requests_of_webdav_are_no_probes() {
+        for (method, expected) in [("POST", true), ("HEAD", true), ("PROPFIND", false), ("PUT", false)] {
+            let request = Request::builder().method(method).uri("/code/.env").body(()).expect("a request");
+            assert_eq!(Probe::of(&request).is_some(), expected, "{method}");
         }
     }
 }
