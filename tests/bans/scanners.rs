@@ -140,6 +140,9 @@ async fn people_at_the_address_of_a_scanner_sign_in(lab: &BanLab) {
         assert!(page.status == 200 && page.url == *url, "{page:?}");
         wiki.browser.expect_at_each_node(url, |page| page.status == 200 && page.url == *url).await;
     }
+    // The application can obtain this cookie, so it must not contain the session.
+    let pass = &wiki.browser.cookies[lab.app.host.as_str()]["__Host-pangolin_visit"];
+    assert!(pass.starts_with("ban.pass."), "{pass}");
     // The public application receives neither the user nor the cookie.
     let fields = wiki.browser.open(&public).await.text;
     assert!(fields.contains(ADDRESS), "{fields}");

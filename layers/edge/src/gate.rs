@@ -59,6 +59,9 @@ pub enum Visit {
     Guest(String),
     /// A user has signed in.
     User(UserVisit),
+    /// A user has signed in to pass automatic bans at a public resource. It names nobody and gives no access, because any
+    /// application can lead its visitors through this sign-in, and read the code.
+    BanPass,
 }
 
 /// The session with which a user visits a service.

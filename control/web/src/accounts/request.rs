@@ -187,7 +187,7 @@ pub(super) struct Destination {
     pub(super) browser: String,
     /// Whether this is the second attempt. For OpenID Connect, see [`Self::needs_fresh_sign_in`].
     pub(super) again: bool,
-    /// Whether the visitor signs in to pass an automatic ban. Then a service without accounts also gets a code.
+    /// Whether the visitor signs in to pass an automatic ban. Then a public service also gets a code.
     #[serde(default)]
     pub(super) passes_ban: bool,
 }

@@ -175,8 +175,8 @@ impl AccountPages {
         let Destination { host, path, browser, again, passes_ban } = to;
         let port = request.port();
         let sign_in = PlannedSignIn::of(&state, resource);
-        // At a service without accounts, the session gives no access, and only passes an automatic ban.
-        if sign_in.is_none() && !*passes_ban {
+        let is_ban_pass = *passes_ban && state.access_of(resource.id).public;
+        if sign_in.is_none() && !is_ban_pass {
             return see_other(&format!("https://{host}{port}{path}"), None);
         }
         let visit = UserVisit { user: login.user.id, session: login.id, revision: state.revision() };
@@ -198,7 +198,8 @@ impl AccountPages {
             return self.ask_second_factor(request, login, destination);
         }
         let scope = Scope { host, resource: resource.id, browser: Some(browser) };
-        let code = self.codes.sign(scope, &Visit::User(visit), now + CODE_LIFETIME);
+        let visit = if is_ban_pass { Visit::BanPass } else { Visit::User(visit) };
+        let code = self.codes.sign(scope, &visit, now + CODE_LIFETIME);
         let mut query = form_urlencoded::Serializer::new(String::new());
         query.append_pair("code", &code).append_pair("path", path);
         if *again {

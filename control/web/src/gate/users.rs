@@ -3,7 +3,7 @@
 //! People sign in once, at the control host. It sends them back with a code, which the host of the service exchanges for its own
 //! visit cookie. The code works only in the browser that has started the sign-in: both carry the digest of its browser cookie.
 //!
-//! With `ban=1` in the address, the visitor signs in to pass an automatic ban, which also works at a service without accounts.
+//! With `ban=1` in the address, the visitor signs in to pass an automatic ban, which also works at a public service.
 
 use std::sync::Arc;
 
@@ -35,6 +35,9 @@ use crate::{APPLY_TIMEOUT, clock, cookies, form::Form};
 pub(super) const START_PATH: &str = "/.pangolin/account";
 /// Ends it: the control host sends people back to this path.
 pub(crate) const ENTER_PATH: &str = "/.pangolin/enter";
+
+/// How long a sign-in passes automatic bans at a public service. It is short, because it does not end with the session.
+const BAN_PASS_LIFETIME: std::time::Duration = std::time::Duration::from_secs(86_400);
 
 /// Number of descriptions that are remembered: about 2 MB.
 const REMEMBERED: usize = 1 << 12;
@@ -182,6 +185,9 @@ impl NodeGate {
         let browser = cookies::read(request.headers(), cookies::BROWSER).map(browser_digest);
         let scope = Scope { host: visitor.host, resource: visitor.resource, browser: browser.as_deref() };
         let visit = self.codes.read(scope, clock::now(), form.get("code")).filter(|_| browser.is_some());
+        if visit == Some(Visit::BanPass) {
+            return self.enter(visitor, &Visit::BanPass, Some(clock::now() + BAN_PASS_LIFETIME), path);
+        }
         let Some(Visit::User(visit)) = visit else {
             // A code expires after a minute, and another tab can have replaced the cookie. So this is tried once more.
             if form.find("again").is_none() {

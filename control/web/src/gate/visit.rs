@@ -114,6 +114,7 @@ fn write(key: &hmac::Key, scope: Scope<'_>, visit: &Visit, until: Timestamp) -> 
     let content = match visit {
         Visit::Pin(generation) => format!("pin.{generation}.{seconds}"),
         Visit::Password(generation) => format!("password.{generation}.{seconds}"),
+        Visit::BanPass => format!("ban.pass.{seconds}"),
         Visit::Link(id) => format!("link.{id}.{seconds}"),
         Visit::Guest(email) => format!("guest.{}.{seconds}", BASE64_URL_SAFE_NO_PAD.encode(email)),
         Visit::User(UserVisit { user, session, revision: Revision { lineage, index } }) => {
@@ -141,6 +142,7 @@ fn verify(keys: &[hmac::Key], scope: Scope<'_>, value: &str) -> Option<(Visit, T
     let visit = match kind {
         "pin" => Some(Visit::Pin(value.parse().ok()?)),
         "password" => Some(Visit::Password(value.parse().ok()?)),
+        "ban" => Some(Visit::BanPass),
         "link" => Some(Visit::Link(value.to_owned())),
         "guest" => {
             let email = BASE64_URL_SAFE_NO_PAD.decode(value).ok()?;
@@ -226,7 +228,7 @@ mod tests {
         let user = UserVisit { user: UserId(7), session, revision: Revision { lineage: 2, index: 4711 } };
         let link = Visit::Link("abc_-123".into());
         let guest = Visit::Guest("jörg.x@a.example".into());
-        for visit in [Visit::Pin(4), Visit::Password(u64::MAX), link, guest, Visit::User(user)] {
+        for visit in [Visit::Pin(4), Visit::Password(u64::MAX), link, guest, Visit::User(user), Visit::BanPass] {
             let value = write(&key(1), scope(&a, 1), &visit, until);
             let code = Scope { browser: Some("b"), ..scope(&a, 1) };
             assert_eq!(read(&[key(1)], code, Timestamp(0), &value), None, "a cookie is not a code");

@@ -138,13 +138,17 @@ impl Proof {
         Self::current(gate, claims, control, proof.visit)
     }
 
+    /// Returns whether the visitor has signed in to pass automatic bans.
+    pub(super) fn has_ban_pass(&self) -> bool {
+        self.visit == Some(Visit::BanPass)
+    }
+
     /// Returns the users of the personal token, the session and the VPN profile.
     pub(super) fn users(&self) -> impl Iterator<Item = &SignedInUser> {
         self.personal_token.iter().chain(&self.session).chain(&self.profile).filter_map(SessionState::user)
     }
 
-    /// Returns the user whom the logs of the resource name. Where accounts give no access, a session only passes bans, and
-    /// anyone can have been led to open one.
+    /// Returns the user whom the logs of the resource name. A session counts only where accounts give access.
     pub(super) fn logged_user(&self, control: &AccessControl) -> Option<&SignedInUser> {
         let session = self.session.iter().filter(|_| control.planned.sign_in.is_some());
         self.personal_token.iter().chain(session).chain(&self.profile).find_map(SessionState::user)
@@ -312,7 +316,7 @@ impl Claims {
             Some(Visit::Pin(generation)) => facts.pin = Some(*generation),
             Some(Visit::Password(generation)) => facts.password = Some(*generation),
             Some(Visit::Guest(address)) => facts.mail = Some(address),
-            Some(Visit::Link(_) | Visit::User(_)) | None => {}
+            Some(Visit::Link(_) | Visit::User(_) | Visit::BanPass) | None => {}
         }
         facts
     }

@@ -355,8 +355,8 @@ async fn check(
     }
     let credentials = LoggedCredentials::of(policy, &facts, has_basic && facts.basic.is_none());
     trace.set_credentials(claims.mark_vpn(&proof, credentials), claims.access_key(&proof));
-    let is_identified =
-        (standing.is_scanner || standing.ban.is_some()) && bans::is_identified(policy, &facts);
+    let is_identified = (standing.is_scanner || standing.ban.is_some())
+        && (proof.has_ban_pass() || bans::is_identified(policy, &facts));
     // A node that can't check the credentials says so, because the client should try again.
     if let Some(ban) = standing.ban.as_ref().filter(|_| !is_identified && result.access != Access::Unsure) {
         return (Decision::Banned(ban.clone(), result.access), result.reason);

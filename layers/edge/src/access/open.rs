@@ -271,7 +271,7 @@ impl Round<'_> {
         if !matches!(result.access, Access::Allow(_)) {
             return Err(result.reason);
         }
-        if let Some(source) = ban.filter(|_| !is_identified(policy, &facts)) {
+        if let Some(source) = ban.filter(|_| !proof.has_ban_pass() && !is_identified(policy, &facts)) {
             return Err(Reason::Because(source.refusal()));
         }
         let expiry = |pass| match pass {
