@@ -16,8 +16,9 @@ use crate::{
     model::{
         Key, OrgSpec, ResourceSpec, Spec,
         record::Resource,
-        rules::{ParsedRule, Rule, RuleError},
+        rules::{Action, ParsedRule, Rule, RuleError},
     },
+    plan::serving_resource,
     state::ClusterState,
     values::{HostName, Slug, Timestamp},
 };
@@ -101,6 +102,21 @@ impl ClusterState {
             _ => None,
         });
         changed.collect()
+    }
+
+    /// Returns the resource that serves the issuer of an identity provider, if the rules of its organisation can refuse requests.
+    #[must_use]
+    pub fn restricted_issuer(&self, issuer: &str) -> Option<&Resource> {
+        let host: HostName = issuer.split(['/', ':']).filter(|part| !part.is_empty()).nth(1)?.parse().ok()?;
+        let resource = serving_resource(self, &host).filter(|resource| self.serves_web(resource))?;
+        let is_public = self.access_of(resource.id).public;
+        let restricts = |rule: &Rule| match rule.action {
+            Some(Action::Deny) => true,
+            Some(Action::Pass) => !is_public,
+            Some(Action::Allow) | None => false,
+        };
+        let rules = OrgRules::parse(self.org_rules_for(resource)).ok()?;
+        rules.iter().any(restricts).then_some(resource)
     }
 
     /// Returns whether a name would lose the rules of its organisation if `successor` served it instead of `resource`.

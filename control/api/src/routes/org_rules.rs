@@ -52,7 +52,7 @@ async fn preview(call: CallTo<PostOrgRulesPreview>) -> Reply<PostOrgRulesPreview
 impl Call {
     /// Warns about changed rules of organisations that probably have another effect than expected.
     pub(crate) fn org_rule_warnings(&self, before: &ClusterState, after: &ClusterState) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = restricted_providers(before, after);
         for org in before.orgs_with_changed_rules(after) {
             let stored = after.org_rules(&org);
             let Some(rules) = OrgRules::parse(stored).ok().filter(|rules| !rules.is_empty()) else {
@@ -92,6 +92,26 @@ impl Call {
             rule.priority
         ))
     }
+}
+
+/// Warns about the identity providers that new rules apply to. Administrators might need one to open the dashboard.
+fn restricted_providers(before: &ClusterState, after: &ClusterState) -> Vec<String> {
+    let warnings = after.identity().providers.iter().filter_map(|(id, provider)| {
+        let resource = after.restricted_issuer(&provider.issuer)?;
+        let earlier = before.identity().providers.get(id).and_then(|old| before.restricted_issuer(&old.issuer));
+        let org = &resource.org;
+        let is_known =
+            earlier.is_some_and(|old| old.id == resource.id) && before.org_rules(org) == after.org_rules(org);
+        (!is_known).then(|| {
+            format!(
+                "the rules of org {org} apply to {}, which serves the identity provider {id}. Anyone whom they refuse can't \
+                 sign in with it, also to the dashboard, and nobody can if they refuse the nodes. To exempt it, run \
+                 `pangolinctl access set {} --org {org} --skip-org-rules`. On the host of a data node, that needs no sign-in",
+                resource.host, resource.nice_id
+            )
+        })
+    });
+    warnings.collect()
 }
 
 /// Names the resources with a public port that has no list of allowed networks.

@@ -76,6 +76,30 @@ async fn a_caller_whom_the_rules_refuse_is_warned() {
 }
 
 #[tokio::test]
+async fn rules_that_apply_to_an_identity_provider_cause_a_warning() {
+    let server = Server::start().await;
+    let id = create_objects(&server, "lab").await.resource.resource_id;
+    let access = format!("POST /resource/{id}/access");
+    let provider =
+        json!({ "providerId": "home", "issuer": "https://app.lab.example.org/oidc", "clientId": "a" });
+    server.ok("PUT /identity-provider", provider).await;
+    for (line, body, is_warned) in [
+        (SETTINGS, json!({ "rules": ["10 allow net 192.0.2.0/24"] }), false),
+        ("POST /org/lab/rules/preview", json!({ "rules": [RULE] }), true),
+        (SETTINGS, json!({ "rules": [RULE] }), true),
+        (access.as_str(), json!({ "requestsPerMinute": 100 }), false),
+        (access.as_str(), json!({ "skipOrgRules": true }), false),
+        (SETTINGS, json!({ "rules": [RULE, "20 deny path /a"] }), false),
+        (access.as_str(), json!({ "skipOrgRules": false }), true),
+    ] {
+        let response = TestCaller::operator().call(&server, line, body).await;
+        assert!(response.status.is_success(), "{line}: {}", response.body);
+        let text = response.body.to_string();
+        assert_eq!(text.contains("serves the identity provider home"), is_warned, "{line}: {text}");
+    }
+}
+
+#[tokio::test]
 async fn a_manifest_changes_the_rules_only_if_it_has_them() {
     let server = Server::start().await;
     let apply = async |rules: Option<Value>| {
