@@ -61,6 +61,8 @@ test('an application shows the rules that it inherits, and can be exempt', () =>
     assert.match(inherited, /203.0.113.7 has no access/);
     await axe(page);
 
+    assert.match(await visit(page, tab.replace(/access$/, 'ports/new')), /If you open the port tls/);
+
     const { command, file } = await submit(page, `${tab}/exemption`, { skipOrgRules: true });
     assert.equal(command, `pangolinctl access set ${niceId} --org fenced --skip-org-rules`);
     assert.match(file, /skip_org_rules: true/);

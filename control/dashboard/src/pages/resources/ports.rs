@@ -7,7 +7,7 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     Failure, OpenPort, Resource,
-    endpoints::{GetTargets, PostPortClose, PutPort},
+    endpoints::{GetAccess, GetTargets, PostPortClose, PutPort},
 };
 use serde_json::{Value, json};
 
@@ -125,6 +125,7 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
                     name => Ok(name),
                 });
             let targets = ctx.get(GetTargets(id)).await?.targets;
+            let has_org_rules = !ctx.get(GetAccess(id)).await?.org_rules.is_empty();
             let form = edited
                 .form("Open a port", &PutPort(id), set_entry)
                 .fields([
@@ -147,7 +148,7 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
                 false => form.warning("The port only works after you add a target with tcp:// or udp://."),
             };
             let access = &edited.spec.access;
-            let is_restricted = !access.public || access.device || access.has_rules();
+            let is_restricted = !access.public || access.device || access.has_rules() || has_org_rules;
             let form = match is_restricted && !passes_tls(&edited.resource) {
                 true => form.warning(format!(
                     "If you open the port tls, HTTPS connections to {} skip its sign-in, device check and access rules.",
