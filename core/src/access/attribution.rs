@@ -23,6 +23,15 @@ impl LoggedRequest {
 }
 
 impl LoggedCredentials {
+    /// Marks a request that must not count towards a ban, for a reason that only its header fields show.
+    ///
+    /// The released encoding can't gain a field. So the mark is `is_embedded` without `is_cross_origin`, which no request has
+    /// otherwise. It changes no preview, because the access check reads `is_embedded` only for another origin.
+    #[must_use]
+    pub fn excused(self) -> Self {
+        Self { is_embedded: self.is_embedded || !self.is_cross_origin, ..self }
+    }
+
     fn is_stranger(self) -> bool {
         let is_identified = [self.session_factors, self.token_factors, self.profile_factors] != [0; 3]
             || self.has_pin
@@ -33,7 +42,7 @@ impl LoggedCredentials {
             || self.has_basic == Some(true)
             || self.has_device == Some(true)
             || self.is_admitted;
-        !(is_identified || self.is_cross_origin || self.is_preflight)
+        !(is_identified || self.is_cross_origin || self.is_embedded || self.is_preflight)
     }
 }
 
@@ -64,6 +73,7 @@ mod tests {
             (refused("rule 10"), true),
             (refused("banned by CrowdSec: 192.0.2.1/32"), false),
             (request(None), false),
+            (request(Some(none.excused())), false),
             (request(Some(LoggedCredentials { is_cross_origin: true, ..none })), false),
             (request(Some(LoggedCredentials { profile_factors: 1, ..none })), false),
             (request(Some(LoggedCredentials { has_pin: true, ..none })), false),
@@ -72,5 +82,11 @@ mod tests {
         ] {
             assert_eq!(request.can_cause_ban(), expected, "{request:?}");
         }
+    }
+
+    #[test]
+    fn a_link_from_another_origin_does_not_become_embedded() {
+        let link = LoggedCredentials { is_cross_origin: true, ..LoggedCredentials::default() };
+        assert_eq!(link.excused(), link);
     }
 }
