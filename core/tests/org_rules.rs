@@ -168,7 +168,7 @@ fn weaker_rules_and_exemptions_are_openings() {
 }
 
 #[test]
-fn a_restore_keeps_newer_rules_and_an_ended_exemption_does_not_return() {
+fn a_restore_keeps_newer_rules_and_only_an_undo_brings_back_an_exemption() {
     let then = with_rules(&full_cluster(), &["10 deny path /a"]);
     let changed = with_rules(&then, &["20 deny path /b"]);
     let now = with_exemption(&changed, "open", false);
@@ -178,7 +178,7 @@ fn a_restore_keeps_newer_rules_and_an_ended_exemption_does_not_return() {
     let restored = restore(&now, &then, None, &|_| None).expect("prepared").after;
     assert_eq!(restored.org_rules(&slug("full")), ["10 deny path /a", "20 deny path /b"]);
     let undone = undo(&now, &changed, &now, &|_| None).expect("prepared").after;
-    assert!(is_exempt(&then) && !is_exempt(&restored) && !is_exempt(&undone));
+    assert!(is_exempt(&then) && !is_exempt(&restored) && is_exempt(&undone));
 }
 
 #[test]

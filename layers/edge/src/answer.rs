@@ -17,7 +17,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::{
     access::{self, AccessOutcome, RequestInfo, SignedIn, claims::Claims, device::ClientChain},
-    bans::{Probe, ProbeEnd, Standing},
+    bans::{Probe, ProbeEnd, Standing, is_excused},
     body::{EdgeBody, RunningRequest},
     compression::Negotiation,
     connection::Activity,
@@ -377,6 +377,10 @@ impl ClientConnection {
             chain,
             profile: self.profile.as_ref().map(|(id, _)| id),
             standing,
+            // The application might know the person from its own cookie.
+            is_excused: request.headers().contains_key(header::COOKIE)
+                || is_excused(&request)
+                || self.has_untrusted_proxy(request.headers(), forwarded),
             trace,
         };
         Ok(access::admit(&self.context, route.access.as_deref(), request, info).await)

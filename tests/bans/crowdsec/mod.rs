@@ -130,8 +130,16 @@ async fn the_parser_gets_a_scanner_banned_but_not_the_reader_of_a_foreign_page()
     server.start_with_parser().await;
     let lab = BanLab::start().await;
     connect(&lab, &server, 0, KEY);
-    let reader = lab.visitor(READER, &lab.app.host).with("sec-fetch-site: cross-site\r\n");
-    for visitor in [reader, lab.visitor(SCANNER, &lab.app.host)] {
+    let excuses = [
+        "sec-fetch-site: cross-site\r\n",
+        "sec-fetch-site: same-origin\r\n",
+        "sec-fetch-site: none\r\nsec-purpose: prefetch\r\n",
+        "referer: http://other.example/\r\n",
+        "authorization: Basic YTpi\r\n",
+        "cf-connecting-ip: 203.0.113.9\r\n",
+    ];
+    let readers = excuses.map(|fields| lab.visitor(READER, &lab.app.host).with(fields));
+    for visitor in readers.into_iter().chain([lab.visitor(SCANNER, &lab.app.host)]) {
         for number in 0..PROBES {
             visitor.get(number % NODES, &format!("/v{number}/.env")).await;
         }
@@ -140,7 +148,7 @@ async fn the_parser_gets_a_scanner_banned_but_not_the_reader_of_a_foreign_page()
         pangolinctl(&lab.cluster, 0, &["requests", "--org", "demo", "--limit", "1000", "-o", "json"]).stdout
     };
     let lines = wait_for("all requests", || async {
-        Some(log()).filter(|lines| lines.matches("/.env").count() == 2 * PROBES)
+        Some(log()).filter(|lines| lines.matches("/.env").count() == (excuses.len() + 1) * PROBES)
     })
     .await;
     let as_in_journal = |line: &str| ["Jan 01 10:00:00 n1 pangolin-requests[7]: ", line, "\n"].concat();

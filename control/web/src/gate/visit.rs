@@ -228,7 +228,9 @@ mod tests {
         let user = UserVisit { user: UserId(7), session, revision: Revision { lineage: 2, index: 4711 } };
         let link = Visit::Link("abc_-123".into());
         let guest = Visit::Guest("jörg.x@a.example".into());
-        for visit in [Visit::Pin(4), Visit::Password(u64::MAX), link, guest, Visit::User(user), Visit::BanPass] {
+        for visit in
+            [Visit::Pin(4), Visit::Password(u64::MAX), link, guest, Visit::User(user), Visit::BanPass]
+        {
             let value = write(&key(1), scope(&a, 1), &visit, until);
             let code = Scope { browser: Some("b"), ..scope(&a, 1) };
             assert_eq!(read(&[key(1)], code, Timestamp(0), &value), None, "a cookie is not a code");

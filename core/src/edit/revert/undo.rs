@@ -102,7 +102,6 @@ pub fn undo(
         for (key, spec) in &mut wanted {
             remove_withdrawn_rights(spec.as_mut(), key, now);
             remove_former_members(spec.as_mut(), key, before, now);
-            remove_ended_exemption(spec.as_mut(), key, now);
         }
     }
     let filter = Filter { now, wanted: &wanted, is_restore, reseal };
@@ -169,22 +168,6 @@ fn remove_withdrawn_rights(wanted: Option<&mut Spec>, key: &Key, now: &ClusterSt
         Arc::make_mut(strict).email.clone_from(&wanted.email);
     }
     *wanted = strict;
-}
-
-/// An undo does not exempt an existing resource from the rules of its organisation again.
-fn remove_ended_exemption(wanted: Option<&mut Spec>, key: &Key, now: &ClusterState) {
-    let is_not_exempt = |id| now.resource_spec(id).is_some_and(|spec| !spec.access.skip_org_rules);
-    match (key, wanted) {
-        (Key::Resource(id), Some(Spec::Resource(wanted))) if is_not_exempt(*id) => {
-            Arc::make_mut(wanted).access.skip_org_rules = false;
-        }
-        (Key::Restriction(_, host), Some(Spec::Restriction(wanted)))
-            if now.resource_at(host).is_some_and(|resource| is_not_exempt(resource.id)) =>
-        {
-            Arc::make_mut(wanted).added.skip_org_rules = false;
-        }
-        _ => {}
-    }
 }
 
 /// A membership does not return, so the applications of the organisation don't name the person again either.

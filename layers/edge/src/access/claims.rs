@@ -46,7 +46,16 @@ pub(crate) struct RequestInfo<'a> {
     pub(crate) profile: Option<&'a Arc<str>>,
     /// What the bans mean for it. That of an operator was checked before.
     pub(crate) standing: &'a Standing,
+    /// Whether its header fields show that it must not count towards a ban.
+    pub(crate) is_excused: bool,
     pub(crate) trace: &'a Trace,
+}
+
+impl RequestInfo<'_> {
+    /// Records the input of the access check, and the ID of a share link or access token.
+    pub(super) fn log_credentials(&self, credentials: LoggedCredentials, key: Option<&str>) {
+        self.trace.set_credentials(if self.is_excused { credentials.excused() } else { credentials }, key);
+    }
 }
 
 /// Properties and credentials of a request.

@@ -121,7 +121,7 @@ pub(crate) async fn admit(
         claims.token_in_basic = basic.is_some() && in_authorization.is_some();
         claims.personal_token = in_authorization.or(in_field);
         personal_token::remove_unused(&mut head);
-        info.trace.set_credentials(claims.unchecked(basic.is_some()), None);
+        info.log_credentials(claims.unchecked(basic.is_some()), None);
         return AccessOutcome::Forward(Request::from_parts(head, body), claims, None);
     };
     let Ok(host) = info.host.name.parse::<HostName>() else {
@@ -263,7 +263,7 @@ async fn read_claims(
 
 async fn check(
     context: &EdgeContext,
-    RequestInfo { trace, standing, .. }: RequestInfo<'_>,
+    info @ RequestInfo { trace, standing, .. }: RequestInfo<'_>,
     control: &AccessControl,
     visitor: &Visitor<'_>,
     claims: &Claims,
@@ -354,7 +354,7 @@ async fn check(
         trace.set_user(name);
     }
     let credentials = LoggedCredentials::of(policy, &facts, has_basic && facts.basic.is_none());
-    trace.set_credentials(claims.mark_vpn(&proof, credentials), claims.access_key(&proof));
+    info.log_credentials(claims.mark_vpn(&proof, credentials), claims.access_key(&proof));
     let is_identified = (standing.is_scanner || standing.ban.is_some())
         && (proof.has_ban_pass() || bans::is_identified(policy, &facts));
     // A node that can't check the credentials says so, because the client should try again.

@@ -23,7 +23,7 @@ use pangolin_core::{
 };
 use pangolin_host::{clock, connections::client_network};
 use parking_lot::RwLock;
-pub(crate) use probe::{Probe, ProbeEnd};
+pub(crate) use probe::{Probe, ProbeEnd, is_excused};
 pub use scanners::Sighting;
 use scanners::{BAN_TIME, Scanners};
 use tokio::sync::watch;

@@ -26,14 +26,8 @@ impl Probe {
     /// Returns `None` if the path is an ordinary one, or somebody else than the client could have chosen it.
     pub(crate) fn of<B>(request: &Request<B>) -> Option<Self> {
         let name = probe_of(request.uri().path())?;
-        let headers = request.headers();
-        // Programs that synchronise files ask for any name. Many WebDAV clients send credentials only after status 401.
-        let is_usual = [Method::GET, Method::HEAD, Method::POST].contains(request.method());
-        let has_credentials = headers.contains_key(header::AUTHORIZATION)
-            || client::token(headers).is_some()
-            || client::split_token_in_query(request.uri()).is_some();
-        (is_usual && !has_credentials && !is_from_page(headers))
-            .then(|| Self { name, has_cookie: headers.contains_key(header::COOKIE) })
+        (!is_excused(request))
+            .then(|| Self { name, has_cookie: request.headers().contains_key(header::COOKIE) })
     }
 
     pub(super) fn counts(&self, end: ProbeEnd) -> bool {
@@ -44,6 +38,17 @@ impl Probe {
             }
         }
     }
+}
+
+/// Returns whether a request must not count towards an automatic ban, whatever its path is.
+pub(crate) fn is_excused<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    // Programs that synchronise files ask for any name. Many WebDAV clients send credentials only after status 401.
+    is_from_page(headers)
+        || ![Method::GET, Method::HEAD, Method::POST].contains(request.method())
+        || headers.contains_key(header::AUTHORIZATION)
+        || client::token(headers).is_some()
+        || client::split_token_in_query(request.uri()).is_some()
 }
 
 /// Returns whether a page or a mail might have started a request. Pages of the same origin count, too: people can put images
@@ -59,7 +64,7 @@ fn is_from_page(headers: &HeaderMap) -> bool {
     const PARTS: [&str; 4] = ["image/", "video/", "audio/", "text/css"];
     let accept = headers.get(header::ACCEPT).map_or(&b""[..], HeaderValue::as_bytes);
     let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
-    MARKS.iter().any(|name| headers.contains_key(*name))
+    headers.keys().any(|name| MARKS.contains(&name.as_str()))
         || AGENTS.iter().any(|name| agent.contains(*name))
         || PARTS.iter().any(|kind| accept.starts_with(kind.as_bytes()))
 }
