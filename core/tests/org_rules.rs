@@ -133,17 +133,21 @@ fn resources_share_one_parsed_list_unless_they_are_exempt() {
 
 #[test]
 fn an_exempt_wildcard_does_not_serve_the_name_of_a_disabled_resource() {
-    let state = with_exemption(&with_rules(&full_cluster(), &["10 deny path /a"]), "open", false);
+    let state = with_rules(&full_cluster(), &["10 deny path /a"]);
     let open = find(&state, Kind::Resource, "open");
     let domain = state.get::<ResourceSpec>(&open).expect("there").domain_id;
-    let state = edited(&state, &open, &json!({ "enabled": false }));
+    let disabled = json!({
+        "orgId": "full", "name": "Off", "domainId": domain, "fullDomain": "off.full.example", "enabled": false,
+        "access": { "public": true },
+    });
+    let state = edited(&state, &Key::Resource(ResourceId(900)), &disabled);
     for is_exempt in [false, true] {
         let wildcard = json!({
             "orgId": "full", "name": "All", "domainId": domain, "fullDomain": "*.full.example",
             "access": { "public": true, "skipOrgRules": is_exempt },
         });
-        let state = edited(&state, &Key::Resource(ResourceId(900)), &wildcard);
-        assert_eq!(serving_resource(&state, &host("open.full.example")).is_none(), is_exempt);
+        let state = edited(&state, &Key::Resource(ResourceId(901)), &wildcard);
+        assert_eq!(serving_resource(&state, &host("off.full.example")).is_none(), is_exempt);
     }
 }
 

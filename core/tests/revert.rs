@@ -126,11 +126,17 @@ fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
                 "cluster requestsOnDisk"
             ],
             &lost[..],
-            &["identity provider", "Postgres connection", "Valkey connection", "backup bucket"]
+            &[
+                "identity provider",
+                "Postgres connection",
+                "Valkey connection",
+                "backup bucket",
+                "CrowdSec connection"
+            ]
         ]
         .concat()
     );
-    assert_eq!(withheld.len(), 7, "{withheld:?}");
+    assert_eq!(withheld.len(), 8, "{withheld:?}");
     assert!(
         full.specs()
             .keys()
@@ -300,6 +306,7 @@ fn withdrawn_access_stays_withdrawn() {
         (&Key::Cluster, json!({ "scanners": "ban" })),
         (&Key::Cluster, longer_ban.clone()),
         (&Key::Cluster, shorter_exemption.clone()),
+        (&org, json!({ "rules": ["5 deny path /new", "10 deny path /internal/*"] })),
         (&org, longer_ban),
         (&org, shorter_exemption),
     ] {
@@ -317,6 +324,7 @@ fn withdrawn_access_stays_withdrawn() {
                     | OpeningKind::Created(_)
                     | OpeningKind::Tokens(TokenOpening::Client)
                     | OpeningKind::Ban(_)
+                    | OpeningKind::OrgRule(..)
             )
         });
         assert_eq!(reported.count(), usize::from(![&user, &Key::Mail].contains(&key)), "{change}");

@@ -105,7 +105,9 @@ impl<'a> Visitor<'a> {
 
     pub(super) async fn connect(&self, node: usize) -> Connection {
         let at = self.lab.cluster.nodes[node].https();
-        BufReader::new(self.lab.https.connect(at, self.host).await.expect("a connection"))
+        // A restarted node listens when it has a tunnel.
+        let connect = || async move { self.lab.https.connect(at, self.host).await.ok() };
+        BufReader::new(wait_for("a connection", connect).await)
     }
 
     /// Returns the whole response.

@@ -223,8 +223,10 @@ async fn requests_of_others_and_speed_ban_nobody(lab: &BanLab, empty: &str) {
         assert_eq!(status_of(&head), 404, "request {number}: {head}");
     }
 
-    // The proxy appends the real address to a forged one. When that is banned, the earlier requests have been counted, too.
-    scan(lab.visitor(&format!("{VICTIM}, 203.0.113.2"), empty)).await;
+    // The proxy appends the real address to a forged one. That address might also belong to another proxy.
+    scan(lab.visitor(&format!("{VICTIM}, 203.0.113.3"), empty)).await;
+    // When this client is banned, the earlier requests have been counted, too.
+    scan(lab.visitor("203.0.113.2", empty)).await;
     lab.visitor("203.0.113.2", &lab.app.host).wait_for(403).await;
     lab.visitor(VICTIM, &lab.app.host).expect("/", 200).await;
     let scanners = lab.overview(0).await.scanners;

@@ -42,9 +42,9 @@ fn with_access(state: &ClusterState, access: &Value) -> ClusterState {
     after
 }
 
-/// Returns the cluster with all settings, in which the organisation requires no second factor.
+/// Returns the cluster with all settings, in which the organisation requires no second factor and has no rules.
 fn cluster() -> ClusterState {
-    edited(&full_cluster(), &[(&Key::Org(slug("full")), json!({ "secondFactor": false }))])
+    edited(&full_cluster(), &[(&Key::Org(slug("full")), json!({ "secondFactor": false, "rules": [] }))])
 }
 
 fn client(secret: u8, redirects: &[&str]) -> Value {
