@@ -33,6 +33,7 @@ mod key;
 mod location_database;
 mod maintenance;
 mod maintenance_schedule;
+mod network;
 mod oidc;
 mod org;
 mod port;
@@ -80,6 +81,9 @@ pub use location_database::{
 };
 pub use maintenance::{MAINTENANCE_TEXT_MAX, MaintenanceSpec};
 pub use maintenance_schedule::{MaintenanceSchedule, ScheduleDays, StoredSchedule};
+pub use network::{
+    INCLUDED_TARGETS_MAX, NETWORK_PREFIX_MIN, NetworkSpec, PORT_RANGES_MAX, PortRange, can_be_carried,
+};
 pub use oidc::OidcSpec;
 pub use org::OrgSpec;
 pub use port::{PortName, PortSpec, ProxyVersion};

@@ -11,7 +11,7 @@ impl ResourceSpec {
     /// Returns whether it has an address inside the VPN.
     #[must_use]
     pub fn uses_vpn(&self) -> bool {
-        !self.private_ports.is_empty() || self.access.vpn != VpnAccess::Off
+        !self.private_ports.is_empty() || self.network.is_some() || self.access.vpn != VpnAccess::Off
     }
 
     /// Returns the longest time for which a network can be admitted to its application or a port, in seconds.
@@ -27,6 +27,7 @@ impl ResourceSpec {
     }
 
     pub(super) fn prepare_private_access(&mut self, before: Option<&Self>) -> Checked {
+        self.network.iter_mut().try_for_each(super::NetworkSpec::prepare)?;
         at_most("privatePorts", "private ports", self.private_ports.len(), PORTS_MAX)?;
         for (name, port) in &mut self.private_ports {
             let field = format!("privatePorts.{name}");

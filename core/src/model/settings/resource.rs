@@ -98,6 +98,10 @@ pub struct ResourceSpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 5, "x-restore" = "stricter", "x-group" = "ports"))]
     pub private_ports: BTreeMap<PortName, PortSpec>,
+    /// A network of a site that people with access reach through the VPN.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "publish"))]
+    pub network: Option<super::NetworkSpec>,
     /// Header fields that the edge sets in requests to targets.
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier", "x-group" = "headers"))]
@@ -215,6 +219,7 @@ impl ResourceSpec {
             rule_ids: BTreeMap::new(),
             ports: BTreeMap::new(),
             private_ports: BTreeMap::new(),
+            network: None,
             request_headers: Vec::new(),
             response_headers: Vec::new(),
             redirects: Vec::new(),
