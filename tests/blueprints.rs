@@ -274,7 +274,7 @@ async fn private_resources_are_published_only_while_the_site_has_the_permission(
     let at = lab.site.backend_at;
     let port = format!("{}/tcp", at.port());
     let resources = json!({
-        "nas": { "mode": "host", "destination": at.ip(), "alias": lab.host("nas"), "tcp-ports": at.port() },
+        "nas": { "mode": "host", "destination": at.ip(), "alias": lab.host("nas"), "tcp-ports": at.port(), "udp-ports": "" },
         "router": {
             "mode": "http", "destination": at.ip(), "destination-port": at.port(), "full-domain": lab.host("router"),
         },
@@ -295,7 +295,7 @@ async fn private_resources_are_published_only_while_the_site_has_the_permission(
     let access: Value = serde_json::from_str(&lab.ctl("access show router -o json")).expect("JSON");
     assert_eq!(access["vpn"], "only");
     let shown = lab.ctl("site show lab");
-    for part in [format!("private port {port}").as_str(), "no subnets", "udp-ports must list its ports"] {
+    for part in [format!("private port {port}").as_str(), "--allow-network 192.0.2.0/24"] {
         assert!(shown.contains(part), "{part}: {shown}");
     }
     let opened = pangolinctl(&lab.cluster, 0, &["access", "set", "router", "--no-vpn"]);
@@ -304,7 +304,7 @@ async fn private_resources_are_published_only_while_the_site_has_the_permission(
     // A permission without the option replaces the earlier one.
     drop(connector);
     lab.allow("--without-login");
-    for name in ["nas", "router"] {
+    for name in ["nas", "router", "lan"] {
         lab.wait_until(name, None).await;
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct Args {
     /// Allow this role in sso-roles and roles (can be repeated)
     #[arg(long = "role", conflicts_with = "off", value_name = "ROLE")]
     roles: Vec<String>,
-    /// Allow private-resources, which people reach only through the VPN
+    /// Allow private-resources, which people reach only through the VPN. This includes networks with any ports
     #[arg(long, conflicts_with = "off")]
     private: bool,
     /// Allow this port only in the VPN, such as 22/tcp (can be repeated)

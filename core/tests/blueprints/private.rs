@@ -192,7 +192,8 @@ fn withdrawing_the_permission_deletes_only_the_private_resources() {
 fn labels_that_lose_their_equivalent_end_the_resource_without_the_time_for_a_restart() {
     let mut state = allowed();
     for (ports, is_enabled) in [("22", true), ("*", false)] {
-        let fields = host_with(ports);
+        let mut fields = host_with(ports);
+        fields["destination"] = "nas".into();
         let labels = fields.as_object().expect("fields").iter().map(|(path, value)| {
             (format!("pangolin.private-resources.nas.{path}"), value.as_str().expect("a text").to_owned())
         });
@@ -265,4 +266,67 @@ fn only_the_site_can_end_its_vpn_requirement() {
     put(&mut batch, &state, &key, &opened.to_json());
     let error = restriction::record_changes(&state, &mut batch).expect_err("refused");
     assert_eq!(error.field, "access.vpn");
+}
+
+#[test]
+fn a_site_declares_only_its_own_networks_and_only_with_the_permission() {
+    let mut subnet = json!({ "mode": "cidr", "destination": "10.0.0.0/24", "udp-ports": "" });
+    let mut state = cluster();
+    declare(&mut state, "private-resources", &subnet);
+    assert_eq!(enabled(&state, "nas"), None);
+
+    let mut state = allowed();
+    assert_eq!(declare(&mut state, "private-resources", &subnet), "");
+    assert_eq!(nas(&state)["fullDomain"], NAS);
+    assert_eq!(nas(&state)["network"]["ports"], json!(["1-65535/tcp"]));
+    assert!(warnings(&state).contains("--allow-network 10.0.0.0/24"), "{}", warnings(&state));
+    subnet["tcp-ports"] = "22".into();
+    assert_eq!(declare(&mut state, "private-resources", &subnet), "");
+    assert_eq!(nas(&state)["network"]["ports"], json!(["22/tcp"]));
+
+    subnet["sites"] = json!(["b"]);
+    assert!(declare(&mut state, "private-resources", &subnet).contains("its own networks"));
+    assert_eq!(enabled(&state, "nas"), Some(false));
+}
+
+#[test]
+fn a_network_does_not_avoid_the_changes_of_operators() {
+    let mut state = allowed();
+    declare_ports(&mut state, "22,445");
+    edit(&mut state, Kind::Resource, "nas", &json!({ "privatePorts": { "445/tcp": null } }));
+    assert!(declare(&mut state, "private-resources", &host_with("*")).contains("would be a network"));
+    assert_eq!(nas(&state)["network"], Value::Null);
+
+    let mut state = allowed();
+    declare_ports(&mut state, "*");
+    edit(&mut state, Kind::Resource, "nas", &json!({ "access": { "signIn": { "secondFactor": true } } }));
+    declare_ports(&mut state, "1-100");
+    assert_eq!(nas(&state)["network"]["ports"], json!(["1-100/tcp"]));
+    assert_eq!(nas(&state)["access"]["signIn"]["secondFactor"], true);
+
+    // The next declaration would undo this change.
+    let mut narrowed = nas(&state);
+    narrowed["network"]["ports"] = json!(["22/tcp"]);
+    let mut batch = Batch::default();
+    put(&mut batch, &state, &find(&state, Kind::Resource, "nas"), &narrowed);
+    assert_eq!(restriction::record_changes(&state, &mut batch).expect_err("refused").field, "network");
+}
+
+#[test]
+fn a_manifest_names_the_site_of_a_network_and_warns_about_its_connector() {
+    let network =
+        json!({ "site": "b", "addresses": "10.0.0.0/24", "ports": ["22/tcp"], "included_targets": ["10.0.0.7:22"] });
+    let lan = json!({ "host": NAS, "access": { "sign_in": { "members": true } }, "network": network });
+    let document = json!({ "version": 1, "manifest": "m2", "org": "acme", "resources": { "lan": lan } });
+    let plan = |state: &ClusterState, document: &Value| {
+        let read = Manifest::read(document).expect("valid");
+        let root = Principal::operator("root");
+        manifest::plan(state, &read, &root, PlanOptions::default(), &PlainHashes).expect("a plan")
+    };
+    let first = plan(&cluster(), &document);
+    assert!(first.warnings.concat().contains("site b runs pangolin-connector"), "{:?}", first.warnings);
+    let exported = manifest::export(&first.after, &slug("acme"), Some(&slug("m2"))).expect("a document");
+    assert_eq!(exported["resources"]["lan"]["network"], network);
+    let second = plan(&first.after, &exported);
+    assert!(second.changes.is_empty() && second.warnings.is_empty(), "{:?}", second.changes);
 }

@@ -26,7 +26,7 @@ pub(crate) struct Args {
     /// Site of the targets that name none
     #[arg(long, value_parser = short_name)]
     site: Option<Slug>,
-    /// Domain below which TCP and UDP resources get their host names
+    /// Domain below which TCP and UDP resources, and networks without an alias, get their host names
     #[arg(long, value_parser = host_name)]
     domain: Option<HostName>,
     /// Also convert private-resources, which people reach only through the VPN

@@ -61,11 +61,17 @@ fn keep_protection(resource: &mut Value, current: &Value) {
         }
         add_missing(access, name, value);
     }
-    for (name, port) in resource.get_mut("ports").and_then(Value::as_object_mut).into_iter().flatten() {
-        let fields = current["ports"][name.as_str()].as_object().into_iter().flatten();
-        for (field, value) in fields.filter(|(field, _)| field.as_str() != "proxy_protocol") {
-            add_missing(port, field, value);
+    for list in ["ports", "private_ports"] {
+        for (name, port) in resource.get_mut(list).and_then(Value::as_object_mut).into_iter().flatten() {
+            let fields = current[list][name.as_str()].as_object().into_iter().flatten();
+            for (field, value) in fields.filter(|(field, _)| field.as_str() != "proxy_protocol") {
+                add_missing(port, field, value);
+            }
         }
+    }
+    // Without this field, all ports would be open.
+    if let (Some(network), Some(ports)) = (resource.get_mut("network"), current["network"].get("ports")) {
+        add_missing(network, "ports", ports);
     }
     for target in resource.get_mut("targets").and_then(Value::as_array_mut).into_iter().flatten() {
         let is_verified = current["targets"].as_array().into_iter().flatten().any(|old| {
@@ -124,6 +130,16 @@ mod tests {
             resource,
             json!({ "access": access, "ports": { "25/tcp": {} }, "private_ports": { "22/tcp": {} } })
         );
+    }
+
+    #[test]
+    fn a_network_keeps_its_list_of_ports_but_no_included_targets() {
+        let current = json!({ "network": { "ports": ["22/tcp"], "included_targets": ["10.0.0.7:22"] } });
+        for (network, ports) in [(json!({}), "22/tcp"), (json!({ "ports": ["53/udp"] }), "53/udp")] {
+            let mut resource = json!({ "network": network });
+            keep_protection(&mut resource, &current);
+            assert_eq!(resource, json!({ "network": { "ports": [ports] } }));
+        }
     }
 
     #[test]

@@ -95,8 +95,9 @@ async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
     let in_manifest = |id: &ResourceId| {
         manifest.is_some() && state.resource_spec(*id).is_some_and(|spec| spec.manifest == manifest)
     };
+    let networks = state.networks_at(site).map(|(id, _)| id);
     let others: BTreeSet<ResourceId> =
-        state.targets_at(site).map(|target| target.resource).filter(in_manifest).collect();
+        state.targets_at(site).map(|target| target.resource).chain(networks).filter(in_manifest).collect();
     let mut batch = Batch::default();
     let mut handed = Vec::new();
     let mut warnings = Vec::new();

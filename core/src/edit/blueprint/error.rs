@@ -57,6 +57,14 @@ pub enum HandOverError {
         /// Host name of the resource.
         host: HostName,
     },
+    /// The resource is a network of another site.
+    #[error("{host} is a network of another site than {site}: hand it to its own site")]
+    OtherNetwork {
+        /// Name of the site.
+        site: String,
+        /// Host name of the resource.
+        host: HostName,
+    },
     /// The resource has a target in another site.
     #[error("{host} has a target in another site, which site {site} would delete: remove it first")]
     OtherSite {

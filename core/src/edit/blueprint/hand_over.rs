@@ -35,6 +35,9 @@ pub fn hand_over(
     if state.targets_of(id).any(|target| target.site != site) {
         return Err(HandOverError::OtherSite { site: name, host: host.clone() });
     }
+    if spec.network.as_ref().is_some_and(|network| network.site_id != site) {
+        return Err(HandOverError::OtherNetwork { site: name, host: host.clone() });
+    }
     let spec = ResourceSpec { origin: Some(Origin::undeclared(site.0)), manifest: None, ..spec.clone() };
     if state.feature_level() >= feature::FIFTH {
         batch.set(

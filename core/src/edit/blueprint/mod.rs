@@ -69,7 +69,7 @@ pub struct Blueprint {
 pub struct Defaults<'a> {
     /// The site of targets that name none.
     pub site: Option<&'a Slug>,
-    /// The domain below which TCP and UDP resources get their host names.
+    /// The domain below which TCP and UDP resources, and networks without an alias, get their host names.
     pub domain: Option<&'a HostName>,
     /// Which private resources are converted.
     pub private: PrivateResources<'a>,

@@ -1,23 +1,30 @@
 //! Converts private resources, which people reach only through the VPN.
 //!
-//! Pangolin's clients route addresses, but our VPN serves names. So a resource needs a host name, and each port becomes a private
-//! port with its own target. A part without an equivalent is skipped, which can only reduce access. A mistake refuses the
-//! resource, as in the public section.
+//! Each resource needs a host name. The ports of a host become private ports, each with its own target, because every connector
+//! can serve those. A subnet becomes a network, and so does a host that private ports can't represent. A part without an
+//! equivalent is skipped, which can only reduce access. A mistake refuses the resource, as in the public section.
 
-use std::{collections::BTreeSet, ops::RangeInclusive};
+mod network;
+mod ports;
+
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use self::ports::{Port, Ports, read_port_lists};
 use super::{
     Blueprint, Defaults, EntryError, NO_EFFECT, Result,
     fields::{Fields, filled, set},
     plan::RESOURCES_MAX,
     target::site_name,
 };
-use crate::values::{
-    HostName, InvalidValue, Slug, cut,
-    typed::{host_name, target_address},
-    url_host,
+use crate::{
+    edit::manifest::network_condition,
+    values::{
+        HostName, InvalidValue, Slug, cut,
+        typed::{host_name, target_address},
+        url_host,
+    },
 };
 
 /// The sections with private resources. The second name is the older one.
@@ -26,6 +33,8 @@ pub(super) const PRIVATE_SECTIONS: [&str; 2] = ["private-resources", "client-res
 const PORTS_MAX: usize = 32;
 /// Maximum number of sites of one private resource. Each needs a target for every port.
 const SITES_MAX: usize = 8;
+/// Why a resource with two empty lists of ports is skipped.
+const NO_PORTS: &str = "it has no ports: list them in tcp-ports or udp-ports";
 
 /// Which private resources are converted.
 #[derive(Clone, Copy, Debug, Default)]
@@ -67,18 +76,12 @@ impl From<String> for Rejection {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Port {
-    protocol: &'static str,
-    number: u16,
-}
-
-/// The ports of a resource.
-#[derive(Default)]
-struct Ports {
-    listed: BTreeSet<Port>,
-    /// Why others are left out, each with the remedy.
-    skipped: Vec<String>,
+/// What a private resource gives access to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Web,
+    Host,
+    Subnet,
 }
 
 impl Blueprint {
@@ -97,7 +100,7 @@ impl Blueprint {
                 .map_err(|reason| format!("{name}: {reason}"))
                 .and_then(|resource| Fields::of(resource, name.to_string()))
                 .map_err(Rejection::from)
-                .and_then(|fields| convert(fields, defaults, &mut warnings))
+                .and_then(|fields| convert(fields, &name, defaults, &mut warnings))
                 .and_then(|entry| self.check_host_is_free(&entry).map(|()| entry))
         };
         match converted {
@@ -127,48 +130,57 @@ impl Blueprint {
 /// Returns the entry of a manifest. As in Pangolin, only administrators have access unless it names users or roles.
 fn convert(
     mut fields: Fields,
+    name: &Slug,
     defaults: Defaults<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<Value, Rejection> {
-    let is_web = is_web(&fields.required("mode")?.to_lowercase())?;
-    let host = read_host(&mut fields, if is_web { "full-domain" } else { "alias" }, defaults.private)?;
+    let mode = read_mode(&fields.required("mode")?.to_lowercase())?;
+    let field = if mode == Mode::Web { "full-domain" } else { "alias" };
+    let written = fields.text(field)?;
+    // A network can do without an alias, because people can use its addresses.
+    let host = match check_host(&fields, field, written.as_deref(), defaults.private) {
+        Ok(host) => Ok(host),
+        Err(Rejection::Skipped(reason)) if mode != Mode::Web && defaults.domain.is_some() => Err(reason),
+        Err(rejection) => return Err(rejection),
+    };
     fields.refuse(&["auth-daemon", "ai-providers", "ai-budget"])?;
     fields.skip(&["labels", "disable-icmp"], warnings);
-    let mut entry = json!({ "host": host.as_str(), "access": read_access(&mut fields, warnings)? });
+    let mut entry = json!({ "access": read_access(&mut fields, warnings)? });
     set(&mut entry, "name", fields.text("name")?);
     set(&mut entry, "enabled", fields.flag("enabled")?);
     let sites = read_sites(&mut fields, defaults.site)?;
-    let address = fields.required("destination")?;
-    let address =
-        target_address(&address).map_err(|error| fields.error("destination", &error.to_string()))?;
-    let targets = if is_web {
+    let destination = fields.required("destination")?;
+    let targets = if mode == Mode::Web {
+        let address = read_address(&fields, &destination)?;
         vec![web_target(&mut fields, &address, warnings)?]
     } else {
         fields.skip(&["full-domain", "destination-port", "scheme", "ssl"], warnings);
-        let ports = read_ports(&mut fields)?;
+        let lists = read_port_lists(&mut fields)?;
         // A misspelled list of ports is a mistake, not a resource with all ports.
         fields.finish()?;
-        if ports.listed.is_empty() {
-            let reason = filled(ports.skipped).map(|reasons| reasons.join("; "));
-            return Err(Rejection::Skipped(
-                reason.unwrap_or_else(|| "it has no ports: list them in tcp-ports or udp-ports".to_owned()),
-            ));
+        let ports = Ports::of(&lists);
+        let addresses = match &host {
+            _ if mode == Mode::Subnet => Some(network::read_subnet(&fields, &destination)?),
+            Ok(host) if host.is_wildcard() || ports.skipped.is_empty() => None,
+            _ => network::single_address(&destination),
+        };
+        if let Some(addresses) = addresses {
+            if let (Err(reason), Some(_)) = (&host, &written) {
+                warnings.push(fields.error(field, &format!("skipped, because {reason}")));
+            }
+            let host = network::host(host, name, defaults.domain)?;
+            let site = network::site(&fields, &sites, defaults.site, warnings)?;
+            entry["host"] = host.as_str().into();
+            entry["network"] = network::settings(site, addresses, &lists)?;
+            warnings.push(fields.error("", &network_condition(&host, site, addresses)));
+            return Ok(entry);
         }
-        let warning =
-            |reason: &String| fields.error("", &format!("some ports are skipped, because {reason}"));
-        warnings.extend(ports.skipped.iter().map(warning));
-        let mut targets = Vec::new();
-        for Port { protocol, number } in ports.listed {
-            let url = format!("{protocol}://{}:{number}", url_host(&address));
-            entry["private_ports"][format!("{number}/{protocol}")] = json!({});
-            targets.push(json!({ "url": url, "public_port": number }));
-        }
-        targets
+        port_targets(&fields, &read_address(&fields, &destination)?, ports, &mut entry, warnings)?
     };
     fields.finish()?;
+    entry["host"] = host.map_err(Rejection::Skipped)?.as_str().into();
     if sites.is_empty() {
-        let reason = InvalidValue::new(fields.error("", "missing field sites"));
-        return Err(Rejection::Refused(EntryError::MissingSite(reason)));
+        return Err(missing_site(&fields));
     }
     let mut placed = Vec::new();
     for site in &sites {
@@ -181,30 +193,63 @@ fn convert(
     Ok(entry)
 }
 
-/// Returns whether a mode is that of a web application, instead of a host with ports.
-fn is_web(mode: &str) -> Result<bool, Rejection> {
+fn missing_site(fields: &Fields) -> Rejection {
+    Rejection::Refused(EntryError::MissingSite(InvalidValue::new(fields.error("", "missing field sites"))))
+}
+
+fn read_address(fields: &Fields, destination: &str) -> Result<String> {
+    target_address(destination).map_err(|error| fields.error("destination", &error.to_string()))
+}
+
+/// Adds the private ports of a host to its entry, and returns their targets without a site.
+fn port_targets(
+    fields: &Fields,
+    address: &str,
+    ports: Ports,
+    entry: &mut Value,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Value>, Rejection> {
+    if ports.listed.is_empty() {
+        let Some(reasons) = filled(ports.skipped) else { return Err(Rejection::Skipped(NO_PORTS.to_owned())) };
+        return Err(Rejection::Skipped(format!(
+            "{}. For more ports, use the host's IPv4 address in the site's network as its destination",
+            reasons.join("; ")
+        )));
+    }
+    let warning = |reason: &String| fields.error("", &format!("some ports are skipped, because {reason}"));
+    warnings.extend(ports.skipped.iter().map(warning));
+    let mut targets = Vec::new();
+    for Port { protocol, number } in ports.listed {
+        let url = format!("{protocol}://{}:{number}", url_host(address));
+        entry["private_ports"][format!("{number}/{protocol}")] = json!({});
+        targets.push(json!({ "url": url, "public_port": number }));
+    }
+    Ok(targets)
+}
+
+fn read_mode(mode: &str) -> Result<Mode, Rejection> {
     let reason = match mode {
-        "host" => return Ok(false),
-        "http" => return Ok(true),
-        "cidr" => "the VPN carries no subnets: declare each address with mode host and an alias".to_owned(),
+        "host" => return Ok(Mode::Host),
+        "http" => return Ok(Mode::Web),
+        "cidr" => return Ok(Mode::Subnet),
         "ssh" => "the cluster signs nobody in to SSH: use mode host, with 22 in tcp-ports".to_owned(),
-        _ => format!("the mode {:?} is not supported: use host or http", cut(mode, 64)),
+        _ => format!("the mode {:?} is not supported: use host, cidr or http", cut(mode, 64)),
     };
     Err(Rejection::Skipped(reason))
 }
 
-fn read_host(
-    fields: &mut Fields,
+fn check_host(
+    fields: &Fields,
     field: &'static str,
+    text: Option<&str>,
     private: PrivateResources<'_>,
 ) -> Result<HostName, Rejection> {
-    let missing = || Rejection::Skipped(format!("the VPN serves only names: add {field}"));
-    let text = fields.text(field)?.ok_or_else(missing)?;
-    if text.strip_prefix("*.").unwrap_or(&text).contains(['*', '?']) {
-        let text = cut(&text, 100);
+    let text = text.ok_or_else(|| Rejection::Skipped(format!("it needs a host name: add {field}")))?;
+    if text.strip_prefix("*.").unwrap_or(text).contains(['*', '?']) {
+        let text = cut(text, 100);
         return Err(Rejection::Skipped(format!("{text:?} is a pattern: use a name, or begin it with *.")));
     }
-    let host = host_name(&text).map_err(|error| fields.error(field, &error.to_string()))?;
+    let host = host_name(text).map_err(|error| fields.error(field, &error.to_string()))?;
     if let PrivateResources::Within(domains) = private
         && !domains.iter().any(|domain| host.is_within(domain))
     {
@@ -253,45 +298,6 @@ fn web_target(fields: &mut Fields, address: &str, warnings: &mut Vec<String>) ->
     };
     let port = fields.port("destination-port")?.unwrap_or(usual_port);
     Ok(json!({ "url": format!("{scheme}://{}:{port}", url_host(address)) }))
-}
-
-/// Reads lists such as `22,8000-8010`. In Pangolin, a missing list means all ports, and an empty one none.
-fn read_ports(fields: &mut Fields) -> Result<Ports> {
-    const EXPECTED: &str = "expected ports from 1 to 65535, in a form such as \"22,8000-8010\"";
-    let mut ports = Ports::default();
-    for (field, protocol) in [("tcp-ports", "tcp"), ("udp-ports", "udp")] {
-        let text = match fields.take(field) {
-            None => "*".to_owned(),
-            Some(Value::Null) => String::new(),
-            Some(Value::String(text)) => text,
-            Some(Value::Number(number)) => number.to_string(),
-            Some(_) => return Err(fields.error(field, EXPECTED)),
-        };
-        if text.trim() == "*" {
-            ports.skipped.push(format!("{field} must list its ports: write \"\" for none"));
-            continue;
-        }
-        let mut first_skipped = None;
-        for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-            let range = port_range(part).ok_or_else(|| fields.error(field, EXPECTED))?;
-            if ports.listed.len() + range.len() <= PORTS_MAX {
-                ports.listed.extend(range.map(|number| Port { protocol, number }));
-            } else if first_skipped.is_none() {
-                first_skipped = Some(cut(part, 20));
-            }
-        }
-        ports.skipped.extend(first_skipped.map(|part| {
-            format!("{part} in {field} exceeds the limit of {PORTS_MAX} ports: list only those that you use")
-        }));
-    }
-    Ok(ports)
-}
-
-fn port_range(text: &str) -> Option<RangeInclusive<u16>> {
-    let mut ends = text.splitn(2, '-').map(|end| end.trim().parse::<u16>().ok());
-    let first = ends.next()??;
-    let last = ends.next().unwrap_or(Some(first))?;
-    (1..=last).contains(&first).then_some(first..=last)
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ipnet::Ipv4Net;
+
 use super::{
     ErrorKind, ManifestError,
     fields::{derived_from, file_path},
@@ -15,7 +17,7 @@ use crate::{
         is_new_id,
     },
     state::{ClusterState, SpecChange, edits},
-    values::Slug,
+    values::{HostName, Slug},
 };
 
 /// Maximum number of changed objects whose history is searched.
@@ -99,6 +101,20 @@ fn has_secret(access: &AccessSpec) -> bool {
     access.pin.is_some() || access.password.is_some() || !access.basic.is_empty()
 }
 
+/// Returns the warning that a network needs the consent of its connector.
+pub(crate) fn network_condition(host: &HostName, site: &str, addresses: Ipv4Net) -> String {
+    format!(
+        "the network {addresses} at {host} is closed unless site {site} runs pangolin-connector with --allow-network \
+         {addresses}. A Newt can't carry it"
+    )
+}
+
+/// Returns the site and the addresses of a resource's network.
+fn place_of_network(spec: Option<&Spec>) -> Option<(Key, Ipv4Net)> {
+    let Spec::Resource(resource) = spec? else { return None };
+    resource.network.as_ref().map(|network| (Key::Site(network.site_id), network.addresses))
+}
+
 pub(super) fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut created = BTreeMap::new();
@@ -112,6 +128,10 @@ pub(super) fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<Strin
         }
         if let Some(Spec::Resource(resource)) = new {
             warnings.extend(super::oidc::warnings(resource));
+            if let Some(network) = resource.network.as_ref().filter(|_| place_of_network(old) != place_of_network(new)) {
+                let site = shown_name(after, &Key::Site(network.site_id));
+                warnings.push(network_condition(&resource.full_domain, &site, network.addresses));
+            }
         }
         match new {
             Some(Spec::Site(site))

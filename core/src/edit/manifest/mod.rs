@@ -18,6 +18,7 @@ mod short;
 use std::{collections::BTreeMap, fmt::Display};
 
 pub use changes::PlannedChange;
+pub(crate) use changes::network_condition;
 pub use export::{export, export_object};
 pub(crate) use fields::unknown as unknown_field;
 pub use inventory::{manifest_of, tag};

@@ -6,7 +6,7 @@ use super::{Members, lift_command, warnings::differences};
 use crate::{
     edit::blueprint::permission,
     model::{
-        AccessSpec, Batch, Declaration, InvalidSetting, Key, Kind, ResourceSpec, RestrictionSpec,
+        AccessSpec, Batch, Declaration, InvalidSetting, Key, Kind, Origin, ResourceSpec, RestrictionSpec,
         STAGED_PART_MAX, Spec, access::VpnAccess,
     },
     state::ClusterState,
@@ -17,7 +17,7 @@ use crate::{
 /// how that differs from the request. Restrictions that the batch already contains stay as they are.
 ///
 /// # Errors
-/// The batch renames a restricted resource or opens a private one, or the settings of both sides together are invalid.
+/// The batch renames a restricted resource, opens a private one or changes a network, or the settings of both sides together are invalid.
 pub fn record_changes(state: &ClusterState, batch: &mut Batch) -> Result<Vec<String>, InvalidSetting> {
     let keys = batch.operations.iter().map(|operation| &operation.key);
     let mut stated: BTreeSet<Key> = keys.filter(|key| key.kind() == Kind::Restriction).cloned().collect();
@@ -31,6 +31,7 @@ pub fn record_changes(state: &ClusterState, batch: &mut Batch) -> Result<Vec<Str
         let old = old.filter(|old| state.origin_of(old).is_some() && state.origin_of(&new).is_some());
         old.map_or(Ok(()), |old| check_rename(state, old, &new))?;
         old.map_or(Ok(()), |old| check_private(old, &new))?;
+        old.map_or(Ok(()), |old| check_network(old, &new))?;
         // A batch that is based on another state is refused anyway.
         let is_current = || state.spec(&operation.key).map(Spec::tag) == operation.expected;
         let key = new.restriction_key();
@@ -64,6 +65,18 @@ fn check_private(old: &ResourceSpec, new: &ResourceSpec) -> Result<(), InvalidSe
         old.full_domain
     );
     Err(InvalidSetting::new("access.vpn", reason))
+}
+
+/// The site's next declaration would undo the change, and so open the ports that an operator has closed.
+fn check_network(old: &ResourceSpec, new: &ResourceSpec) -> Result<(), InvalidSetting> {
+    if old.network == new.network || old.origin.as_ref().is_some_and(Origin::is_undeclared) {
+        return Ok(());
+    }
+    let reason = format!(
+        "a site declares {}: change its network there, or take it from the site with `pangolinctl apply --adopt`",
+        old.full_domain
+    );
+    Err(InvalidSetting::new("network", reason))
 }
 
 fn check_rename(state: &ClusterState, old: &ResourceSpec, new: &ResourceSpec) -> Result<(), InvalidSetting> {

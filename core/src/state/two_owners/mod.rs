@@ -47,6 +47,7 @@ impl ResourceSpec {
             sign_in_provider: self.sign_in_provider,
             rule_ids: self.rule_ids,
             ports: self.ports,
+            network: self.network,
             request_headers: self.request_headers,
             response_headers: self.response_headers,
             maintenance: self.maintenance,

@@ -25,6 +25,15 @@ impl RestrictionSpec {
         self.declared.private && old.access == new.access && old.private_ports == new.private_ports
     }
 
+    /// Returns whether operators have added, closed or limited any port. A network can't apply these settings.
+    pub(crate) fn has_port_limits(&self) -> bool {
+        let limits = &self.limits;
+        !(limits.closed_ports.is_empty()
+            && limits.ports.is_empty()
+            && limits.private_ports.is_empty()
+            && self.added.private_ports.is_empty())
+    }
+
     /// Returns the declared private ports that no operator has added.
     pub(super) fn private_ports_of_site(&self) -> Vec<PortName> {
         let declared = self.declared.private_ports.iter().copied();

@@ -171,14 +171,15 @@ impl Import {
         let rows = |direct: &str, of_policy: &str| {
             [protected.direct(direct), protected.of_policy(of_policy)].concat()
         };
-        let roles = rows("roleResources", "rolePolicies")
-            .into_iter()
-            .filter_map(|row| self.roles.get(&row.id("roleId")));
+        self.admitted_people(org, &rows("roleResources", "rolePolicies"), &rows("userResources", "userPolicies"))
+    }
+
+    /// Returns the field `sign_in` for rows that refer to roles and users.
+    pub(super) fn admitted_people(&self, org: &Slug, roles: &[&Row], users: &[&Row]) -> Result<Value, String> {
+        let roles = roles.iter().filter_map(|row| self.roles.get(&row.id("roleId")));
         let roles: BTreeSet<_> =
             roles.filter(|(own, name)| own == org && name != ADMINISTRATORS).map(|role| &role.1).collect();
-        let users = rows("userResources", "userPolicies")
-            .into_iter()
-            .filter_map(|row| self.users.get(&row.id("userId")));
+        let users = users.iter().filter_map(|row| self.users.get(&row.id("userId")));
         // Pangolin refuses users who have left the organisation.
         let users: BTreeSet<_> = users.filter(|(_, orgs)| orgs.contains(org)).map(|user| &user.0).collect();
         if roles.len() + users.len() > SIGN_IN_LIST_MAX {
@@ -199,6 +200,11 @@ fn policy_id(resource: &Row) -> String {
 /// Refuses a resource with settings that this version does not know, unless the operator ignores them.
 pub(super) fn check_known(database: &Database, resource: &Row, ignored: &[String]) -> Result<(), String> {
     let unknown = schema::unknown_settings(database, &resource.id("resourceId"), &policy_id(resource));
+    refuse_unknown(&unknown, ignored)
+}
+
+/// Refuses the first unknown table or column that the operator does not ignore.
+pub(super) fn refuse_unknown(unknown: &BTreeSet<String>, ignored: &[String]) -> Result<(), String> {
     match unknown.iter().find(|name| !ignored.contains(name)) {
         Some(name) => {
             Err(format!("{name} is unknown, and might protect it: if it does not, add --ignore {name}"))

@@ -114,9 +114,13 @@ impl Client {
             database.entry(table).or_default().push(row);
         }
         // Postgres returns rows in any order, but the order decides between equal names.
-        for (table, key) in
-            [("orgs", "orgId"), ("sites", "siteId"), ("resources", "resourceId"), ("roles", "roleId")]
-        {
+        for (table, key) in [
+            ("orgs", "orgId"),
+            ("sites", "siteId"),
+            ("resources", "resourceId"),
+            ("siteResources", "siteResourceId"),
+            ("roles", "roleId"),
+        ] {
             if let Some(rows) = database.get_mut(table) {
                 rows.sort_by_cached_key(|row: &Row| (row.number(key), row.id(key)));
             }

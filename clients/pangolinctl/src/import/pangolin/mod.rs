@@ -6,6 +6,7 @@ mod database;
 mod domains;
 mod names;
 mod people;
+mod private;
 mod report;
 mod resources;
 mod schema;
@@ -82,6 +83,8 @@ struct Import {
     roles: BTreeMap<String, (Slug, String)>,
     /// Email address of each user, and the organisations in which the user has a role.
     users: BTreeMap<String, (String, BTreeSet<Slug>)>,
+    /// Number of resources that are networks.
+    networks: usize,
 }
 
 pub(super) fn run(session: &Session, args: &Args) -> Result<(), Failure> {
@@ -117,6 +120,13 @@ pub(super) fn run(session: &Session, args: &Args) -> Result<(), Failure> {
             "orgs": orgs, "sites": sites, "resources": resources, "users": users, "certificates": certificates,
             "unpublished": unpublished,
         }));
+    }
+    if import.networks > 0 {
+        print::remark(&format!(
+            "private hosts and networks: {}. They stay closed until their sites run pangolin-connector with --allow-network. \
+             A Newt can't carry them.",
+            import.networks
+        ));
     }
     print::line(&format!(
         "organisations: {orgs}, sites: {sites}, resources: {resources}, users: {users}, certificates: {certificates}\n\

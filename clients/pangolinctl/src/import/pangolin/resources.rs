@@ -36,6 +36,13 @@ pub(super) fn mode(resource: &Row) -> &str {
     resource.text("mode").or_else(early).unwrap_or("http")
 }
 
+/// Returns the domains that an organisation can use in Pangolin.
+pub(super) fn base_domains<'a>(database: &'a Database, org: &str) -> BTreeSet<&'a str> {
+    let domains = database.find("orgDomains", "orgId", org);
+    let domains = domains.flat_map(|row| database.find("domains", "domainId", &row.id("domainId")));
+    domains.filter_map(|row| row.text("baseDomain")).collect()
+}
+
 impl Import {
     pub(super) fn add_resources(&mut self, database: &Database, args: &Args) {
         let mut resources = self.name_resources(database);
@@ -81,6 +88,7 @@ impl Import {
                 self.report.add(Section::Missing, format!("domain for {alias}"), reason);
             }
         }
+        self.add_private_resources(database, args, &mut domains, hosts.into_iter().cloned().collect());
         for (domain, org) in &domains.owners {
             self.put(org, "domains", domain.as_str(), json!({}));
         }
@@ -91,9 +99,7 @@ impl Import {
         for (old, org) in &self.orgs {
             let rows: Vec<&Row> = database.find("resources", "orgId", old).collect();
             let mut names = ShortNames::new("resource", rows.iter().map(|row| row.short_name()));
-            let domains = database.find("orgDomains", "orgId", old);
-            let domains = domains.flat_map(|row| database.find("domains", "domainId", &row.id("domainId")));
-            let base = domains.filter_map(|row| row.text("baseDomain")).min();
+            let base = base_domains(database, old).first().copied();
             for row in rows {
                 let name = names.assign(row.short_name(), &mut self.report);
                 let host = match mode(row) {

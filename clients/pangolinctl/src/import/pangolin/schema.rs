@@ -25,10 +25,13 @@ const OPTIONAL: &str = "domains orgDomains newt targetHealthCheck roles user use
     resourcePolicies rolePolicies userPolicies resourcePolicyPincode resourcePolicyPassword resourcePolicyHeaderAuth \
     resourcePolicyWhitelist resourcePolicyRules";
 
+/// The tables of private resources. They are read, but many versions lack some, so the report does not list the missing ones.
+const PRIVATE: &str = "siteResources siteNetworks roleSiteResources userSiteResources";
+
 const RULE_COLUMNS: &str = "ruleId resourceId resourcePolicyId enabled priority action match value";
 
 /// All known columns of the tables that decide about access.
-const COLUMNS: [(&str, &str); 4] = [
+const COLUMNS: [(&str, &str); 5] = [
     (
         "resources",
         "resourceId resourcePolicyId defaultResourcePolicyId resourceGuid orgId siteId niceId name subdomain fullDomain \
@@ -42,16 +45,21 @@ const COLUMNS: [(&str, &str); 4] = [
         "resourcePolicies",
         "resourcePolicyId sso applyRules scope emailWhitelistEnabled mtlsEnabled niceId idpId name orgId",
     ),
+    (
+        "siteResources",
+        "siteResourceId orgId siteId networkId defaultNetworkId requiresExitNodeConnection niceId name ssl mode scheme \
+         protocol proxyPort destinationPort destination enabled alias aliasAddress tcpPortRangeString udpPortRangeString \
+         disableIcmp authDaemonPort pamMode authDaemonMode domainId subdomain fullDomain status",
+    ),
     ("resourceRules", RULE_COLUMNS),
     ("resourcePolicyRules", RULE_COLUMNS),
 ];
 
 /// Tables that are not imported, with what they contain and what to do.
-const MISSING: [(&str, &str); 11] = [
+const MISSING: [(&str, &str); 10] = [
     ("apiKeys", "API keys: create new ones with `pangolinctl key create`"),
     ("resourceAccessToken", "share links and access tokens: create new ones with `pangolinctl access`"),
     ("idp", "identity providers: add them with `pangolinctl provider`"),
-    ("siteResources", "private resources: publish them with `pangolinctl publish --private`"),
     ("clients", "VPN clients: create profiles with `pangolinctl vpn add`"),
     ("redirects", "redirects: add them to the manifest"),
     ("userInvites", "open invitations: invite these people again"),
@@ -67,7 +75,7 @@ fn contains(list: &str, name: &str) -> bool {
 
 /// Returns whether the import reads the rows of a table.
 pub(super) fn is_used(table: &str) -> bool {
-    REQUIRED.iter().any(|(known, _)| *known == table) || contains(OPTIONAL, table)
+    REQUIRED.iter().any(|(known, _)| *known == table) || contains(OPTIONAL, table) || contains(PRIVATE, table)
 }
 
 /// Returns whether a table that is not imported is known to restrict no access.
@@ -77,7 +85,7 @@ pub(super) fn is_harmless(table: &str) -> bool {
     table.ends_with("Log") || contains(others, table) || MISSING.iter().any(|(known, _)| *known == table)
 }
 
-fn unknown_columns<'a>(table: &'a str, row: &'a Row) -> impl Iterator<Item = &'a String> {
+pub(super) fn unknown_columns<'a>(table: &'a str, row: &'a Row) -> impl Iterator<Item = &'a String> {
     let known = COLUMNS.iter().find(|(known, _)| *known == table).map(|(_, columns)| *columns);
     row.0.keys().filter(move |column| known.is_some_and(|known| !contains(known, column)))
 }

@@ -193,3 +193,65 @@ fn host_fields_checks_and_long_lists_of_addresses_are_kept() {
     assert_eq!(target["health_request"], json!({ "port": 9000, "status": 401 }));
     assert_eq!(wiki(&import)["sign_in_provider"], "3");
 }
+
+/// Converts the private host `nas`, after these changes of its columns.
+fn convert_private(changes: &Value) -> Import {
+    let mut row = json!({
+        "siteResourceId": 1, "orgId": "my_lab", "networkId": 4, "niceId": "nas", "mode": "host", "destination": "10.0.0.7",
+        "tcpPortRangeString": "*", "udpPortRangeString": "*",
+    });
+    row.as_object_mut().expect("columns").extend(changes.as_object().expect("columns").clone());
+    let tables = json!({
+        "siteResources": [row], "siteNetworks": [{ "siteId": 1, "networkId": 4 }],
+        "roleSiteResources": [{ "siteResourceId": 1, "roleId": 1 }],
+    });
+    convert(&json!({}), &tables)
+}
+
+fn resources(import: &Import) -> &Value {
+    &import.manifests.values().next().expect("a manifest")["resources"]
+}
+
+#[test]
+fn private_hosts_and_subnets_are_converted() {
+    let by_name = json!({ "destination": "nas.lan", "tcpPortRangeString": "22", "udpPortRangeString": "" });
+    for (changes, pointer, expected) in [
+        (json!({}), "/nas/network", json!({ "site": "home", "addresses": "10.0.0.7/32" })),
+        (json!({}), "/nas/access", json!({ "sign_in": { "roles": ["1 Admin"], "users": [] }, "vpn": "only" })),
+        (json!({}), "/nas/host", json!("nas.vpn.example.com")),
+        (json!({ "alias": "files.internal" }), "/nas/host", json!("files.vpn.example.com")),
+        (json!({ "alias": "files.example.com" }), "/nas/host", json!("files.example.com")),
+        (json!({ "alias": "wiki.example.com" }), "/nas/host", json!("wiki.vpn.example.com")),
+        (json!({ "niceId": "wiki" }), "/wiki-2/network/site", json!("home")),
+        (json!({ "networkId": null, "siteId": 1 }), "/nas/network/site", json!("home")),
+        (json!({ "enabled": 0 }), "/nas/enabled", json!(false)),
+        (json!({ "udpPortRangeString": null }), "/nas/network/ports", json!(["1-65535/tcp"])),
+        (json!({ "mode": "cidr", "destination": "10.0.0.0/24" }), "/nas/network/addresses", json!("10.0.0.0/24")),
+        (by_name, "/nas/private_ports", json!({ "22/tcp": {} })),
+    ] {
+        let import = convert_private(&changes);
+        assert_eq!(resources(&import).pointer(pointer), Some(&expected), "{changes}");
+        assert_eq!(wiki(&import)["host"], "wiki.example.com");
+    }
+    let report = convert_private(&json!({})).report.to_string();
+    assert!(report.contains("--allow-network 10.0.0.7/32. A Newt can't"), "{report}");
+}
+
+#[test]
+fn a_private_resource_without_an_equivalent_is_reported() {
+    for (changes, reason) in [
+        (json!({ "tcpPortRangeString": "", "udpPortRangeString": "" }), "it has no ports"),
+        (json!({ "destination": "nas.lan" }), "IPv4 address"),
+        (json!({ "mode": "cidr", "destination": "10.0.0.0/8" }), "larger than a /20"),
+        (json!({ "mode": "cidr", "destination": "fd00::/64" }), "IPv6"),
+        (json!({ "mode": "http" }), "publish --private"),
+        (json!({ "networkId": 5 }), "none of its sites"),
+        (json!({ "status": "pending" }), "not approved"),
+        (json!({ "needsBadge": 1 }), "--ignore siteResources.needsBadge"),
+    ] {
+        let import = convert_private(&changes);
+        assert_eq!(resources(&import).get("nas"), None, "{changes}");
+        let report = import.report.to_string();
+        assert!(report.contains("not published (1)") && report.contains(reason), "{report}");
+    }
+}

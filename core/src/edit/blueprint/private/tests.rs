@@ -45,8 +45,32 @@ fn hosts_and_web_applications_are_converted() {
             "",
         ),
         (json!({ "tcp-ports": "65504-65535" }), "/targets/31/public_port", json!(65535), ""),
-        (json!({ "udp-ports": null }), "/private_ports", only_ssh.clone(), "udp-ports must list its ports"),
-        (json!({ "tcp-ports": "8000-9000,22" }), "/private_ports", only_ssh, "8000-9000 in tcp-ports"),
+        (
+            json!({ "destination": "db", "udp-ports": null }),
+            "/private_ports",
+            only_ssh.clone(),
+            "udp-ports must list its ports",
+        ),
+        (
+            json!({ "destination": "127.0.0.1", "tcp-ports": "8000-9000,22" }),
+            "/private_ports",
+            only_ssh,
+            "8000-9000 in tcp-ports",
+        ),
+        (
+            json!({ "tcp-ports": "*", "udp-ports": null }),
+            "/network",
+            json!({ "site": "home", "addresses": "10.0.0.7/32" }),
+            "--allow-network 10.0.0.7/32",
+        ),
+        (json!({ "tcp-ports": "*" }), "/network/ports", json!(["1-65535/tcp"]), "A Newt"),
+        (json!({ "tcp-ports": "8000-9000,22" }), "/network/ports", json!(["22/tcp", "8000-9000/tcp"]), "A Newt"),
+        (
+            json!({ "mode": "cidr", "destination": "10.0.0.7/24", "sites": ["a", "home"] }),
+            "/network",
+            json!({ "site": "home", "addresses": "10.0.0.0/24", "ports": ["22/tcp"] }),
+            "a network has one site",
+        ),
         (json!({ "alias": "*.DB.apps.example.com" }), "/host", json!("*.db.apps.example.com"), ""),
         (json!({ "destination": "fd00::7" }), "/targets/0/url", json!("tcp://[fd00::7]:22"), ""),
         (json!({ "site": "a", "sites": ["B", "a"] }), "/targets/1/site", json!("b"), ""),
@@ -75,17 +99,23 @@ fn hosts_and_web_applications_are_converted() {
 
 #[test]
 fn a_resource_without_an_equivalent_is_skipped_with_a_remedy() {
+    let many: Vec<String> = (1..=65).map(|port| port.to_string()).collect();
     for (changes, part) in [
-        (json!({ "mode": "cidr", "destination": "10.0.0.0/24" }), "declare each address"),
+        (json!({ "mode": "cidr", "destination": "10.0.0.0/19" }), "larger than a /20"),
+        (json!({ "mode": "cidr", "destination": "fd00::/120" }), "IPv6"),
+        (json!({ "mode": "cidr", "destination": "169.254.0.0/24" }), "link-local"),
+        (json!({ "mode": "cidr", "destination": "10.0.0.0/24", "tcp-ports": "" }), "it has no ports"),
+        (json!({ "mode": "cidr", "destination": "10.0.0.0/24", "alias": "*.apps.example.com" }), "wildcard"),
+        (json!({ "tcp-ports": many.join(",") }), "limit of 64 ports and ranges"),
         (json!({ "mode": "ssh", "auth-daemon": {} }), "22 in tcp-ports"),
-        (json!({ "mode": "inference" }), "use host or http"),
+        (json!({ "mode": "inference" }), "use host, cidr or http"),
         (json!({ "mode": "http" }), "add full-domain"),
         (json!({ "alias": null }), "add alias"),
         (json!({ "alias": "db.internal" }), "--allow"),
         (json!({ "alias": "db-0?.apps.example.com" }), "is a pattern"),
-        (json!({ "tcp-ports": null }), "tcp-ports must list its ports"),
-        (json!({ "tcp-ports": "*", "udp-ports": "*" }), "udp-ports must list its ports"),
-        (json!({ "tcp-ports": "1-33" }), "limit of 32 ports"),
+        (json!({ "destination": "db", "tcp-ports": null }), "tcp-ports must list its ports"),
+        (json!({ "destination": "db", "tcp-ports": "*", "udp-ports": "*" }), "udp-ports must list its ports"),
+        (json!({ "destination": "fd00::7", "tcp-ports": "1-33" }), "limit of 32 ports"),
         (json!({ "tcp-ports": "" }), "it has no ports"),
     ] {
         let blueprint = converted(&changes);
@@ -103,6 +133,8 @@ fn a_mistake_refuses_the_resource() {
         (json!({ "destination": null }), "missing field destination"),
         (json!({ "destination": "10.0.0.0/24" }), "db.destination"),
         (json!({ "tcp-ports": null, "tcp-port": "22" }), "tcp-port\""),
+        (json!({ "mode": "cidr" }), "db.destination: expected a network"),
+        (json!({ "tcp-ports": "*", "included-targets": ["10.0.0.7:22"] }), "unknown field"),
         (json!({ "tcp-ports": "0" }), "db.tcp-ports: expected"),
         (json!({ "tcp-ports": "23-22" }), "db.tcp-ports: expected"),
         (json!({ "tcp-ports": "22,*" }), "db.tcp-ports: expected"),
