@@ -74,7 +74,7 @@ fn fields(path: &str, shape: &Shape, value: Option<&Value>, found: &mut BTreeSet
 
 #[test]
 fn every_setting_is_stored_and_read_again() {
-    let state = full_cluster();
+    let state = crate::facts::full::with_network(full_cluster());
     let mut all = BTreeSet::new();
     let mut set = BTreeSet::new();
     // Restrictions follow from the changes of resources. The tests of blueprints store them, and read them again.

@@ -318,6 +318,7 @@ fn all_commands() -> Vec<Command> {
     change.started[0].advice = Some(Advice::new("how else", action));
     list.push(command(at, Body::AdvisedProblems(Box::new(change.into()))));
     list.extend(oidc().map(|change| command(at, Body::Oidc(Box::new(change)))));
+    list.extend(profile_routes().map(|change| command(at, Body::Vpn(Box::new(change)))));
     list
 }
 
@@ -353,6 +354,19 @@ fn oidc() -> [OidcChange; 9] {
         added("c", KeyStart::Now),
         OidcChange::LogoutsDone(vec![(key.resource, key.id)]),
         OidcChange::LogoutsAbandoned { resource: key.resource, sessions: vec![key.id] },
+    ]
+}
+
+fn profile_routes() -> [VpnChange; 3] {
+    let user = UserId(1);
+    let name = "phone".to_owned();
+    let profile = NewProfile { user, name, public_key: TunnelKey([9; 32]), until: Timestamp(9), session: None };
+    let addresses = "10.0.0.0/24".parse().expect("a network");
+    let routes = vec![pangolin_core::model::access::ProfileRoute { addresses, resource: ResourceId(4) }];
+    [
+        VpnChange::ProfileAddedWithRoutes(profile.clone(), routes.clone()),
+        VpnChange::ProfileCompleted(user, "09".to_owned(), routes),
+        VpnChange::ProfileAddedForNames(profile),
     ]
 }
 

@@ -27,6 +27,7 @@ use crate::facts::{
 mod connectors;
 mod creators;
 mod memberships;
+mod networks;
 pub(crate) mod vpn;
 
 const NOW: u64 = 1_000_000;

@@ -330,6 +330,19 @@ fn withdrawn_access_stays_withdrawn() {
         assert_eq!(reported.count(), usize::from(![&user, &Key::Mail].contains(&key)), "{change}");
         covered.extend(differences(&then, &now));
     }
+    let with_lan = facts::full::with_network(then.clone());
+    let lan = find(&with_lan, Kind::Resource, "lan");
+    for network in [
+        Value::Null,
+        json!({ "siteId": find(&with_lan, Kind::Site, "right").id() }),
+        json!({ "addresses": "10.0.0.0/29" }),
+        json!({ "ports": ["80-81/tcp"] }),
+        json!({ "includedTargets": [] }),
+    ] {
+        let now = edited(&with_lan, &[(&lan, json!({ "network": network }))]);
+        assert_eq!(differences(&restored(&now, &with_lan).0, &now), [""; 0], "{network}");
+        covered.extend(differences(&with_lan, &now));
+    }
     // Requests can't set these secrets directly.
     let replaced = json!(Sealed { content: vec![9], ..sealed() });
     for (key, field) in [

@@ -5,6 +5,7 @@ mod attribution;
 pub mod bans;
 mod credentials;
 pub mod device;
+pub mod networks;
 pub mod oidc;
 pub mod org_preview;
 pub mod org_rules;

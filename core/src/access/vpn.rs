@@ -6,12 +6,13 @@ use ipnet::IpNet;
 
 use super::{
     AccessPolicy, Location, RequestFacts, RequestKind, Session,
+    networks::missing_routes,
     sign_in::{has_access, needs_second_factor, session_end},
 };
 use crate::{
     model::{
         ResourceSpec,
-        access::{Admission, VpnAccess, VpnProfile, admitted_network, is_locally_translated, untranslated},
+        access::{Admission, VpnAccess, VpnProfile, admitted_network, is_locally_translated, profile_id, untranslated},
         record::{Resource, User},
         rules::{Action, Rule, Values},
         traffic::PortKind,
@@ -121,7 +122,7 @@ pub struct AdmittedNetwork {
 pub enum ProfileState {
     /// It works.
     Active,
-    /// It lacks a gateway, or names one that is gone.
+    /// It lacks a gateway or a network, or names a gateway that is gone.
     Outdated,
     /// It works, but its person must unlock it for some organisations.
     PartlyLocked,
@@ -173,7 +174,9 @@ impl ClusterState {
             .is_some_and(|user| self.vpn_resources_of(user).all(|resource| is_locked(&resource.org)))
         {
             ProfileState::Locked
-        } else if self.vpn().setup.as_ref().is_some_and(|setup| setup.endpoints() != profile.endpoints) {
+        } else if self.vpn().setup.as_ref().is_some_and(|setup| setup.endpoints() != profile.endpoints)
+            || !missing_routes(self, &profile_id(profile.public_key)).is_empty()
+        {
             ProfileState::Outdated
         } else if locked_user.is_some() {
             ProfileState::PartlyLocked

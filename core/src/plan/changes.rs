@@ -65,6 +65,7 @@ impl ClusterState {
             oidc_client_ids: _,
             long_objects: _,
             counters: _,
+            network_sites: _,
             // Plans do not read these.
             time: _,
             sequence: _,
@@ -97,6 +98,7 @@ impl ClusterState {
             pending_memberships: _,
             recovery_proofs: _,
             oidc: _,
+            profile_networks: _,
         } = self;
         if *settings != after.settings
             || *second_name != after.second_name
@@ -134,6 +136,8 @@ impl ClusterState {
                 Key::RecordSet(name, _) => found.outdated.names.add([(**name).clone()]),
                 Key::Resource(id) => {
                     found.add_resource(*id);
+                    let networks = self.network_of(*id).into_iter().chain(after.network_of(*id));
+                    found.outdated.sites.add(networks.map(|network| network.site_id));
                     // An exempt wildcard must not serve the names of disabled resources that are not exempt.
                     has_wildcard |= self.access_of(*id).skip_org_rules != after.access_of(*id).skip_org_rules
                         && after.resources.get(id).is_some_and(|new| new.names().any(HostName::is_wildcard));
@@ -256,6 +260,9 @@ impl Comparison<'_> {
         self.outdated.sites.add([id]);
         for target in self.after.targets_at(id) {
             self.add_resource(target.resource);
+        }
+        for (resource, _) in self.after.networks_at(id) {
+            self.add_resource(resource);
         }
     }
 

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     access::{PlannedAccess, bans::PlannedBans},
     model::{
-        Der, Key, MaintenanceSpec, Operator, PortName, PortSpec, Spec, TargetSpec,
+        Der, Key, MaintenanceSpec, NetworkSpec, Operator, PortName, PortSpec, Spec, TargetSpec,
         record::{Method, NodeRole, Resource, Sealed, Target},
         routing::{HeaderFields, PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
@@ -152,6 +152,8 @@ pub struct EdgePlan {
     pub ports: Vec<PlannedPort>,
     /// Their private ports, which have no listener.
     pub private_ports: Vec<PlannedPort>,
+    /// The networks of enabled resources at enabled sites. The route of the resource has the access settings.
+    pub networks: BTreeMap<ResourceId, Arc<NetworkSpec>>,
     /// Enabled sites whose targets nodes reach directly.
     pub local_sites: SharedMap<SiteId, LocalSite>,
     /// Addresses of this node, and the tunnel network. Targets of local sites can't have such an address.
@@ -223,6 +225,7 @@ pub(super) fn plan(
         placements: plan.placements,
         ports: plan.ports,
         private_ports: plan.private_ports,
+        networks: plan.networks,
         local_sites: plan.local_sites,
         own_networks: own_networks(state, node),
         unlogged: plan.unlogged,
@@ -271,6 +274,7 @@ fn update_resources(plan: &mut EdgePlan, state: &ClusterState, resources: &BTree
         plan.unlogged.remove(id);
         plan.maintenance.remove(id);
         plan.middlewares.remove(id);
+        plan.networks.remove(id);
         let Some((resource, spec)) = state.resources().get(id).zip(state.resource_spec(*id)) else {
             continue;
         };
@@ -282,6 +286,11 @@ fn update_resources(plan: &mut EdgePlan, state: &ClusterState, resources: &BTree
         }
         if !spec.middlewares.is_empty() {
             plan.middlewares.insert(*id, spec.middlewares.clone());
+        }
+        if let Some(network) = state.enabled_network(*id)
+            && state.sites().get(&network.site_id).is_some_and(|site| site.enabled)
+        {
+            plan.networks.insert(*id, Arc::new(network.clone()));
         }
         let planned = |(&PortName(kind), port): (&PortName, &PortSpec)| {
             let targets = state.port_targets(*id, kind);

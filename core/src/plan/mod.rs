@@ -33,7 +33,7 @@ pub use peers::{PeerPlan, PlannedPeer};
 pub use planner::Planner;
 pub use shared_map::{EntryChange, SharedMap};
 pub(crate) use tunnel::tunnel_target;
-pub use tunnel::{SiteTunnel, TunnelNode, TunnelPlan, TunnelTarget};
+pub use tunnel::{SiteTunnel, TunnelNetwork, TunnelNode, TunnelPlan, TunnelTarget};
 
 use crate::{
     state::ClusterState,

@@ -88,7 +88,7 @@ impl Outdated {
             let ports = edge.ports.iter().chain(&edge.private_ports).map(|port| &port.route.resource);
             let planned =
                 ports.chain(&edge.unlogged).chain(edge.maintenance.keys()).chain(edge.middlewares.keys());
-            state.resources().keys().chain(planned).copied()
+            state.resources().keys().chain(planned).chain(edge.networks.keys()).copied()
         };
         let sites = || {
             let planned = tunnel.sites.keys().chain(edge.placements.keys()).chain(edge.local_sites.keys());

@@ -11,11 +11,11 @@ use ipnet::Ipv4Net;
 use super::{SharedMap, edge::Verification};
 use crate::{
     model::{
-        HealthRequest,
+        HealthRequest, NetworkSpec,
         record::{AdminState, HealthCheck, Method, Node, NodeHealth, NodeRole, Site, Target, TunnelKey},
     },
     state::ClusterState,
-    values::{Epoch, NodeId, SiteId, Slug, TargetId},
+    values::{Epoch, NodeId, ResourceId, SiteId, Slug, TargetId},
 };
 
 /// A target, as a connector or the nodes of a local site need it.
@@ -54,6 +54,15 @@ impl TunnelTarget {
     }
 }
 
+/// A network, as the connector of its site needs it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TunnelNetwork {
+    /// The resource.
+    pub resource: ResourceId,
+    /// Its addresses, ports and included targets.
+    pub spec: NetworkSpec,
+}
+
 /// A site whose tunnel can be at this node. Every node has the WireGuard peer, so another node can take over without
 /// preparation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +85,10 @@ pub struct SiteTunnel {
     pub config_version: u64,
     /// Enabled targets.
     pub targets: Vec<TunnelTarget>,
+    /// The networks of enabled resources, sorted by resource.
+    pub networks: Vec<TunnelNetwork>,
+    /// The hosts and ports of all targets, also of disabled ones. Networks exclude them. Empty if there are no networks.
+    pub published: Vec<(String, u16)>,
 }
 
 /// A node, as connectors need it.
@@ -174,6 +187,11 @@ fn site_tunnel(state: &ClusterState, site: &Site, nodes: &BTreeMap<NodeId, Tunne
             node.is_none_or(|node| node.verdict == NodeHealth::Down) && !keeps(id),
         )
     });
+    let enabled = state.networks_at(site.id).filter(|(id, _)| state.enabled_network(*id).is_some());
+    let networks: Vec<TunnelNetwork> =
+        enabled.map(|(resource, spec)| TunnelNetwork { resource, spec: spec.clone() }).collect();
+    let excluded = state.targets_at(site.id).take_while(|_| !networks.is_empty());
+    let published: BTreeSet<(String, u16)> = excluded.map(|target| (target.host.clone(), target.port)).collect();
     SiteTunnel {
         site: site.id,
         address: site.address,
@@ -183,6 +201,8 @@ fn site_tunnel(state: &ClusterState, site: &Site, nodes: &BTreeMap<NodeId, Tunne
         epoch: placement.map(|p| p.epoch).unwrap_or_default(),
         config_version: site.config_version,
         targets: targets(state, site.id),
+        networks,
+        published: published.into_iter().collect(),
     }
 }
 

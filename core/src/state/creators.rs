@@ -122,7 +122,8 @@ mod tests {
         tenancy former_targets routing proxies problems problem_advice alerts direct_names databases replaced_secrets dns_providers \
         second_name removed_control_hosts specs unusual long_objects counters index tunnels.capacities tunnels.regions \
         accounts.resources accounts.orgs identity.guests people.accounts people.origins devices.revoked vpn.is_enabled \
-        vpn.offsets vpn.resources vpn.last_offset connector_records oidc.used_codes oidc.logouts oidc_client_ids";
+        vpn.offsets vpn.resources vpn.last_offset connector_records oidc.used_codes oidc.logouts oidc_client_ids \
+        profile_networks network_sites";
 
     #[test]
     fn every_table_has_a_decision_about_its_credentials() {

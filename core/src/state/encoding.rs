@@ -15,7 +15,7 @@ macro_rules! sections {
     ($($tag:literal $part:ident)*) => {
         pub(super) fn encode(state: &ClusterState) -> Result<Vec<u8>, CodecError> {
             // Names every field, so a new field without a section does not compile.
-            let ClusterState { index: _, specs: _, unusual: _, oidc_client_ids: _, long_objects: _, counters: _, $($part),* } = state;
+            let ClusterState { index: _, specs: _, unusual: _, oidc_client_ids: _, long_objects: _, network_sites: _, counters: _, $($part),* } = state;
             let mut writer = SectionsWriter::new(state.feature_level);
             $(if !is_default($part) {
                 writer.put($tag, $part)?;
@@ -104,4 +104,5 @@ sections! {
     90 floating
     91 problem_advice
     92 oidc
+    93 profile_networks
 }

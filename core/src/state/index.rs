@@ -219,6 +219,11 @@ impl ClusterState {
         ids.iter().filter_map(|id| self.resources.get(id)).collect()
     }
 
+    /// Returns the resources with a host name that is directly below this one, sorted by ID.
+    pub(super) fn resources_below(&self, host: &HostName) -> impl Iterator<Item = &Resource> {
+        self.index.parents.get(host.as_str()).into_iter().flatten().filter_map(|id| self.resources.get(id))
+    }
+
     /// Returns the resources of an organisation, sorted by short name.
     pub fn resources_of<'a>(&'a self, org: &'a Slug) -> impl Iterator<Item = &'a Resource> {
         let lowest = "0".parse().ok().into_iter();

@@ -34,6 +34,7 @@ pub mod members;
 mod memberships;
 mod names;
 mod narrow;
+mod networks;
 mod node_authority;
 pub(crate) mod nodes;
 pub(crate) mod oidc;
@@ -198,6 +199,8 @@ pub struct ClusterState {
     /// For the open problems that have some, by their IDs.
     pub(crate) problem_advice: OrdMap<String, crate::model::problems::Advice>,
     pub(crate) oidc: Oidc,
+    /// By the ID of the profile. Profiles that could have routes, but have none, are omitted.
+    pub(crate) profile_networks: OrdMap<String, crate::model::access::ProfileNetworks>,
     /// Derived from the tables and `named_fields`.
     pub(crate) specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -206,6 +209,8 @@ pub struct ClusterState {
     pub(crate) oidc_client_ids: OrdSet<(String, ResourceId)>,
     /// Derived from `specs`.
     pub(crate) long_objects: LongObjects,
+    /// Derived from `specs`.
+    pub(crate) network_sites: OrdSet<(SiteId, ResourceId)>,
     /// Derived from `specs`.
     pub(crate) counters: Counters,
     /// Derived from the records.
@@ -467,6 +472,7 @@ impl ClusterState {
         self.follow_earlier_restrictions(before, command)?;
         self.follow_restrictions(before, command, &changed)?;
         self.remove_certificates_of_deleted_domains(before, &changed);
+        self.follow_networks(before, &changed)?;
         self.follow_vpn(before, &changed)?;
         self.forget_ended_profiles(before);
         self.check_client_ids(before)?;

@@ -7,7 +7,7 @@ use crate::{
     model::{
         Actor, Key, Object, Refusal, ResourceSpec,
         access::{
-            AccountRefusal, Admission, DNS_OFFSET, GATEWAYS_MAX, NewProfile, USER_ADMISSIONS_MAX,
+            AccountRefusal, Admission, DNS_OFFSET, GATEWAYS_MAX, NewProfile, ProfileNetworks, USER_ADMISSIONS_MAX,
             USER_PROFILES_MAX, VPN_ADDRESSES_MAX, VpnAccess, VpnChange, VpnProfile, VpnSetup,
             admitted_network, profile_id,
         },
@@ -24,11 +24,15 @@ impl Node {
     }
 }
 
-/// Returns the next offset after `last` that is not in use. Offsets are reused late, because devices cache addresses.
+/// Returns all offsets, starting after `last`. Offsets are reused late, because devices cache addresses.
+pub(super) fn offsets_after(last: u16) -> impl Iterator<Item = u16> {
+    (0..VPN_ADDRESSES_MAX)
+        .map(move |step| DNS_OFFSET + 1 + (last.saturating_sub(DNS_OFFSET) + step) % VPN_ADDRESSES_MAX)
+}
+
+/// Returns the next offset after `last` that is not in use.
 fn next_offset(last: &mut u16, what: &str, is_used: impl Fn(u16) -> bool) -> Result<u16, Refusal> {
-    let mut all = (0..VPN_ADDRESSES_MAX)
-        .map(|step| DNS_OFFSET + 1 + (last.saturating_sub(DNS_OFFSET) + step) % VPN_ADDRESSES_MAX);
-    let found = all.find(|offset| !is_used(*offset));
+    let found = offsets_after(*last).find(|offset| !is_used(*offset));
     *last = found.ok_or_else(|| Refusal::Limit { what: what.to_owned(), limit: VPN_ADDRESSES_MAX.into() })?;
     Ok(*last)
 }
@@ -71,6 +75,15 @@ impl ClusterState {
             VpnChange::Enabled(setup) => self.enable_vpn(VpnSetup::clone(setup))?,
             VpnChange::Disabled => self.vpn.is_enabled = false,
             VpnChange::ProfileAdded(profile) => self.add_profile(profile, actor)?,
+            VpnChange::ProfileAddedWithRoutes(profile, routes) => {
+                self.add_profile(profile, actor)?;
+                self.set_profile_routes(profile_id(profile.public_key), routes)?;
+            }
+            VpnChange::ProfileAddedForNames(profile) => {
+                self.add_profile(profile, actor)?;
+                self.profile_networks.insert(profile_id(profile.public_key), ProfileNetworks::OnlyNames);
+            }
+            VpnChange::ProfileCompleted(user, id, routes) => self.complete_profile(*user, id, routes)?,
             VpnChange::ProfileUnlocked(user, session, id) => {
                 self.factors_of(*user, *session)?;
                 let profile = self.vpn.profiles.get_mut(id).filter(|profile| profile.user == *user);
@@ -85,6 +98,11 @@ impl ClusterState {
             }
         }
         Ok(None)
+    }
+
+    pub(super) fn need_vpn(&self) -> Result<&VpnSetup, Refusal> {
+        self.enabled_vpn()
+            .ok_or_else(|| Refusal::Invalid("the VPN is off: run `pangolinctl vpn enable`".to_owned()))
     }
 
     fn factors_of(&self, user: UserId, session: SessionId) -> Result<u8, AccountRefusal> {
@@ -118,10 +136,7 @@ impl ClusterState {
         self.need_active_user(user)?;
         check_title("name", &name, self.feature_level)
             .map_err(|error| Refusal::Invalid(error.to_string()))?;
-        let setup = self
-            .enabled_vpn()
-            .cloned()
-            .ok_or_else(|| Refusal::Invalid("the VPN is off: run `pangolinctl vpn enable`".to_owned()))?;
+        let setup = self.need_vpn()?.clone();
         let is_gateway = setup.gateways.iter().any(|gateway| gateway.public_key == public_key);
         if is_gateway || self.vpn.profiles.contains_key(&profile_id(public_key)) {
             return Err(Refusal::Invalid("this public key is already in use: create a new key".to_owned()));
@@ -201,6 +216,9 @@ impl ClusterState {
             });
             self.vpn.profiles = profiles;
         }
+        if !before.vpn.profiles.ptr_eq(&self.vpn.profiles) {
+            retain(&mut self.profile_networks, |id, _| self.vpn.profiles.contains_key(id));
+        }
         if !resources.is_empty() || !before.accounts.sessions.ptr_eq(&self.accounts.sessions) {
             retain(&mut self.vpn.admissions, |(resource, _, user), admission| {
                 self.unusual.get(resource).is_some_and(|spec| spec.admit_seconds().is_some())
@@ -226,6 +244,7 @@ impl ClusterState {
         }
     }
 
+    /// Networks have their offsets already.
     fn follow_offset(&mut self, id: ResourceId) -> Result<(), Refusal> {
         let uses_vpn = self.resource_spec(id).is_some_and(ResourceSpec::uses_vpn);
         let vpn = &mut self.vpn;

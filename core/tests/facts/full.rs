@@ -307,6 +307,24 @@ pub(crate) fn full_cluster() -> ClusterState {
     state
 }
 
+/// Adds the network `lan` to a [`full_cluster`], whose own site is local. It is at the site `left`, and `right` is unused.
+pub(crate) fn with_network(mut state: ClusterState) -> ClusterState {
+    let mut batch = Batch::default();
+    let [left, right, resource] = [(); 3].map(|()| batch.new_id());
+    for (id, name) in [(left, "left"), (right, "right")] {
+        let site = json!({ "orgId": "full", "niceId": name, "name": name, "connectorId": format!("{name:0<15}") });
+        put(&mut batch, &state, &Kind::Site.key(id).expect("a kind with IDs"), &site);
+    }
+    let domain = find(&state, Kind::Domain, "full.example").id();
+    let settings = json!({
+        "orgId": "full", "niceId": "lan", "name": "LAN", "domainId": domain, "fullDomain": "lan.full.example",
+        "network": { "siteId": left, "addresses": "10.0.0.0/28", "ports": ["22/tcp", "80-89/tcp"], "includedTargets": ["10.0.0.7:22"] },
+    });
+    put(&mut batch, &state, &Kind::Resource.key(resource).expect("a kind with IDs"), &settings);
+    commit(&mut state, batch).expect("accepted");
+    state
+}
+
 /// Returns the key of the object of a kind with this name.
 pub(crate) fn find(state: &ClusterState, kind: Kind, name: &str) -> Key {
     let has_name = |key: &&Key| key.kind() == kind && state.name_of(key).as_deref() == Some(name);

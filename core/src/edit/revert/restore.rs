@@ -82,6 +82,7 @@ pub fn restore(
         };
         wanted.insert(key.clone(), spec.map(|spec| restricted(now, key, spec)));
     }
+    keep_sites_of_networks(&mut wanted);
     super::own_names::withhold(&mut wanted, now);
     let filter = Filter { now, wanted: &wanted, is_restore: true, reseal };
     let mut allowed = filter.allowed();
@@ -110,6 +111,16 @@ pub fn restore(
     let changes = report::changes(now, &after);
     let withheld = report::withheld(&earlier, then, now, &after);
     Ok(Reversal { bodies, after, changes, withheld, openings }.with_certificates(now, then, reseal))
+}
+
+/// A network stays at its current site, so a restore must not delete that site.
+fn keep_sites_of_networks(wanted: &mut Wanted) {
+    let sites = wanted.values().filter_map(|spec| match spec {
+        Some(Spec::Resource(resource)) => Some(Key::Site(resource.network.as_ref()?.site_id)),
+        _ => None,
+    });
+    let sites: BTreeSet<Key> = sites.collect();
+    wanted.retain(|key, spec| spec.is_some() || !sites.contains(key));
 }
 
 /// Removes the aliases of a deleted resource that now belong to other protected resources than `current`, because only

@@ -26,6 +26,8 @@ pub const GATEWAYS_MAX: usize = 3;
 pub const VPN_ADDRESSES_MAX: u16 = 16_000;
 /// Most profiles of a user.
 pub const USER_PROFILES_MAX: usize = 20;
+/// Most networks whose addresses a profile routes, so that its file fits into a QR code. Further ones work by name.
+pub const PROFILE_ROUTES_MAX: usize = 64;
 /// Most networks that a user can admit at the same time.
 pub const USER_ADMISSIONS_MAX: usize = 10;
 /// Longest time for which a network can be admitted, in seconds: a week. Providers reassign addresses.
@@ -65,9 +67,9 @@ pub struct Vpn {
     pub is_enabled: bool,
     /// The profiles, by [`profile_id`].
     pub profiles: OrdMap<String, VpnProfile>,
-    /// The position of each resource in the range of every gateway.
+    /// The position of each resource in the range of every gateway. For a network, that of its first address.
     pub offsets: OrdMap<ResourceId, u16>,
-    /// The reverse of `offsets`.
+    /// The reverse of `offsets`, with an entry for each address of a network.
     pub resources: OrdMap<u16, ResourceId>,
     /// The offset that was assigned last, to a resource or a profile.
     pub(crate) last_offset: u16,
@@ -139,6 +141,24 @@ pub struct VpnProfile {
     pub endpoints: [Option<String>; GATEWAYS_MAX],
 }
 
+/// Addresses that a device sends through the VPN, and the network that they mean for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ProfileRoute {
+    /// The addresses in the file of the device.
+    pub addresses: Ipv4Net,
+    /// The resource with the network. It might have changed since, or be deleted.
+    pub resource: ResourceId,
+}
+
+/// How a profile reaches networks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ProfileNetworks {
+    /// Its person has chosen to use only names, so it never lacks a route.
+    OnlyNames,
+    /// By name, and through these routes. The list is not empty.
+    Routes(Vec<ProfileRoute>),
+}
+
 /// A network that can use a resource without credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admission {
@@ -165,12 +185,21 @@ pub enum VpnChange {
     Admitted(UserId, SessionId, ResourceId, IpAddr),
     /// An administrator has ended all admissions of the network of this address to a resource.
     AdmissionEnded(ResourceId, IpAddr),
+    /// A profile was created that routes the addresses of networks.
+    ProfileAddedWithRoutes(NewProfile, Vec<ProfileRoute>),
+    /// The profile with this ID has received these routes instead of its former ones, and the current gateways.
+    ProfileCompleted(UserId, String, Vec<ProfileRoute>),
+    /// A profile was created that reaches networks only by name.
+    ProfileAddedForNames(NewProfile),
 }
 
 impl VpnChange {
     pub(crate) fn feature_level(&self) -> FeatureLevel {
         match self {
-            Self::AdmissionEnded(..) => feature::SIXTH,
+            Self::AdmissionEnded(..)
+            | Self::ProfileAddedWithRoutes(..)
+            | Self::ProfileCompleted(..)
+            | Self::ProfileAddedForNames(_) => feature::SIXTH,
             _ => feature::FIFTH,
         }
     }
@@ -244,21 +273,40 @@ impl VpnSetup {
         self.gateways.each_ref().map(|gateway| Some(format!("{}:{}", gateway.node.as_ref()?.1, self.port)))
     }
 
+    /// Returns the index of the gateway that is the first DNS server of a profile, and carries its routes.
+    #[must_use]
+    pub fn literal_gateway(&self, profile: &VpnProfile) -> Option<usize> {
+        let known: Vec<usize> =
+            (0..self.gateways.len()).filter(|index| profile.endpoints[*index].is_some()).collect();
+        known.get(usize::from(Self::offset_of(profile.address)).checked_rem(known.len())?).copied()
+    }
+
     /// Returns the file for WireGuard. Without `uses_dns`, the device keeps its own DNS servers.
     #[must_use]
-    pub fn configuration(&self, profile: &VpnProfile, private_key: Option<&str>, uses_dns: bool) -> String {
+    pub fn configuration(
+        &self,
+        profile: &VpnProfile,
+        routes: &[ProfileRoute],
+        private_key: Option<&str>,
+        uses_dns: bool,
+    ) -> String {
+        let preferred = self.literal_gateway(profile);
+        let mut first = 0;
         let mut servers = Vec::new();
         let mut peers = String::new();
         for (index, (gateway, endpoint)) in self.gateways.iter().zip(&profile.endpoints).enumerate() {
             let Some(endpoint) = endpoint else { continue };
             let key = BASE64_STANDARD.encode(gateway.public_key.0);
-            let range = self.range(index);
+            let mut range = self.range(index).to_string();
+            if preferred == Some(index) {
+                first = servers.len();
+                range.extend(routes.iter().map(|route| format!(", {}", route.addresses)));
+            }
             let _ =
                 write!(peers, "\n[Peer]\nPublicKey = {key}\nEndpoint = {endpoint}\nAllowedIPs = {range}\n");
             servers.push(self.address(index, DNS_OFFSET).to_string());
         }
         // Devices prefer their first DNS server, and with it its gateway.
-        let first = usize::from(Self::offset_of(profile.address)) % servers.len().max(1);
         servers.rotate_left(first);
         let dns = if uses_dns { format!("DNS = {}\n", servers.join(", ")) } else { String::new() };
         let key = private_key.unwrap_or("YOUR_PRIVATE_KEY");

@@ -72,6 +72,11 @@ impl NetworkSpec {
         self.addresses.hostmask().to_bits().saturating_add(1)
     }
 
+    /// Returns the address that a label such as `10-0-0-7` names, if it is in the network.
+    pub(crate) fn address_called(&self, label: &str) -> Option<Ipv4Addr> {
+        label.replace('-', ".").parse::<Ipv4Addr>().ok().filter(|address| self.addresses.contains(address))
+    }
+
     /// Returns whether a port is open.
     #[must_use]
     pub fn has_port(&self, kind: PortKind) -> bool {

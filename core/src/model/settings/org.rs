@@ -115,7 +115,7 @@ impl Settings for OrgSpec {
 pub struct Limits {
     /// Maximum number of sites, domains, resources, targets, roles, API keys, DNS records, header fields, redirects,
     /// access rules, Basic users, guests, origins, share links, access tokens and accounts at identity providers
-    /// together. Long objects and imported certificates count once for each 512 bytes.
+    /// together. Each address of a network counts as one. Long objects and imported certificates count once for each 512 bytes.
     #[schemars(title = "Most objects")]
     pub objects: u32,
     /// Maximum number of open ports, public and private ones together.

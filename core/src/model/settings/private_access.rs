@@ -26,8 +26,37 @@ impl ResourceSpec {
         self.ports.get(&PortName(kind)).or(self.private_ports.get(&PortName(kind)))
     }
 
+    fn prepare_network(&mut self) -> Checked {
+        let Some(network) = &mut self.network else { return Ok(()) };
+        network.prepare()?;
+        let excluded = |field: &str, what: &str| {
+            let reason = format!("a resource with a network can't have {what}: use two resources with different names");
+            Err(InvalidSetting::new(field, reason))
+        };
+        if self.access.public {
+            let reason = "a network can't be public: choose the users or roles that have access";
+            Err(InvalidSetting::new("access.public", reason))
+        } else if self.full_domain.is_wildcard() {
+            let reason = "a network can't have a wildcard name: its addresses get their own names below its host name";
+            Err(InvalidSetting::new("fullDomain", reason))
+        } else if self.full_domain.child("255-255-255-255").is_err() {
+            let reason = "the host name is too long for the names of the network's addresses: use a shorter one";
+            Err(InvalidSetting::new("fullDomain", reason))
+        } else if !self.ports.is_empty() {
+            excluded("ports", "public ports")
+        } else if !self.private_ports.is_empty() {
+            excluded("privatePorts", "private ports")
+        } else if !self.redirects.is_empty() {
+            excluded("redirects", "redirects")
+        } else if !self.aliases.is_empty() {
+            excluded("aliases", "aliases")
+        } else {
+            Ok(())
+        }
+    }
+
     pub(super) fn prepare_private_access(&mut self, before: Option<&Self>) -> Checked {
-        self.network.iter_mut().try_for_each(super::NetworkSpec::prepare)?;
+        self.prepare_network()?;
         at_most("privatePorts", "private ports", self.private_ports.len(), PORTS_MAX)?;
         for (name, port) in &mut self.private_ports {
             let field = format!("privatePorts.{name}");

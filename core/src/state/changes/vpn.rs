@@ -1,7 +1,19 @@
 //! Changes of gateways, profiles and admitted networks.
 
 use super::{Changes, Edits, Record as _, dns::differences};
-use crate::{model::decision::Subject, values::UserId};
+use crate::{model::decision::Subject, state::ClusterState, values::UserId};
+
+/// Returns how a profile reaches networks. `None`: it has no routes yet.
+fn routes_text(state: &ClusterState, id: &str) -> Option<String> {
+    if state.has_only_names(id) {
+        return Some("only by name".to_owned());
+    }
+    let routes = state.profile_routes(id).iter().map(|route| {
+        let host = state.resources.get(&route.resource).map(|resource| resource.host.as_str());
+        format!("{} ({})", route.addresses, host.unwrap_or("deleted"))
+    });
+    Some(routes.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+}
 
 impl Changes<'_> {
     pub(super) fn vpn(&mut self) {
@@ -20,10 +32,20 @@ impl Changes<'_> {
             let Some(profile) = change.new.or(change.old) else { continue };
             let field = format!("vpn-{} ({})", change.key, profile.name);
             let edits = match (change.old.is_some(), change.new.is_some()) {
+                (true, true) if change.old.is_some_and(|old| old.endpoints != profile.endpoints) => {
+                    Edits::default().flag(&format!("{field} completed"), false, true)
+                }
                 (true, true) => Edits::default().flag(&format!("{field} unlocked"), false, true),
                 (old, new) => Edits::default().flag(&field, old, new),
             };
             self.edited(user(&profile.user), edits);
+        }
+        let states = [self.before, state];
+        for change in differences(&states[0].profile_networks, &state.profile_networks) {
+            let Some(profile) = after.profiles.get(change.key) else { continue };
+            let [old, new] = states.map(|state| routes_text(state, change.key));
+            let field = format!("vpn-{} ({}) networks", change.key, profile.name);
+            self.edited(user(&profile.user), Edits::default().optional(&field, &old, &new));
         }
         for change in differences(&before.admissions, &after.admissions) {
             let (resource, network, owner) = change.key;

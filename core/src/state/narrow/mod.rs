@@ -3,6 +3,7 @@
 //! Each field declares what a restore does with it, see [`Restore`](crate::model::Restore). This file has the fields without a simple order.
 
 mod bans;
+mod network;
 mod oidc;
 mod rules;
 
@@ -37,7 +38,12 @@ fn combine(then: &Spec, now: &Spec, state: &ClusterState, is_restore: bool) -> S
         (Spec::Cluster(then), Spec::Cluster(now)) => cluster(Arc::make_mut(then), now),
         (Spec::Org(then), Spec::Org(now)) => org(Arc::make_mut(then), now),
         (Spec::Site(then), Spec::Site(now)) => site(Arc::make_mut(then), now),
-        (Spec::Resource(then), Spec::Resource(now)) => resource(Arc::make_mut(then), now, state),
+        (Spec::Resource(then), Spec::Resource(now)) => {
+            let then = Arc::make_mut(then);
+            let earlier = then.network.take().zip(now.network.as_ref());
+            then.network = earlier.map(|(earlier, current)| network::narrow(earlier, current, is_restore));
+            resource(then, now, state);
+        }
         (Spec::Target(then), Spec::Target(now)) => target(Arc::make_mut(then), now),
         (Spec::Provider(then), Spec::Provider(now)) => provider(Arc::make_mut(then), now),
         // The password of the same account was replaced, so the earlier one no longer works.

@@ -132,8 +132,12 @@ fn account_of(state: &ClusterState, body: &Body) -> Option<UserId> {
             _ => None,
         },
         Body::Vpn(change) => match &**change {
-            VpnChange::ProfileAdded(profile) => profile.session.map(|_| profile.user),
-            VpnChange::ProfileUnlocked(user, ..) | VpnChange::Admitted(user, ..) => Some(*user),
+            VpnChange::ProfileAdded(profile)
+            | VpnChange::ProfileAddedWithRoutes(profile, _)
+            | VpnChange::ProfileAddedForNames(profile) => profile.session.map(|_| profile.user),
+            VpnChange::ProfileUnlocked(user, ..)
+            | VpnChange::ProfileCompleted(user, ..)
+            | VpnChange::Admitted(user, ..) => Some(*user),
             VpnChange::Enabled(_) | VpnChange::Disabled | VpnChange::AdmissionEnded(..) => None,
         },
         Body::People(change) => match &**change {

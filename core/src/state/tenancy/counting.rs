@@ -179,7 +179,10 @@ pub(super) fn parts(spec: &Spec) -> u64 {
 fn resource_weight(spec: &ResourceSpec) -> u64 {
     let headers = spec.request_headers.iter().chain(&spec.response_headers).map(|field| field.value.len());
     let redirects = spec.redirects.iter().map(|redirect| redirect.to.len());
-    headers.chain(redirects).map(units).sum::<u64>() + access_weight(&spec.access) + spec.aliases.len() as u64
+    // All organisations share the addresses of the gateways.
+    let addresses = spec.network.as_ref().map_or(0, |network| u64::from(network.size()));
+    let texts: u64 = headers.chain(redirects).map(units).sum();
+    texts + access_weight(&spec.access) + spec.aliases.len() as u64 + addresses
 }
 
 fn rules_weight(rules: &[String]) -> u64 {

@@ -104,7 +104,14 @@ fn adds(body: &Body) -> bool {
         Body::Account(change) => change.adds(),
         Body::Identity(change) => change.adds(),
         Body::Devices(change) => matches!(**change, DeviceChange::Added { .. }),
-        Body::Vpn(change) => matches!(**change, VpnChange::ProfileAdded(_) | VpnChange::Admitted(..)),
+        Body::Vpn(change) => matches!(
+            **change,
+            VpnChange::ProfileAdded(_)
+                | VpnChange::ProfileAddedWithRoutes(..)
+                | VpnChange::ProfileAddedForNames(_)
+                | VpnChange::ProfileCompleted(..)
+                | VpnChange::Admitted(..)
+        ),
         Body::People(change) => matches!(
             **change,
             PeopleChange::TokenCreated { .. } | PeopleChange::Membership(_, _, MembershipChange::Invited(_))

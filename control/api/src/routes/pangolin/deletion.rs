@@ -30,11 +30,13 @@ pub(crate) async fn delete(call: &Call, key: Key) -> Result<ApiResponse<()>, Api
 
 /// Returns the objects that prevent the deletion of an organisation or a site.
 fn dependents(state: &ClusterState, key: &Key, with_resources: bool) -> BTreeSet<Key> {
+    // A network is nothing without its site, so its resource is always deleted.
+    let networks = |site| state.networks_at(site).map(|(id, _)| Key::Resource(id));
     match key {
         Key::Site(id) if with_resources => {
-            state.targets_at(*id).map(|target| Key::Resource(target.resource)).collect()
+            state.targets_at(*id).map(|target| Key::Resource(target.resource)).chain(networks(*id)).collect()
         }
-        Key::Site(id) => state.targets_at(*id).map(|target| Key::Target(target.id)).collect(),
+        Key::Site(id) => state.targets_at(*id).map(|target| Key::Target(target.id)).chain(networks(*id)).collect(),
         _ => {
             let sites = state.sites().keys().copied().map(Key::Site);
             let resources = state.resources().keys().copied().map(Key::Resource);

@@ -1,0 +1,81 @@
+//! Which networks a profile routes, and which host a device means with an address.
+
+use std::{collections::BTreeMap, net::Ipv4Addr};
+
+use super::sign_in::has_access;
+use crate::{
+    model::{
+        access::{GATEWAYS_MAX, PROFILE_ROUTES_MAX, ProfileRoute, VpnSetup},
+        record::User,
+    },
+    state::ClusterState,
+    values::{HostName, ResourceId},
+};
+
+/// Returns whether one of a profile's routes leads to all addresses of `wanted`.
+fn is_covered(wanted: &ProfileRoute, current: &[ProfileRoute]) -> bool {
+    current.iter().any(|route| route.resource == wanted.resource && route.addresses.contains(&wanted.addresses))
+}
+
+/// Returns the routes for a profile of a user that has the routes `current`, sorted by address.
+///
+/// Of equal networks, and above [`PROFILE_ROUTES_MAX`], those with a current route come first, and then the oldest ones. The others
+/// work only by name.
+#[must_use]
+pub fn wanted_routes(state: &ClusterState, user: &User, current: &[ProfileRoute]) -> Vec<ProfileRoute> {
+    let Some(setup) = &state.vpn().setup else { return Vec::new() };
+    let candidates = state.networks().filter_map(|(id, network)| {
+        let resource = state.resources().get(&id)?;
+        let addresses = network.addresses;
+        let overlaps_vpn = setup.network.contains(&addresses) || addresses.contains(&setup.network);
+        // Administrators of the cluster have access everywhere, but no foreign organisation can divert their traffic.
+        let is_member = user.memberships.contains_key(&resource.org) || state.orgs().len() == 1;
+        (network.is_routable() && !overlaps_vpn && is_member && has_access(state, user, resource))
+            .then_some(ProfileRoute { addresses, resource: id })
+    });
+    let mut candidates: Vec<ProfileRoute> = candidates.collect();
+    candidates.sort_by_cached_key(|route| (!is_covered(route, current), route.resource));
+    let mut routes = BTreeMap::new();
+    for route in candidates {
+        if routes.len() < PROFILE_ROUTES_MAX {
+            routes.entry(route.addresses).or_insert(route);
+        }
+    }
+    routes.into_values().collect()
+}
+
+/// Returns the [wanted routes](wanted_routes) that a profile lacks. A profile that is only for names lacks none.
+#[must_use]
+pub fn missing_routes(state: &ClusterState, profile_id: &str) -> Vec<ProfileRoute> {
+    let profile = state.vpn().profiles.get(profile_id).filter(|_| !state.has_only_names(profile_id));
+    let Some(user) = profile.and_then(|profile| state.users().get(&profile.user)) else { return Vec::new() };
+    let current = state.profile_routes(profile_id);
+    let mut missing = wanted_routes(state, user, current);
+    missing.retain(|route| !is_covered(route, current));
+    missing
+}
+
+/// Returns the network, and the address in it, that the device of a profile means with `to`. The caller checks the access.
+#[must_use]
+pub fn destination(state: &ClusterState, profile_id: &str, to: Ipv4Addr) -> Option<(ResourceId, Ipv4Addr)> {
+    let vpn = state.vpn();
+    let setup = vpn.setup.as_ref()?;
+    if (0..GATEWAYS_MAX).any(|gateway| setup.range(gateway).contains(&to)) {
+        let offset = VpnSetup::offset_of(to);
+        let id = *vpn.resources.get(&offset)?;
+        let first = state.network_of(id)?.addresses.network().to_bits();
+        let position = offset.checked_sub(*vpn.offsets.get(&id)?)?;
+        return Some((id, Ipv4Addr::from_bits(first.checked_add(position.into())?)));
+    }
+    let routes = state.profile_routes(profile_id).iter().filter(|route| {
+        route.addresses.contains(&to)
+            && state.network_of(route.resource).is_some_and(|network| network.addresses.contains(&to))
+    });
+    routes.max_by_key(|route| route.addresses.prefix_len()).map(|route| (route.resource, to))
+}
+
+/// Returns the name of an address in the network with this host name, such as `10-0-0-7.lan.example.com`.
+#[must_use]
+pub fn name_of(host: &HostName, address: Ipv4Addr) -> String {
+    format!("{}.{host}", address.to_string().replace('.', "-"))
+}
