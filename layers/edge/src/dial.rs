@@ -7,6 +7,8 @@ use pangolin_core::model::{legacy::texts::target_fault, observation::TargetFault
 use pangolin_core::{NodeId, plan::RouteTarget};
 use pangolin_host::stream::ByteStream;
 
+use crate::network::{NetworkDestination, NetworkError};
+
 /// Any [`ByteStream`].
 pub type BoxedIo = Box<dyn ByteStream>;
 
@@ -161,6 +163,16 @@ pub trait Dialer: Send + Sync + 'static {
         target: &RouteTarget,
         exclude: &[NodeId],
     ) -> BoxFuture<'_, Result<(BoxedDatagrams, Via), DialError>>;
+
+    /// Connects to an address in a network of a site. Returns when the connector has reached it, or after a timeout.
+    fn dial_network(&self, destination: NetworkDestination) -> BoxFuture<'_, Result<Dialed, NetworkError>>;
+
+    /// Opens a datagram session to an address in a network of a site. After one of its calls is cancelled, the session can't be
+    /// used.
+    fn dial_network_datagrams(
+        &self,
+        destination: NetworkDestination,
+    ) -> BoxFuture<'_, Result<(BoxedDatagrams, Via), NetworkError>>;
 
     /// Asks the site why its last connection to `target` failed. `via` is the path that was used.
     fn reason(&self, target: &RouteTarget, via: Via) -> BoxFuture<'_, Option<String>> {

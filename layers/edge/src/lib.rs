@@ -46,6 +46,7 @@ mod listen;
 mod local_service;
 mod logo;
 mod loose_query;
+pub mod network;
 mod old_tls;
 mod outgoing;
 mod page;

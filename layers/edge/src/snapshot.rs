@@ -25,6 +25,7 @@ use crate::{
     access::{control::AccessControl, device::DeviceControl},
     balance::{Candidate, Selector, choose},
     certificates::Certificates,
+    network::{Network, NetworkPort},
     pool::TargetPool,
     ports::state::{PortState, PortStates, all_ports},
     routing::{RequestChanges, SetFields},
@@ -143,6 +144,8 @@ pub(crate) struct Port {
     pub(crate) admits_networks: bool,
     pub(crate) route: Arc<Route>,
     pub(crate) state: Arc<PortState>,
+    /// Set if the port is that of an address in a network. It then exists only for one flow.
+    pub(crate) in_network: Option<NetworkPort>,
 }
 
 /// Values by host name. A wildcard matches one label.
@@ -210,6 +213,7 @@ pub(crate) struct Snapshot {
     /// Open ports of the node, by number.
     pub(crate) ports: BTreeMap<PortKind, Arc<Port>>,
     private_ports: BTreeMap<(ResourceId, PortKind), Arc<Port>>,
+    pub(crate) networks: BTreeMap<ResourceId, Network>,
     /// Ports with TLS passthrough, by server name.
     tls: ByName<Arc<Port>>,
     pub(crate) certificates: Certificates,
@@ -325,6 +329,7 @@ impl Snapshot {
                 admits_networks: planned.admits_networks,
                 route,
                 state,
+                in_network: None,
             });
             match planned.kind {
                 kind if is_private => {
@@ -334,8 +339,22 @@ impl Snapshot {
                 kind => drop(snapshot.ports.insert(kind, port)),
             }
         }
+        for (id, spec) in &plan.networks {
+            let former = former.networks.get(id);
+            let Some(host) = host_of(plan, *id, former.map(|network| &network.host)) else { continue };
+            let Some(route) = snapshot.routes.get(host.as_str()).cloned() else { continue };
+            let state = former.map_or_else(PortState::new, |network| Arc::clone(&network.state));
+            snapshot.networks.insert(*id, Network { host: host.clone(), spec: Arc::clone(spec), route, state });
+        }
         snapshot
     }
+}
+
+/// Returns the name of a resource without aliases. It searches all routes only if that is not the `former` one.
+fn host_of<'a>(plan: &'a EdgePlan, resource: ResourceId, former: Option<&'a HostName>) -> Option<&'a HostName> {
+    former
+        .filter(|host| plan.routes.get(host).is_some_and(|route| route.resource == resource))
+        .or_else(|| plan.routes.iter().find(|(_, route)| route.resource == resource).map(|(host, _)| host))
 }
 
 #[cfg(test)]

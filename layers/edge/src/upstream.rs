@@ -69,6 +69,10 @@ impl Connector {
         Self { dialer, tls, tasks }
     }
 
+    pub(crate) fn dialer(&self) -> &dyn Dialer {
+        &*self.dialer
+    }
+
     pub(crate) fn own_node(&self) -> Option<NodeId> {
         self.dialer.own_node()
     }

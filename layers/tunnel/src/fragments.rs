@@ -85,6 +85,8 @@ impl<'a> Fragment<'a> {
 
 /// A datagram of which some fragments have arrived.
 struct Incomplete {
+    /// A gateway has many addresses, and senders number their datagrams for each destination.
+    to: Ipv4Addr,
     ident: u16,
     started: Instant,
     /// Offset and payload of each fragment, sorted by offset. They never overlap.
@@ -155,7 +157,8 @@ impl Reassembly {
     /// datagram.
     pub(crate) fn add(&mut self, fragment: &Fragment<'_>, now: Instant) -> Option<BytesMut> {
         let datagrams = self.senders.entry(fragment.from).or_default();
-        let known = datagrams.iter().position(|it| it.ident == fragment.ident && !it.has_expired(now));
+        let is_same = |it: &Incomplete| it.ident == fragment.ident && it.to == fragment.to;
+        let known = datagrams.iter().position(|it| is_same(it) && !it.has_expired(now));
         let position = known.unwrap_or_else(|| {
             let limit = if self.total < TOTAL_MAX { PER_SENDER_MAX } else { 1 };
             if datagrams.len() >= limit {
@@ -164,8 +167,9 @@ impl Reassembly {
             } else {
                 self.total += 1;
             }
+            let to = fragment.to;
             let ident = fragment.ident;
-            datagrams.push(Incomplete { ident, started: now, pieces: Vec::new(), received: 0, length: None });
+            datagrams.push(Incomplete { to, ident, started: now, pieces: Vec::new(), received: 0, length: None });
             datagrams.len() - 1
         });
         self.next_sweep.get_or_insert(now + SWEEP_INTERVAL);

@@ -10,7 +10,10 @@ use pangolin_core::{
     NodeId, SiteId,
     plan::{EdgePlan, RouteTarget},
 };
-use pangolin_edge::{BoxedDatagrams, DialError, Dialed, Dialer, Via};
+use pangolin_edge::{
+    BoxedDatagrams, DialError, Dialed, Dialer, Via,
+    network::{NetworkDestination, NetworkError},
+};
 use pangolin_peer::{PeerStream, Service};
 use pangolin_tunnel::reason::{self, REASON_PORT};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     datagrams::RelayedDatagrams,
     direct::DirectDialer,
+    networks::{self, FramedDatagrams},
     protocol::{RELAY_TIMEOUT, RelayHeader, RelayResponse, read_response, write_header},
     session::{Path, Session},
 };
@@ -42,30 +46,7 @@ pub struct NodeDialer {
 
 impl Dialer for NodeDialer {
     fn dial(&self, target: &RouteTarget, exclude: &[NodeId]) -> BoxFuture<'_, Result<Dialed, DialError>> {
-        let site = target.site;
-        let port = target.port;
-        let exclude = exclude.to_vec();
-        Box::pin(async move {
-            let dial = |node| async move {
-                if node == self.ctx.node {
-                    self.direct.connect(site, port).await.map(|io| Dialed { io, via: Via::Local })
-                } else {
-                    let stream = self.open(node, Service::Relay, &RelayHeader { site, port }).await;
-                    stream.map(|stream| Dialed { io: Box::new(stream), via: Via::Relay(node) })
-                }
-            };
-            let excluded = exclude.len();
-            let mut used = exclude;
-            let next = || match self.dial_order(site, &used).first() {
-                Some(node) => {
-                    used.push(*node);
-                    Next::Attempt(dial(*node))
-                }
-                None if self.is_moving(site, &used[excluded..]) => Next::Later,
-                None => Next::None,
-            };
-            connect_first(next).await.map_err(|failure| failure.unwrap_or_else(|| no_tunnel(site)))
-        })
+        Box::pin(self.connect(target.site, target.port, exclude.to_vec()))
     }
 
     fn dial_datagrams(
@@ -98,6 +79,20 @@ impl Dialer for NodeDialer {
         })
     }
 
+    fn dial_network(&self, destination: NetworkDestination) -> BoxFuture<'_, Result<Dialed, NetworkError>> {
+        Box::pin(networks::open(self, destination, false))
+    }
+
+    fn dial_network_datagrams(
+        &self,
+        destination: NetworkDestination,
+    ) -> BoxFuture<'_, Result<(BoxedDatagrams, Via), NetworkError>> {
+        Box::pin(async move {
+            let Dialed { io, via } = networks::open(self, destination, true).await?;
+            Ok((Box::new(FramedDatagrams::on(io)) as BoxedDatagrams, via))
+        })
+    }
+
     fn reason(&self, target: &RouteTarget, via: Via) -> BoxFuture<'_, Option<String>> {
         let site = target.site;
         let port = target.port;
@@ -124,6 +119,29 @@ impl Dialer for NodeDialer {
 }
 
 impl NodeDialer {
+    /// Connects to a port of the site's tunnel address, without the nodes in `exclude`.
+    pub(super) async fn connect(&self, site: SiteId, port: u16, exclude: Vec<NodeId>) -> Result<Dialed, DialError> {
+        let dial = |node| async move {
+            if node == self.ctx.node {
+                self.direct.connect(site, port).await.map(|io| Dialed { io, via: Via::Local })
+            } else {
+                let stream = self.open(node, Service::Relay, &RelayHeader { site, port }).await;
+                stream.map(|stream| Dialed { io: Box::new(stream), via: Via::Relay(node) })
+            }
+        };
+        let excluded = exclude.len();
+        let mut used = exclude;
+        let next = || match self.dial_order(site, &used).first() {
+            Some(node) => {
+                used.push(*node);
+                Next::Attempt(dial(*node))
+            }
+            None if self.is_moving(site, &used[excluded..]) => Next::Later,
+            None => Next::None,
+        };
+        connect_first(next).await.map_err(|failure| failure.unwrap_or_else(|| no_tunnel(site)))
+    }
+
     fn dial_order(&self, site: SiteId, exclude: &[NodeId]) -> Vec<NodeId> {
         let (local, remote) = self.direct.nodes(self.ctx.node, site, self.ctx.reports.tunnels_to(site));
         let plan = self.plan.load();

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use pangolin_core::{NodeId, TargetId, plan::is_routed};
+use pangolin_core::{NodeId, SiteId, TargetId, plan::is_routed};
 use pangolin_edge::{DialError, Via};
 use pangolin_host::stream::{CarryLimits, End, carry};
 use pangolin_peer::{Handler, PeerStream, Refusal};
 use pangolin_raft::Cluster;
-use pangolin_tunnel::reason::REASON_PORT;
+use pangolin_tunnel::{network::NETWORK_PORT, reason::REASON_PORT};
 use tracing::debug;
 
 use super::{
@@ -45,9 +45,13 @@ impl RelayHandler {
     async fn carry(&self, mut stream: PeerStream) -> Result<(), String> {
         let header = read_header(&mut stream).await?;
         let connect = async {
-            // The connector itself responds there, with the reason for a failed connection.
-            if header.port != REASON_PORT {
-                check_target(&self.cluster, &header, false).await?;
+            match header.port {
+                // The connector itself responds there, with the reason for a failed connection.
+                REASON_PORT => {}
+                NETWORK_PORT => check_networks(&self.cluster, header.site).await?,
+                _ => {
+                    check_target(&self.cluster, &header, false).await?;
+                }
             }
             self.direct.connect(header.site, header.port).await
         };
@@ -101,6 +105,16 @@ impl DatagramRelayHandler {
         accept(&mut stream).await?;
         datagrams::carry(stream, &target).await.map_err(|error| error.to_string())
     }
+}
+
+/// Checks that a site has an enabled network. Its connector checks the destination.
+async fn check_networks(cluster: &Cluster, site: SiteId) -> Result<(), DialError> {
+    let found = cluster.find(|state| {
+        let has_network =
+            state.networks_at(site).any(|(id, _)| state.resources().get(&id).is_some_and(|resource| resource.enabled));
+        (has_network && state.sites().get(&site)?.enabled).then_some(())
+    });
+    found.await.ok_or_else(|| DialError::at(Via::Local, format!("site {site} has no enabled network")))
 }
 
 /// Returns the target if nodes send visitors to it. Without this check, another node could reach everything inside the tunnel.

@@ -8,6 +8,7 @@ pub mod dropped;
 pub mod handler;
 pub mod local_sites;
 pub mod local_targets;
+mod networks;
 pub(crate) mod protocol;
 pub mod published_services;
 mod session;

@@ -1,29 +1,43 @@
 //! Passes the flows of devices to the DNS server or to the edge.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    sync::Arc,
+};
 
+use bytes::Bytes;
+use ipnet::Ipv4Net;
 use pangolin_core::{
-    access::sign_in::has_access,
+    ClusterState, ResourceId,
+    access::{networks::destination, sign_in::has_access},
     model::{
         access::{DNS_OFFSET, VpnSetup, profile_id},
+        record::Resource,
         traffic::PortKind,
     },
 };
 use pangolin_edge::{
     Edge,
+    network::NetworkFlow,
     vpn::{VpnClient, VpnFlow},
 };
 use pangolin_tunnel::gateway::{DeviceDatagrams, FlowKind, Gateway, NewFlow};
 use tokio::sync::mpsc;
 
-use super::dns::DeviceDns;
+use super::{
+    dns::DeviceDns,
+    networks::{self, AttemptLimiter},
+};
 use crate::node::NodeContext;
 
 pub(super) struct Flows {
     pub(super) ctx: NodeContext,
     pub(super) edge: Edge,
     pub(super) gateway: Arc<Gateway>,
+    /// The addresses of this gateway. All others are literal addresses of networks.
+    pub(super) range: Ipv4Net,
     pub(super) dns: DeviceDns,
+    pub(super) attempts: AttemptLimiter,
 }
 
 impl Flows {
@@ -35,8 +49,12 @@ impl Flows {
     }
 
     async fn serve(self: Arc<Self>, flow: NewFlow) {
-        if (VpnSetup::offset_of(*flow.to.ip()), flow.to.port()) == (DNS_OFFSET, 53) {
+        let to = *flow.to.ip();
+        if self.offset_of(to) == Some(DNS_OFFSET) && flow.to.port() == 53 {
             return self.dns.serve(flow).await;
+        }
+        if self.is_for_network(to) {
+            return Box::pin(self.serve_network(flow)).await;
         }
         let peer = self.gateway.endpoint(flow.device.key).await;
         match (peer.and_then(|peer| self.admit(&flow, peer)), flow.kind) {
@@ -50,40 +68,71 @@ impl Flows {
         }
     }
 
+    async fn serve_network(&self, flow: NewFlow) {
+        // A dropped flow gets no response, so the device tries again. A reset would report an open port as closed.
+        let Some(attempt) = self.attempts.begin(flow.device.address).await else { return };
+        let peer = self.gateway.endpoint(flow.device.key).await;
+        let admitted = peer.and_then(|peer| self.admit_to_network(&flow, peer));
+        networks::serve(admitted, flow.kind, attempt).await;
+    }
+
+    /// Returns `None` for a literal address.
+    fn offset_of(&self, address: Ipv4Addr) -> Option<u16> {
+        self.range.contains(&address).then(|| VpnSetup::offset_of(address))
+    }
+
+    fn resource_at(&self, state: &ClusterState, address: Ipv4Addr) -> Option<ResourceId> {
+        state.vpn().resources.get(&self.offset_of(address)?).copied()
+    }
+
+    fn is_for_network(&self, address: Ipv4Addr) -> bool {
+        let state = self.ctx.cluster.state();
+        !self.range.contains(&address)
+            || self.resource_at(&state, address).is_some_and(|id| state.network_of(id).is_some())
+    }
+
     fn admit(&self, flow: &NewFlow, peer: SocketAddr) -> Option<VpnFlow> {
         let state = self.ctx.cluster.state();
-        let resource =
-            state.resources().get(state.vpn().resources.get(&VpnSetup::offset_of(*flow.to.ip()))?)?;
+        let resource = state.resources().get(&self.resource_at(&state, *flow.to.ip())?)?;
         let kind =
             if matches!(flow.kind, FlowKind::Tcp(_)) { PortKind::Tcp } else { PortKind::Udp }(flow.to.port());
-        let profile = profile_id(flow.device.key);
-        let user = state.users().get(&state.vpn().profiles.get(&profile)?.user)?;
-        // The request log of another organisation must not identify the person.
-        if !user.memberships.contains_key(&resource.org) && !has_access(&state, user, resource) {
-            return None;
-        }
-        let client = VpnClient {
-            profile: profile.into(),
-            resource: resource.id,
-            address: flow.from,
-            peer,
-            server: flow.to,
-        };
+        let client = client_of(&state, flow, resource, peer)?;
         self.edge.admit_vpn(client, resource, kind, state.nodes().get(&self.ctx.node)?.spec.https_port)
+    }
+
+    fn admit_to_network(&self, flow: &NewFlow, peer: SocketAddr) -> Option<NetworkFlow> {
+        let state = self.ctx.cluster.state();
+        let (id, address) = destination(&state, &profile_id(flow.device.key), *flow.to.ip())?;
+        let resource = state.resources().get(&id)?;
+        let client = client_of(&state, flow, resource, peer)?;
+        let to = SocketAddrV4::new(address, flow.to.port());
+        self.edge.admit_to_network(&client, &resource.host, to, matches!(flow.kind, FlowKind::Udp(_)))
     }
 }
 
+/// Returns `None` if the flow is refused without an entry in the request log.
+fn client_of(state: &ClusterState, flow: &NewFlow, resource: &Resource, peer: SocketAddr) -> Option<VpnClient> {
+    let profile = profile_id(flow.device.key);
+    let user = state.users().get(&state.vpn().profiles.get(&profile)?.user)?;
+    // The request log of another organisation must not identify the person.
+    if !user.memberships.contains_key(&resource.org) && !has_access(state, user, resource) {
+        return None;
+    }
+    Some(VpnClient { profile: profile.into(), resource: resource.id, address: flow.from, peer, server: flow.to })
+}
+
 async fn serve_datagrams(admitted: VpnFlow, datagrams: &DeviceDatagrams) {
-    // The flow has its own queue.
     let (sender, received) = mpsc::channel(1);
     let send = |datagram: &[u8]| datagrams.send(datagram);
-    let receiving = async {
-        while let Ok(datagram) = datagrams.next().await
-            && sender.send(datagram).await.is_ok()
-        {}
-    };
     tokio::select! {
         () = admitted.serve_datagrams(received, &send) => {}
-        () = receiving => {}
+        () = pass_datagrams(datagrams, &sender) => {}
     }
+}
+
+/// Passes on the datagrams of a device until its flow ends. The flow has its own queue, so `sender` needs only one place.
+pub(super) async fn pass_datagrams(datagrams: &DeviceDatagrams, sender: &mpsc::Sender<Bytes>) {
+    while let Ok(datagram) = datagrams.next().await
+        && sender.send(datagram).await.is_ok()
+    {}
 }

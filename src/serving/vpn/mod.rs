@@ -2,6 +2,7 @@
 
 mod dns;
 mod flows;
+mod networks;
 
 use std::{collections::BTreeSet, convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -23,7 +24,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use self::{dns::DeviceDns, flows::Flows};
+use self::{dns::DeviceDns, flows::Flows, networks::AttemptLimiter};
 use crate::{
     node::{NodeContext, config::Config, keys::Keys, seal},
     watching::problems::udp_ports::PORT_TEST,
@@ -156,7 +157,9 @@ impl VpnTask {
             ctx: self.ctx.clone(),
             edge: self.edge.clone(),
             gateway: Arc::clone(&gateway),
+            range: assignment.range,
             dns: DeviceDns::new(self, assignment.index),
+            attempts: AttemptLimiter::new(),
         };
         let result = tokio::select! {
             result = self.follow_profiles(&gateway, assignment) => result,

@@ -12,6 +12,7 @@ use pangolin_core::{
         Access, Location, Reason, RequestFacts,
         bans::Ban,
         check_access,
+        networks::name_of,
         ports::{OTHER_ADDRESS, PortEntry, PortGuard},
         vpn::NetworkFacts,
     },
@@ -116,7 +117,9 @@ impl PortClient {
         if permit.is_err() && vpn.is_none() && matches!(port.kind, PortKind::Udp(_)) {
             return None;
         }
-        let trace = Box::new(Trace::of_port(context, port.route.resource, &port.host, port.kind, peer.ip()));
+        let own_name = port.in_network.map(|known| name_of(&port.host, *known.destination.to.ip()));
+        let name = own_name.as_deref().unwrap_or(port.host.as_str());
+        let trace = Box::new(Trace::of_port(context, port.route.resource, name, port.kind, peer.ip()));
         state.iter().filter_map(SessionState::user).for_each(|user| trace.set_user(&user.email));
         ban.iter().for_each(|ban| trace.refused(&ban.to_string(), None));
         let permit =
@@ -177,7 +180,10 @@ impl PortClient {
         let mut changes = context.port_changes.sender.subscribe();
         context.port_changes.has_receiver.notify_one();
         loop {
-            let port = context.snapshot.load().port_of(resource, self.port.kind).cloned();
+            let port = match self.port.in_network {
+                Some(known) => known.current(&context.snapshot.load(), self.port.kind),
+                None => context.snapshot.load().port_of(resource, self.port.kind).cloned(),
+            };
             let Some(port) = port else { return Reason::Because("the port is closed") };
             let state = self.profile.as_ref().map(|id| context.gate.profile(resource, id));
             match check(context, &port, self.peer, state.as_ref()) {

@@ -32,7 +32,7 @@ use state::{PortState, PortStates};
 pub(crate) use tcp::{IncomingConnection, proxy_connection};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-pub(crate) use udp::{ReturnPath, proxy_datagrams};
+pub(crate) use udp::{DATAGRAM_MAX, ReturnPath, UNANSWERED, proxy_datagrams};
 
 use crate::{context::EdgeContext, floating::is_covered, listen::Binding, snapshot::Port};
 
@@ -44,7 +44,7 @@ impl Port {
     }
 
     /// How long a connection can be idle.
-    fn idle_timeout(&self) -> Duration {
+    pub(crate) fn idle_timeout(&self) -> Duration {
         Duration::from_secs(u64::from(self.rules.idle))
     }
 }

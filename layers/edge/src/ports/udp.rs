@@ -33,9 +33,9 @@ use crate::{
 /// Maximum number of datagrams that wait while the target is dialed or slow. More are dropped.
 const QUEUE: usize = 64;
 /// Maximum length of a datagram, in bytes.
-const DATAGRAM_MAX: usize = 65_535;
+pub(crate) const DATAGRAM_MAX: usize = 65_535;
 /// Maximum duration of a flow without a response from the target. Limits the effect of forged client addresses.
-const UNANSWERED: Duration = Duration::from_secs(15);
+pub(crate) const UNANSWERED: Duration = Duration::from_secs(15);
 
 /// Pause before connecting through another path.
 const LOST_PAUSE: Duration = Duration::from_millis(100);

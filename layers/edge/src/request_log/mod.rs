@@ -16,7 +16,7 @@ use std::{
 
 use http::{Request, StatusCode};
 use pangolin_core::{
-    HostName, ResourceId,
+    ResourceId,
     model::{
         request_log::{LoggedCredentials, LoggedRequest, MAINTENANCE_REASON, Protocol, RequestOutcome},
         traffic::PortKind,
@@ -136,14 +136,14 @@ impl Trace {
     pub(crate) fn of_port(
         context: &EdgeContext,
         resource: ResourceId,
-        name: &HostName,
+        name: &str,
         kind: PortKind,
         client: IpAddr,
     ) -> Self {
         let (protocol, host) = match kind {
             PortKind::Tcp(number) => (Protocol::Tcp, format!("{name}:{number}")),
             PortKind::Udp(number) => (Protocol::Udp, format!("{name}:{number}")),
-            PortKind::Tls => (Protocol::Tls, name.to_string()),
+            PortKind::Tls => (Protocol::Tls, name.to_owned()),
         };
         let id = EdgeRequestId(rand::random());
         let entry = LoggedRequest::new(id, Some(resource), protocol, client.to_canonical());

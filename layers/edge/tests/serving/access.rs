@@ -62,8 +62,10 @@ pub(crate) struct TestGate {
 }
 
 impl Gate for TestGate {
-    fn profile(&self, _: ResourceId, _: &str) -> SessionState {
-        SessionState::Ended
+    /// The ID of a profile is that of its user.
+    fn profile(&self, resource: ResourceId, id: &str) -> SessionState {
+        let Ok(user) = id.parse() else { return SessionState::Ended };
+        self.session(resource, &UserVisit { user, session: SessionId([0; 16]), revision: Revision::default() })
     }
 
     fn admitted_until(

@@ -28,6 +28,7 @@ use pangolin_core::{
 use pangolin_edge::{
     BodyError, BoundEdge, BoxedDatagrams, Datagrams, DialError, Dialed, Dialer, Edge, EdgeBody, EdgeConfig,
     EdgeError, EdgeProblem, Limits, LocalService, RequestBody, Via,
+    network::{NetworkDestination, NetworkError},
 };
 use pangolin_http::tls::{Verifier, config_with_verifier};
 use rustls::{
@@ -336,8 +337,34 @@ impl Dialer for TestDialer {
         })
     }
 
+    fn dial_network(&self, destination: NetworkDestination) -> BoxFuture<'_, Result<Dialed, NetworkError>> {
+        let dialed = self.dial(&target_at(destination.to.port()), &[]);
+        Box::pin(async move { dialed.await.map_err(|error| NetworkError::Refused(error.reason)) })
+    }
+
+    fn dial_network_datagrams(
+        &self,
+        destination: NetworkDestination,
+    ) -> BoxFuture<'_, Result<(BoxedDatagrams, Via), NetworkError>> {
+        let dialed = self.dial_datagrams(&target_at(destination.to.port()), &[]);
+        Box::pin(async move { dialed.await.map_err(|error| NetworkError::Refused(error.reason)) })
+    }
+
     fn own_node(&self) -> Option<NodeId> {
         Some(NodeId(1))
+    }
+}
+
+/// Returns the target with this ID and port.
+fn target_at(port: u16) -> RouteTarget {
+    RouteTarget {
+        id: TargetId(u64::from(port)),
+        site: SiteId(1),
+        method: Method::Tcp,
+        address: Ipv4Addr::LOCALHOST,
+        port,
+        host: "target.internal".into(),
+        verification: None,
     }
 }
 
@@ -497,15 +524,7 @@ impl Lab {
         base: u16,
         targets: &[Paths<'_>],
     ) -> Vec<Vec<CancellationToken>> {
-        let planned = (base..).zip(targets).map(|(port, _)| RouteTarget {
-            id: TargetId(u64::from(port)),
-            site: SiteId(1),
-            method,
-            address: Ipv4Addr::LOCALHOST,
-            port,
-            host: "target.internal".into(),
-            verification: None,
-        });
+        let planned = (base..).zip(targets).map(|(port, _)| RouteTarget { method, ..target_at(port) });
         let route =
             Route { resource: ResourceId(u64::from(base)), targets: planned.collect(), ..Route::default() };
         self.plan.routes.insert(name(host), route);

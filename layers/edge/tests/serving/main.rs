@@ -15,6 +15,7 @@ mod http_rules;
 mod lab;
 mod lifecycle;
 mod maintenance;
+mod networks;
 mod open_requests;
 mod pauses;
 mod personal_tokens;

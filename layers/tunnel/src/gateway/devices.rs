@@ -178,11 +178,9 @@ impl Devices {
             stack
         };
         let stack = device.stack.lock().get_or_insert_with(start).clone();
-        match stack.request_in(bytes) {
-            Some(request) => self.offer(&device, request.segment.key, |permit| {
-                FlowKind::Tcp(NewConnection { request, permit })
-            }),
-            None => stack.input(bytes),
+        let Some(request) = stack.request_in(bytes) else { return stack.input(bytes) };
+        if let Some(request) = request.unless_repeated() {
+            self.offer(&device, request.segment.key, |permit| FlowKind::Tcp(NewConnection { request, permit }));
         }
     }
 
@@ -252,6 +250,7 @@ mod tests {
     const GREEDY: Ipv4Addr = Ipv4Addr::new(100, 88, 192, 2);
     const OTHER: Ipv4Addr = Ipv4Addr::new(100, 88, 192, 3);
     const SERVICE: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(100, 88, 0, 2), 22);
+    const LITERAL: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 7), 22);
 
     fn gateway() -> (Devices, mpsc::Receiver<BytesMut>, mpsc::UnboundedReceiver<NewFlow>) {
         let new = Devices::new("100.88.0.0/18".parse().unwrap());
@@ -311,9 +310,50 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_range_is_reachable_and_idle_stacks_end() {
+    async fn a_repeated_syn_starts_no_second_flow() {
+        let (devices, mut packets, mut flows) = gateway();
+        let send_twice = || (0..2).for_each(|_| devices.input(&syn(GREEDY, 1, LITERAL)));
+        send_twice();
+        assert_eq!(flows.len(), 1);
+        // A flow that is dropped without a response can be tried again.
+        drop(flows.recv().await);
+        send_twice();
+        let flow = flows.recv().await.unwrap();
+        assert_eq!(flow.to, LITERAL);
+        let FlowKind::Tcp(connection) = flow.kind else { panic!("not TCP") };
+        let _stream = connection.accept().unwrap();
+        send_twice();
+        assert!(flows.is_empty());
+        let response = packets.recv().await.unwrap();
+        assert_eq!(response[12..16], LITERAL.ip().octets());
+        assert_eq!(packet::parse_tcp(&response).unwrap().control, TcpControl::Syn);
+    }
+
+    #[tokio::test]
+    async fn literal_addresses_have_large_datagrams_but_no_ping() {
+        let (devices, mut packets, mut flows) = gateway();
+        let mut ping = packet::echo_reply(GREEDY, *LITERAL.ip(), 3, 4, b"ping");
+        ping[20] = 8;
+        devices.input(&ping);
+        let destinations = [LITERAL, SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 8), 22)];
+        let [first, second] = destinations.map(|to| {
+            let whole = packet::udp(SocketAddrV4::new(GREEDY, 1), to, &[7; 4000]);
+            Vec::from_iter(crate::fragments::split(&whole, VPN_MTU, 1))
+        });
+        // Both have the same identification.
+        first.iter().zip(&second).flat_map(|(one, two)| [one, two]).for_each(|part| devices.input(part));
+        for to in destinations {
+            let FlowKind::Udp(flow) = flows.recv().await.unwrap().kind else { panic!("not UDP") };
+            assert_eq!(flow.next().await.unwrap().len(), 4000);
+            flow.send(b"response");
+            assert_eq!(packets.recv().await.unwrap(), packet::udp(to, SocketAddrV4::new(GREEDY, 1), b"response"));
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_range_and_networks_are_reachable_and_idle_stacks_end() {
         let (devices, packets, flows) = gateway();
-        for to in [OTHER, Ipv4Addr::LOCALHOST, Ipv4Addr::new(100, 88, 64, 2), Ipv4Addr::new(100, 89, 0, 1)] {
+        for to in [OTHER, Ipv4Addr::LOCALHOST, Ipv4Addr::new(100, 88, 64, 2), Ipv4Addr::new(192, 0, 2, 1)] {
             devices.input(&syn(GREEDY, 1, SocketAddrV4::new(to, 22)));
         }
         devices.input(&syn(Ipv4Addr::new(100, 88, 192, 4), 1, SERVICE));

@@ -17,7 +17,7 @@ pub struct NewFlow {
     pub device: Arc<Device>,
     /// Its address inside the tunnel.
     pub from: SocketAddrV4,
-    /// The address of the gateway that it has used.
+    /// The address that it has used: one of the gateway, or a private one outside the VPN, which might belong to a network.
     pub to: SocketAddrV4,
     /// The protocol.
     pub kind: FlowKind,
@@ -36,7 +36,7 @@ impl FlowKind {
     pub fn refuse(self) {
         match self {
             Self::Tcp(connection) => connection.request.refuse(),
-            Self::Udp(datagrams) => datagrams.flow.refuse(),
+            Self::Udp(datagrams) => datagrams.refuse(),
         }
     }
 }
@@ -66,6 +66,11 @@ impl DeviceDatagrams {
     /// Sends a datagram. It might be lost, as on any network.
     pub fn send(&self, datagram: &[u8]) {
         let _ = crate::datagram::check_length(datagram).and_then(|()| self.flow.send(datagram));
+    }
+
+    /// Responds like a closed port.
+    pub fn refuse(&self) {
+        self.flow.refuse();
     }
 
     /// Waits for the next datagram.

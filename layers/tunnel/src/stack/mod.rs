@@ -11,7 +11,7 @@ mod tcp;
 mod udp;
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     hash::RandomState,
     net::{Ipv4Addr, SocketAddrV4},
     sync::{
@@ -23,6 +23,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use ipnet::Ipv4Net;
+use pangolin_core::{model::can_be_carried, values::is_private};
 use parking_lot::{Mutex, RwLock};
 use smoltcp::wire::TcpControl;
 use tokio::sync::mpsc;
@@ -53,6 +54,8 @@ const PROBE_QUEUE: usize = 1024;
 const PROBE_MAX: usize = *crate::node::MTU_RANGE.end() as usize;
 /// Interval for removing idle UDP sessions, idle buffers and incomplete datagrams.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// The prefix length of the VPN's network, which contains the ranges of all gateways and the addresses of all devices.
+const VPN_PREFIX: u8 = 16;
 
 /// A flow that the other side has opened.
 pub(crate) enum Accepted {
@@ -97,6 +100,8 @@ struct Shared {
     next_ident: AtomicU16,
     reassembly: Mutex<Reassembly>,
     tcp: Mutex<HashMap<FlowKey, Arc<tcp::TcpFlow>>>,
+    /// The connections that are neither accepted nor refused yet.
+    waiting: Mutex<HashSet<FlowKey>>,
     udp: Mutex<HashMap<FlowKey, udp::Session>>,
     ended: Mutex<EndedFlows>,
     drivers: TaskTracker,
@@ -112,7 +117,8 @@ impl Stack {
         Self::with_addresses(address.into(), Settings::for_sites(mtu))
     }
 
-    /// With several addresses, it is the stack of a gateway. It then has no probes, and accepts UDP on all ports.
+    /// With several addresses, it is the stack of a gateway. It then has no probes, and accepts UDP on all ports. It also
+    /// accepts TCP and UDP for the literal addresses of networks.
     pub(crate) fn with_addresses(addresses: Ipv4Net, settings: Settings) -> (Self, Queues) {
         let (out, out_queue) = mpsc::channel(OUT_QUEUE);
         let (out_probes, out_probe_queue) = mpsc::channel(PROBE_QUEUE);
@@ -132,6 +138,7 @@ impl Stack {
             next_ident: AtomicU16::new(rand::random()),
             reassembly: Mutex::default(),
             tcp: Mutex::default(),
+            waiting: Mutex::default(),
             udp: Mutex::default(),
             ended: Mutex::default(),
             drivers: TaskTracker::new(),
@@ -147,10 +154,19 @@ impl Stack {
         self.0.addresses.prefix_len() < 32
     }
 
-    /// Returns the destination of a packet if it is an address of this stack.
+    /// Returns whether a profile can route an address of a site's network to this stack. The receiver of the flow checks whether
+    /// it does.
+    fn is_literal(&self, address: Ipv4Addr) -> bool {
+        self.is_gateway()
+            && is_private(address.into())
+            && can_be_carried(address)
+            && !Ipv4Net::new_assert(self.0.addresses.addr(), VPN_PREFIX).contains(&address)
+    }
+
+    /// Returns the destination of a packet if this stack responds for it.
     fn destination(&self, packet: &[u8]) -> Option<Ipv4Addr> {
         Some(Ipv4Addr::from(*packet.get(16..)?.first_chunk::<4>()?))
-            .filter(|address| self.0.addresses.contains(address))
+            .filter(|address| self.0.addresses.contains(address) || self.is_literal(*address))
     }
 
     /// Sets the ports on which flows are accepted. Existing flows are not affected.
@@ -182,6 +198,8 @@ impl Stack {
                 let _ = self.0.probes.try_send((key.remote, Bytes::copy_from_slice(payload)));
             }
             Class::Udp { key, payload } => self.udp_input(key, payload),
+            // Ping is not carried, and a response would claim that every host of a network exists.
+            Class::Echo { .. } if self.is_literal(own) => {}
             Class::Echo { from, ident, sequence, data } => {
                 self.send(packet::echo_reply(own, from, ident, sequence, data));
             }

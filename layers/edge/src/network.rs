@@ -1,0 +1,295 @@
+//! Serves the flows that VPN devices open to the networks of sites (docs/development/decisions/0054-networks.md).
+//!
+//! Each flow gets its own private port. So it is checked, logged and withdrawn like the flow to any other, and all ports of a
+//! network share its limits. The caller first connects, and responds to the device only when it knows the result.
+
+use std::{net::SocketAddrV4, sync::Arc};
+
+use bytes::Bytes;
+use pangolin_core::{
+    HostName, ResourceId, SiteId,
+    access::networks::name_of,
+    model::{
+        NetworkSpec,
+        traffic::{PortKind, PortRules},
+    },
+};
+use pangolin_host::stream::{ByteStream as _, Carried, CarryLimits, End, carry};
+use parking_lot::Mutex;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep_until},
+};
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use crate::{
+    Edge,
+    access::port::PortClient,
+    context::EdgeContext,
+    counters::bump,
+    dial::{BoxedDatagrams, BoxedIo, Datagrams, Via},
+    ports::{DATAGRAM_MAX, UNANSWERED, state::PortState},
+    request_log::{CountedStream, Trace},
+    snapshot::{Port, Route, Snapshot},
+    vpn::VpnClient,
+};
+
+/// Most flows of a network at one gateway, and most of one device. Each needs a socket of the connector.
+const NETWORK_FLOWS_MAX: u32 = 2048;
+const DEVICE_FLOWS_MAX: u32 = 256;
+
+/// An address in a network of a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NetworkDestination {
+    /// The resource with the network.
+    pub resource: ResourceId,
+    /// The site whose connector reaches it.
+    pub site: SiteId,
+    /// The address and port in the site.
+    pub to: SocketAddrV4,
+}
+
+/// Why a flow does not reach an address in a network.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NetworkError {
+    /// The connector does not allow it.
+    #[error("{0}")]
+    Refused(String),
+    /// The port is closed, or the host does not respond.
+    #[error("{0}")]
+    Destination(String),
+    /// The path to the site, or its connector, has failed.
+    #[error("{0}")]
+    Path(String),
+}
+
+/// A network in a snapshot.
+#[derive(Debug)]
+pub(crate) struct Network {
+    pub(crate) host: HostName,
+    pub(crate) spec: Arc<NetworkSpec>,
+    pub(crate) route: Arc<Route>,
+    pub(crate) state: Arc<PortState>,
+}
+
+impl Network {
+    fn port(&self, known: NetworkPort, kind: PortKind) -> Arc<Port> {
+        Arc::new(Port {
+            host: self.host.clone(),
+            kind,
+            rules: PortRules { connections: NETWORK_FLOWS_MAX, per_source: DEVICE_FLOWS_MAX, ..PortRules::usual(kind) },
+            is_private: true,
+            admits_networks: false,
+            route: Arc::clone(&self.route),
+            state: Arc::clone(&self.state),
+            in_network: Some(known),
+        })
+    }
+
+    fn is_open(&self, known: NetworkPort, kind: PortKind) -> bool {
+        let NetworkDestination { site, to, .. } = known.destination;
+        self.spec.site_id == site
+            && self.spec.addresses.contains(to.ip())
+            && self.spec.has_port(kind)
+            && (!known.is_included_target || self.spec.included_targets.contains(&to))
+    }
+}
+
+/// What was true of a port in a network when its flow began.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NetworkPort {
+    pub(crate) destination: NetworkDestination,
+    is_included_target: bool,
+}
+
+impl NetworkPort {
+    /// Returns the port with the current settings of its network, if it is still open.
+    pub(crate) fn current(self, snapshot: &Snapshot, kind: PortKind) -> Option<Arc<Port>> {
+        let network = snapshot.networks.get(&self.destination.resource)?;
+        network.is_open(self, kind).then(|| network.port(self, kind))
+    }
+}
+
+/// A flow to a network that the edge has admitted. Dropping it finishes its entry in the request log.
+pub struct NetworkFlow {
+    context: Arc<EdgeContext>,
+    client: PortClient,
+    destination: NetworkDestination,
+    _task: TaskTrackerToken,
+}
+
+impl Edge {
+    /// Decides about a flow to the address `to` in the network of the resource with this host, and logs a refusal.
+    #[must_use]
+    pub fn admit_to_network(
+        &self,
+        device: &VpnClient,
+        host: &HostName,
+        to: SocketAddrV4,
+        is_udp: bool,
+    ) -> Option<NetworkFlow> {
+        let context = self.context();
+        let flow = NetworkFlow::admit(context, device, host, to, is_udp);
+        if flow.is_none() {
+            bump(&context.counters.refused_connections);
+        }
+        flow
+    }
+}
+
+impl NetworkFlow {
+    fn admit(
+        context: &Arc<EdgeContext>,
+        device: &VpnClient,
+        host: &HostName,
+        to: SocketAddrV4,
+        is_udp: bool,
+    ) -> Option<Self> {
+        if context.stop.is_cancelled() {
+            return None;
+        }
+        let resource = device.resource;
+        let kind = if is_udp { PortKind::Udp(to.port()) } else { PortKind::Tcp(to.port()) };
+        let snapshot = context.snapshot.load();
+        let Some(network) = snapshot.networks.get(&resource) else {
+            let trace = Trace::of_port(context, resource, &name_of(host, *to.ip()), kind, device.peer.ip());
+            if let Some(user) = context.gate.profile(resource, &device.profile).user() {
+                trace.set_user(&user.email);
+            }
+            trace.refused("the network or its site is disabled", None);
+            return None;
+        };
+        let destination = NetworkDestination { resource, site: network.spec.site_id, to };
+        let known = NetworkPort { destination, is_included_target: network.spec.included_targets.contains(&to) };
+        let client = PortClient::admit(context, network.port(known, kind), device.peer, Some(device))?;
+        if !network.is_open(known, kind) {
+            client.trace.refused("the port is not open in this network", None);
+            return None;
+        }
+        Some(Self { context: Arc::clone(context), client, destination, _task: context.background.token() })
+    }
+
+    /// Connects to the destination of a TCP flow. `None`: the request log has the reason.
+    pub async fn connect(&self) -> Option<BoxedIo> {
+        let dialed = self.wait_for_connector(self.context.connector.dialer().dial_network(self.destination)).await?;
+        self.record_path(dialed.via);
+        Some(dialed.io)
+    }
+
+    /// Opens the session of a UDP flow. `None`: the request log has the reason.
+    pub async fn connect_datagrams(&self) -> Option<BoxedDatagrams> {
+        let dialer = self.context.connector.dialer();
+        let (session, via) = self.wait_for_connector(dialer.dial_network_datagrams(self.destination)).await?;
+        self.record_path(via);
+        Some(session)
+    }
+
+    async fn wait_for_connector<T>(&self, dial: impl Future<Output = Result<T, NetworkError>>) -> Option<T> {
+        match self.run(dial).await? {
+            Ok(opened) => return Some(opened),
+            Err(NetworkError::Refused(reason)) => self.client.trace.refused(&reason, None),
+            Err(NetworkError::Destination(reason)) => self.client.trace.failed(&reason),
+            Err(NetworkError::Path(reason)) => {
+                bump(&self.context.counters.upstream_errors);
+                self.client.trace.failed(&reason);
+            }
+        }
+        None
+    }
+
+    /// Returns `None` if the access is withdrawn, or the edge is closed, before the work is done.
+    async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut result = None;
+        self.client.run(&self.context, Box::pin(async { result = Some(work.await) })).await;
+        result
+    }
+
+    fn record_path(&self, via: Via) {
+        bump(&self.context.counters.path(self.destination.site, via));
+        self.client.trace.reached(via);
+    }
+
+    /// Copies data between the device and the destination. Both are reset after the idle time, and when the access is withdrawn.
+    pub async fn carry(self, near: BoxedIo, mut far: BoxedIo) {
+        let trace = &*self.client.trace;
+        let mut near = CountedStream { inner: near, trace };
+        let stalls = Some(self.context.stalls.account(self.destination.resource, self.client.peer.ip()));
+        let limits = CarryLimits { idle: Some(self.client.port.idle_timeout()), blocked: None, stalls };
+        let Some(Carried { end, has_response }) = self.run(carry(&mut near, &mut far, limits)).await else {
+            near.reset();
+            far.reset();
+            return;
+        };
+        if matches!(end, End::Stalled) || (!has_response && matches!(end, End::FarFailed(_))) {
+            trace.failed(&end.to_string());
+        }
+    }
+
+    /// Forwards the datagrams in `received`, and calls `send` with the responses, until the flow is idle or the access is
+    /// withdrawn. Returns whether the session has failed before any response, so that a new one would probably fail, too.
+    pub async fn carry_datagrams(
+        self,
+        session: BoxedDatagrams,
+        received: mpsc::Receiver<Bytes>,
+        send: &(dyn Fn(&[u8]) + Sync),
+    ) -> bool {
+        self.run(self.forward_datagrams(&*session, received, send)).await == Some(true)
+    }
+
+    /// Each direction has its own loop, so that a full stream in one does not stop the other.
+    async fn forward_datagrams(
+        &self,
+        session: &dyn Datagrams,
+        mut received: mpsc::Receiver<Bytes>,
+        send: &(dyn Fn(&[u8]) + Sync),
+    ) -> bool {
+        let trace = &*self.client.trace;
+        let activity = Mutex::new(Activity { last: Instant::now(), has_response: false });
+        let outward = async {
+            while let Some(datagram) = received.recv().await {
+                trace.received(datagram.len());
+                if let Err(error) = session.send(&datagram).await {
+                    return Some(error);
+                }
+                activity.lock().last = Instant::now();
+            }
+            None
+        };
+        let inward = async {
+            let mut buffer = vec![0; DATAGRAM_MAX];
+            loop {
+                let length = match session.receive(&mut buffer).await {
+                    Ok(length) => length,
+                    Err(error) => return error,
+                };
+                *activity.lock() = Activity { last: Instant::now(), has_response: true };
+                trace.sent(length);
+                send(&buffer[..length]);
+            }
+        };
+        let deadline = || {
+            let Activity { last, has_response } = *activity.lock();
+            last + if has_response { self.client.port.idle_timeout() } else { UNANSWERED }
+        };
+        let idle = async {
+            while deadline() > Instant::now() {
+                sleep_until(deadline()).await;
+            }
+        };
+        let failure = tokio::select! {
+            failure = outward => failure,
+            error = inward => Some(error),
+            () = idle => None,
+        };
+        let Some(error) = failure.filter(|_| !activity.lock().has_response) else { return false };
+        trace.failed(&format!("the flow ended without a response: {error}"));
+        true
+    }
+}
+
+/// What decides when a UDP flow is idle. One without a response ends early, so that a port scan frees its flows.
+#[derive(Clone, Copy)]
+struct Activity {
+    last: Instant,
+    has_response: bool,
+}

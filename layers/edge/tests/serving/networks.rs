@@ -1,0 +1,107 @@
+//! Flows of VPN devices to the network of a site. The dialer chooses its path by the port, and sends only to loopback.
+
+use std::{
+    net::{Ipv4Addr, SocketAddrV4},
+    sync::Arc,
+};
+
+use pangolin_core::{
+    ResourceId, SiteId,
+    access::{Member, PlannedAccess, sign_in::PlannedSignIn},
+    model::{NetworkSpec, access::AccessSettings, request_log::RequestOutcome},
+    plan::Route,
+};
+use pangolin_edge::{Via, network::NetworkFlow, vpn::VpnClient};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, duplex},
+    net::TcpListener,
+};
+
+use crate::lab::{Lab, in_time, name};
+
+const HOST: &str = "lan.test.example";
+const RESOURCE: ResourceId = ResourceId(7);
+const ANN: &str = "1";
+const BOB: &str = "2";
+
+fn address(port: u16) -> SocketAddrV4 {
+    SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 7), port)
+}
+
+/// Publishes a network for Ann, with the ports 22 and 23. Port 22 is an included target.
+fn lab() -> Lab {
+    let mut lab = Lab::start();
+    let users = vec![Member::User("ann@example.com".into())];
+    let access = PlannedAccess {
+        settings: Arc::new(AccessSettings { public: false, ..AccessSettings::default() }),
+        keys: Arc::default(),
+        sign_in: Some(Arc::new(PlannedSignIn { users, second_factor: false })),
+        guests: Arc::default(),
+        vpn: Default::default(),
+        admits_networks: false,
+        rule_limits: Vec::new(),
+        org_rules: None,
+        cluster_requests_per_minute: None,
+        devices: Default::default(),
+    };
+    lab.plan.routes.insert(name(HOST), Route { resource: RESOURCE, access: Some(access), ..Route::default() });
+    let mut network = NetworkSpec::new(SiteId(1), "10.0.0.0/24".parse().expect("a network"));
+    network.ports.insert("22-23".parse().expect("ports"));
+    network.included_targets.insert(address(22));
+    lab.plan.networks.insert(RESOURCE, Arc::new(network));
+    lab.apply();
+    lab
+}
+
+fn admit(lab: &Lab, profile: &str, port: u16) -> Option<NetworkFlow> {
+    let device = VpnClient {
+        profile: profile.into(),
+        resource: RESOURCE,
+        address: "100.88.192.2:5000".parse().expect("an address"),
+        peer: "192.0.2.1:5000".parse().expect("an address"),
+        server: address(port),
+    };
+    lab.edge.admit_to_network(&device, &name(HOST), address(port), false)
+}
+
+#[tokio::test]
+async fn refusals_in_a_network_are_logged_with_the_destination() {
+    let lab = lab();
+    assert!(admit(&lab, BOB, 22).is_none());
+    assert!(admit(&lab, ANN, 80).is_none());
+    assert!(admit(&lab, ANN, 23).expect("a flow").connect().await.is_none());
+    let logged = in_time(lab.edge.requests().receive()).await;
+    let hosts: Vec<&str> = logged.iter().map(|request| &*request.entry.host).collect();
+    assert_eq!(hosts, [22, 80, 23].map(|port| format!("10-0-0-7.{HOST}:{port}")));
+    assert!(logged.iter().all(|request| request.entry.outcome == RequestOutcome::Refused));
+    assert_eq!(logged[0].entry.user.as_deref(), Some("bob@example.com"));
+    assert_eq!(logged[2].entry.reason.as_deref(), Some("no tunnel is alive"));
+}
+
+#[tokio::test]
+async fn a_flow_ends_when_its_network_no_longer_contains_it() {
+    let changes: [fn(&mut NetworkSpec); 4] = [
+        |network| network.ports = ["23".parse().expect("ports")].into(),
+        |network| network.addresses = "10.0.1.0/24".parse().expect("a network"),
+        |network| network.site_id = SiteId(2),
+        |network| network.included_targets.clear(),
+    ];
+    for change in changes {
+        let mut lab = lab();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        lab.dialer.set(22, &[(Via::Local, listener.local_addr().expect("an address"))]);
+        let flow = admit(&lab, ANN, 22).expect("a flow");
+        let far = flow.connect().await.expect("a connection");
+        let (mut device, near) = duplex(64);
+        let carrying = tokio::spawn(flow.carry(Box::new(near), far));
+        let (mut server, _) = listener.accept().await.expect("a client");
+        server.write_u8(5).await.expect("sent");
+        assert_eq!(in_time(device.read_u8()).await.expect("a byte"), 5);
+
+        change(Arc::make_mut(lab.plan.networks.get_mut(&RESOURCE).expect("a network")));
+        lab.apply();
+        in_time(carrying).await.expect("no panic");
+        let entry = in_time(lab.edge.requests().receive()).await.remove(0).entry;
+        assert_eq!((entry.outcome, entry.bytes_out), (RequestOutcome::Refused, 1));
+    }
+}
