@@ -23,6 +23,7 @@ use super::{
     APPLICATIONS, AccountPages,
     overview::dashboard,
     request::{Login, PageRequest},
+    vpn_networks::example_name,
 };
 use crate::{
     gate::response::html,
@@ -52,18 +53,23 @@ pub(super) fn listed<'a>(
     found.sort_by_cached_key(|resource| resource.name.to_lowercase());
     let application = |resource: &Resource| {
         let host = resource.names().find(|host| !host.is_wildcard()).unwrap_or(&resource.host);
+        let network = state.network_of(resource.id);
+        let example = network.map(|network| example_name(&resource.host, network));
         Application {
             id: resource.id,
             name: resource.name.clone(),
             icon: state.resource_spec(resource.id).map(|spec| spec.icon).unwrap_or_default(),
             host: host.to_string(),
             address: (!host.is_wildcard()
+                && network.is_none()
                 && (!state.has_only_ports(resource)
                     || state.port_spec(resource.id, PortKind::Tls).is_some()))
             .then(|| format!("https://{host}{}/", request.port())),
             ports: (state.ports_of(resource.id).chain(state.private_ports_of(resource.id)))
                 .filter_map(|port| port.address_at(host.as_str()))
                 .take(PORTS_MAX)
+                .chain(network.map(|network| network.addresses.to_string()))
+                .chain(example)
                 .collect(),
             needs_pin: false,
             needs_vpn: state.is_private(resource.id) || state.access_of(resource.id).vpn == VpnAccess::Only,

@@ -25,6 +25,7 @@ mod settings;
 mod sign_in;
 mod tokens;
 mod vpn;
+mod vpn_networks;
 
 use std::{net::SocketAddr, sync::Arc};
 

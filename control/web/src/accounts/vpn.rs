@@ -20,7 +20,7 @@ use super::{
     overview::dashboard,
     request::{Destination, Login, PageRequest},
     settings::Failure,
-    unavailable,
+    unavailable, vpn_networks,
 };
 use crate::{
     gate::response::html,
@@ -54,10 +54,8 @@ impl AccountPages {
             (resource, limit.filter(|end| *end > now).map_or(until, |end| end.min(until)))
         });
         let page = Devices {
-            profiles: state
-                .profiles_of(user.id)
-                .map(|(id, profile)| (id, profile, state.profile_state(profile, now)))
-                .collect(),
+            profiles: vpn_networks::profiles(&state, user, now),
+            reachable: vpn_networks::reachable(&state, user),
             networks,
             can_add: offers(&state, user).vpn,
             admitting: admitting.collect(),
@@ -76,6 +74,10 @@ impl AccountPages {
         let show = |done| self.show_devices(request, login, Ok(done));
         let result = match request.form.get("action") {
             "add" => self.add_profile(request, login).await,
+            "complete" => self.complete_profile(request, login).await,
+            "settings" => {
+                vpn_networks::show_settings(&self.cluster.state(), &login.user, request.form.get("id"), false)
+            }
             "unlock" => self.unlock_profile(request, login).await.map(show),
             "admit" => self.admit_network(request, login).await.map(show),
             "remove" => self.remove_credential(request, login).await.map(show),
@@ -119,22 +121,19 @@ impl AccountPages {
             until,
             session: Some(login.id),
         };
-        self.change_own(
-            request,
-            login,
-            "added a VPN profile",
-            Body::Vpn(VpnChange::ProfileAdded(profile).into()),
-        )
-        .await?;
+        let names_only = request.form.get("reach") == "names";
+        let change = vpn_networks::addition(&self.cluster.state(), &login.user, profile, names_only);
+        self.change_own(request, login, "added a VPN profile", Body::Vpn(change.into())).await?;
         let state = self.cluster.state();
+        let id = profile_id(public_key);
         let (setup, profile) = state
             .enabled_vpn()
-            .zip(state.vpn().profiles.get(&profile_id(public_key)))
+            .zip(state.vpn().profiles.get(&id))
             .ok_or(Failure::Unavailable)?;
         Ok(html(
             StatusCode::OK,
             vpn::new_profile(
-                &setup.configuration(profile, Some(&private_key), true),
+                &setup.configuration(profile, state.profile_routes(&id), Some(&private_key), true),
                 &state.profile_file_name(),
             ),
         ))

@@ -13,6 +13,7 @@ pub mod setup;
 mod style;
 pub mod visitor;
 pub mod vpn;
+pub(crate) mod vpn_networks;
 
 pub use edge::error_page;
 pub(crate) use layout::add_operator;

@@ -18,6 +18,7 @@ use super::{
     parts::{Way, copy, error, time, way},
     pictures::qr_code,
     style::{CONTROLS_SCRIPT, script},
+    vpn_networks::{self, ReachableNetwork},
 };
 use crate::accounts::DEVICES;
 
@@ -42,14 +43,32 @@ impl Offers {
         html! { @if self.vpn || self.network || self.has_profile { section { h2 { (TITLE) } ul {
             @if self.network { (link("#network", ALLOW, "For a TV that can’t sign in")) }
             @if self.vpn { (link("#vpn", ADD, "For private services, and apps that can’t sign in")) }
-            @if self.has_profile { (link("", "Your devices", "Unlock or remove one")) }
+            @if self.has_profile { (link("", "Your devices", "Unlock, complete or remove one")) }
         } } } }
     }
 }
 
+/// A profile in the list.
+pub(crate) struct ListedProfile<'a> {
+    pub(crate) id: &'a str,
+    pub(crate) profile: &'a VpnProfile,
+    pub(crate) state: ProfileState,
+    /// The networks whose addresses it routes.
+    pub(crate) routed: Vec<String>,
+    /// The networks that completing it would add.
+    pub(crate) missing: Vec<String>,
+    /// The endpoint of the gateway for these addresses.
+    pub(crate) gateway: Option<&'a str>,
+    pub(crate) has_only_names: bool,
+    /// Whether it can be brought up to date without a new key.
+    pub(crate) can_complete: bool,
+}
+
 /// The profiles and admitted networks of a person.
 pub(crate) struct Devices<'a> {
-    pub(crate) profiles: Vec<(&'a String, &'a VpnProfile, ProfileState)>,
+    pub(crate) profiles: Vec<ListedProfile<'a>>,
+    /// The networks of sites that the person can reach.
+    pub(crate) reachable: Vec<ReachableNetwork>,
     pub(crate) networks: Vec<Credential>,
     pub(crate) can_add: bool,
     /// The applications that admit networks, each with the end of an admission that starts now.
@@ -64,7 +83,7 @@ pub(crate) struct Devices<'a> {
 fn button(action: &str, id: &dyn std::fmt::Display, verb: &str, object: &str) -> Markup {
     html! { form method="post" action=(DEVICES) {
         input type="hidden" name="id" value=(id.to_string());
-        button .plain[action == "remove"] name="action" value=(action) aria-label={ (verb) " " (object) } { (verb) }
+        button .plain[matches!(action, "remove" | "settings")] name="action" value=(action) aria-label={ (verb) " " (object) } { (verb) }
     } }
 }
 
@@ -78,7 +97,10 @@ impl Devices<'_> {
                 p .note { "To add or unlock a device, " a href=(address) { "sign in again" } "." }
             }
             .columns {
-                div { section { h2 { "These get in without a sign-in" } (self.list()) } }
+                div {
+                    section { h2 { "These get in without a sign-in" } (self.list()) }
+                    @if !self.reachable.is_empty() { section #reachable { h2 { "Networks that you can reach" } (vpn_networks::list(&self.reachable)) } }
+                }
                 div {
                     @if !self.admitting.is_empty() { section #network { h2 { (ALLOW) } (self.allow_network()) } }
                     @if self.can_add { section #vpn { h2 { (ADD) } (self.add_device()) } }
@@ -93,16 +115,7 @@ impl Devices<'_> {
         html! {
             @if self.profiles.is_empty() && self.networks.is_empty() { p { "You have no devices or networks." } }
             ul {
-                @for (id, profile, state) in &self.profiles { li {
-                    div { (profile.name) small { @match state {
-                        ProfileState::Active => span .state { "VPN, until " (time(profile.until)) },
-                        ProfileState::PartlyLocked => span .state { "VPN, until " (time(profile.until)) ", but locked for some applications" },
-                        ProfileState::Locked => span .state .part { "VPN, locked" },
-                        other => span .state .part { "VPN, " (other.as_str()) ": remove it, and add it again" },
-                    } } }
-                    @if matches!(state, ProfileState::Locked | ProfileState::PartlyLocked) && self.sign_in.is_none() { (button("unlock", id, "Unlock", &profile.name)) }
-                    (button("remove", &CredentialId::Vpn((*id).clone()), "Remove", &profile.name))
-                } }
+                @for listed in &self.profiles { (self.profile(listed)) }
                 @for network in &self.networks { li {
                     // People know their IPv4 address without the length of its prefix.
                     @let name = network.name.replacen("/32", "", 1);
@@ -111,6 +124,32 @@ impl Devices<'_> {
                 } }
             }
         }
+    }
+
+    fn profile(&self, listed: &ListedProfile<'_>) -> Markup {
+        let profile = listed.profile;
+        let is_locked = matches!(listed.state, ProfileState::Locked | ProfileState::PartlyLocked);
+        html! { li {
+            div {
+                (profile.name)
+                small { @match listed.state {
+                    ProfileState::Outdated if listed.can_complete => span .state .part { "VPN, outdated" },
+                    ProfileState::Active => span .state { "VPN, until " (time(profile.until)) },
+                    ProfileState::PartlyLocked => span .state { "VPN, until " (time(profile.until)) ", but locked for some applications" },
+                    ProfileState::Locked => span .state .part { "VPN, locked" },
+                    other => span .state .part { "VPN, " (other.as_str()) ": remove it, and add it again" },
+                } }
+                @if listed.has_only_names { small { "Reaches networks only by name" } }
+                @if !listed.routed.is_empty() {
+                    small { "Routes " (listed.routed.join(", ")) @if let Some(gateway) = listed.gateway { " through the gateway " (gateway) } }
+                }
+                @if !listed.missing.is_empty() { small { "Lacks " (listed.missing.join(", ")) } }
+                @if listed.can_complete { (button("complete", &listed.id, "Complete", &profile.name)) }
+                @else if !listed.routed.is_empty() { (button("settings", &listed.id, "Show settings", &profile.name)) }
+            }
+            @if is_locked && self.sign_in.is_none() { (button("unlock", &listed.id, "Unlock", &profile.name)) }
+            (button("remove", &CredentialId::Vpn(listed.id.to_owned()), "Remove", &profile.name))
+        } }
     }
 
     fn allow_network(&self) -> Markup {
@@ -136,6 +175,13 @@ impl Devices<'_> {
             @if self.sign_in.is_none() { form method="post" action=(DEVICES) {
                 label for="name" { "Name of the device" }
                 input #name name="name" maxlength="100" placeholder="phone" required;
+                @if self.reachable.iter().any(|network| network.is_routed) {
+                    label for="reach" { "Reach networks" }
+                    select #reach name="reach" {
+                        option value="addresses" { "By name and by address" }
+                        option value="names" { "Only by name" }
+                    }
+                }
                 button .primary name="action" value="add" { "Create the profile" }
             } }
         }
