@@ -110,8 +110,10 @@ fn selected<'a>(call: &'a Call, query: &ResourcesQuery) -> Result<Vec<&'a Resour
         view.org(org)?;
     }
     let site = query.site.map(|id| view.site(id)).transpose()?;
-    let at_site: Option<BTreeSet<_>> =
-        site.map(|site| state.targets_at(site.id).map(|target| target.resource).collect());
+    let at_site: Option<BTreeSet<_>> = site.map(|site| {
+        let networks = state.networks_at(site.id).map(|(id, _)| id);
+        state.targets_at(site.id).map(|target| target.resource).chain(networks).collect()
+    });
     let text = query.search.as_deref().unwrap_or_default().trim().to_lowercase();
     let redirects = query.redirects.map(|_| state.redirecting_resources()).unwrap_or_default();
     let destination = query.destination.map(|id| view.resource(id)).transpose()?;
@@ -124,6 +126,7 @@ fn selected<'a>(call: &'a Call, query: &ResourcesQuery) -> Result<Vec<&'a Resour
         resource.names().any(|host| host.as_str().contains(&text))
             || resource.nice_id.as_str().contains(&text)
             || resource.name.to_lowercase().contains(&text)
+            || state.network_of(resource.id).is_some_and(|network| network.addresses.to_string().contains(&text))
             || state
                 .targets_of(resource.id)
                 .any(|target| format!("{}:{}", target.host, target.port).to_lowercase().contains(&text))
@@ -136,6 +139,7 @@ fn selected<'a>(call: &'a Call, query: &ResourcesQuery) -> Result<Vec<&'a Resour
         query.org.as_ref().is_none_or(|org| *org == resource.org)
             && at_site.as_ref().is_none_or(|ids| ids.contains(&resource.id))
             && query.redirects.is_none_or(|wanted| wanted == redirects.contains(&resource.id))
+            && query.networks.is_none_or(|wanted| wanted == state.network_of(resource.id).is_some())
             && leading_there.as_ref().is_none_or(|ids| ids.contains(&resource.id))
             && has_text(resource)
     });
@@ -157,7 +161,8 @@ fn summary(
         target.enabled && health.is_none_or(|health| health.standing <= TargetCondition::Unknown)
     };
     let works = matches!(verdict, ApplicationState::Works | ApplicationState::Degraded);
-    let sites: BTreeSet<_> = targets.iter().map(|target| target.site).collect();
+    let network_site = state.network_of(resource.id).map(|network| network.site_id);
+    let sites: BTreeSet<_> = targets.iter().map(|target| target.site).chain(network_site).collect();
     let sites = sites.iter().filter_map(|id| state.sites().get(id));
     let visible = affecting.iter().filter(|problem| problem.is_visible_to(&call.principal));
     let check = call.app.node.last_check(state, resource.id);

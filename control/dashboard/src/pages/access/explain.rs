@@ -100,24 +100,29 @@ pub(super) async fn show(ctx: &PageContext, access: &Access, keys: &[AccessKey])
         form.fields action={ (access.path) "#check" } {
             (input("as", "Person", "", "not signed in"))
             (input("from", "IP address", &ctx.peer.ip().to_canonical().to_string(), ""))
-            .inline { (input("path", "Path", "/", "")) (input("method", "Method", "GET", "")) }
-            details open[DETAILS.iter().any(|name| ctx.filter(name).is_some())] {
-                summary { "More details" }
-                .fields {
-                    fieldset {
-                        legend { "The visitor has" }
-                        @if settings.pin { (check("pin", "true", "the PIN")) }
-                        @if settings.password { (check("password", "true", "the password")) }
-                        @if !settings.basic.is_empty() { (check("basic", "true", "Basic credentials")) }
-                        (check("device", "known", "a known device"))
-                        (check("vpn", "true", "a VPN profile, instead of a session"))
+            @if access.is_network() {
+                (input("port", "Port", "22/tcp", ""))
+                input type="hidden" name="vpn" value="true";
+            } @else {
+                .inline { (input("path", "Path", "/", "")) (input("method", "Method", "GET", "")) }
+                details open[DETAILS.iter().any(|name| ctx.filter(name).is_some())] {
+                    summary { "More details" }
+                    .fields {
+                        fieldset {
+                            legend { "The visitor has" }
+                            @if settings.pin { (check("pin", "true", "the PIN")) }
+                            @if settings.password { (check("password", "true", "the password")) }
+                            @if !settings.basic.is_empty() { (check("basic", "true", "Basic credentials")) }
+                            (check("device", "known", "a known device"))
+                            (check("vpn", "true", "a VPN profile, instead of a session"))
+                        }
+                        @if !keys.is_empty() { (select("key", "Link or token", [("", "None".to_owned())].into_iter().chain(named).collect())) }
+                        @if !settings.guests.is_empty() { (input("guest", "Guest who has entered a code", "", "joe@example.org")) }
+                        (select("client", "Client", clients.map(|(value, text)| (value, text.to_owned())).into()))
+                        (input("port", "Port, instead of a request", "", "22/tcp"))
+                        (input("origin", "Origin", "", "https://app.example.com"))
+                        (input("at", "Time", "", "2026-12-24T18:00:00Z"))
                     }
-                    @if !keys.is_empty() { (select("key", "Link or token", [("", "None".to_owned())].into_iter().chain(named).collect())) }
-                    @if !settings.guests.is_empty() { (input("guest", "Guest who has entered a code", "", "joe@example.org")) }
-                    (select("client", "Client", clients.map(|(value, text)| (value, text.to_owned())).into()))
-                    (input("port", "Port, instead of a request", "", "22/tcp"))
-                    (input("origin", "Origin", "", "https://app.example.com"))
-                    (input("at", "Time", "", "2026-12-24T18:00:00Z"))
                 }
             }
             button.primary { "Check" }

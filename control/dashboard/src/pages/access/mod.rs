@@ -99,6 +99,10 @@ impl Access {
         resources::manager_note(&self.spec)
     }
 
+    fn is_network(&self) -> bool {
+        self.spec.network.is_some()
+    }
+
     fn passes_tls(&self) -> bool {
         resources::passes_tls(&self.resource)
     }
@@ -138,6 +142,9 @@ pub(super) fn has_valid_key(keys: &[AccessKey]) -> bool {
 
 async fn show(ctx: PageContext) -> Shown {
     let access = Access::find(&ctx).await?;
+    if access.is_network() {
+        return Ok(Box::pin(show_network(&ctx, &access)).await);
+    }
     let keys = all_keys(&ctx, access.resource.resource_id).await?;
     let mut sentence =
         summary::sentence(&access.settings, access.resource.org_id.as_str(), has_valid_key(&keys));
@@ -173,6 +180,33 @@ async fn show(ctx: PageContext) -> Shown {
         }
     };
     Ok(Content::new(format!("Access to {}", access.host()), main))
+}
+
+/// Only accounts and rules decide about a network, so its tab has no other methods.
+async fn show_network(ctx: &PageContext, access: &Access) -> Content {
+    let settings = &access.settings;
+    let people = settings.sign_in.as_ref();
+    let main = html! {
+        (resources::heading(ctx, &access.resource))
+        #live-access {
+            .title.verdict { p { "Who can get in: " (settings.access_summary) "." } }
+            (manager(access))
+            @for warning in &settings.warnings { p.note.warn { (with_code(&text::sentence(warning))) } }
+        }
+        .two {
+            div {
+                (section("Who has access", access.action("people", "Change", "the people"), html! { #live-methods {
+                    @if let Some(people) = people { (methods::describe_people(access, people, settings.needs_second_factor)) }
+                    @else { p.soft { "No people are selected." } }
+                    p.small.soft { "Each person needs a VPN profile. Of the rules, only those that deny without a path or a method apply." }
+                } }))
+                (rules::show(access))
+                (org_rules::inherited(access))
+            }
+            div { (explain::show(ctx, access, &[]).await) }
+        }
+    };
+    Content::new(format!("Access to {}", access.host()), main)
 }
 
 fn manager(access: &Access) -> Markup {

@@ -7,7 +7,7 @@ use pangolin_core::model::access::PROFILE_DAYS;
 use pangolin_web::templates::{pictures::qr_code, vpn::download};
 use pangolin_wire::{
     CreatedVpnProfile, Failure, VpnStatus,
-    endpoints::{DeleteVpn, DevicesQuery, GetNodes, GetVpn, GetVpnProfiles, PutVpn, PutVpnProfile},
+    endpoints::{DeleteVpn, DevicesQuery, GetNodes, GetVpn, GetVpnProfiles, PostVpnProfileCompletion, PutVpn, PutVpnProfile},
 };
 use serde_json::json;
 
@@ -19,7 +19,7 @@ use super::{
     person, show_once,
 };
 use crate::{
-    components::{PAGE_SIZE, Tone, offset, pager, search, section, state, table, time, title},
+    components::{PAGE_SIZE, Tone, copy, crumbs, offset, pager, search, section, state, table, time, title},
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, Done, Field, Prepared, Submission},
@@ -31,6 +31,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/vpn/enable", enable);
     routes.form("/vpn/disable", disable);
     routes.form("/vpn/new", add);
+    routes.form("/vpn/profiles/{profile}/complete", complete);
 }
 
 async fn show(ctx: PageContext) -> Shown {
@@ -76,16 +77,26 @@ async fn profiles(ctx: &PageContext) -> Result<Markup, Failure> {
     let rows = list.profiles.iter().map(|profile| {
         let person = person::path(profile.user_id);
         let remove = format!("{person}/credentials/vpn-{}/remove", profile.profile_id);
+        let lacks_networks = !profile.missing_networks.is_empty();
+        let word = profile.state.as_str();
+        let status = match profile.shared {
+            true => state(Tone::Warning, &format!("{word}, on two devices"), None),
+            false => state(if word == "active" { Tone::Good } else { Tone::Warning }, word, None),
+        };
+        let can_complete = ctx.can_change(None) && word != "expired" && (word == "outdated" || lacks_networks);
+        let complete = format!("/vpn/profiles/{}/complete", profile.profile_id);
+        let name = format!("{} of {}", profile.name, profile.email);
         [
             html! { (profile.name) br; span.small.code { (profile.profile_id) } },
-            match profile.state.as_str() {
-                word if profile.shared => state(Tone::Warning, &format!("{word}, on two devices"), None),
-                word => state(if word == "active" { Tone::Good } else { Tone::Warning }, word, None),
+            html! {
+                (status)
+                @if !profile.networks.is_empty() { br; span.small { "routes " (profile.networks.join(", ")) } }
+                @if lacks_networks { br; span.small { "lacks " (profile.missing_networks.join(", ")) } }
             },
             html! { a href=(person) { (profile.email) } },
             html! { @if let Some(used) = profile.last_used.first() { (time(used.at)) br; span.small { (used.from) " at " (used.node) } } },
             expiry(Some(profile.expires_at)),
-            action(ctx.can_change(None), &remove, "Remove", &format!("{} of {}", profile.name, profile.email)),
+            html! { (action(can_complete, &complete, "Complete", &name)) (action(ctx.can_change(None), &remove, "Remove", &name)) },
         ]
     });
     let empty = if ctx.filter("q").is_some() {
@@ -158,6 +169,8 @@ async fn add(ctx: PageContext) -> Prepared {
                 Some(PROFILE_DAYS * DAY),
                 Unlimited::Impossible,
             ),
+            Field::check("namesOnly", "Reach networks only by name")
+                .hint("For a device inside a published network, which might otherwise send its local traffic through the VPN."),
         ])
         .consequence(
             "Anyone with the profile can act as this person in the VPN. The cluster does not store its key.",
@@ -167,7 +180,7 @@ async fn add(ctx: PageContext) -> Prepared {
         .action(create)
         .command(|command| {
             lifetime::option(
-                command.run("vpn add").argument("email").option("--name", "name"),
+                command.run("vpn add").argument("email").option("--name", "name").flag("--names-only", "namesOnly", true),
                 "--for",
                 "lifetimeSeconds",
             )
@@ -175,7 +188,11 @@ async fn add(ctx: PageContext) -> Prepared {
 }
 
 async fn create(form: Arc<Submission>) -> Result<Done, Failure> {
-    let request = json!({ "name": form.body["name"], "lifetimeSeconds": form.body["lifetimeSeconds"] });
+    let mut request = json!({ "name": form.body["name"], "lifetimeSeconds": form.body["lifetimeSeconds"] });
+    // A leader of an older version rejects the field.
+    if form.body["namesOnly"] == true {
+        request["namesOnly"] = true.into();
+    }
     let CreatedVpnProfile { profile, configuration, file_name } =
         form.send_to(PutVpnProfile(named_user(&form).await?), (), &request).await?;
     let advice = html! {
@@ -191,4 +208,38 @@ async fn create(form: Arc<Submission>) -> Result<Done, Failure> {
         &configuration,
         advice,
     ))
+}
+
+async fn complete(ctx: PageContext) -> Prepared {
+    let id: String = ctx.parameter("profile")?;
+    let query = DevicesQuery { search: Some(id.clone()), limit: Some(PAGE_SIZE), offset: None, cursor: None };
+    let found = ctx.get_with(GetVpnProfiles, query).await?.profiles;
+    let profile = found.into_iter().find(|profile| profile.profile_id == id).ok_or(PageError::NotFound)?;
+    let title = format!("Complete the profile {} of {}", profile.name, profile.email);
+    let form = ChangeForm::new(title, &PostVpnProfileCompletion(id.clone())).below("VPN", "/vpn");
+    let form = match profile.missing_networks.is_empty() {
+        true => form,
+        false => form.consequence(format!("It then also routes {}.", profile.missing_networks.join(", "))),
+    };
+    Ok(form
+        .consequence("It gets the current gateways, and keeps its key.")
+        .consequence("You then see its new settings, which the person must enter on the device.")
+        .button("Complete the profile")
+        .action(show_completed)
+        .command(move |command| command.run("vpn complete").word(&id)))
+}
+
+async fn show_completed(form: Arc<Submission>) -> Result<Done, Failure> {
+    let CreatedVpnProfile { profile, configuration, .. } = form.send().await?;
+    let heading = format!("New settings for {} of {}", profile.name, profile.email);
+    let main = html! {
+        (crumbs(&[("VPN", "/vpn")]))
+        h1 { (heading) }
+        .stack.once {
+            p { "On the device, keep the line " code { "PrivateKey" } ", and replace all other settings of the tunnel with these:" }
+            (copy(&configuration))
+            p { a.button href="/vpn" { "Done" } }
+        }
+    };
+    Ok(Done::Show(Content::new(heading, main)))
 }

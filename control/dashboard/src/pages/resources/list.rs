@@ -26,6 +26,7 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         site: ctx.filter("site").and_then(|site| site.parse().ok()),
         resource: None,
         redirects: Some(false),
+        networks: None,
         destination: None,
         limit: Some(PAGE_SIZE),
         offset: Some(offset(&ctx)),

@@ -8,6 +8,8 @@ mod maintenance;
 mod manifests;
 mod moving;
 mod names;
+pub(crate) mod network;
+mod network_forms;
 mod page;
 mod ports;
 mod publication;
@@ -54,6 +56,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/resources/{org}/{name}/requests", page::show_requests);
     routes.form("/resources/new", publish_form);
     routes.form("/resources/create", publish::create_form);
+    routes.form("/resources/new-network", network_forms::create);
     routes.form("/resources/apply", |ctx| {
         ready(manifests::form(ctx.filter("plan").is_some()).map_err(PageError::Api))
     });
@@ -62,6 +65,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/resources/{org}/{name}/edit", settings::edit);
     routes.form("/resources/{org}/{name}/rename", moving::rename);
     routes.form("/resources/{org}/{name}/names", names::form);
+    routes.form("/resources/{org}/{name}/network", network_forms::edit);
     routes.form("/resources/{org}/{name}/enable", |ctx| settings::switch(ctx, true));
     routes.form("/resources/{org}/{name}/disable", |ctx| settings::switch(ctx, false));
     routes.form("/resources/{org}/{name}/remove", settings::remove);
@@ -114,7 +118,9 @@ fn typed(mut settings: SettingsOf<ResourceSpec>) -> Result<ResourceSpec, Failure
 
 /// Returns whether a browser can open the name of a resource.
 pub(crate) fn has_page(resource: &Resource) -> bool {
-    !resource.full_domain.is_wildcard() && (!resource.only_ports || passes_tls(resource))
+    resource.network_addresses.is_none()
+        && !resource.full_domain.is_wildcard()
+        && (!resource.only_ports || passes_tls(resource))
 }
 
 /// Shows what people enter in the clients for the first ports of a resource.
@@ -155,7 +161,7 @@ fn heading_with(ctx: &PageContext, resource: &Resource, summary: &Markup, button
     let pages = [
         ("Overview", base.clone()),
         ("Access", format!("{base}/access")),
-        ("Requests", format!("{base}/requests")),
+        (if resource.network_addresses.is_some() { "Connections" } else { "Requests" }, format!("{base}/requests")),
         ("Why", text::address("/why", &[("name", host), ("kind", "host")])),
     ];
     let icon = resource

@@ -34,6 +34,9 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         return Err(PageError::redirect(&base));
     }
     let spec = spec_of(&ctx, id).await?.0;
+    if spec.network.is_some() {
+        return Box::pin(super::network::show(&ctx, &resource, &spec)).await;
+    }
     let object = id.to_string();
     let since = ctx.filter("since").or_else(|| Some("86400".to_owned()));
     let objects = [("resource", object.clone())]
@@ -131,7 +134,7 @@ pub(super) async fn show_requests(ctx: PageContext) -> Shown {
 }
 
 /// One of the three facts with which the page starts, above the buttons that change it.
-fn essential(name: &str, content: &Markup, buttons: &Markup) -> Markup {
+pub(super) fn essential(name: &str, content: &Markup, buttons: &Markup) -> Markup {
     html! { div { h2 { (name) } div { (content) } .row { (buttons) } } }
 }
 

@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 
 use super::{
     choices::{chosen_site, host_field, own_orgs, site_field},
-    inquiries, path,
+    inquiries,
+    network::NEW_NETWORK,
+    path,
     publication::{ADMIT_SECONDS, Audience, Publication},
 };
 use crate::{
@@ -25,7 +27,7 @@ use crate::{
 };
 
 /// Returns the organisations that the user can change, or the one in `?org=`. Forms need the first one for their endpoint.
-async fn orgs_with_first(ctx: &PageContext) -> Result<(Vec<Slug>, Slug), PageError> {
+pub(super) async fn orgs_with_first(ctx: &PageContext) -> Result<(Vec<Slug>, Slug), PageError> {
     let mut orgs = own_orgs(ctx).await?;
     if let Some(chosen) = orgs.iter().find(|org| org.as_str() == ctx.query.get("org")) {
         orgs = vec![chosen.clone()];
@@ -37,7 +39,7 @@ async fn orgs_with_first(ctx: &PageContext) -> Result<(Vec<Slug>, Slug), PageErr
     }
 }
 
-fn missing(what: &str, list: &str) -> Markup {
+pub(super) fn missing(what: &str, list: &str) -> Markup {
     html! { p.note.warn { "You need a " (what) " first. " a href=(list) { "Add a " (what) } } }
 }
 
@@ -49,10 +51,14 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
     let containers = inquiries::containers(&ctx, &orgs).await;
     let label = ctx.filter("name").and_then(|name| Slug::from_title(&name));
     let is_setup = ctx.filter("setup").is_some() || ctx.path().starts_with("/setup");
+    let network_form = text::address(NEW_NETWORK, &[("org", ctx.query.get("org")), ("site", ctx.query.get("site"))]);
     let introduction = html! {
         p.soft {
             "Publish a web application, or a TCP or UDP port, of one of your sites under a name."
             @if !is_setup { " For a redirect, " a href="/resources/create" { "start without a target" } "." }
+        }
+        @if !is_setup {
+            p.soft { "To reach all hosts of a site through the VPN, " a href=(network_form) { "publish a whole network" } "." }
         }
         @if host.is_none() { (missing("domain", "/dns")) }
         @if site.is_none() { (missing("site", "/sites/new")) }
@@ -174,7 +180,7 @@ async fn publish_file(ctx: PageContext, body: Value) -> Result<String, Failure> 
 }
 
 /// Returns the file for a new resource, with the names that the API derives.
-async fn new_file(ctx: &PageContext, org: &Slug, body: &Value, mut entry: Value) -> Result<String, Failure> {
+pub(super) async fn new_file(ctx: &PageContext, org: &Slug, body: &Value, mut entry: Value) -> Result<String, Failure> {
     let host = body["fullDomain"].as_str().unwrap_or_default();
     let title = body["name"].as_str().unwrap_or(host);
     let name = Slug::from_title(title)

@@ -32,7 +32,13 @@ pub(super) async fn switch(ctx: PageContext, enabled: bool) -> Prepared {
         if enabled { ("Turn on", "Application turned on") } else { ("Turn off", "Application turned off") };
     let form = edited.form(format!("{verb} {host}"), &PostResource(edited.resource.resource_id), file::merge);
     let summary = ctx.get(GetAccess(edited.resource.resource_id)).await?.access_summary;
+    let is_network = edited.spec.network.is_some();
     let form = match (enabled, !summary.is_closed()) {
+        (true, _) if is_network => form.consequence("People with access reach the network again."),
+        (false, _) if is_network => form
+            .dangerous()
+            .warning("People can no longer reach the network, and their connections end.")
+            .consequence("Its settings are kept, so you can turn it on again."),
         (true, true) if summary.is_open() => form.warning(format!("{host} returns to DNS, and is public.")),
         (true, true) => form.warning(format!("{host} returns to DNS. Who can get in: {summary}.")),
         (true, false) => {
@@ -64,10 +70,13 @@ pub(super) async fn remove(ctx: PageContext) -> Prepared {
         })
         .dangerous()
         .warning(format!("Visitors can no longer reach {host}."))
-        .consequence(format!(
-            "This also removes {}, and its ports, redirects, access settings, share links and access tokens.",
-            text::count(targets, "target", "targets")
-        ))
+        .consequence(match edited.spec.network {
+            Some(_) => "Devices still route its addresses into the VPN, until their owners edit them.".to_owned(),
+            None => format!(
+                "This also removes {}, and its ports, redirects, access settings, share links and access tokens.",
+                text::count(targets, "target", "targets")
+            ),
+        })
         .consequence("To keep the settings, turn the application off instead.")
         .confirmed_by(host.as_str())
         .if_match(edited.tag.clone())

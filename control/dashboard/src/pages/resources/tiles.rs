@@ -58,9 +58,12 @@ pub(super) fn resource_state(resource: &ResourceSummary) -> Markup {
     state(tone, &word, Some(resource.full_domain.as_str()))
 }
 
-/// Returns `host:port` for a resource that has nothing to open in a browser.
+/// Returns `host:port`, or the addresses of a network, for a resource that has nothing to open in a browser.
 fn port_address(resource: &ResourceSummary) -> Option<String> {
     let summary = &resource.access_summary;
+    if summary.network.is_some() {
+        return summary.network.clone();
+    }
     let passes_tls = summary.ports.iter().flat_map(|group| &group.ports).any(|port| port == "tls");
     summary
         .port_addresses(resource.full_domain.as_str())

@@ -23,8 +23,9 @@ const PAGES: [Place; 5] = [
 ];
 
 /// What people do. An action for one object leads to the list of such objects.
-const ACTIONS: [Place; 22] = [
+const ACTIONS: [Place; 23] = [
     place("Publish an application, or a TCP or UDP port", "/resources/new", Need::Change),
+    place("Publish a whole network or subnet", "/resources/new-network", Need::Change),
     place("Apply a file", "/resources/apply", Need::Change),
     place("Connect a site", "/sites/new", Need::Change),
     place("Add a domain", "/dns/new", Need::Change),

@@ -14,7 +14,7 @@ use crate::{
     },
     content::{Content, PageError, Shown},
     context::PageContext,
-    pages::{all_settings, events, overview, resources::tiles::with_slowness},
+    pages::{all_settings, events, overview, resources::{network, tiles::with_slowness}},
     routes::Routes,
     text,
 };
@@ -47,6 +47,10 @@ async fn show(ctx: PageContext) -> Shown {
     let targets = targets?;
     let restrictions = blueprints::restrictions(&ctx, site).await;
     let connectors = connectors::overview(&ctx, site).await?;
+    let networks = match site.local {
+        Some(_) => html! {},
+        None => Box::pin(network::of_site(&ctx, site)).await,
+    };
     let problems = problems.into_iter().flat_map(|list| &list.problems);
     let is_own =
         |problem: &&Problem| problem.subject.kind == "site" && problem.subject.id.as_ref() == Some(&id_text);
@@ -81,6 +85,7 @@ async fn show(ctx: PageContext) -> Shown {
             div {
                 (section("Tunnels", html! { a href=(why) { "Why these nodes?" } }, tunnels(&ctx, &status, &nodes, paths.as_ref())))
                 (section("Applications", publish, html! { (resources) (pager(&ctx, targets.pagination.total)) }))
+                (networks)
                 (connectors)
                 (restrictions)
                 (section("History", "", history))
