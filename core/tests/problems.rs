@@ -7,6 +7,7 @@ mod databases;
 mod headline;
 mod health_checks;
 mod heartbeat;
+mod networks;
 mod oidc;
 mod outages;
 mod path;

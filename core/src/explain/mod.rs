@@ -3,5 +3,6 @@
 pub mod alerts;
 pub mod connectors;
 pub mod control_host;
+pub mod networks;
 pub mod problems;
 pub mod why;

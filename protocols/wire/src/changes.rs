@@ -32,12 +32,17 @@ const PARTS: [(&str, Kind); 11] = [
 ];
 
 /// The names of fields whose options say too little on their own.
-const LABELS: [(&str, &str); 19] = [
+const LABELS: [(&str, &str); 24] = [
     ("ip", "address"),
     ("niceId", "short name"),
     ("fullDomain", "host name"),
     ("domainId", "domain"),
     ("siteId", "site"),
+    ("network", "network"),
+    ("network.siteId", "site of the network"),
+    ("network.addresses", "addresses of the network"),
+    ("network.ports", "network ports"),
+    ("network.includedTargets", "included targets"),
     ("access.pin", "PIN"),
     ("access.public", "public access"),
     ("access.signIn", "sign-in"),

@@ -15,12 +15,13 @@ use pangolin_core::{
         vpn::NetworkFacts,
     },
     model::{
-        PortSpec,
+        NetworkSpec, PortSpec,
         access::AccessKeyKind,
-        record::{Resource, User},
+        record::{Resource, Target, User},
         rules::Rule,
         traffic::PortKind,
     },
+    values::listed,
 };
 use pangolin_wire::{
     AccessDecision, AccessExplanation,
@@ -131,14 +132,19 @@ pub(super) async fn explain_visitor(
         .min_by_key(|kind| call.state.port_spec(id, *kind).is_some_and(PortSpec::is_limited));
     let port = port.or(most_open.filter(|_| call.state.has_only_ports(resource)));
     request.network.admitted_until = call.state.admitted_until(id, port, client_address);
-    let mut explanation = match port {
+    let network = call.state.network_of(id);
+    let mut explanation = match (network, port) {
         _ if vpn == Some(true) && !call.state.vpn().is_enabled => {
             by_address(client_address, false, "the VPN is off".to_owned())
         }
-        Some(kind) => port_explanation(&call.state, id, kind, &policy, &request),
-        None => explanation(&policy, &request),
+        (Some(network), _) => network_explanation(&call.state, network, port, &policy, &request),
+        (None, Some(kind)) => port_explanation(&call.state, id, kind, &policy, &request),
+        (None, None) => explanation(&policy, &request),
     };
-    super::bans::visitor::add_ban(&call, resource, port, &policy, &request, &mut explanation).await;
+    // Bans don't apply to networks.
+    if network.is_none() {
+        super::bans::visitor::add_ban(&call, resource, port, &policy, &request, &mut explanation).await;
+    }
     if let Some(user) = user.filter(|_| port.is_none_or(|kind| call.state.port_spec(id, kind).is_none())) {
         name_user(&call.state, resource, user, &mut explanation);
     }
@@ -199,6 +205,31 @@ fn port_explanation(
             &RequestFacts { place, network, ..RequestFacts::anonymous(host, client, now) },
         ),
     }
+}
+
+/// Explains a connection to a network. Without a port, it is one to any open port.
+fn network_explanation(
+    state: &ClusterState,
+    spec: &NetworkSpec,
+    port: Option<PortKind>,
+    policy: &AccessPolicy,
+    request: &RequestFacts<'_>,
+) -> AccessExplanation {
+    let RequestFacts { host, client, now, place, network, .. } = *request;
+    if let Some(kind) = port.filter(|kind| !spec.has_port(*kind)) {
+        return by_address(client, false, format!("the port {kind} of {} is not open", spec.addresses));
+    }
+    let request = RequestFacts { place, network, ..RequestFacts::anonymous(host, client, now) };
+    let mut found = explanation(&policy.for_ports(true), &request);
+    let has_port = |target: &&Target| {
+        port.is_none_or(|kind| [PortKind::Tcp(target.port), PortKind::Udp(target.port)].contains(&kind))
+    };
+    let excluded = state.excluded_targets(spec).filter(has_port);
+    let excluded = listed(excluded.map(|target| format!("{}:{}", target.host, target.port)));
+    if let Some(targets) = excluded.filter(|_| matches!(found.result, AccessDecision::Allow)) {
+        found.text += &format!("; the connector refuses the published targets {targets}");
+    }
+    found
 }
 
 fn by_address(client: IpAddr, has_access: bool, reason: String) -> AccessExplanation {

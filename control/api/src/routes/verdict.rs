@@ -4,10 +4,12 @@ use pangolin_core::{
     ClusterState, HostName, Object,
     decide::certificates::{CertificateStatus, certificate_status, is_fallback, served_certificate},
     explain::{
+        networks::network_state,
         problems::{hidden_name_id, summary::Effects},
         why::{About, PathEvidence, TargetEvidence, request_path},
     },
     model::{
+        observation::NetworkState,
         problems::{ClusterProblem, ProblemKind, Severity},
         record::{AdminState, Certificate, Resource},
     },
@@ -41,13 +43,15 @@ pub(super) async fn verdict(call: &Call, about: &About) -> Verdict {
         _ => None,
     };
     let resource = application.map(|(_, resource)| resource);
+    let is_network = resource.is_some_and(|resource| call.state.network_of(resource.id).is_some());
     let targets = match resource {
-        Some(resource) if resource.enabled => try_targets(call, resource).await,
+        Some(resource) if resource.enabled && !is_network => try_targets(call, resource).await,
         _ => TargetEvidence::Unknown,
     };
     let (overview, partial) = call.app.node.problems().await;
     let effects = Effects::of(&overview.problems);
     let (mut found, mut problems) = match resource {
+        Some(resource) if resource.enabled && is_network => (of_network(call, resource), effects.on(resource).1),
         Some(resource) => (of_application(resource, &targets), effects.on(resource).1),
         None => of_other(&call.state, about, &overview.problems, &effects),
     };
@@ -116,6 +120,18 @@ async fn try_targets(call: &Call, resource: &Resource) -> TargetEvidence {
         false => TargetEvidence::Waiting,
         true if call.app.node.last_check(&call.state, resource.id).is_recent => TargetEvidence::Responded,
         true => TargetEvidence::Unknown,
+    }
+}
+
+/// Returns the state of an enabled network without its problems.
+fn of_network(call: &Call, resource: &Resource) -> Finding {
+    let situation = call.app.node.situation();
+    match network_state(&call.state, &situation.seen, resource.id, situation.now) {
+        NetworkState::Carried => finding(Finding::WORKS, "works"),
+        _ => Finding {
+            reason: Some("no node reports that the connector carries it".to_owned()),
+            ..finding(Finding::UNCHECKED, "is not checked")
+        },
     }
 }
 

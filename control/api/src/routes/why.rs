@@ -182,7 +182,9 @@ fn sites_of(state: &ClusterState, about: &About) -> BTreeSet<SiteId> {
         About::Site(site) => [*site].into(),
         About::Host(host) => {
             let resource = state.resource_at(host);
-            resource.into_iter().flat_map(|resource| state.targets_of(resource.id)).map(|t| t.site).collect()
+            let network = resource.and_then(|resource| state.network_of(resource.id));
+            let targets = resource.into_iter().flat_map(|resource| state.targets_of(resource.id));
+            targets.map(|target| target.site).chain(network.map(|network| network.site_id)).collect()
         }
         About::Certificate(_) | About::Node(_) => BTreeSet::new(),
     }

@@ -9,6 +9,7 @@
 
 mod classes;
 mod dead_rules;
+mod networks;
 mod ports;
 mod samples;
 mod text;
@@ -23,6 +24,7 @@ pub use self::{
     dead_rules::{
         DeadRule, changed_dead_rules, dead_org_rules, dead_rule_warnings, dead_rules, stored_dead_rules,
     },
+    networks::{Certainty, NetworkBypass},
     ports::PortAccess,
     text::RuleScope,
     tokens::TokenAccess,
@@ -30,6 +32,7 @@ pub use self::{
     work::{SUMMARY_WORK_MAX, Work},
 };
 pub(crate) use dead_rules::guards_ports;
+pub(crate) use networks::{containment, enabled_networks_for, inclusion, inclusion_at, literal_address};
 
 use super::{AccessPolicy, PlannedAccess, org_rules::SharedOrgRules};
 use crate::{
@@ -53,6 +56,12 @@ pub struct AccessSummary {
     /// Who gets tokens of OpenID Connect, which does not limit visitors. Null if the resource is no client.
     #[serde(default)]
     pub tokens: Option<TokenAccess>,
+    /// If the resource is a network: its addresses, such as `10.0.0.0/24`. `ports` then has one group, with ranges.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<String>,
+    /// The networks whose people reach a target without these checks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bypasses: Vec<NetworkBypass>,
 }
 
 /// How much a visitor without any credential gets.
@@ -77,6 +86,8 @@ impl AccessSummary {
         work.within(SUMMARY_WORK_MAX, |work| Self {
             audience: if spec.access.public { Vec::new() } else { audience(state, resource) },
             tokens: TokenAccess::of(state, resource),
+            network: spec.network.as_ref().map(|network| network.addresses.to_string()),
+            bypasses: NetworkBypass::all(state, resource),
             ports: ports::summarise(spec, &policy, work),
             web: state.serves_web(resource).then(|| WebAccess::of(&policy, work)),
         })
@@ -118,11 +129,11 @@ impl ClusterState {
         }
     }
 
-    /// Returns whether a resource has only ports, and nothing that a browser could open.
+    /// Returns whether a resource has only ports or a network, and nothing that a browser could open.
     #[must_use]
     pub fn has_only_ports(&self, resource: &Resource) -> bool {
         self.resource_spec(resource.id).is_some_and(|spec| {
-            let has_ports = !(spec.ports.is_empty() && spec.private_ports.is_empty());
+            let has_ports = !(spec.ports.is_empty() && spec.private_ports.is_empty()) || spec.network.is_some();
             has_ports && spec.redirects.is_empty() && !self.has_web_target(resource.id)
         })
     }

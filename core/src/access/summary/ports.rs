@@ -12,6 +12,9 @@ use crate::{
     model::{PortSpec, ResourceSpec, traffic::PortKind},
 };
 
+/// The ports of a network that has no list of them.
+pub(super) const ALL_PORTS: [&str; 2] = ["1-65535/tcp", "1-65535/udp"];
+
 /// Who can connect to some ports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -35,9 +38,7 @@ pub(super) fn summarise(spec: &ResourceSpec, policy: &AccessPolicy, work: &mut W
         if ports.is_empty() {
             continue;
         }
-        // No connection to a port has the certificate of a device.
-        let way = if is_private { AccessMethod::Profile } else { AccessMethod::Network };
-        let has_people = !policy.device && methods(&policy.for_ports(is_private)).contains(&way);
+        let has_people = admits_people(policy, is_private);
         let mut previous: Option<&PortSpec> = None;
         for (name, port) in ports {
             match groups.last_mut().filter(|_| previous.is_some_and(|known| has_same_clients(known, port))) {
@@ -47,7 +48,23 @@ pub(super) fn summarise(spec: &ResourceSpec, policy: &AccessPolicy, work: &mut W
             previous = Some(port);
         }
     }
+    groups.extend(spec.network.as_ref().map(|network| PortAccess {
+        ports: match network.ports.is_empty() {
+            true => ALL_PORTS.map(str::to_owned).into(),
+            false => network.ports.iter().map(ToString::to_string).collect(),
+        },
+        private: true,
+        strangers: Reach::Nothing,
+        networks: Vec::new(),
+        people: admits_people(policy, true),
+    }));
     groups
+}
+
+fn admits_people(policy: &AccessPolicy, is_private: bool) -> bool {
+    let way = if is_private { AccessMethod::Profile } else { AccessMethod::Network };
+    // No connection to a port has the certificate of a device.
+    !policy.device && methods(&policy.for_ports(is_private)).contains(&way)
 }
 
 fn has_same_clients(one: &PortSpec, other: &PortSpec) -> bool {

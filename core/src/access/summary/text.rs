@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AccessMethod, AccessSummary, PortAccess, Reach, WebAccess};
+use super::{AccessMethod, AccessSummary, PortAccess, Reach, WebAccess, ports::ALL_PORTS};
 use crate::{
     model::{
         rules::{Condition, Rule, Values},
@@ -224,6 +224,16 @@ impl PortAccess {
     pub fn clause(&self) -> String {
         let name = |port: &String| if port == "tls" { "TLS passthrough".to_owned() } else { port.clone() };
         let names = few(&self.ports.iter().map(name).collect::<Vec<_>>(), "and");
+        self.clause_about(&names)
+    }
+
+    /// Returns the same for the ports of a network.
+    fn network_clause(&self, network: &str) -> String {
+        let ports = if self.ports == ALL_PORTS { "all ports".to_owned() } else { few(&self.ports, "and") };
+        self.clause_about(&format!("{ports} of {network}"))
+    }
+
+    fn clause_about(&self, names: &str) -> String {
         let admitted = if self.people { ", and to admitted networks" } else { "" };
         let state = match self.strangers {
             Reach::Everything => "open to anyone".to_owned(),
@@ -238,7 +248,7 @@ impl PortAccess {
 }
 
 impl AccessSummary {
-    /// Returns the clauses about the ports. Those that strangers can use are first.
+    /// Returns the clauses about the ports, and about networks that reach a target. Ports that strangers can use are first.
     #[must_use]
     pub fn port_clauses(&self) -> Vec<String> {
         let mut groups: Vec<&PortAccess> = self.ports.iter().collect();
@@ -248,12 +258,22 @@ impl AccessSummary {
             Reach::Nothing => "other ports are protected".to_owned(),
             _ => "other ports are open, too".to_owned(),
         });
-        groups.into_iter().map(PortAccess::clause).chain(rest).collect()
+        let clause = |group: &PortAccess| match &self.network {
+            Some(network) => group.network_clause(network),
+            None => group.clause(),
+        };
+        let mut clauses: Vec<String> = groups.into_iter().map(clause).chain(rest).collect();
+        clauses.extend(self.bypasses.iter().take(DESCRIBED_MAX).map(ToString::to_string));
+        if self.bypasses.len() > DESCRIBED_MAX {
+            clauses.push("other networks include its targets, too".to_owned());
+        }
+        clauses
     }
 
-    /// Returns `host:port` for each TCP and UDP port, with the protocol of the latter.
+    /// Returns `host:port` for each TCP and UDP port, with the protocol of the latter. A network has none.
     pub fn port_addresses<'a>(&'a self, host: &'a str) -> impl Iterator<Item = String> + 'a {
-        let ports = self.ports.iter().flat_map(|group| &group.ports).filter_map(|port| port.parse().ok());
+        let groups = self.ports.iter().filter(|_| self.network.is_none());
+        let ports = groups.flat_map(|group| &group.ports).filter_map(|port| port.parse().ok());
         ports.filter_map(move |port: PortKind| port.address_at(host))
     }
 }

@@ -8,6 +8,7 @@
 
 mod bans;
 mod names;
+mod networks;
 mod objects;
 mod oidc;
 mod opening;
@@ -17,6 +18,7 @@ use std::collections::BTreeSet;
 
 pub use self::{
     bans::BanOpening,
+    networks::NetworkOpening,
     oidc::TokenOpening,
     opening::{Opening, OpeningKind},
     resource::{one_factor_methods, unprotected_ports},

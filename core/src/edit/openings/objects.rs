@@ -45,10 +45,14 @@ impl Judge<'_> {
                 }
                 if let Some(new) = after.resources().get(id) {
                     self.compare_client(new);
+                    self.compare_network(before.resources().get(id), new);
                 }
                 return;
             }
-            Key::Target(_) => self.compare_target(key),
+            Key::Target(id) => {
+                self.compare_target(key);
+                self.compare_target_in_networks(*id);
+            }
             Key::Cluster => self.compare_proxies(),
             Key::Org(org) => {
                 self.compare_org_rules(org);

@@ -4,7 +4,7 @@ use std::fmt;
 
 use ipnet::IpNet;
 
-use super::{BanOpening, TokenOpening};
+use super::{BanOpening, NetworkOpening, TokenOpening};
 use crate::{
     model::{Key, decision::Edit, rules::Rule, traffic::PortKind},
     values::{HostName, ResourceId, Slug, join},
@@ -99,6 +99,8 @@ pub enum OpeningKind {
     Tokens(TokenOpening),
     /// Banned clients can get access.
     Ban(BanOpening),
+    /// The people of a network reach more.
+    Network(NetworkOpening),
 }
 
 impl OpeningKind {
@@ -109,6 +111,7 @@ impl OpeningKind {
         match self {
             Self::Published { .. } | Self::Target(_) | Self::Created(_) | Self::Settings(..) => true,
             Self::Tokens(opening) => opening.is_direct(),
+            Self::Network(opening) => opening.is_direct(),
             Self::Ban(BanOpening::Exempted(..)) => true,
             _ => false,
         }
@@ -222,6 +225,7 @@ impl fmt::Display for Opening {
                  its members"
             ),
             K::Tokens(opening) => opening.write(host, f),
+            K::Network(opening) => opening.write(host, f),
             K::Ban(opening) => opening.write(&self.key, f),
             K::Address(email) => write!(
                 f,

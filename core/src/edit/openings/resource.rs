@@ -73,6 +73,12 @@ impl Judge<'_> {
             // A site had the resource before. What it can do with it follows from the restrictions.
             Arc::make_mut(&mut earlier).origin.clone_from(&later.origin);
         }
+        if let Spec::Resource(later) = later
+            && earlier.network != later.network
+        {
+            // `compare_network` judges it.
+            Arc::make_mut(&mut earlier).network.clone_from(&later.network);
+        }
         if was.public {
             // Everyone had access, so no credential gives more.
             let access = &mut Arc::make_mut(&mut earlier).access;

@@ -68,6 +68,12 @@ fn except_for(situation: &Situation, paused: &BTreeSet<ResourceId>) -> Vec<Clust
     let all_targets = TargetsByResource::new(state);
     let mut targets = Vec::<&Target>::new();
     for resource in state.resources().values().filter(|resource| resource.enabled) {
+        if let Some(network) = state.network_of(resource.id) {
+            if let Some(problem) = sites.get_mut(&network.site_id) {
+                problem.fails.push(resource.id);
+            }
+            continue;
+        }
         targets.clear();
         targets.extend(all_targets.of(resource.id).filter(is_used));
         if paused.contains(&resource.id) {

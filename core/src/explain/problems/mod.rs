@@ -19,6 +19,7 @@ mod floating;
 mod health_checks;
 mod hidden_names;
 mod locations;
+mod networks;
 mod nodes;
 mod oidc;
 mod outdated;
@@ -179,6 +180,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         rules::without_database,
         rules::dead_denials,
         vpn::problems,
+        networks::closed,
         oidc::missing_secrets,
         oidc::waiting_logouts,
         crowdsec::problems,

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use super::Situation;
 use crate::{
+    access::networks::missing_routes,
     model::{
-        access::VpnAccess,
+        access::{VpnAccess, VpnProfile},
         decision::Subject,
         problems::{ClusterProblem, ProblemKind, Texts},
         record::Node,
@@ -107,7 +108,7 @@ fn unavailable(situation: &Situation) -> Option<ClusterProblem> {
     let is_enabled = situation.state.vpn().is_enabled;
     let all = situation.state.unusual_resources().filter(|(_, spec)| spec.enabled);
     let dependent =
-        all.filter(|(_, spec)| !spec.private_ports.is_empty() || spec.access.vpn == VpnAccess::Only);
+        all.filter(|(_, spec)| !spec.private_ports.is_empty() || spec.network.is_some() || spec.access.vpn == VpnAccess::Only);
     let (fails, hosts): (Vec<_>, Vec<_>) = dependent.map(|(id, spec)| (id, &spec.full_domain)).unzip();
     let (cause, remedy) = match is_enabled {
         true => ("no gateway works", "See `pangolinctl vpn show`."),
@@ -131,18 +132,29 @@ fn removed_gateways(Situation { state, .. }: &Situation) -> Option<ClusterProble
 
 fn outdated_profiles(Situation { state, clock, .. }: &Situation) -> Option<ClusterProblem> {
     let endpoints = state.enabled_vpn()?.endpoints();
-    let outdated = state
-        .vpn()
-        .profiles
-        .values()
-        .filter(|profile| profile.endpoints != endpoints && profile.until > *clock);
-    let names = outdated.filter_map(|profile| {
-        Some(format!("{} of {}", profile.name, state.users().get(&profile.user)?.email))
-    });
-    Some(warning(
-        "outdated",
-        "VPN profiles are outdated".to_owned(),
-        format!("the gateways have changed since these were created: {}", listed(names)?),
-        "They work only through unchanged gateways. Remove them, and add the devices again: see `pangolinctl vpn list`.",
-    ))
+    let has_networks = state.networks().next().is_some();
+    let names = |is_meant: &dyn Fn(&str, &VpnProfile) -> bool| {
+        let all = state.vpn().profiles.iter();
+        let meant = all.filter(|(id, profile)| profile.until > *clock && is_meant(id.as_str(), profile));
+        listed(meant.filter_map(|(_, profile)| {
+            Some(format!("{} of {}", profile.name, state.users().get(&profile.user)?.email))
+        }))
+    };
+    let mut causes = Vec::new();
+    let mut remedies = Vec::new();
+    if let Some(names) = names(&|_, profile| profile.endpoints != endpoints) {
+        causes.push(format!("the gateways have changed since these were created: {names}"));
+        remedies.push(
+            "They work only through unchanged gateways. Remove them, and add the devices again: see `pangolinctl vpn list`.",
+        );
+    }
+    if let Some(names) = names(&|id, _| has_networks && !missing_routes(state, id).is_empty()) {
+        causes.push(format!("these lack the literal addresses of a network: {names}"));
+        remedies.push(
+            "The names in a network work already. For its literal addresses, run `pangolinctl vpn complete ID`, which keeps \
+             the key. `pangolinctl vpn list` shows the IDs.",
+        );
+    }
+    (!causes.is_empty())
+        .then(|| warning("outdated", "VPN profiles are outdated".to_owned(), causes.join("; "), &remedies.join(" ")))
 }

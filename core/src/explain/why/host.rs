@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use super::{Explanation, Fact, certificate, history::History, node, site};
+use super::{Explanation, Fact, certificate, history::History, network, node, site};
 use crate::{
     access::{
         sign_in::needs_second_factor,
@@ -35,6 +35,9 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
     let control = state.settings().is_some_and(|settings| settings.control_host == *name)
         || state.control_aliases().any(|alias| alias == name);
     let resource = state.resource_for(name);
+    if let Some(explanation) = network::address_name(history, name).filter(|_| state.resource_at(name).is_none()) {
+        return explanation;
+    }
     let owner = resource.map(|resource| resource.org.clone()).or(owner);
     let mut facts = Vec::new();
     if control {
@@ -44,6 +47,14 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
         ));
     } else if let Some(resource) = resource {
         facts.push(published(history, resource, name));
+    }
+    // The gateways answer for the names of a network, and it has no certificate.
+    if let Some(resource) = resource.filter(|resource| resource.enabled)
+        && let Some(spec) = state.network_of(resource.id)
+    {
+        facts.push(access(history, resource));
+        facts.extend(network::facts(history, resource, spec));
+        return Explanation { about, owner, facts };
     }
     let records = own_records(history, name);
     let kinds: Vec<RecordKind> = records.iter().map(|(kind, _)| *kind).collect();
@@ -298,6 +309,9 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         (true, _) => "access: anyone who can reach the name".to_owned(),
         (false, true) if !one_factor => "access: nobody, because a second factor is required".to_owned(),
         (false, true) => "access: nobody, because no access method is set".to_owned(),
+        (false, false) if history.state.network_of(resource.id).is_some() => {
+            "access: people with an account and a VPN profile".to_owned()
+        }
         (false, false) => format!("access: visitors with {}", methods.join(" or ")),
     };
     if settings.vpn == VpnAccess::Only {
@@ -321,8 +335,8 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         text.push_str(&format!(", exempt from the rules of org {}", resource.org));
     }
     let summary = AccessSummary::of(history.state, resource, &mut Work::for_resource());
-    if settings.has_rules() || !org_rules.is_empty() || !summary.ports.is_empty() || summary.tokens.is_some()
-    {
+    let has_other_ways = !summary.ports.is_empty() || !summary.bypasses.is_empty() || summary.tokens.is_some();
+    if settings.has_rules() || !org_rules.is_empty() || has_other_ways {
         text.push_str(&format!(". Who can get in: {summary}"));
     }
     let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];

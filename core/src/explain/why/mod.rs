@@ -12,6 +12,7 @@ mod certificate;
 mod database;
 mod history;
 mod host;
+mod network;
 mod node;
 mod path;
 mod site;

@@ -104,6 +104,7 @@ pub fn request_path<'a>(evidence: &PathEvidence<'a>) -> Vec<PathStep<'a>> {
     let answers = evidence.situation.seen.delegations(evidence.situation.now);
     let delegations = Delegations::new(&evidence.situation.state, &answers);
     let lacks_record = delegations.leads_elsewhere(evidence.name);
+    let is_network = evidence.state().network_of(evidence.resource.id).is_some();
     let mut steps: Vec<PathStep<'a>> = Vec::new();
     for stage in [Dns, Certificate, Node, Access, Tunnel, Application] {
         let problem =
@@ -123,6 +124,15 @@ pub fn request_path<'a>(evidence: &PathEvidence<'a>) -> Vec<PathStep<'a>> {
                 (StageVerdict::Fails, problem.summary.clone())
             }
             (Some(problem), _) => (StageVerdict::Warning, problem.summary.clone()),
+            (None, Dns) if is_network => {
+                (StageVerdict::NotUsed, "the gateways of the VPN answer for its names".to_owned())
+            }
+            (None, Certificate) if is_network => {
+                (StageVerdict::NotUsed, "the nodes forward its connections without decrypting them".to_owned())
+            }
+            (None, Application) if is_network => {
+                (StageVerdict::NotChecked, "the cluster does not probe the hosts of a network".to_owned())
+            }
             (None, Dns) => evidence.dns(&delegations),
             (None, Certificate) => evidence.certificate(),
             (None, Node) => evidence.nodes(),
@@ -144,6 +154,8 @@ fn stage_of(problem: &ClusterProblem, lacks_record: bool) -> Stage {
         _ if prevents_certificate(problem) && !lacks_record => Stage::Certificate,
         ProblemKind::Delegation | ProblemKind::DnsProvider => Stage::Dns,
         ProblemKind::Certificate => Stage::Certificate,
+        // The connector does not carry a network.
+        ProblemKind::Vpn if matches!(problem.subject.object, Object::Resource(_)) => Stage::Tunnel,
         ProblemKind::Rule
         | ProblemKind::Vpn
         | ProblemKind::CrowdSec
@@ -265,7 +277,8 @@ impl PathEvidence<'_> {
     }
 
     fn tunnels(&self) -> Finding {
-        let ids: BTreeSet<_> = self.used_targets().map(|(_, site)| site.id).collect();
+        let mut ids: BTreeSet<_> = self.used_targets().map(|(_, site)| site.id).collect();
+        ids.extend(self.state().network_of(self.resource.id).map(|network| network.site_id));
         let remote = ids.iter().filter(|id| self.state().local_nodes(**id).is_none());
         let sites: Vec<&Site> = remote.filter_map(|id| self.state().sites().get(id)).collect();
         let has_tunnel = |site: &&Site| {

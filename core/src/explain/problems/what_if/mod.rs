@@ -5,6 +5,7 @@
 
 mod addresses;
 mod need;
+mod networks;
 mod targets;
 mod tolerance;
 
@@ -43,7 +44,7 @@ pub enum Loss {
 pub enum Effect {
     /// It fails until an operator acts.
     Down,
-    /// It fails for some seconds, or for visitors who have only IPv6.
+    /// It fails for some seconds, for visitors who have only IPv6, or at the literal addresses of a network.
     Degraded,
 }
 
@@ -235,6 +236,7 @@ impl<'a> Dependencies<'a> {
         if changes_stop.is_none() && matches!(loss, Loss::Node(_) | Loss::Region(_)) {
             self.add_provider_delays(&lost, &mut outages);
         }
+        self.add_literal_addresses(&lost, &mut outages);
         let down = outages.iter().filter(|((effect, _), _)| *effect == Effect::Down);
         let down: BTreeSet<&Affected> = down.flat_map(|(_, names)| names).collect();
         let is_down = |name: &Affected| down.contains(name) || down.contains(&Affected::whole(&name.name));
@@ -397,7 +399,23 @@ impl<'a> Dependencies<'a> {
                 ),
             ),
         };
-        [(consequence, names.iter().cloned().collect())].into()
+        let state = &situation.state;
+        let mut outages = Outages::new();
+        for affected in names {
+            let network = state.resource_at(&affected.name).and_then(|resource| state.network_of(resource.id));
+            let key = match network {
+                Some(_) if !only_connector => (
+                    Effect::Down,
+                    Risk::new(
+                        format!("these networks are in site {name}"),
+                        "A network has only one site. Publish important services as applications with targets in several sites.",
+                    ),
+                ),
+                _ => consequence.clone(),
+            };
+            outages.entry(key).or_default().insert(affected.clone());
+        }
+        outages
     }
 }
 

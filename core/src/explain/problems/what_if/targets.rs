@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::need::{Cause, Need, Nodes};
 use crate::{
-    explain::problems::Situation,
+    explain::{networks::network_state, problems::Situation},
     model::{
         TargetSpec,
-        observation::{Report, TargetHealth},
+        observation::{NetworkState, Report, TargetHealth},
         record::{Method, Resource, Target},
     },
     values::{NodeId, SiteId},
@@ -41,9 +41,16 @@ impl<'a> Paths<'a> {
         Self { situation, nodes, unchecked: BTreeSet::new() }
     }
 
-    /// Returns the routes that have an enabled target.
+    /// Returns the routes that have an enabled target, or the only route of a network.
     pub(super) fn routes(&mut self, resource: &Resource) -> Vec<Route> {
         let state = &self.situation.state;
+        if let Some(network) = state.network_of(resource.id) {
+            let site = network.site_id;
+            let found = network_state(state, &self.situation.seen, resource.id, self.situation.now);
+            let is_enabled = state.sites().get(&site).is_some_and(|site| site.enabled);
+            let need = self.tunnel_need(site).filter(|_| is_enabled && found == NetworkState::Carried);
+            return vec![Route { part: network.addresses.to_string(), need, only_site: Some(site) }];
+        }
         let mut routes: BTreeMap<String, (Option<Need>, BTreeSet<SiteId>)> = BTreeMap::new();
         for target in state.targets_of(resource.id) {
             let is_enabled =
@@ -82,20 +89,15 @@ impl<'a> Paths<'a> {
     fn need(&mut self, target: &Target) -> Option<Need> {
         let Situation { state, seen, now, .. } = self.situation;
         let site = target.site;
-        let nodes_where = |condition: &dyn Fn(NodeId, &Report) -> bool| -> Nodes {
-            let nodes =
-                self.nodes.iter().filter(|(id, report)| report.is_some_and(|report| condition(**id, report)));
-            nodes.map(|(id, _)| *id).collect()
-        };
         let fails = |report: &Report| report.failing_targets.contains_key(&target.id);
         if let Some(named) = state.local_nodes(site) {
             // Each node has its own network, so a target can work from some of them only.
-            let nodes = nodes_where(&|id, report| {
+            let nodes = self.nodes_where(|id, report| {
                 let is_unhealthy = report.targets.get(&target.id) == Some(&TargetHealth::Unhealthy);
                 (named.is_empty() || named.contains(&id)) && !fails(report) && !is_unhealthy
             });
             // A node that can't reach the target uses another node, so only its own health check is a proof.
-            let healthy = nodes_where(&|id, report| {
+            let healthy = self.nodes_where(|id, report| {
                 nodes.contains(&id) && report.targets.get(&target.id) == Some(&TargetHealth::Healthy)
             });
             if !healthy.is_empty() {
@@ -114,15 +116,26 @@ impl<'a> Paths<'a> {
         {
             return None;
         }
+        self.tunnel_need(site)
+    }
+
+    fn nodes_where(&self, condition: impl Fn(NodeId, &Report) -> bool) -> Nodes {
+        let nodes = self.nodes.iter().filter(|(id, report)| report.is_some_and(|report| condition(**id, report)));
+        nodes.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the nodes with a tunnel to a site. `None`: it is offline.
+    fn tunnel_need(&self, site: SiteId) -> Option<Need> {
+        let Situation { state, seen, now, .. } = self.situation;
         let is_single = state.connectors().get(&site).is_some_and(|connector| !connector.multi_homed);
-        let nodes = nodes_where(&|id, report| {
+        let nodes = self.nodes_where(|id, report| {
             report.tunnels.get(&site).is_some_and(|tunnel| tunnel.alive)
                 && !(is_single && seen.has_left(site, id, |node| !self.nodes.contains_key(&node), *now))
         });
         let cause = match nodes.len() {
             0 => return None,
             _ if is_single => {
-                Cause::SingleTunnel { sockets: nodes_where(&|_, report| report.sockets.contains(&site)) }
+                Cause::SingleTunnel { sockets: self.nodes_where(|_, report| report.sockets.contains(&site)) }
             }
             1..USUAL_TUNNELS => Cause::FewTunnels(site),
             _ => Cause::Tunnels,

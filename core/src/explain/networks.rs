@@ -1,0 +1,124 @@
+//! Whether the connector of a site carries a network, and which of its addresses don't work as people expect.
+
+use std::collections::BTreeSet;
+
+use ipnet::Ipv4Net;
+
+use crate::{
+    access::summary::literal_address,
+    model::{
+        NetworkSpec,
+        access::VPN_NETWORK,
+        observation::{NetworkState, Observations},
+    },
+    state::ClusterState,
+    values::{ResourceId, SiteId, Timestamp, listed},
+};
+
+/// Returns whether the connector carries the network of a resource. `now` is the steady clock, for the age of reports.
+/// A resource without a network is `Offline`.
+#[must_use]
+pub fn network_state(
+    state: &ClusterState,
+    observations: &Observations,
+    resource: ResourceId,
+    now: Timestamp,
+) -> NetworkState {
+    let Some(network) = state.network_of(resource) else { return NetworkState::Offline };
+    let site = network.site_id;
+    if observations.tunnels_to(site, now).next().is_none() {
+        return NetworkState::Offline;
+    }
+    let lists = || observations.fresh(now).filter_map(|(_, report)| report.allowed_networks.get(&site));
+    // Two halves allow the whole.
+    let allows = |list: &Vec<Ipv4Net>| {
+        Ipv4Net::aggregate(list).iter().any(|allowed| allowed.contains(&network.addresses))
+    };
+    if lists().any(allows) {
+        NetworkState::Carried
+    } else if lists().next().is_some() {
+        NetworkState::NotAllowed
+    } else if observations.fresh(now).any(|(_, report)| report.sockets.contains(&site)) {
+        NetworkState::Unsupported
+    } else {
+        NetworkState::Offline
+    }
+}
+
+/// Returns what to do so that the connector carries a network, as whole sentences. `None`: nothing is needed.
+#[must_use]
+pub fn remedy(state: &ClusterState, resource: ResourceId, found: NetworkState) -> Option<String> {
+    let network = state.network_of(resource)?;
+    let site = site_name(state, network.site_id);
+    let addresses = network.addresses;
+    Some(match found {
+        NetworkState::Carried => return None,
+        NetworkState::NotAllowed => format!(
+            "On the host of the connector of site {site}, run `sudo pangolin-connector install --allow-network {addresses}`. \
+             Without the service, start the connector with this option."
+        ),
+        NetworkState::Unsupported => format!(
+            "Install the current `pangolin-connector` in site {site}, with `--allow-network {addresses}`. Newt and older \
+             connectors can't carry networks."
+        ),
+        NetworkState::Offline => format!(
+            "Connect site {site}, and start its connector with `--allow-network {addresses}`. `pangolinctl why {site}` shows \
+             its state."
+        ),
+    })
+}
+
+/// Returns the warnings about the addresses of a network. They name only objects of its own organisation.
+#[must_use]
+pub fn warnings(state: &ClusterState, resource: ResourceId) -> Vec<String> {
+    let Some(network) = state.network_of(resource) else { return Vec::new() };
+    let Some(own) = state.resources().get(&resource) else { return Vec::new() };
+    let addresses = network.addresses;
+    let mut warnings = Vec::new();
+    let vpn = state.vpn().setup.as_ref().map_or(VPN_NETWORK, |setup| setup.network);
+    if overlap(addresses, vpn) {
+        warnings.push(format!(
+            "{addresses} overlaps the addresses of the VPN, {vpn}: only its names work, not its literal addresses"
+        ));
+    } else if !network.is_routable() {
+        warnings.push(format!("{addresses} is public: only its names work, not its literal addresses"));
+    } else {
+        let others = state.networks().filter_map(|(id, other)| {
+            let resource = state.resources().get(&id).filter(|resource| resource.org == own.org)?;
+            (resource.enabled && other.site_id != network.site_id && overlap(addresses, other.addresses))
+                .then(|| format!("{} ({})", resource.host, describe(state, other)))
+        });
+        warnings.extend(listed(others).map(|others| {
+            format!(
+                "{addresses} overlaps {others}: names work for each network, but a profile routes a literal address to only \
+                 one of them"
+            )
+        }));
+    }
+    let sites = state.sites().values().filter(|site| site.org == own.org && site.id != network.site_id);
+    let inside = sites
+        .flat_map(|site| state.targets_at(site.id))
+        .filter(|target| literal_address(target).is_some_and(|address| addresses.contains(&address)));
+    let hosts: BTreeSet<_> =
+        inside.filter_map(|target| Some(&state.resources().get(&target.resource)?.host)).collect();
+    warnings.extend(listed(hosts).map(|hosts| {
+        format!(
+            "{addresses} contains targets of {hosts} in another site, and does not exclude them. If both sites are the same \
+             network, its people reach these targets without the access settings of the applications"
+        )
+    }));
+    warnings
+}
+
+/// Returns a text such as `10.0.0.0/24 in site acme/home`.
+pub(crate) fn describe(state: &ClusterState, network: &NetworkSpec) -> String {
+    format!("{} in site {}", network.addresses, site_name(state, network.site_id))
+}
+
+pub(crate) fn site_name(state: &ClusterState, id: SiteId) -> String {
+    state.sites().get(&id).map_or_else(|| id.to_string(), |site| format!("{}/{}", site.org, site.nice_id))
+}
+
+fn overlap(one: Ipv4Net, other: Ipv4Net) -> bool {
+    one.contains(&other) || other.contains(&one)
+}

@@ -1,0 +1,45 @@
+//! Networks that the connector of their site does not carry. The problem of an offline site lists its networks.
+
+use super::Situation;
+use crate::{
+    explain::networks::{network_state, remedy, site_name},
+    model::{
+        NetworkSpec,
+        observation::NetworkState,
+        problems::{Advice, ClusterProblem, ProblemKind, RemedyAction},
+    },
+    state::changes::Record as _,
+    values::ResourceId,
+};
+
+pub(super) fn closed(situation: &Situation) -> Vec<ClusterProblem> {
+    situation.state.networks().filter_map(|(id, network)| problem(situation, id, network)).collect()
+}
+
+fn problem(situation: &Situation, id: ResourceId, network: &NetworkSpec) -> Option<ClusterProblem> {
+    let state = &situation.state;
+    let resource = state.resources().get(&id).filter(|resource| resource.enabled)?;
+    let site = state.sites().get(&network.site_id)?;
+    let name = site_name(state, site.id);
+    let found = network_state(state, &situation.seen, id, situation.now);
+    let mut advice = None;
+    let (cause, remedy) = match found {
+        _ if !site.enabled => {
+            let action = RemedyAction::EnableSite { org: site.org.clone(), site: site.nice_id.clone() };
+            let remedy = format!("Run `{}`, or disable the resource.", action.command());
+            advice = Some(Advice::new("Enable the site, or disable the network.", action));
+            (format!("the site {name} is disabled"), remedy)
+        }
+        NetworkState::NotAllowed => {
+            (format!("the connector of site {name} does not allow {}", network.addresses), remedy(state, id, found)?)
+        }
+        NetworkState::Unsupported => {
+            (format!("site {name} has a Newt or an older connector"), remedy(state, id, found)?)
+        }
+        NetworkState::Carried | NetworkState::Offline => return None,
+    };
+    let texts = (format!("the network {} is closed", resource.host), cause, remedy);
+    let problem =
+        ClusterProblem::warning(ProblemKind::Vpn, format!("network:{id}"), resource.subject(state), texts);
+    Some(ClusterProblem { fails: vec![id], ..problem }.with_advice(advice))
+}
