@@ -326,6 +326,7 @@ impl LayerParts<'_> {
                 dropped_connections: tunnel.dropped_connections(),
                 full_connectors: tunnel.full_connectors(),
                 connectors_by_secret: control.connectors_by_secret(),
+                allowed_networks: control.allowed_networks(),
                 sockets: control.attached(),
                 targets: control.target_health(),
                 connector_failures: control.check_failures(),

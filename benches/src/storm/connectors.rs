@@ -73,6 +73,7 @@ pub(crate) fn run(options: &ConnectorsOptions) -> Result<()> {
                 health_file: None,
                 status_file: None,
                 blueprints: pangolin_connector::blueprints::Sources::default(),
+                allowed_networks: Vec::new(),
             };
             connectors.spawn(pangolin_connector::run(connector, CancellationToken::new()));
             tokio::time::sleep(START_INTERVAL).await;

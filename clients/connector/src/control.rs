@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _};
+use ipnet::Ipv4Net;
 use pangolin_core::{
     Timestamp,
     model::{observation::TargetHealth, record::TunnelKey},
@@ -105,6 +106,8 @@ pub(crate) struct Control {
     pub(crate) containers: watch::Receiver<Option<FromConnector>>,
     /// The socket for inquiries about containers.
     pub(crate) list_containers: Option<String>,
+    /// The networks of `--allow-network`.
+    pub(crate) allowed_networks: Vec<Ipv4Net>,
     pub(crate) status: watch::Sender<Status>,
     /// Notified when a tunnel has failed, because its node might also have the control socket.
     pub(crate) tunnel_lost: Arc<Notify>,
@@ -472,6 +475,7 @@ impl<'a> ControlSession<'a> {
             of_cluster: !self.control.plain,
             inquiries: !self.control.plain,
             confirms: !self.control.plain,
+            allowed_networks: (!self.control.plain).then(|| self.control.allowed_networks.clone()),
             without_tunnels: !self.control.plain && !self.control.has_tunnels(),
             host_name: if self.control.plain { String::new() } else { pangolin_host::host_name() },
             chain_id: self.chain_id.clone(),

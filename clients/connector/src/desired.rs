@@ -3,11 +3,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
+    sync::Arc,
 };
 
 use pangolin_core::{NodeId, model::record::TunnelKey};
-use pangolin_tunnel::control::messages::{
-    Check, Connect, FromNode, OfferedNode, Sync, TargetStrings, parse_key,
+use pangolin_tunnel::control::{
+    SiteNetworks,
+    messages::{Check, Connect, FromNode, OfferedNode, Sync, TargetStrings, parse_key},
 };
 
 /// The target of a flow.
@@ -51,6 +53,8 @@ pub struct DesiredState {
     pub udp: BTreeMap<u16, Target>,
     /// Health checks by ID.
     pub checks: BTreeMap<u64, Check>,
+    /// The networks. A `connect` keeps them, so that their flows outlast a new control socket.
+    pub networks: Arc<SiteNetworks>,
 }
 
 impl DesiredState {
@@ -70,6 +74,7 @@ impl DesiredState {
                 self.set(&proxy_targets, health_check_targets, &mut errors);
             }
             FromNode::Nodes(list) => self.nodes = nodes(list.nodes, &mut errors),
+            FromNode::Networks(networks) => self.networks = Arc::new(networks),
             FromNode::Pong(_)
             | FromNode::ExitNodes(_)
             | FromNode::HealthRequest(_)

@@ -77,6 +77,8 @@ pub async fn run_checks(options: &Options, status_file: Option<&Path>) -> Vec<Fi
         Some(error) => Finding::failed(format!("the connector can't read {source}: {error}")),
         None => Finding::ok(format!("the connector reads {source}")),
     }));
+    findings.extend(status.allowed_networks_line().map(Finding::ok));
+    findings.extend(status.closed_network_lines().into_iter().map(Finding::failed));
     findings.extend(other_connectors_finding(&status));
     if status.refused.is_some() {
         return findings;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use pangolin_core::model::observation::Shortage;
-use pangolin_tunnel::Backend;
+use pangolin_tunnel::{Backend, network::NETWORK_PORT};
 
 /// Maximum number of flows.
 const FLOWS_MAX: usize = 16_384;
@@ -16,6 +16,8 @@ const FLOWS_MAX: usize = 16_384;
 const RESERVE_PARTS: usize = 8;
 /// Those have less than one of this many parts of the limit.
 const FEW_PARTS: usize = 32;
+/// All networks together have at most one of this many parts of the limit, so that a port scan leaves flows for the targets.
+const NETWORK_PARTS: usize = 2;
 /// Free memory is returned when at least this many flows have ended since a peak, and at most half are left.
 const PEAK_MIN: usize = 16;
 /// Shortest time between two warnings about refused flows.
@@ -59,13 +61,20 @@ impl FlowLimit {
         let mut open = self.lock();
         let has_few = open.by_port.get(&port).is_none_or(|count| *count < self.limit / FEW_PARTS);
         let reserve = if has_few { 0 } else { self.limit / RESERVE_PARTS };
-        if open.total + reserve >= self.limit {
+        let has_whole_share =
+            port == NETWORK_PORT && open.by_port.get(&port).is_some_and(|count| *count >= self.network_share());
+        if open.total + reserve >= self.limit || has_whole_share {
             return None;
         }
         open.total += 1;
         open.peak = open.peak.max(open.total);
         *open.by_port.entry(port).or_default() += 1;
         Some(FlowPermit { limit: Arc::clone(self), port })
+    }
+
+    /// Returns the most flows to networks.
+    pub(crate) fn network_share(&self) -> usize {
+        self.limit / NETWORK_PARTS
     }
 
     /// Returns what causes the limit.
@@ -119,6 +128,13 @@ impl Drop for FlowPermit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn networks_leave_flows_for_targets() {
+        let limit = FlowLimit::new(768, Backend::InProcess);
+        let flows = [NETWORK_PORT, 1].map(|port| Vec::from_iter(std::iter::from_fn(|| limit.admit(port))));
+        assert_eq!(flows.each_ref().map(Vec::len), [384, 288]);
+    }
 
     #[test]
     fn one_target_leaves_flows_for_others() {

@@ -9,22 +9,26 @@ use pangolin_host::{
 use pangolin_tunnel::{
     TunnelDatagrams, TunnelStream,
     connect::{self, TargetDatagrams},
+    network::NETWORK_PORT,
     reason::{REASON_PORT, Reasons, describe},
     site::{FlowKind, SiteFlow, SiteTunnels},
 };
-use tokio::time::timeout;
+use tokio::{sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     desired::{DesiredState, Target},
     dial::resolve,
     flow_limit::FlowLimit,
+    networks::{self, NetworkPolicy},
 };
 
 /// Timeout for connecting to a target.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a node that requests the reason of a failed connection.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
+/// Most flows to networks that receive a refusal at the limit, at the same time. Others are reset.
+const REFUSALS_MAX: usize = 64;
 
 /// The open flows.
 pub(crate) struct Flows {
@@ -33,13 +37,16 @@ pub(crate) struct Flows {
     limit: Arc<FlowLimit>,
     stop: CancellationToken,
     reasons: Arc<Reasons>,
+    networks: Arc<NetworkPolicy>,
+    refusals: Arc<Semaphore>,
 }
 
 impl Flows {
     /// Creates an empty set. `stop` closes all flows.
-    pub(crate) fn new(tunnels: SiteTunnels, stop: CancellationToken) -> Self {
+    pub(crate) fn new(tunnels: SiteTunnels, networks: Arc<NetworkPolicy>, stop: CancellationToken) -> Self {
         let limit = FlowLimit::new(descriptors::usable(), tunnels.backend());
-        Self { tasks: TaskTracker::new(), tunnels, limit, stop, reasons: Arc::default() }
+        let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
+        Self { tasks: TaskTracker::new(), tunnels, limit, stop, reasons: Arc::default(), networks, refusals }
     }
 
     /// Returns free memory to the system after many flows have ended.
@@ -70,6 +77,7 @@ impl Flows {
                 });
                 return;
             }
+            FlowKind::Tcp(stream) if port == NETWORK_PORT => return self.forward_to_network(stream),
             kind => kind,
         };
         let targets = match kind {
@@ -106,6 +114,32 @@ impl Flows {
             if let Err(error) = forwarded {
                 tracing::debug!(%from, port, host = target.host, %error, "flow ended");
             }
+        });
+    }
+
+    /// Forwards a flow that starts with its destination.
+    fn forward_to_network(&self, stream: TunnelStream) {
+        let Some(permit) = self.limit.admit(NETWORK_PORT) else { return self.refuse_network_flow(stream) };
+        let policy = Arc::clone(&self.networks);
+        let stop = self.stop.clone();
+        self.tasks.spawn(async move {
+            let _permit = permit;
+            stop.run_until_cancelled(Box::pin(networks::serve(stream, &policy))).await;
+        });
+    }
+
+    /// Refuses a flow to a network at the limit. The nodes report no shortage, because the targets can still have flows.
+    fn refuse_network_flow(&self, stream: TunnelStream) {
+        let share = self.limit.network_share();
+        let reason = format!("the connector has too many connections: it allows at most {share} to networks");
+        if self.limit.is_warning_due() {
+            tracing::warn!(open_files = descriptors::limit(), "refusing connections: {reason}");
+        }
+        let Ok(permit) = Arc::clone(&self.refusals).try_acquire_owned() else { return stream.reset() };
+        let stop = self.stop.clone();
+        self.tasks.spawn(async move {
+            let _permit = permit;
+            stop.run_until_cancelled(networks::refuse_at_limit(stream, reason)).await;
         });
     }
 

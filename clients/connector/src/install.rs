@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use ipnet::Ipv4Net;
 use pangolin_connector::{
     options::Arguments,
     provision::Provisioning,
@@ -18,7 +19,7 @@ use pangolin_connector::{
     service::{CONFIG_FILE, CREDENTIALS_FILE, KEY_FILE, STATUS_FILE},
     status,
 };
-use pangolin_core::InvitationText;
+use pangolin_core::{InvitationText, decode_text};
 use tokio::time::{Instant, sleep, timeout};
 
 const UNIT: &str = "pangolin-connector.service";
@@ -44,13 +45,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Exchanges the invitation for credentials, installs and starts the service, and waits for its tunnels. Returns the
 /// state in words; none after a timeout. A repeated call only completes the missing steps.
 pub(crate) async fn install(invitation: &str, mut arguments: Arguments) -> anyhow::Result<Option<String>> {
+    let networks = arguments.given_networks()?;
+    if invitation.is_empty() && networks.is_some() {
+        return add_networks(arguments).await;
+    }
     let invitation: InvitationText = invitation.parse()?;
     let alternative = "without it, use `pangolin-connector run INVITATION`";
-    // The owner of this directory is the user of this process.
-    ensure!(
-        fs::metadata("/proc/self")?.uid() == 0,
-        "installing a service needs root: use sudo; {alternative}"
-    );
+    ensure!(is_root()?, "installing a service needs root: use sudo; {alternative}");
     ensure!(Path::new("/run/systemd/system").exists(), "systemd is not running on this host: {alternative}");
     check_systemd_version()?;
     install_unit()?;
@@ -74,15 +75,45 @@ pub(crate) async fn install(invitation: &str, mut arguments: Arguments) -> anyho
     write_settings(new.is_some())?;
     let settings = fs::read(CONFIG_FILE).ok();
     store_proxy(&arguments.proxy).context(CONFIG_FILE)?;
+    if let Some(networks) = networks {
+        store_networks(&networks)?;
+    }
     systemctl(&["enable", UNIT])?;
     if new.is_some() || fs::read(CONFIG_FILE).ok() != settings || connection().is_none() {
         systemctl(&["restart", UNIT])?;
     }
+    Ok(wait_for_connection().await)
+}
+
+/// Adds allowed networks to the installed service, and restarts it unless it already has them. Returns the same as [`install`].
+async fn add_networks(mut arguments: Arguments) -> anyhow::Result<Option<String>> {
+    ensure!(is_root()?, "changing the service needs root: use sudo");
+    ensure!(
+        Path::new(CONFIG_FILE).exists(),
+        "this host has no service yet: add the invitation. For a container or `pangolin-connector run`, add \
+         --allow-network to its command"
+    );
+    arguments.config_file = Some(CONFIG_FILE.into());
+    let networks = arguments.combined_networks()?;
+    store_networks(&networks)?;
+    if !status::read(STATUS_FILE.as_ref()).is_ok_and(|status| status.allowed_networks == networks) {
+        systemctl(&["restart", UNIT])?;
+    }
+    Ok(wait_for_connection().await)
+}
+
+fn is_root() -> std::io::Result<bool> {
+    // The owner of this directory is the user of this process.
+    Ok(fs::metadata("/proc/self")?.uid() == 0)
+}
+
+/// Waits for the result of [`connection`]; none after a timeout.
+async fn wait_for_connection() -> Option<String> {
     let end = Instant::now() + TIMEOUT;
     while connection().is_none() && Instant::now() < end {
         sleep(POLL_INTERVAL).await;
     }
-    Ok(connection())
+    connection()
 }
 
 /// Fails if systemd is too old for the unit. An unknown version passes.
@@ -163,6 +194,29 @@ fn store_proxy(proxy: &ProxySettings) -> std::io::Result<()> {
     fs::write(CONFIG_FILE, format!("{}\n{new}", kept.collect::<Vec<_>>().join("\n")))
 }
 
+/// Replaces the allowed networks in the settings of the service.
+fn store_networks(networks: &[Ipv4Net]) -> anyhow::Result<()> {
+    let text = decode_text(&fs::read(CONFIG_FILE).context(CONFIG_FILE)?).context(CONFIG_FILE)?;
+    fs::write(CONFIG_FILE, with_networks(&text, networks)?).context(CONFIG_FILE)
+}
+
+/// Returns the settings with other allowed networks. Comments and other settings stay.
+fn with_networks(settings: &str, networks: &[Ipv4Net]) -> anyhow::Result<String> {
+    const KEY: &str = "allow_network";
+    let is_toml = |lines: &[&str]| toml::from_str::<toml::Table>(&lines.join("\n")).is_ok();
+    let networks: Vec<String> = networks.iter().map(ToString::to_string).collect();
+    let new = format!("{KEY} = {networks:?}");
+    let mut lines: Vec<&str> = settings.lines().collect();
+    let start = lines.iter().position(|line| line.split_once('=').is_some_and(|(key, _)| key.trim() == KEY));
+    let start = start.unwrap_or(lines.len());
+    // A list can have several lines.
+    let end = (start + 1..=lines.len()).find(|end| is_toml(&lines[start..*end])).unwrap_or(start);
+    lines.drain(start..end);
+    lines.insert(start, &new);
+    ensure!(is_toml(&lines), "{CONFIG_FILE} is not valid TOML: correct it, and repeat the command");
+    Ok(lines.join("\n") + "\n")
+}
+
 fn fits_invitation(settings: &str) -> bool {
     let table: Result<toml::Table, _> = toml::from_str(settings);
     table.is_ok_and(|table| !OTHER_CREDENTIALS.iter().any(|name| table.contains_key(*name)))
@@ -206,6 +260,20 @@ mod tests {
         ];
         for (settings, expected) in cases {
             assert_eq!(fits_invitation(settings), expected, "{settings}");
+        }
+    }
+
+    #[test]
+    fn allowed_networks_replace_those_in_the_settings() {
+        let networks = ["10.0.0.0/24".parse().expect("a network")];
+        let new = "allow_network = [\"10.0.0.0/24\"]\n";
+        for (settings, expected) in [
+            ("# allow_network = []\nmtu = 1400", Some(format!("# allow_network = []\nmtu = 1400\n{new}"))),
+            (new, Some(new.to_owned())),
+            ("allow_network=[\r\n  '10.1.0.0/24',\r\n]\r\nmtu = 1400\r\n", Some(format!("{new}mtu = 1400\n"))),
+            ("allow_network = [", None),
+        ] {
+            assert_eq!(with_networks(settings, &networks).ok(), expected, "{settings}");
         }
     }
 

@@ -3,6 +3,7 @@
 //! Its parts run independently and share only the desired state and the health of the targets:
 //! - `control` keeps a control socket to one of the nodes and receives the desired state ([`desired`]).
 //! - `tunnels` keeps WireGuard tunnels to several nodes ([`choice`]) and forwards their connections to the targets.
+//! - `networks` decides about the flows to networks, and carries them.
 //! - [`over_tls`] sends WireGuard datagrams over TLS if the network blocks UDP.
 //! - [`checks`] runs the health checks.
 //! - [`blueprints`] reads the resources to publish from a file and from Docker.
@@ -30,6 +31,7 @@ pub mod fuzz;
 mod inquiries;
 pub mod key;
 mod learned;
+mod networks;
 pub mod options;
 pub mod over_tls;
 pub mod provision;
@@ -52,8 +54,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    access::Access, control::Control, desired::DesiredState, distances::Distances, options::Options,
-    status::Status, tunnels::Tunnels,
+    access::Access, control::Control, desired::DesiredState, distances::Distances, networks::NetworkPolicy,
+    options::Options, status::Status, tunnels::Tunnels,
 };
 
 /// The connector can't continue.
@@ -84,6 +86,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
     let status = watch::Sender::new(Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started,
+        allowed_networks: options.allowed_networks.clone(),
         ..Status::default()
     });
     let blueprint = watch::Sender::new(None);
@@ -103,6 +106,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         blueprint: blueprint.subscribe(),
         containers: containers.subscribe(),
         list_containers: options.blueprints.list_containers.clone(),
+        allowed_networks: options.allowed_networks.clone(),
         status: status.clone(),
         tunnel_lost: Arc::clone(&tunnel_lost),
         requests: requests.clone(),
@@ -117,6 +121,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         max_tunnels: options.tunnels,
         plain: options.plain,
         health_file: options.health_file,
+        networks: Arc::new(NetworkPolicy::new(options.allowed_networks)),
         access,
         distances,
         tunnel_lost,

@@ -4,11 +4,13 @@
 mod error;
 mod file;
 mod invited;
+mod networks;
 mod newt;
 
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use ipnet::Ipv4Net;
 use pangolin_core::InvitationText;
 use serde::Deserialize;
 
@@ -57,6 +59,9 @@ pub struct Arguments {
     /// Offer the names and ports of all containers at this socket of Docker or Podman in the form that publishes applications
     #[arg(long, env = "PANGOLIN_LIST_CONTAINERS", value_name = "SOCKET")]
     list_containers: Option<String>,
+    /// Allow the cluster to publish this network, such as 10.0.0.0/24. Repeat the option, or separate several with commas [default: none]
+    #[arg(long, global = true, env = "PANGOLIN_ALLOW_NETWORKS", value_name = "CIDR")]
+    allow_network: Vec<String>,
     #[command(flatten)]
     newt: NewtArguments,
     /// The subcommand.
@@ -81,8 +86,8 @@ pub struct Arguments {
 pub enum Action {
     /// Install a service that connects this network to the cluster of the invitation and starts with the host
     Install {
-        /// Text printed by `pangolinctl site invite`. It works only once
-        #[arg(required = true, value_name = "INVITATION")]
+        /// Text printed by `pangolinctl site invite`. It works only once. Without it, --allow-network adds networks to the installed service
+        #[arg(required_unless_present = "allow_network", value_name = "INVITATION")]
         invitation: Vec<String>,
     },
     /// Connect in the foreground, for containers and users other than root. Only the first start needs the invitation
@@ -242,6 +247,8 @@ pub struct Options {
     pub status_file: Option<PathBuf>,
     /// Where it finds resources to publish.
     pub blueprints: Sources,
+    /// The networks to which it carries flows, if the cluster publishes them.
+    pub allowed_networks: Vec<Ipv4Net>,
 }
 
 /// Ways to the cluster other than directly to [`Options::servers`].
@@ -399,6 +406,7 @@ impl Arguments {
     pub fn resolve(self) -> Result<Options, OptionsError> {
         let file = self.file()?;
         let proxies = self.proxies()?;
+        let given_networks = self.given_networks()?;
         let site = self.site;
         let tunnels = self.tunnels;
         let ca_files = site.ca_files(&file)?;
@@ -463,6 +471,10 @@ impl Arguments {
             backend: tunnels.backend.or(file.backend).unwrap_or_default().into(),
             health_file: tunnels.health_file.or(file.health_file),
             status_file: tunnels.status_file.or(file.status_file),
+            allowed_networks: match given_networks {
+                Some(given) => given,
+                None => networks::parse(&file.allow_network.all())?,
+            },
             blueprints: Sources {
                 file: self
                     .blueprint_file
@@ -473,6 +485,22 @@ impl Arguments {
                 list_containers: self.list_containers.or(file.list_containers),
             },
         })
+    }
+
+    /// Returns the networks that arguments or the environment allow; none if they don't have the option.
+    ///
+    /// # Errors
+    /// A network is invalid, or there are too many.
+    pub fn given_networks(&self) -> Result<Option<Vec<Ipv4Net>>, OptionsError> {
+        (!self.allow_network.is_empty()).then(|| networks::parse(&self.allow_network)).transpose()
+    }
+
+    /// Returns the networks of the configuration file together with those of the arguments.
+    ///
+    /// # Errors
+    /// The file can't be read, a network is invalid, or there are too many.
+    pub fn combined_networks(&self) -> Result<Vec<Ipv4Net>, OptionsError> {
+        networks::parse(&[self.file()?.allow_network.all(), self.allow_network.clone()].concat())
     }
 
     /// The proxy from the environment, or else from the configuration file.

@@ -1,6 +1,7 @@
 //! The status file of a running connector, which `status` and `doctor` read.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     fs::File,
     io::{self, Read as _, Write as _},
@@ -9,12 +10,13 @@ use std::{
     time::Duration,
 };
 
+use ipnet::Ipv4Net;
 use pangolin_core::Timestamp;
 use pangolin_host::{AtomicFile, Durability};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::timeout};
 
-use crate::{now, over_tls::Transport};
+use crate::{now, over_tls::Transport, service::CONFIG_FILE};
 
 /// Interval for writing the file without changes. Its age shows whether the connector is running.
 const WRITE_INTERVAL: Duration = Duration::from_secs(10);
@@ -60,9 +62,33 @@ pub struct Status {
     /// The connector locks this file while it runs.
     #[serde(default)]
     pub locked: bool,
+    /// The networks that its settings allow.
+    #[serde(default)]
+    pub allowed_networks: Vec<Ipv4Net>,
+    /// The networks that the cluster publishes at the site.
+    #[serde(default)]
+    pub networks: BTreeSet<Ipv4Net>,
 }
 
 impl Status {
+    /// Returns a line with the allowed networks, if there are any.
+    pub(crate) fn allowed_networks_line(&self) -> Option<String> {
+        let networks: Vec<String> = self.allowed_networks.iter().map(ToString::to_string).collect();
+        (!networks.is_empty()).then(|| format!("allowed networks: {}", networks.join(", ")))
+    }
+
+    /// Returns a line for each published network of which the settings don't allow every address.
+    pub(crate) fn closed_network_lines(&self) -> Vec<String> {
+        let is_allowed = |network: &Ipv4Net| self.allowed_networks.iter().any(|allowed| allowed.contains(network));
+        let line = |network: &Ipv4Net| {
+            format!(
+                "the cluster publishes {network}, but this connector does not allow all of it: to agree, add it to \
+                 allow_network in {CONFIG_FILE}, or use --allow-network {network}, and restart the connector"
+            )
+        };
+        self.networks.iter().filter(|network| !is_allowed(network)).map(line).collect()
+    }
+
     /// Returns the connectors with the site's credentials, if there are several. After this connector has reconnected,
     /// the cluster also lists its previous control socket for a while. Both have the tunnels, whereas another connector
     /// would wait.
@@ -294,6 +320,8 @@ pub fn lines(status: &Status) -> Vec<String> {
         };
         lines.push(format!("tunnel: {} at {} over {transport}: {state}", tunnel.node, tunnel.endpoint));
     }
+    lines.extend(status.allowed_networks_line());
+    lines.extend(status.closed_network_lines());
     lines
 }
 
@@ -340,6 +368,16 @@ mod tests {
                 "tunnel: n2 at 192.0.2.1:51820 over TLS: no answer for 3 s",
             ]
         );
+    }
+
+    #[test]
+    fn a_published_network_that_is_not_allowed_has_a_remedy() {
+        let allowed_networks = vec!["10.0.0.0/16".parse().unwrap()];
+        let networks = ["10.0.0.0/24", "10.1.0.0/24"].iter().map(|text| text.parse().unwrap()).collect();
+        let lines = lines(&Status { allowed_networks, networks, ..status() });
+        assert_eq!(lines.len(), 7);
+        assert_eq!(lines[5], "allowed networks: 10.0.0.0/16");
+        assert!(lines[6].contains("--allow-network 10.1.0.0/24"), "{lines:?}");
     }
 
     #[test]

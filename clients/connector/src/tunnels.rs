@@ -15,6 +15,7 @@ use pangolin_core::{
 };
 use pangolin_tunnel::{
     SecretKey, TunnelError,
+    network::NETWORK_PORT,
     reason::REASON_PORT,
     site::{SiteBackend, SiteNode, SiteTunnels},
 };
@@ -31,6 +32,7 @@ use crate::{
     desired::DesiredState,
     distances::Distances,
     forward::Flows,
+    networks::NetworkPolicy,
     now,
     over_tls::{Transport, Transports},
     status::{Status, TunnelStatus},
@@ -62,6 +64,8 @@ pub(crate) struct Tunnels {
     pub(crate) plain: bool,
     /// File that exists while a tunnel is alive.
     pub(crate) health_file: Option<PathBuf>,
+    /// Decides about the flows to networks.
+    pub(crate) networks: Arc<NetworkPolicy>,
     /// Access to the nodes over TLS, if the network blocks UDP.
     pub(crate) access: Arc<Access>,
     pub(crate) status: watch::Sender<Status>,
@@ -93,7 +97,7 @@ impl Tunnels {
             tracing::info!(%address, backend = %tunnels.backend(), "tunnels opened");
             let stop = shutdown.child_token();
             let mut task = pin!(task.run(stop.clone()));
-            let flows = Flows::new(tunnels.clone(), stop.clone());
+            let flows = Flows::new(tunnels.clone(), Arc::clone(&self.networks), stop.clone());
             let ended = tokio::select! {
                 ended = &mut task => Some(ended),
                 () = self.keep_tunnels(&tunnels, &flows, address, connects) => None,
@@ -103,7 +107,10 @@ impl Tunnels {
             self.update_health_file(false);
             // A site without an address gets no new tunnels, whose status would replace this one.
             if self.desired.borrow().address.is_none() {
-                self.status.send_modify(|status| (status.address, status.tunnels) = (None, Vec::new()));
+                self.status.send_modify(|status| {
+                    (status.address, status.tunnels) = (None, Vec::new());
+                    status.networks.clear();
+                });
             }
             match ended {
                 Some(ended) => ended?,
@@ -143,7 +150,8 @@ impl Tunnels {
                     return;
                 }
                 let (mut tcp, udp) = desired.ports();
-                tcp.insert(REASON_PORT);
+                tcp.extend([REASON_PORT, NETWORK_PORT]);
+                self.networks.configure(&desired.networks);
                 tunnels.listen(tcp, udp);
                 let seen = paths.borrow().clone();
                 // After a change of the nodes, the previous state does not apply to the new ones.
@@ -263,8 +271,10 @@ impl Tunnels {
             })
         });
         let tunnels: Vec<TunnelStatus> = statuses.collect();
+        let networks: BTreeSet<_> = desired.networks.networks.iter().map(|network| network.addresses).collect();
         self.status.send_if_modified(|status| {
-            let changed = status.address != desired.address || status.tunnels != tunnels;
+            let changed = status.address != desired.address || status.tunnels != tunnels || status.networks != networks;
+            status.networks = networks;
             (status.address, status.tunnels) = (desired.address, tunnels);
             changed
         });

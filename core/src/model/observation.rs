@@ -96,6 +96,19 @@ pub enum Shortage {
     Connections,
 }
 
+/// Whether the connector of a site carries a network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NetworkState {
+    /// It does.
+    Carried,
+    /// Its settings don't allow all addresses of the network.
+    NotAllowed,
+    /// It is a Newt, or a version before 0.6.
+    Unsupported,
+    /// The site is not connected.
+    Offline,
+}
+
 /// A connector with an open control socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ConnectorSeen {
@@ -248,6 +261,8 @@ pub struct Report {
     pub tunnel_addresses: BTreeMap<SiteId, IpAddr>,
     /// The digests of the location databases of the cluster that it uses, and can send to other nodes.
     pub location_files: BTreeSet<String>,
+    /// The networks that the active connectors with a control socket here allow. A site is missing if its connector can't carry networks.
+    pub allowed_networks: BTreeMap<SiteId, Vec<ipnet::Ipv4Net>>,
 }
 
 /// An address of an interface of a node's host.
@@ -434,6 +449,7 @@ impl Report {
             downtimes: Vec::new(),
             serving_unhealthy: BTreeMap::new(),
             tunnel_addresses: BTreeMap::new(),
+            allowed_networks: BTreeMap::new(),
             ..self
         }
     }

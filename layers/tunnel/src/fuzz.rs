@@ -3,6 +3,7 @@
 
 use std::{net::Ipv4Addr, time::Instant};
 
+use futures_util::FutureExt as _;
 use pangolin_core::{
     Timestamp,
     model::record::{Digest, TunnelKey},
@@ -18,6 +19,7 @@ use crate::{
     },
     fragments::{Fragment, Reassembly},
     gateway::{FlowKind, devices::Devices},
+    network::{NetworkRequest, read_datagram, read_refusal},
     packet::{IP_HEADER, classify, parse_tcp, with_ip_header},
     probe::Probe,
     wireguard::{is_allowed, tun::merge_bytes},
@@ -54,6 +56,7 @@ pub fn packets(bytes: &[u8]) {
     }
     let _ = Probe::decode(bytes);
     let _ = parse_tcp(bytes);
+    network_streams(bytes);
     crate::tcp::fuzz::run(bytes);
     // The same bytes as several packets for an interface.
     let packets: Vec<&[u8]> = bytes.chunks(64).collect();
@@ -64,6 +67,15 @@ pub fn packets(bytes: &[u8]) {
         if let Some(fragment) = Fragment::parse(packet, own.into()) {
             let _ = reassembly.add(&fragment, Instant::now());
         }
+    }
+}
+
+/// The streams of flows to networks, in both directions.
+fn network_streams(bytes: &[u8]) {
+    let _ = NetworkRequest::read(&mut &*bytes).now_or_never();
+    let _ = read_datagram(&mut &*bytes, &mut Vec::new()).now_or_never();
+    if let Some(Ok(Some(refusal))) = read_refusal(&mut &*bytes).now_or_never() {
+        assert!(!refusal.reason.contains(char::is_control), "{refusal:?}");
     }
 }
 

@@ -20,6 +20,7 @@ pub mod fuzz;
 pub mod gateway;
 mod key;
 mod liveness;
+pub mod network;
 mod node;
 mod packet;
 mod probe;

@@ -79,6 +79,7 @@ impl Reporter {
             mut serving,
             mut connectors,
             connectors_by_secret,
+            mut allowed_networks,
             locations,
         } = std::mem::replace(&mut self.sources, ReportSources::none());
         let mut failing_targets = self.ctx.findings.failing_targets.subscribe();
@@ -163,6 +164,7 @@ impl Reporter {
                 misdated_peers: self.ctx.peers.misdated(),
                 crowdsec: self.ctx.findings.crowdsec.borrow().clone(),
                 tunnel_addresses: self.ctx.findings.tunnel_addresses.borrow().clone(),
+                allowed_networks: allowed_networks.borrow_and_update().clone(),
             };
             let is_running = !report.stopping;
             self.send(report, &mut deliveries);
@@ -179,6 +181,7 @@ impl Reporter {
                     Ok(()) = stopped_connectors.changed() => {}
                     Ok(()) = serving.changed() => {}
                     Ok(()) = connectors.changed() => {}
+                    Ok(()) = allowed_networks.changed() => {}
                     Ok(()) = failing_targets.changed() => {}
                     Ok(()) = floating.changed() => {}
                     Ok(()) = location_files.changed() => {}
@@ -256,6 +259,8 @@ pub struct ReportSources {
     pub connectors: watch::Receiver<BTreeMap<SiteId, Vec<ConnectorSeen>>>,
     /// The same, by the digests of their secrets.
     pub connectors_by_secret: watch::Receiver<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>>,
+    /// The networks that these connectors allow.
+    pub allowed_networks: watch::Receiver<BTreeMap<SiteId, Vec<ipnet::Ipv4Net>>>,
     /// What the location databases contain. None on a witness.
     pub locations: watch::Receiver<Option<LocationDatabases>>,
 }
@@ -271,6 +276,7 @@ impl ReportSources {
             dropped_connections: watch::channel(None).1,
             full_connectors: watch::channel(BTreeMap::new()).1,
             connectors_by_secret: watch::channel(BTreeMap::new()).1,
+            allowed_networks: watch::channel(BTreeMap::new()).1,
             sockets: watch::channel(BTreeSet::new()).1,
             targets: watch::channel(BTreeMap::new()).1,
             checked: watch::channel(BTreeMap::new()).1,

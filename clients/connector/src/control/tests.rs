@@ -55,6 +55,7 @@ fn control() -> (Control, watch::Sender<Healths>) {
         requests: watch::Sender::new(0),
         applied: watch::channel(0).1,
         list_containers: None,
+        allowed_networks: Vec::new(),
         access: Arc::new(Access::new(&crate::access::tests::options("localhost"))),
         key: new_key.subscribe(),
         new_key,

@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf};
 
 use pangolin_core::model::cluster::invitation::InvitationError;
+use pangolin_tunnel::network::ALLOWED_NETWORKS_MAX;
 
 use super::TUNNELS_MAX;
 use crate::{dial::TrustError, endpoint::EndpointError, key::SecretFileError};
@@ -63,4 +64,15 @@ pub enum OptionsError {
     /// A number is out of range.
     #[error("invalid number of tunnels {0}: use 1 to {TUNNELS_MAX}")]
     Tunnels(usize),
+    /// An allowed network is invalid.
+    #[error("invalid network {text:?} in --allow-network: {remedy}")]
+    Network {
+        /// The value.
+        text: String,
+        /// What is wrong, or what to write.
+        remedy: String,
+    },
+    /// There are too many allowed networks.
+    #[error("--allow-network has {0} networks: use at most {ALLOWED_NETWORKS_MAX}, for example larger ones")]
+    Networks(usize),
 }

@@ -31,6 +31,8 @@ pub(super) struct File {
     pub(super) blueprint_file: Option<PathBuf>,
     pub(super) docker_socket: Option<String>,
     pub(super) list_containers: Option<String>,
+    #[serde(default)]
+    pub(super) allow_network: OneOrMore,
     pub(super) https_proxy: Option<Secret>,
     pub(super) no_proxy: Option<String>,
     pub(super) log_level: Option<String>,
@@ -46,7 +48,7 @@ pub(super) struct File {
 }
 
 /// The field names above, for JSON.
-const NAMES: [&str; 23] = [
+const NAMES: [&str; 24] = [
     "id",
     "secret",
     "secret_file",
@@ -65,6 +67,7 @@ const NAMES: [&str; 23] = [
     "blueprint_file",
     "docker_socket",
     "list_containers",
+    "allow_network",
     "https_proxy",
     "no_proxy",
     "log_level",
@@ -155,6 +158,7 @@ fn parse_mtu(name: &str, value: Value) -> Value {
 pub(crate) fn fuzz(text: &str) {
     for file in [File::from_json(text).ok(), toml::from_str::<File>(text).ok()].into_iter().flatten() {
         let _ = file.endpoint.all();
+        let _ = super::networks::parse(&file.allow_network.all());
     }
 }
 

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod addresses;
+mod networks;
 mod node;
 
 use std::{
@@ -81,6 +82,7 @@ fn connect_with(shared: &SharedState, at: &[&Node], change: impl FnOnce(&mut Opt
         health_file: Some(health_file.clone()),
         status_file: None,
         blueprints: pangolin_connector::blueprints::Sources::default(),
+        allowed_networks: Vec::new(),
     };
     change(&mut options);
     let shutdown = CancellationToken::new();

@@ -87,6 +87,8 @@ pub(crate) struct Node {
     pub(crate) layer: TunnelLayer,
     pub(crate) control: Arc<ControlService>,
     pub(crate) address: SocketAddr,
+    /// The plan that it has applied.
+    pub(crate) plan: watch::Receiver<Arc<TunnelPlan>>,
     key: SecretKey,
     shared: Arc<SharedState>,
     tasks: JoinSet<()>,
@@ -205,6 +207,8 @@ pub(crate) async fn cluster(nodes: u64) -> (Arc<SharedState>, Vec<Node>) {
         epoch: Epoch(1),
         config_version: 1,
         targets: Vec::new(),
+        networks: Vec::new(),
+        published: Vec::new(),
     };
     let plan = TunnelPlan { sites: [(SITE, site)].into(), ..TunnelPlan::default() };
     let certificate = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
@@ -273,7 +277,7 @@ impl KilledNode {
         });
 
         let node_control =
-            NodeControl { id, shared: Arc::clone(&shared), plan: applied_plan, layer: layer.clone() };
+            NodeControl { id, shared: Arc::clone(&shared), plan: applied_plan.clone(), layer: layer.clone() };
         let control = Arc::new(ControlService::new(Arc::new(node_control), [9; 32], now));
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();
@@ -281,7 +285,7 @@ impl KilledNode {
         let listener = socket.listen(64).unwrap();
         let address = listener.local_addr().unwrap();
         tasks.spawn(serve(listener, acceptor(&shared.certificate), Arc::clone(&control)));
-        Node { id, layer, control, address, key, shared, tasks }
+        Node { id, layer, control, address, plan: applied_plan, key, shared, tasks }
     }
 }
 

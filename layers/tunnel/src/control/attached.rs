@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ipnet::Ipv4Net;
 use pangolin_core::model::cluster::inquiry::{Inquiry, InquiryResult};
 use pangolin_core::{
     NodeId, SiteId, TargetId,
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::confirmations::{Confirmation, Confirmations};
+use crate::network::ALLOWED_NETWORKS_MAX;
 
 /// Maximum number of sockets of one site. A connector has one, but after a network failure the old one stays open until
 /// it times out. One more closes the oldest, so that old sockets never prevent a connector from reconnecting.
@@ -63,6 +65,7 @@ pub(super) struct AttachedSockets {
     stopped_connectors: watch::Sender<BTreeMap<SiteId, Instant>>,
     connectors: watch::Sender<BTreeMap<SiteId, Vec<ConnectorSeen>>>,
     connectors_by_secret: watch::Sender<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>>,
+    allowed_networks: watch::Sender<BTreeMap<SiteId, Vec<Ipv4Net>>>,
     /// Changes whenever [`Self::confirmation`] might have another result.
     confirmations: watch::Sender<()>,
 }
@@ -82,6 +85,8 @@ struct Entry {
     check_failures: BTreeMap<TargetId, CheckFailure>,
     attachment: Attachment,
     confirmations: Confirmations,
+    /// None if its connector can't carry networks.
+    allowed_networks: Option<Vec<Ipv4Net>>,
     address: SocketAddr,
     /// Digest of the secret with which its connector has signed in.
     secret: Option<Digest>,
@@ -127,6 +132,7 @@ impl AttachedSockets {
             stopped_connectors: watch::Sender::default(),
             connectors: watch::Sender::default(),
             connectors_by_secret: watch::Sender::default(),
+            allowed_networks: watch::Sender::default(),
             confirmations: watch::Sender::default(),
         })
     }
@@ -161,16 +167,17 @@ impl AttachedSockets {
         self.connectors_by_secret.subscribe()
     }
 
+    pub(super) fn allowed_networks(&self) -> watch::Receiver<BTreeMap<SiteId, Vec<Ipv4Net>>> {
+        self.allowed_networks.subscribe()
+    }
+
     pub(super) fn confirmation_changes(&self) -> watch::Receiver<()> {
         self.confirmations.subscribe()
     }
 
     /// Returns whether the connector with the site's tunnels has applied this version; none if its socket is not here.
     pub(super) fn confirmation(&self, site: SiteId, version: u64) -> Option<Confirmation> {
-        let sockets = self.sockets.lock();
-        let active = sockets.of(site).filter(|(_, entry)| entry.open && entry.active == Some(true));
-        // Older sockets might belong to the same connector before a restart.
-        active.last().map(|(_, entry)| entry.confirmations.of(version))
+        self.sockets.lock().active(site).map(|entry| entry.confirmations.of(version))
     }
 
     /// Registers a socket of `site` from `address`. It counts as attached after [`SocketGuard::attach`].
@@ -211,6 +218,7 @@ impl AttachedSockets {
             check_failures: BTreeMap::new(),
             attachment: Attachment::default(),
             confirmations: Confirmations::default(),
+            allowed_networks: None,
             address,
             secret: None,
             active: None,
@@ -257,6 +265,11 @@ impl AttachedSockets {
             true => all.remove(&site).is_some(),
             false => all.insert(site, registered.clone()).as_ref() != Some(&registered),
         });
+        let allowed = sockets.active(site).and_then(|entry| entry.allowed_networks.as_ref());
+        self.allowed_networks.send_if_modified(|all| match allowed {
+            Some(allowed) => all.insert(site, allowed.clone()).as_ref() != Some(allowed),
+            None => all.remove(&site).is_some(),
+        });
         // The newest socket has the latest information.
         let newest =
             sockets.of(site).filter(|(_, entry)| entry.attached()).map(|(_, entry)| &entry.attachment).last();
@@ -283,6 +296,11 @@ impl AttachedSockets {
 impl Sockets {
     fn of(&self, site: SiteId) -> impl Iterator<Item = (&(SiteId, u64), &Entry)> {
         self.entries.range((site, 0)..=(site, u64::MAX))
+    }
+
+    /// Returns the socket of the connector with the site's tunnels. Older sockets might belong to the same connector before a restart.
+    fn active(&self, site: SiteId) -> Option<&Entry> {
+        self.of(site).map(|(_, entry)| entry).filter(|entry| entry.open && entry.active == Some(true)).last()
     }
 }
 
@@ -362,6 +380,14 @@ impl SocketGuard {
             entry.confirmations = confirmations;
         }
         self.attached.confirmations.send_replace(());
+    }
+
+    /// Records the networks that the connector allows. They are published while it has the site's tunnels.
+    pub(super) fn set_allowed_networks(&self, allowed: Option<&[Ipv4Net]>) {
+        let mut sockets = self.attached.sockets.lock();
+        let Some(entry) = sockets.entries.get_mut(&self.at) else { return };
+        entry.allowed_networks = allowed.map(|all| all.iter().copied().take(ALLOWED_NETWORKS_MAX).collect());
+        self.attached.publish(&sockets, self.at.0, std::iter::empty());
     }
 
     /// Publishes whether the connector has the site's tunnels.
@@ -495,6 +521,25 @@ mod tests {
         first.connector_stopped();
         assert!(sites.borrow().is_empty() && attached.stopped_connectors().borrow().contains_key(&SITE));
         assert_eq!(connectors.borrow()[&SITE], [seen(false)]);
+    }
+
+    #[test]
+    fn the_allowed_networks_of_the_active_connector_are_published() {
+        let attached = AttachedSockets::new();
+        let published = attached.allowed_networks();
+        let lan: Ipv4Net = "10.0.0.0/24".parse().unwrap();
+        let (first, _commands) = attached.admit(SITE, HERE).unwrap();
+        let (spare, _commands) = attached.admit(SITE, HERE).unwrap();
+        for (socket, allowed, active) in [(&first, vec![lan], true), (&spare, Vec::new(), false)] {
+            socket.attach();
+            socket.set_allowed_networks(Some(&allowed));
+            socket.set_active(active);
+        }
+        assert_eq!(published.borrow()[&SITE], [lan]);
+        drop(first);
+        assert!(published.borrow().is_empty());
+        spare.set_active(true);
+        assert!(published.borrow()[&SITE].is_empty());
     }
 
     #[test]

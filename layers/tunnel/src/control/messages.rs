@@ -2,13 +2,14 @@
 //!
 //! Every message is a JSON object `{"type", "data", "configVersion"}` in a WebSocket text frame, or the same with gzip
 //! in a binary frame. Both sides ignore unknown types. Newt defines the names and formats, so they can't be changed
-//! here. Exceptions are the types that start with `pangolin/`, `multiHomed`, `ofCluster` and `withoutTunnels` of a
-//! registration, `fault` and `responseStatus` of a target's health, and `nodes`, `nodeId` and `control` of a `connect`. A
+//! here. Exceptions are the types that start with `pangolin/`, `multiHomed`, `ofCluster`, `allowedNetworks` and `withoutTunnels`
+//! of a registration, `fault` and `responseStatus` of a target's health, and `nodes`, `nodeId` and `control` of a `connect`. A
 //! stock Newt neither sends nor reads those.
 
 use std::{collections::BTreeMap, io::Read};
 
 use flate2::read::GzDecoder;
+use ipnet::Ipv4Net;
 use pangolin_core::model::cluster::inquiry::{Inquiry, InquiryResult};
 use pangolin_core::{
     edit::blueprint::Container,
@@ -169,6 +170,9 @@ pub enum FromNode {
     /// Requests [`FromConnector::Confirmed`]. Only for connectors that have registered with `confirms`.
     #[serde(rename = "pangolin/confirm")]
     Confirm(Nothing),
+    /// Replaces the networks of the site. Only for connectors that have registered with `allowedNetworks`.
+    #[serde(rename = "pangolin/networks")]
+    Networks(super::SiteNetworks),
 }
 
 /// `newt/ping/request`.
@@ -202,6 +206,9 @@ pub struct Register {
     /// The connector responds to [`FromNode::Confirm`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub confirms: bool,
+    /// The networks that the connector's settings allow. None if it can't carry networks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allowed_networks: Option<Vec<Ipv4Net>>,
     /// The connector has no tunnels. If the site has live ones, they belong to another connector.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub without_tunnels: bool,
@@ -585,6 +592,7 @@ impl ProtocolMessage for FromNode {
         "pangolin/addresses",
         "pangolin/inquiry",
         "pangolin/confirm",
+        "pangolin/networks",
     ];
 }
 
@@ -775,6 +783,11 @@ mod tests {
             FromNode::Addresses(crate::control::ClusterAddresses::default()),
             FromNode::Inquiry(1, Inquiry::Connect("wiki".to_owned(), 80)),
             FromNode::Confirm(Nothing {}),
+            FromNode::Networks(crate::control::SiteNetworks {
+                networks: vec![crate::control::PublishedNetwork::default()],
+                published: vec![("nas".to_owned(), 80)],
+                tunnels: "100.89.0.0/16".parse().ok(),
+            }),
         ];
         assert_eq!(all.len(), FromNode::TYPES.len());
         for message in all {

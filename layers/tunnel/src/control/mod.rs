@@ -18,6 +18,7 @@ mod confirmations;
 mod history;
 mod inquiries;
 pub mod messages;
+mod networks;
 mod over_tls;
 mod plan_wakers;
 mod rivals;
@@ -50,6 +51,7 @@ pub use addresses::{ClusterAddresses, NodeAddresses};
 pub use attached::STOPPED_LIFETIME;
 pub use blueprints::Declared;
 pub use confirmations::Confirmation;
+pub use networks::{PublishedNetwork, SiteNetworks};
 pub use over_tls::DATAGRAM_MAX;
 pub use send_queue::{SendError, SendQueue, WRITE_BUFFER};
 pub use service::{

@@ -14,6 +14,7 @@ use http_body::Body;
 use http_body_util::{BodyExt as _, Empty, Full, Limited, combinators::BoxBody};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use ipnet::Ipv4Net;
 use pangolin_core::model::cluster::inquiry::{Inquiry, InquiryResult};
 use pangolin_core::{
     NodeId, SiteId, TargetId,
@@ -287,6 +288,12 @@ impl ControlService {
     #[must_use]
     pub fn connectors_by_secret(&self) -> watch::Receiver<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>> {
         self.attached.connectors_by_secret()
+    }
+
+    /// The networks that the connectors with the tunnels of their sites allow, if they can carry networks.
+    #[must_use]
+    pub fn allowed_networks(&self) -> watch::Receiver<BTreeMap<SiteId, Vec<Ipv4Net>>> {
+        self.attached.allowed_networks()
     }
 
     /// The sites whose connectors reported a shutdown to this node and have not reconnected here, with the time. Ignore

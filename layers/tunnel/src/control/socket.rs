@@ -39,6 +39,7 @@ use super::{
         BlueprintResult, CONNECTOR_FRAME_MAX, FromConnector, FromNode, MessageError, NODE_MESSAGE_MAX,
         Nothing, Received, Register, decode, decode_gzip, encode, parse_key,
     },
+    networks::SentNetworks,
     rivals::{RivalStep, Rivals},
     session::{Action, Event, Session, View},
 };
@@ -99,6 +100,7 @@ pub(super) struct Socket<S> {
     blueprints: Blueprints,
     inquiries: Inquiries,
     confirmations: Confirmations,
+    networks: SentNetworks,
     commit: Option<Commit>,
     last_received: Instant,
     rate_window: (Instant, u32),
@@ -172,6 +174,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             blueprints: Blueprints::new(),
             inquiries: Inquiries::default(),
             confirmations: Confirmations::default(),
+            networks: SentNetworks::default(),
             commit: None,
             last_received: start,
             rate_window: (start, 0),
@@ -265,15 +268,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             if let Err(end) = self.follow_permission().await {
                 return end;
             }
-            if let Err(end) = self.request_confirmation().await {
+            // Read first, so that a confirmation covers the networks of its version.
+            let version = self.plan.borrow().sites.get(&self.site).map(|site| site.config_version);
+            if let Err(end) = self.send_networks().await {
+                return end;
+            }
+            if let Err(end) = self.request_confirmation(version).await {
                 return end;
             }
         }
     }
 
+    /// Sends the networks of the site if they have changed.
+    async fn send_networks(&mut self) -> Result<(), End> {
+        if !self.session.is_configured() {
+            self.networks.forget();
+            return Ok(());
+        }
+        let plan = Arc::clone(&self.plan.borrow());
+        let changed = plan.sites.get(&self.site).and_then(|site| self.networks.update(site, plan.network));
+        let Some(networks) = changed else { return Ok(()) };
+        self.step(Event::Send(Box::new(FromNode::Networks(networks)))).await
+    }
+
     /// Asks the connector to confirm its configuration if that has a new version.
-    async fn request_confirmation(&mut self) -> Result<(), End> {
-        let version = self.plan.borrow().sites.get(&self.site).map(|site| site.config_version);
+    async fn request_confirmation(&mut self, version: Option<u64>) -> Result<(), End> {
         if version.is_some_and(|version| self.session.is_configured() && self.confirmations.request(version))
         {
             // The session first sends the changes of this version, or of a later one.
@@ -370,6 +389,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 if let FromConnector::Register(register) = &message {
                     self.report_host(register);
                     self.inquiries.is_supported = register.inquiries;
+                    self.networks.is_supported = register.allowed_networks.is_some();
+                    self.guard.set_allowed_networks(register.allowed_networks.as_deref());
                     self.confirmations.is_supported = register.confirms;
                     self.guard.set_confirmations(self.confirmations);
                 }
