@@ -4,6 +4,7 @@
 #
 #     'SERVER...' PROCESSOR=SHA256,... pangolinctl join TOKEN [OPTION...]
 #     'SERVER...' PROCESSOR=SHA256,... pangolin-connector install INVITATION [--container | --compose] [--upgrade | --replace]
+#         [--allow-network NETWORK]...
 set -euf
 umask 022
 
@@ -112,12 +113,14 @@ load_image() {
 
 print_compose_block() {
     echo "Loaded the image. Add this to your compose.yaml, and start it with $(compose_command):" >&2
+    words=''
+    for network in $networks; do words="$words, --allow-network, $network"; done
     cat << END
 services:
   connector:
     image: $IMAGE
     pull_policy: never
-    command: [run, "$invitation"]
+    command: [run, "$invitation"$words]
     restart: always
     volumes: [connector:$STATE${trust:+, $trust}]
     read_only: true
@@ -135,14 +138,34 @@ start_container() {
         for variable in $(engine container inspect --format '{{join .Config.Env " "}}' "$name"); do
             case "$variable" in *_PROXY=* | *_proxy=*) printenv "${variable%%=*}" > /dev/null || export "${variable?}" ;; esac
         done
+        # An upgrade keeps the networks that the owner has allowed.
+        if "$is_upgrade"; then
+            for word in $(engine container inspect --format '{{join .Config.Cmd " "}}' "$name"); do
+                case "$word" in --allow-network=*) allow_network "${word#*=}" ;; esac
+            done
+        fi
         engine stop "$name" > /dev/null && engine rm "$name" > /dev/null
     fi
+    for network in $networks; do set -- "$@" "--allow-network=$network"; done
     engine run --detach --name "$name" --label pangolin-installer=true --restart always --network host --read-only --cap-drop ALL \
         --security-opt no-new-privileges --env HTTPS_PROXY --env NO_PROXY --env https_proxy --env no_proxy \
         --volume "$name:$STATE" ${trust:+--volume "$trust"} "$IMAGE" run "$@" > /dev/null
     [ "$tool" = docker ] || as_root systemctl enable --quiet podman-restart ||
         echo "warning: the container does not start with this host" >&2
     wait_for_connection
+}
+
+allow_network() {
+    case "$1" in
+        '' | *[!0-9./]*) refuse "invalid network \"$1\" after --allow-network: use a form such as 10.0.0.0/24" ;;
+    esac
+    case "$networks " in *" $1 "*) ;; *) networks="$networks $1" ;; esac
+}
+
+upgrade_service() {
+    for network in $networks; do set -- "$@" --allow-network "$network"; done
+    [ $# -eq 0 ] || as_root "/usr/bin/$program" install "$@"
+    as_root systemctl restart "$name" && wait_for_connection
 }
 
 # An unknown version passes.
@@ -178,19 +201,24 @@ check_engine() {
     ! "$is_upgrade" || "$has_container" || refuse "there is no container $name to upgrade"
 }
 
-name=pangolin-cluster daemon=pangolind mode=service is_upgrade=false replaces=false
+name=pangolin-cluster daemon=pangolind mode=service is_upgrade=false replaces=false networks=''
 if [ "$program" != pangolinctl ]; then
     name="$program" daemon="$program"
-    for option in "$@"; do
+    while [ $# -gt 0 ]; do
+        option="$1"
+        shift
         case "$option" in
             install | "$invitation") ;;
             --container | --compose) mode="${option#--}" ;;
             --upgrade) is_upgrade=true ;;
             --replace) replaces=true ;;
-            *) refuse "unknown option $option: use --container, --compose, --upgrade or --replace" ;;
+            --allow-network) allow_network "${1:-}" && shift ;;
+            --allow-network=*) allow_network "${option#*=}" ;;
+            *) refuse "unknown option $option: use --container, --compose, --upgrade, --replace or --allow-network" ;;
         esac
     done
     set -- install "$invitation"
+    for network in $networks; do set -- "$@" --allow-network "$network"; done
 else
     case " $* " in *' --container '* | *' --compose '* | *' --upgrade '*) refuse "a line for a node has only the options of \`join\`" ;; esac
 fi
@@ -214,9 +242,10 @@ download >&2
 if [ "$mode" = service ]; then install_files; else load_image; fi
 case "$mode $is_upgrade" in
     'service false') as_root "/usr/bin/$program" "$@" ;;
-    'service true') as_root systemctl restart "$name" && wait_for_connection ;;
+    'service true') upgrade_service ;;
     'container false') start_container "$invitation" ;;
     'container true') start_container ;;
     'compose false') print_compose_block ;;
-    'compose true') echo "Loaded the image. Check that your file has \`image: $IMAGE\`, and run $(compose_command)." ;;
+    'compose true') echo "Loaded the image. Check that your file has \`image: $IMAGE\`, and run $(compose_command).\
+${networks:+ To allow a network, first add \`--allow-network, NETWORK\` to its command.}" ;;
 esac

@@ -117,3 +117,21 @@ fn the_printed_compose_command_runs_as_the_user_that_has_loaded_the_image() {
         }
     }
 }
+
+#[test]
+fn the_installation_line_passes_allowed_networks_on() {
+    let Some(host) = Host::new() else { return };
+    host.write("bin/curl", "while [ \"$1\" != --output ]; do shift; done; : > \"$2\"");
+    host.write("bin/docker", "true");
+    for (options, expected) in [
+        (
+            "--allow-network 10.0.0.0/24 --compose --allow-network=10.1.0.7",
+            "[run, \"INVITATION\", --allow-network, 10.0.0.0/24, --allow-network, 10.1.0.7]",
+        ),
+        ("--allow-network --compose", "invalid network \"--compose\""),
+        ("--compose --allow-network", "invalid network \"\""),
+    ] {
+        let output = host.paste(&format!("pangolin-connector install INVITATION {options}"));
+        assert!(output.contains(expected), "{options}: {output}");
+    }
+}

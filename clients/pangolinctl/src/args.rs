@@ -90,7 +90,7 @@ pub(crate) enum Command {
     Status(status::Status),
     /// List what is broken or about to break, with the cause and the remedy
     Problems(crate::problems::Problems),
-    /// Publish a web application or a TCP or UDP service, and create missing objects such as its site
+    /// Publish a web application, a TCP or UDP service or a network, and create missing objects such as its site
     Publish(publish::Publish),
     /// Remove a published name with its targets and ports, or only some of its ports
     Unpublish(publish::Unpublish),

@@ -23,6 +23,7 @@ use crate::{
     failure::Failure,
     maintenance, names,
     print::{self, cell, list, or_dash, yes},
+    publish::network,
     session::Session,
     settings::{self, Options},
     usage,
@@ -217,7 +218,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                         cell(&resource.nice_id),
                         cell(&resource.name),
                         cell(yes(resource.enabled)),
-                        cell(resource.target_ids.len()),
+                        resource.network_addresses.as_ref().map_or_else(|| cell(resource.target_ids.len()), cell),
                         cell(print::word(resource.access)),
                     ]
                 });
@@ -228,6 +229,12 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::resource(session, &resource).await?;
             let traffic = usage::traffic_line(session, Some(id), None).await;
             let answer = session.call(GetResource(id)).await?;
+            let mut network_rows = Vec::new();
+            if answer.data["networkAddresses"].is_string() && !session.is_json() {
+                let found = network::read(session, id).await?;
+                session.warn(&found.warnings);
+                network_rows = network::facts(&found);
+            }
             session.show(&answer, |resource: Resource| {
                 let facts = [
                     (
@@ -249,7 +256,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("redirects", list(&resource.redirects.iter().map(redirect).collect::<Vec<_>>())),
                     ("created", print::moment(resource.created_at)),
                 ];
-                settings::show(Kind::Resource, &answer.data, facts, &[])
+                let shown = settings::show(Kind::Resource, &answer.data, facts, &["network"]);
+                if network_rows.is_empty() { shown } else { format!("{shown}\n\n{}", print::pairs(network_rows)) }
             })
         }
         Verb::Update { resource, options } => {

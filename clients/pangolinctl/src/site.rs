@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use ipnet::Ipv4Net;
 use pangolin_core::{
     NodeId, SiteId, Slug,
     model::{Kind, record::Method},
@@ -10,6 +11,7 @@ use pangolin_core::{
 use pangolin_wire::{
     Address, AddressTest, ChangeSiteSecret, ClientResponse, CreateInvitation, CreateSite, CreatedInvitation,
     CreatedSite, SetLocal, SetSiteRegion, Site, SiteContainers, SiteList, TestAddress, UpdateSite,
+    allow_network_options,
     endpoints::{
         DeleteSite, GetSite, GetSiteContainers, GetSites, PostSite, PostSiteLocal, PostSiteRegion,
         PostSiteSecret, PostSiteTest, PutInvitation, PutSite, SiteSecretQuery,
@@ -23,6 +25,7 @@ use crate::{
     failure::Failure,
     names,
     print::{self, cell, list, or_dash, yes},
+    publish::network,
     session::Session,
     settings::{self, Options},
     site_blueprints, site_connectors, usage,
@@ -116,6 +119,9 @@ pub(crate) enum Verb {
         /// Add a connector that waits, and takes over if the current one fails
         #[arg(long)]
         spare: bool,
+        /// Allow this network in the line, which also allows the published networks of the site (can be repeated)
+        #[arg(long, value_name = "NETWORK", value_parser = network::addresses)]
+        allow_network: Vec<Ipv4Net>,
     },
     /// List or revoke the open invitations for connectors
     #[command(subcommand)]
@@ -210,10 +216,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Test { site, address } => {
             test_address(session, names::site(session, &site).await?, address).await
         }
-        Verb::Invite { site, ttl, spare } => {
+        Verb::Invite { site, ttl, spare, allow_network } => {
             let request =
                 CreateInvitation { lifetime_seconds: Some(ttl.as_secs()), spare: spare.then_some(true) };
-            print_invitation(session, names::site(session, &site).await?, &request).await
+            print_invitation(session, names::site(session, &site).await?, &request, &allow_network).await
         }
         Verb::Invitation(verb) => site_connectors::invitation(session, verb).await,
         Verb::Connector(verb) => site_connectors::connector(session, verb).await,
@@ -321,9 +327,15 @@ async fn test_address(session: &Session, site: SiteId, address: Address) -> Resu
 }
 
 /// Only the invitation is written to stdout, for scripts.
-async fn print_invitation(session: &Session, id: SiteId, request: &CreateInvitation) -> Result<(), Failure> {
+async fn print_invitation(session: &Session, id: SiteId, request: &CreateInvitation, allowed: &[Ipv4Net]) -> Result<(), Failure> {
     let site: Site = session.parse(&session.call(GetSite(id)).await?)?;
-    let answer = session.send(PutInvitation(id), request).await?;
+    let mut answer = session.send(PutInvitation(id), request).await?;
+    if !allowed.is_empty() {
+        let CreatedInvitation { install_command, networks, .. } = session.parse_exact(&answer)?;
+        let more = Vec::from_iter(allowed.iter().map(Ipv4Net::to_string).filter(|new| !networks.contains(new)));
+        answer.data["installCommand"] = install_command.map(|line| line + &allow_network_options(&more)).into();
+        answer.data["networks"] = [networks, more].concat().into();
+    }
     session.show(&answer, |created: CreatedInvitation| created.invitation)?;
     let effect = match (request.spare, site.connector) {
         (Some(true), _) => "\nThe new connector waits, and takes over if the current one fails.",
@@ -340,7 +352,7 @@ async fn print_invitation(session: &Session, id: SiteId, request: &CreateInvitat
 
 /// Returns how to use an invitation.
 pub(crate) fn instructions(
-    CreatedInvitation { invitation, install_command, expires_at, .. }: &CreatedInvitation,
+    CreatedInvitation { invitation, install_command, networks, expires_at, .. }: &CreatedInvitation,
 ) -> String {
     let start = match install_command {
         Some(line) => format!(
@@ -349,8 +361,13 @@ pub(crate) fn instructions(
         ),
         None => "Run this in the private network, on a host with the package pangolin-connector:".to_owned(),
     };
+    let options = allow_network_options(networks);
+    let consent = match networks.is_empty() {
+        true => "",
+        false => " With --allow-network, the connector lets people in the VPN reach the hosts of that network.",
+    };
     format!(
-        "{start}\n\n  sudo pangolin-connector install {invitation}\n\nIt works once, until {}.",
+        "{start}\n\n  sudo pangolin-connector install {invitation}{options}\n\nIt works once, until {}.{consent}",
         print::moment(*expires_at)
     )
 }

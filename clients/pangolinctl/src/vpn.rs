@@ -1,5 +1,7 @@
 //! `pangolinctl vpn`: gateways, and the profiles of people.
 
+mod file;
+
 use std::{
     collections::BTreeSet,
     fs::File,
@@ -13,8 +15,8 @@ use ipnet::IpNet;
 use pangolin_wire::{
     CreateVpnProfile, CreatedVpnProfile, EnableVpn, User, VpnProfile, VpnProfileList, VpnStatus,
     endpoints::{
-        DeleteUserCredential, DeleteVpn, DevicesQuery, GetOrgUsers, GetVpn, GetVpnProfiles, PutVpn,
-        PutVpnProfile,
+        DeleteUserCredential, DeleteVpn, DevicesQuery, GetOrgUsers, GetVpn, GetVpnProfiles,
+        PostVpnProfileCompletion, PutVpn, PutVpnProfile,
     },
 };
 use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
@@ -29,6 +31,7 @@ use crate::{
     secret,
     session::{Session, json},
 };
+use file::ProfileFile;
 
 /// Most characters in the name of a network interface of Linux. `wg-quick` names the interface after the file.
 const INTERFACE_NAME_MAX: usize = 15;
@@ -53,6 +56,14 @@ pub(crate) enum Verb {
     Show,
     /// Create the WireGuard profile for a device of a person, and print it once
     Add(Add),
+    /// Add the missing networks and gateways to a profile, and print its configuration. It keeps its key
+    Complete {
+        /// Id of the profile
+        id: String,
+        /// Update this file of the profile instead, such as lab.conf
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
     /// List the profiles, with their last use at each gateway. With --org, only those of its members
     List {
         /// Only those with this text in their id, name or email address
@@ -89,6 +100,9 @@ pub(crate) struct Add {
     /// Keep the DNS servers of the device. It then reaches only names in a delegated zone that have nothing public
     #[arg(long)]
     no_dns: bool,
+    /// Route no networks of sites, so that the device reaches them only by name. Use it for a device inside such a network
+    #[arg(long)]
+    names_only: bool,
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
@@ -111,22 +125,60 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             }
             None => add(session, &args, None).await,
         },
+        Verb::Complete { id, file } => complete(session, &id, file.as_deref()).await,
         Verb::List { search } => list(session, search).await,
         Verb::Remove { id, confirmation } => {
-            // `user show` prints IDs with this prefix.
-            let id = id.trim_start_matches("vpn-");
-            let query = DevicesQuery { search: Some(id.to_owned()), ..DevicesQuery::default() };
-            let found: VpnProfileList = session.parse(&session.query(GetVpnProfiles, &query).await?)?;
-            let missing = || {
-                Failure::new(format!("there is no profile {id:?}"))
-                    .code("not_found")
-                    .hint("See `pangolinctl vpn list`.")
-            };
-            let profile =
-                found.profiles.iter().find(|profile| profile.profile_id == id).ok_or_else(missing)?;
+            let profile = find(session, &id).await?;
             confirmation.ask(&format!("remove the profile {} of {}", profile.name, profile.email))?;
-            session.done(&session.call(DeleteUserCredential(profile.user_id, format!("vpn-{id}"))).await?)
+            let credential = format!("vpn-{}", profile.profile_id);
+            session.done(&session.call(DeleteUserCredential(profile.user_id, credential)).await?)
         }
+    }
+}
+
+async fn find(session: &Session, id: &str) -> Result<VpnProfile, Failure> {
+    // `user show` prints IDs with this prefix.
+    let id = id.trim_start_matches("vpn-");
+    let query = DevicesQuery { search: Some(id.to_owned()), ..DevicesQuery::default() };
+    let found: VpnProfileList = session.parse(&session.query(GetVpnProfiles, &query).await?)?;
+    found.profiles.into_iter().find(|profile| profile.profile_id == id).ok_or_else(|| {
+        Failure::new(format!("there is no profile {id:?}")).code("not_found").hint("See `pangolinctl vpn list`.")
+    })
+}
+
+async fn complete(session: &Session, id: &str, path: Option<&Path>) -> Result<(), Failure> {
+    let before = find(session, id).await?;
+    let file = path.map(|path| ProfileFile::read(path, &before)).transpose()?;
+    let explain = |failure: Failure| match crate::legacy::lacks_route(failure.message()) {
+        true => failure.hint("This needs version 0.6 on all nodes: see `pangolinctl upgrade status`."),
+        false => failure,
+    };
+    let answer = session.call(PostVpnProfileCompletion(before.profile_id)).await.map_err(explain)?;
+    let CreatedVpnProfile { profile, configuration, .. } = session.parse_exact(&answer)?;
+    file.iter().try_for_each(|file| file.complete(&configuration))?;
+    if session.is_json() {
+        return print::json(&answer.data);
+    }
+    let advice = if file.is_some() {
+        "Restart its tunnel, or import the file again."
+    } else {
+        print::line(configuration.trim_end())?;
+        "On the device, replace the configuration with this one, but keep its PrivateKey. If it has no line DNS, omit that."
+    };
+    print::remark(&format!("Completed profile {}. {advice}", profile.profile_id));
+    explain_networks(&profile);
+    Ok(())
+}
+
+/// Prints which networks a profile routes, and what follows from that.
+fn explain_networks(profile: &VpnProfile) {
+    if !profile.networks.is_empty() {
+        print::remark(&format!(
+            "It routes {}. These addresses use one gateway, and have no failover; their names do.\n\
+             A device that is in such a network itself sends its local traffic through the VPN. Switch its tunnel off \
+             there, or create its profile with `vpn add --names-only`.",
+            print::list(&profile.networks)
+        ));
     }
 }
 
@@ -167,7 +219,12 @@ fn profiles(VpnProfileList { mut profiles, .. }: VpnProfileList) -> String {
             .map(|used| format!("{} at {} from {}", print::moment(used.at), used.node, used.from));
         let expires = print::moment(profile.expires_at);
         let uses = print::list(&Vec::from_iter(uses));
-        let state = format!("{}{}", profile.state, if profile.shared { ", on two devices" } else { "" });
+        let shared = if profile.shared { ", on two devices" } else { "" };
+        let missing = match profile.missing_networks.is_empty() {
+            true => String::new(),
+            false => format!(", lacks {}", print::list(&profile.missing_networks)),
+        };
+        let state = format!("{}{missing}{shared}", profile.state);
         [&profile.profile_id, &profile.email, &profile.name, &state, &expires, &uses].map(cell)
     };
     print::table(["PROFILE", "USER", "NAME", "STATE", "EXPIRES", "LAST USE"], profiles.iter().map(row))
@@ -179,6 +236,7 @@ async fn add(session: &Session, args: &Add, file: Option<File>) -> Result<(), Fa
         public_key: args.public_key.clone(),
         lifetime_seconds: args.lifetime.map(|time| time.as_secs()),
         dns: Some(!args.no_dns),
+        names_only: args.names_only,
     };
     let mut answer = session.send(PutVpnProfile(names::user(session, &args.user).await?), &request).await?;
     let CreatedVpnProfile { profile, configuration, .. } = session.parse_exact(&answer)?;
@@ -224,6 +282,7 @@ async fn add(session: &Session, args: &Add, file: Option<File>) -> Result<(), Fa
         profile.profile_id,
         print::moment(profile.expires_at)
     ));
+    explain_networks(&profile);
     Ok(())
 }
 

@@ -318,6 +318,9 @@ response! {
         /// Its ports inside the VPN.
         #[serde(default)]
         private_ports: Vec<String>,
+        /// The addresses of its network, such as `10.0.0.0/24`, if it is one.
+        #[serde(default)]
+        network_addresses: Option<String>,
         /// It has ports, but neither a web target nor a redirect.
         #[serde(default)]
         only_ports: bool,

@@ -177,7 +177,7 @@ request! {
         /// Create this domain for the host name.
         #[serde(default)]
         new_domain: Option<HostName>,
-        /// The site of `targets`.
+        /// The site of `targets`, or of `network`.
         #[serde(default)]
         site_id: Option<SiteId>,
         /// Instead of `siteId`, create a site with this name. Its connector needs an invitation.
@@ -192,6 +192,15 @@ request! {
         /// Targets of the resource to delete.
         #[serde(default)]
         delete_targets: Vec<TargetId>,
+        /// Instead of targets, publish this IPv4 network or address of the site in the VPN. It replaces the network of the resource.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        network: Option<String>,
+        /// The open ports of `network`, such as `22/tcp` or `8000-8100/udp`. Empty: all ports.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        network_ports: Vec<String>,
+        /// Addresses with ports in `network`, such as `10.0.0.7:22`, that are open although a published target has them.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        included_targets: Vec<String>,
     }
 
     /// A target to create or change.

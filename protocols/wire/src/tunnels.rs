@@ -52,6 +52,9 @@ response! {
         /// A line for a shell that downloads the connector from a node, installs it and uses the invitation. None: the node has no package.
         #[serde(default)]
         install_command: Option<String>,
+        /// The networks of the site. `installCommand` allows each with `--allow-network`.
+        #[serde(default)]
+        networks: Vec<String>,
         /// When it expires.
         expires_at: Moment,
     }

@@ -61,6 +61,12 @@ response! {
         /// Whether two devices seem to use it at the same time, which interrupts both.
         #[serde(default)]
         shared: bool,
+        /// The networks of sites that it routes, such as `10.0.0.0/24`. These addresses have no failover.
+        #[serde(default)]
+        networks: Vec<String>,
+        /// The networks to which its person has access, but which it does not route until it is completed.
+        #[serde(default)]
+        missing_networks: Vec<String>,
     }
 
     /// The last use of a profile at a gateway.
@@ -81,7 +87,7 @@ response! {
         pagination: Pagination,
     }
 
-    /// Response to `PUT /user/{userId}/vpn-profile`.
+    /// Response to `PUT /user/{userId}/vpn-profile` and `POST /vpn/profile/{profileId}/complete`.
     CreatedVpnProfile {
         /// The profile.
         #[serde(flatten)]
@@ -121,5 +127,8 @@ request! {
         /// Whether the device uses the gateways as its DNS servers; true by default.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         dns: Option<bool>,
+        /// Route no networks of sites, so that the device reaches them only by name. Use it for a device inside such a network.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        names_only: bool,
     }
 }

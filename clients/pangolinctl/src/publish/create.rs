@@ -84,7 +84,7 @@ async fn request(session: &Session, wanted: &Wanted<'_>, plan: &Plan) -> Result<
     let node = if wanted.here.is_some() { Some(super::this_node(session).await?.node_id) } else { None };
     let protects = (wanted.ports.is_none() || wanted.private)
         && !wanted.public
-        && !is_protected(session, wanted, resource_id).await?;
+        && !is_protected(session, resource_id, wanted.pin.is_some()).await?;
     let rules = if wanted.allow.is_empty() { json!({}) } else { json!({ "allow": wanted.allow }) };
     let ports = wanted.ports.filter(|ports| !wanted.allow.is_empty() || has_closed(wanted, plan, *ports));
     let ports =
@@ -113,6 +113,9 @@ async fn request(session: &Session, wanted: &Wanted<'_>, plan: &Plan) -> Result<
         local_node_id: node.filter(|node| site.is_none_or(|site| site.local.as_deref() != Some(&[*node]))),
         targets: plan.steps.iter().filter_map(|step| target(wanted, site_id, step)).collect(),
         delete_targets: plan.steps.iter().flat_map(|step| step.obsolete.clone()).collect(),
+        network: None,
+        network_ports: Vec::new(),
+        included_targets: Vec::new(),
     })
 }
 
@@ -158,17 +161,17 @@ fn target(wanted: &Wanted<'_>, site: Option<SiteId>, step: &Step) -> Option<Appl
 }
 
 /// Returns whether an existing resource has access settings that must stay.
-async fn is_protected(
+pub(super) async fn is_protected(
     session: &Session,
-    wanted: &Wanted<'_>,
     resource: Option<ResourceId>,
+    adds_pin: bool,
 ) -> Result<bool, Failure> {
     let Some(id) = resource else { return Ok(false) };
     let access: ResourceAccess = session.parse(&session.call(GetAccess(id)).await?)?;
     // The users of a public resource only get its tokens.
     let has_users = access.sign_in.is_some() && access.access == AccessMode::Protected;
     let has_method = access.pin || access.password || has_users || !access.basic.is_empty();
-    if has_method || wanted.pin.is_some() {
+    if has_method || adds_pin {
         return Ok(has_method);
     }
     // The command does not name the members, so they must not get access to a resource that is meant for others.
@@ -233,13 +236,8 @@ impl Published {
             all.extend(changed.map(|id| format!("target {id} now points to {}", step.to)));
             all.extend(step.obsolete.iter().map(|id| format!("target {id} deleted")));
         }
-        if request.members && wanted.private {
-            all.push("Members of the organisation have access through the VPN. To add a device: pangolinctl vpn add MAIL --name NAME".to_owned());
-        } else if wanted.private {
-            all.push(format!(
-                "The people with access stay the same: see `pangolinctl access show {}`",
-                wanted.host
-            ));
+        if wanted.private {
+            all.push(private_access(wanted.host, request.members));
         } else if request.members {
             let remark = "Members of the organisation have access after signing in. To invite one: pangolinctl user invite MAIL";
             all.push(remark.to_owned());
@@ -249,6 +247,14 @@ impl Published {
         all.extend(self.new_pin.iter().map(|pin| format!("PIN for visitors: {pin}. It is shown only once.")));
         all.extend(plan.elsewhere.iter().map(|settings| records_elsewhere(wanted.host, settings)));
         all
+    }
+}
+
+/// Returns the remark about who reaches a name in the VPN.
+pub(super) fn private_access(host: &HostName, adds_members: bool) -> String {
+    match adds_members {
+        true => "Members of the organisation have access through the VPN. To add a device: pangolinctl vpn add MAIL --name NAME".to_owned(),
+        false => format!("The people with access stay the same: see `pangolinctl access show {host}`"),
     }
 }
 

@@ -25,6 +25,10 @@ impl<T, N> Planned<T, N> {
     pub(super) fn is_new(&self) -> bool {
         matches!(self, Self::New(_))
     }
+
+    pub(super) fn existing(&self) -> Option<&T> {
+        if let Self::Existing(object) = self { Some(object) } else { None }
+    }
 }
 
 /// What exists, and what is missing.
@@ -41,8 +45,35 @@ pub(super) struct Plan {
     pub(super) doubts: Vec<String>,
 }
 
+/// A plan that has no steps yet, and the objects that decide about them.
+pub(super) struct Objects {
+    pub(super) plan: Plan,
+    sites: Vec<Site>,
+    targets: Vec<Target>,
+}
+
 pub(super) async fn plan(session: &Session, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
     let host = wanted.host;
+    let Objects { mut plan, sites, targets } = objects(session, host, wanted.site, wanted.here.is_some()).await?;
+    let resource = plan.resource.as_ref();
+    if let Some(network) = resource.and_then(|known| known.network_addresses.as_ref()) {
+        return Err(Failure::new(format!("{host} exists already, and is the network {network}"))
+            .code("exists")
+            .hint(format!("Choose another name, or first run `pangolinctl unpublish {host}`.")));
+    }
+    plan.steps = steps(wanted, plan.site.existing(), &sites, resource, &targets)?;
+    check_enabled(plan.site.existing(), resource, &plan.steps)?;
+    check_access(wanted, resource)?;
+    Ok(plan)
+}
+
+/// Finds the organisation, the domain, the site and the resource for a name. `is_here`: the site is for a service of a node.
+pub(super) async fn objects(
+    session: &Session,
+    host: &HostName,
+    site: Option<&str>,
+    is_here: bool,
+) -> Result<Objects, Failure> {
     let (org, domain) = org_and_domain(session, host).await?;
     let mut doubts = Vec::new();
     let mut elsewhere = None;
@@ -80,21 +111,23 @@ pub(super) async fn plan(session: &Session, wanted: &Wanted<'_>) -> Result<Plan,
         Some(resource) => names::entries(session, GetTargets(resource.resource_id), "targets").await?,
         None => Vec::new(),
     };
-    let known = match (wanted.site, &org) {
-        (None, _) => Some(default_site(&sites, &targets)?.clone()),
+    let mut used: Vec<SiteId> = targets.iter().map(|target| target.site_id).collect();
+    if let Some(known) = resource.as_ref().filter(|known| known.network_addresses.is_some()) {
+        used.push(super::network::read(session, known.resource_id).await?.site_id);
+    }
+    let known = match (site, &org) {
+        (None, _) => Some(default_site(&sites, &used)?.clone()),
         (Some(text), Some(org)) => find_site(session, org, text).await?,
         (Some(_), None) => None,
     };
-    let steps = steps(wanted, known.as_ref(), &sites, resource.as_ref(), &targets)?;
-    check_enabled(known.as_ref(), resource.as_ref(), &steps)?;
-    check_access(wanted, resource.as_ref())?;
-    let name = wanted.site.unwrap_or_default().trim();
+    let name = site.unwrap_or_default().trim();
     // A service of a node always needs a site of its own.
-    if known.is_none() && !sites.is_empty() && wanted.here.is_none() {
+    if known.is_none() && !sites.is_empty() && !is_here {
         doubts.push(format!("There is no site {name:?}, only {}. This will create it.", listed(&sites)));
     }
     let site = known.map_or_else(|| Planned::New(name.to_owned()), Planned::Existing);
-    Ok(Plan { org, domain, site, resource, steps, elsewhere, doubts })
+    let plan = Plan { org, domain, site, resource, steps: Vec::new(), elsewhere, doubts };
+    Ok(Objects { plan, sites, targets })
 }
 
 /// Returns the organisation for a name and the domain that contains it, if they exist.
@@ -149,10 +182,10 @@ fn steps(
     wanted.to.addresses().map(|to| current.step(ports.next(), site, to, wanted.on_conflict)).collect()
 }
 
-/// Returns the site without `--site`: the only one, or that of all targets of the name.
-fn default_site<'a>(sites: &'a [Site], targets: &[Target]) -> Result<&'a Site, Failure> {
+/// Returns the site without `--site`: the only one, or the only one that the name uses.
+fn default_site<'a>(sites: &'a [Site], used: &[SiteId]) -> Result<&'a Site, Failure> {
     let mut possible =
-        sites.iter().filter(|site| targets.iter().all(|target| target.site_id == site.site_id));
+        sites.iter().filter(|site| used.iter().all(|id| *id == site.site_id));
     match (possible.next(), possible.next()) {
         (Some(only), None) => Ok(only),
         _ if sites.is_empty() => Err(Failure::usage("missing site: there is none yet")
@@ -215,7 +248,7 @@ async fn find_site(session: &Session, org: &Slug, text: &str) -> Result<Option<S
 }
 
 /// Refuses to publish with objects that somebody has disabled.
-fn check_enabled(site: Option<&Site>, resource: Option<&Resource>, steps: &[Step]) -> Result<(), Failure> {
+pub(super) fn check_enabled(site: Option<&Site>, resource: Option<&Resource>, steps: &[Step]) -> Result<(), Failure> {
     let target = steps.iter().filter_map(|step| step.existing.as_ref()).find(|target| !target.enabled);
     let disabled = [
         site.filter(|site| !site.enabled).map(|site| ("site", site.nice_id.to_string())),

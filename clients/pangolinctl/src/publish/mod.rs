@@ -2,26 +2,30 @@
 //!
 //! `find` reads what exists, and `targets` decides what has to change, so that a refusal comes before any write.
 //! `create` or `changes` then sends the request. After that, `wait` tries the application through every node, with
-//! `connect` for ports and `name` for DNS and the certificate.
+//! `connect` for ports and `name` for DNS and the certificate. `network` publishes a network, which has no targets.
 
 mod changes;
 mod connect;
 mod create;
 mod find;
 mod name;
+pub(crate) mod network;
 mod ports;
 mod remove;
 mod targets;
 mod wait;
 
-use std::{net::IpAddr, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddrV4},
+    time::Duration,
+};
 
 use clap::Args;
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use pangolin_core::{
     HostName,
-    model::record::Method,
-    values::typed::{host_name, network},
+    model::{PortRange, record::Method},
+    values::typed::{self, host_name},
 };
 use pangolin_wire::{
     AccessMode, CreateInvitation, CreatedInvitation, JournalPage, Node, Site,
@@ -59,6 +63,7 @@ const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(60);
   pangolinctl publish grafana.lab.example.com --here --to http://127.0.0.1:3000 --public
   pangolinctl publish ssh.lab.example.com --to tcp://10.0.0.9:22 --port 2222 --allow 198.51.100.0/24
   pangolinctl publish nas.lab.example.com --to tcp://10.0.0.7:22 --private
+  pangolinctl publish lan.lab.example.com --site home --network 10.0.0.0/24 --private
   pangolinctl publish games.lab.example.com --to udp://10.0.0.9:27015-27020 --public
   pangolinctl publish wiki.lab.example.com --to http://10.0.0.6:8080 --public --replace
 
@@ -76,13 +81,25 @@ pub(crate) struct Publish {
     site: Option<String>,
     /// Address of the application as seen from the site: http://HOST:PORT, https://, h2c://, tcp:// or udp://. With the
     /// last two, PORT can be a range such as 27015-27020
-    #[arg(long, value_name = "URL")]
-    to: Service,
+    #[arg(long, value_name = "URL", required_unless_present = "network")]
+    to: Option<Service>,
+    /// Instead of --to, publish this network or address of the site in the VPN, such as 10.0.0.0/24. Needs --private.
+    /// Repeating the command replaces the network, its ports and its included targets
+    #[arg(long, value_name = "NETWORK", value_parser = network::addresses)]
+    #[arg(conflicts_with_all = ["to", "alias", "port", "allow", "here", "public", "pin", "pin_file", "add"])]
+    network: Option<Ipv4Net>,
+    /// Open only these ports of the network, such as 22 or 8000-8100/udp (can be repeated) [default: all]
+    #[arg(long, value_name = "RANGE", conflicts_with = "to")]
+    network_port: Vec<PortRange>,
+    /// Open this address and port of the network although a published target has them. The access settings of its
+    /// application don't apply there (can be repeated)
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = network::target, conflicts_with = "to")]
+    include_target: Vec<SocketAddrV4>,
     /// Open this port on the nodes for tcp:// or udp://, or the range that starts with it [default: the port of --to]
     #[arg(long)]
     port: Option<WantedPorts>,
     /// Allow only clients from this network to connect to tcp:// or udp:// (can be repeated)
-    #[arg(long, value_name = "NETWORK", value_parser = network, conflicts_with = "public")]
+    #[arg(long, value_name = "NETWORK", value_parser = typed::network, conflicts_with = "public")]
     allow: Vec<IpNet>,
     /// The application runs on this host, which is a node: allow exactly its address and port. Needs root
     #[arg(long)]
@@ -137,10 +154,14 @@ struct Wanted<'a> {
 }
 
 pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure> {
+    if let Some(addresses) = args.network {
+        return Box::pin(network::run(session, args, addresses)).await;
+    }
+    let service = args.to.as_ref().ok_or_else(|| Failure::usage("missing address: use --to or --network"))?;
     let host = &args.name;
-    let (to, here) = address(session, args)?;
+    let (to, here) = address(session, args, service)?;
     let pin = args.pin.choose()?;
-    let ports = public_ports(args, pin.is_some())?;
+    let ports = public_ports(args, service, pin.is_some())?;
     let tls = &args.tls.patch(session).await?;
     let site = match &args.site {
         None if args.here => Some(this_node(session).await?.name.to_string()),
@@ -218,10 +239,10 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
 }
 
 /// The address of the application, if it can be published like this. If it runs on this host, its IP address as well.
-fn address(session: &Session, args: &Publish) -> Result<(Service, Option<IpAddr>), Failure> {
+fn address(session: &Session, args: &Publish, service: &Service) -> Result<(Service, Option<IpAddr>), Failure> {
     let host = &args.name;
-    let range = args.to.range;
-    let mut to = args.to.address.clone();
+    let range = service.range;
+    let mut to = service.address.clone();
     if to.host.eq_ignore_ascii_case(host.as_str()) {
         return Err(Failure::usage(format!("{host} cannot point to itself"))
             .hint("Give --to the address of the application in the network of the site."));
@@ -245,13 +266,13 @@ fn address(session: &Session, args: &Publish) -> Result<(Service, Option<IpAddr>
 }
 
 /// Returns the ports that the nodes open, and checks that the options fit the kind of service.
-fn public_ports(args: &Publish, has_pin: bool) -> Result<Option<Ports>, Failure> {
-    if !args.tls.is_empty() && args.to.address.method != Method::Https {
+fn public_ports(args: &Publish, service: &Service, has_pin: bool) -> Result<Option<Ports>, Failure> {
+    if !args.tls.is_empty() && service.address.method != Method::Https {
         return Err(Failure::usage(
             "--tls-verify, --tls-roots and --tls-server-name need --to https://HOST:PORT",
         ));
     }
-    if args.to.is_web() {
+    if service.is_web() {
         return match args.port.is_none() && args.allow.is_empty() {
             true => Ok(None),
             false => Err(Failure::usage("--port and --allow need --to tcp://HOST:PORT or udp://HOST:PORT")
@@ -262,7 +283,7 @@ fn public_ports(args: &Publish, has_pin: bool) -> Result<Option<Ports>, Failure>
         return Err(Failure::usage("accounts and PINs can't protect a TCP or UDP port")
             .hint("Use --public if anyone can connect, --allow NETWORK to limit the clients, or --private for the VPN."));
     }
-    args.to.public_ports(args.port).map(Some).map_err(Failure::usage)
+    service.public_ports(args.port).map(Some).map_err(Failure::usage)
 }
 
 /// Waits for the connector, if it is missing, and for the application. Returns what was found, and warnings.
@@ -273,7 +294,7 @@ async fn until_it_answers(
 ) -> Result<(Vec<(String, Found)>, Vec<String>), Failure> {
     let working = async {
         if is_missing {
-            check.connector(patience.unwrap_or(CONNECTOR_PATIENCE)).await?;
+            wait::connector(check.session, &check.published.site, patience.unwrap_or(CONNECTOR_PATIENCE)).await?;
         }
         let found = check.application(patience.unwrap_or(APPLICATION_PATIENCE)).await?;
         let mut warnings = check.unchecked(&found);
@@ -283,6 +304,11 @@ async fn until_it_answers(
         }
         Ok((found, warnings))
     };
+    interruptible(working).await
+}
+
+/// Waits for a result, or until the user interrupts the command.
+async fn interruptible<T>(working: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     tokio::select! {
         result = working => result,
         _ = tokio::signal::ctrl_c() => Err(Failure::unavailable("interrupted: what was created stays")

@@ -72,6 +72,7 @@ pub(crate) async fn unpublish(session: &Session, args: &Unpublish) -> Result<(),
     let parts = [
         args.port.is_none().then(|| format!("the resource {host} with its settings")),
         listed("other name", &aliases).filter(|_| args.port.is_none()),
+        listed("network", resource.network_addresses.as_slice()).filter(|_| args.port.is_none()),
         listed("target", &addresses),
         listed("port", &ports),
         domain.as_ref().map(|domain| format!("the unused domain {}", domain.base_domain)),

@@ -15,7 +15,7 @@ use pangolin_core::{
     values::pem,
 };
 use pangolin_wire::{
-    AccessMode, CreatedAccessKey, Issuer, Node, Port, Target, TargetCondition,
+    AccessMode, CreatedAccessKey, Issuer, Node, Port, Site, Target, TargetCondition,
     client::{VisitError, Visitor},
     endpoints::{DeleteAccessKey, GetInternalIssuer, GetNodes, GetPorts, GetSite, GetTarget, PutAccessKey},
 };
@@ -56,6 +56,22 @@ pub(super) enum Found {
     Unseen(String),
 }
 
+/// Waits until the connector of a site has registered.
+pub(super) async fn connector(session: &Session, site: &Site, patience: Duration) -> Result<(), Failure> {
+    let end = Instant::now() + patience;
+    loop {
+        let now: Site = session.parse(&session.call(GetSite(site.site_id)).await?)?;
+        if now.connector.is_some() {
+            return Ok(());
+        }
+        if Instant::now() >= end {
+            return Err(Failure::unavailable(format!("the site {} has no connector yet", site.nice_id))
+                .hint("What was created stays. Repeat the command for another invitation."));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
 /// Looks at a published name as its visitors do.
 pub(super) struct Check<'a> {
     pub(super) session: &'a Session,
@@ -79,24 +95,6 @@ impl Check<'_> {
         match port(&self.places) {
             443 => format!("https://{host}/"),
             port => format!("https://{host}:{port}/"),
-        }
-    }
-
-    /// Waits until the site's connector has registered.
-    pub(super) async fn connector(&self, patience: Duration) -> Result<(), Failure> {
-        let site = &self.published.site;
-        let end = Instant::now() + patience;
-        loop {
-            let now: pangolin_wire::Site =
-                self.session.parse(&self.session.call(GetSite(site.site_id)).await?)?;
-            if now.connector.is_some() {
-                return Ok(());
-            }
-            if Instant::now() >= end {
-                return Err(Failure::unavailable(format!("the site {} has no connector yet", site.nice_id))
-                    .hint("What was created stays. Repeat the command for another invitation."));
-            }
-            tokio::time::sleep(PAUSE).await;
         }
     }
 

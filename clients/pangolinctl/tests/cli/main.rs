@@ -8,6 +8,7 @@ mod automatic_bans;
 #[allow(dead_code, reason = "the tests of the API use the rest")]
 mod backups;
 mod bans;
+mod networks;
 #[path = "../../../../control/api/tests/rest/no_dns.rs"]
 mod no_dns;
 #[path = "../../../../control/api/tests/rest/no_keyring.rs"]

@@ -34,6 +34,7 @@ mod keyring;
 mod locations;
 pub(crate) mod manifest;
 pub(crate) mod member;
+mod network;
 mod node;
 mod node_conditions;
 mod oidc;
@@ -71,6 +72,7 @@ mod verdict;
 mod visitor_pages;
 mod visits;
 mod vpn;
+mod vpn_routes;
 mod what_if;
 mod whoami;
 mod why;
@@ -151,6 +153,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         dns_providers::routes,
         device::routes,
         vpn::routes,
+        network::routes,
         floating::routes,
         identity::routes,
         import::routes,

@@ -2,18 +2,22 @@
 
 use pangolin_core::{
     ClusterState, DomainId, ResourceId, SiteId, Slug, TargetId,
-    model::{Batch, DomainSpec, Key, OrgSpec, ResourceSpec, Secret, SiteSpec, Spec, TargetSpec, UsersSpec},
+    model::{
+        Batch, DomainSpec, Key, NetworkSpec, OrgSpec, ResourceSpec, Secret, SiteSpec, Spec, TargetSpec, UsersSpec,
+    },
+    values::feature,
 };
 use pangolin_wire::{ApplicationTarget, Code, CreateApplication, endpoints::PutApplication};
 
 use super::{
-    access, access_warnings::unprotected_ports, credentials::Credential, pangolin, resource, target,
+    access, access_warnings::unprotected_ports, credentials::Credential, network, pangolin, resource, target,
 };
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
+    settings::require_level,
     view::View,
 };
 
@@ -27,6 +31,9 @@ pub(super) async fn publish(call: CallTo<PutApplication>) -> Reply<PutApplicatio
         call.view().org(&org)?;
     }
     check(&wanted)?;
+    if wanted.network.is_some() {
+        require_level(&call.state, feature::SIXTH, "a network")?;
+    }
     let pin = match &wanted.pin {
         Some(pin) => Some(Secret(access::hash(&org, pin).await?)),
         None => None,
@@ -61,11 +68,13 @@ pub(super) async fn publish(call: CallTo<PutApplication>) -> Reply<PutApplicatio
     };
     let records = wanted.new_domain.as_ref().and_then(|name| super::domain::known_records(&call.state, name));
     Ok(response.with_warnings(
-        warnings.into_iter().chain(records).chain(super::vpn::warnings(&changed.state, found)),
+        warnings.into_iter().chain(records).chain(network::warnings(&changed.state, found)),
     ))
 }
 
 fn check(wanted: &CreateApplication) -> Result<(), ApiFailure> {
+    let has_targets = wanted.target.is_some() || !wanted.targets.is_empty();
+    let is_network = wanted.network.is_some();
     let (field, reason) = if wanted.public && (wanted.members || wanted.pin.is_some()) {
         ("public", "public contradicts members and a PIN: use one of them".to_owned())
     } else if wanted.public && wanted.resource_id.is_some() {
@@ -74,7 +83,13 @@ fn check(wanted: &CreateApplication) -> Result<(), ApiFailure> {
         ("newDomain", "the resource has a domain already: omit newDomain".to_owned())
     } else if wanted.new_site.is_some() && wanted.site_id.is_some() {
         ("newSite", "siteId and newSite exclude each other: use one of them".to_owned())
-    } else if wanted.resource_id.is_none() && wanted.target.is_none() && wanted.targets.is_empty() {
+    } else if is_network && (has_targets || wanted.local_node_id.is_some()) {
+        ("network", "a network needs a connector, and has no targets: omit target, targets and localNodeId".to_owned())
+    } else if is_network && (wanted.public || wanted.pin.is_some()) {
+        ("network", "a network is only for people with an account: omit public and pin".to_owned())
+    } else if !is_network && wanted.network_ports.len() + wanted.included_targets.len() > 0 {
+        ("network", "missing field `network`: networkPorts and includedTargets need it".to_owned())
+    } else if wanted.resource_id.is_none() && !has_targets && !is_network {
         ("target", "missing field `target`: a new resource needs target or targets".to_owned())
     } else if wanted.targets.len() > TARGETS_MAX {
         ("targets", format!("too many targets: the limit is {TARGETS_MAX}"))
@@ -111,6 +126,9 @@ impl Publication<'_> {
         if wanted.members {
             resource.access.sign_in.get_or_insert_with(UsersSpec::default).members = true;
         }
+        if let Some(addresses) = &wanted.network {
+            resource.network = Some(self.network(addresses, resource.network.as_ref())?);
+        }
         wanted.settings.iter().try_for_each(|patch| self.call.patch_spec(&mut resource, &patch.to_json()))?;
         self.put(Key::Resource(id), resource.into())?;
         if wanted.new_org && !self.view.state.orgs().contains_key(self.org) {
@@ -123,7 +141,8 @@ impl Publication<'_> {
             let (key, usual) = self.new_target(id, self.view.site(new.site_id)?.id);
             self.put(key, target::merged(&usual.into(), new)?)?;
         }
-        if !wanted.targets.is_empty() || wanted.new_site.is_some() || wanted.local_node_id.is_some() {
+        let needs_site = !wanted.targets.is_empty() || wanted.new_site.is_some() || wanted.local_node_id.is_some();
+        if needs_site && wanted.network.is_none() {
             let site = self.site()?;
             wanted.targets.iter().try_for_each(|target| self.put_target(id, site, target))?;
         }
@@ -159,6 +178,22 @@ impl Publication<'_> {
             None => resource::domain_and_host(self.view, org, Some(host.clone()), None, None)?.0,
         };
         Ok((ResourceId(self.batch.new_id()), ResourceSpec::new(org.clone(), domain, host.clone())))
+    }
+
+    /// Returns the network in the request. Without a site, it stays in that of `before`.
+    fn network(&mut self, addresses: &str, before: Option<&NetworkSpec>) -> Result<NetworkSpec, ApiFailure> {
+        let wanted = self.wanted;
+        let site_id = match before.filter(|_| wanted.site_id.is_none() && wanted.new_site.is_none()) {
+            Some(known) => known.site_id,
+            None => self.site()?,
+        };
+        network::check_connector(self.view.state, site_id, before)?;
+        Ok(NetworkSpec {
+            site_id,
+            addresses: network::parse_addresses(addresses, "network")?,
+            ports: network::parse_ports(&wanted.network_ports, "networkPorts")?,
+            included_targets: network::parse_targets(&wanted.included_targets)?,
+        })
     }
 
     fn site(&mut self) -> Result<SiteId, ApiFailure> {

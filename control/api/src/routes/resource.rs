@@ -215,6 +215,7 @@ pub(super) fn render(state: &ClusterState, resource: &record::Resource) -> Resou
         settings: None,
         middlewares: spec.middlewares,
         maintenance: Maintenance::new(spec.maintenance, access::now()),
+        network_addresses: spec.network.as_ref().map(|network| network.addresses.to_string()),
         only_ports: state.has_only_ports(resource),
         private_ports: spec.private_ports.keys().map(ToString::to_string).collect(),
         ports: spec.ports.keys().map(ToString::to_string).collect(),

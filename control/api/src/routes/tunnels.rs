@@ -118,10 +118,13 @@ async fn invite(call: CallTo<PutInvitation>) -> Reply<PutInvitation> {
         }
         false => ApiFailure::not_found(&Object::Site(site)),
     })?;
+    let networks = super::network::addresses_at(&changed.state, site);
+    let install_command = call.app.node.install_command(&invitation, secret).await;
     let response = CreatedInvitation {
         invitation: invitation.to_string(),
         invitation_id: Some(secret_id(&secret)),
-        install_command: call.app.node.install_command(&invitation, secret).await,
+        install_command: install_command.map(|line| line + &pangolin_wire::allow_network_options(&networks)),
+        networks,
         expires_at: known.expires_at.into(),
     };
     Ok(ApiResponse::new(changed.revision, format!("invitation for site {site} created"), response))

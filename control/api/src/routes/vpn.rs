@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use ipnet::IpNet;
 use pangolin_core::{
     Body, ClusterState, NodeId,
-    access::vpn::ProfileState,
+    access::{networks::missing_routes, vpn::ProfileState},
     explain::problems::vpn::{gateway_failure, shared_profiles},
     model::{
         Key,
@@ -26,7 +26,7 @@ use pangolin_wire::{
     endpoints::{DeleteVpn, DevicesQuery, GetVpn, GetVpnProfiles, PageQuery, PutVpn, PutVpnProfile},
 };
 
-use super::access::now;
+use super::{access::now, vpn_routes};
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
@@ -45,6 +45,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(enable);
     routes.add(disable);
     routes.add(create_profile);
+    routes.add(vpn_routes::complete);
     routes.add(list_profiles);
 }
 
@@ -180,7 +181,7 @@ async fn disable(call: CallTo<DeleteVpn>) -> Reply<DeleteVpn> {
 async fn create_profile(call: CallTo<PutVpnProfile>) -> Reply<PutVpnProfile> {
     let PutVpnProfile(id) = call.path();
     let user = call.view().user(id)?;
-    let CreateVpnProfile { name, public_key, lifetime_seconds, dns } = call.body()?;
+    let CreateVpnProfile { name, public_key, lifetime_seconds, dns, names_only } = call.body()?;
     let until = call.app.cluster.corrected_clock()
         + super::device::lifetime(lifetime_seconds.unwrap_or(PROFILE_DAYS * 86_400))?;
     let invalid_key =
@@ -190,7 +191,8 @@ async fn create_profile(call: CallTo<PutVpnProfile>) -> Reply<PutVpnProfile> {
         None => wireguard::new_key().map(|(private, public)| (Some(private), public)).ok_or_else(no_key)?,
     };
     let new = NewProfile { user: id, name, public_key, until, session: None };
-    let changed = call.propose(Body::Vpn(VpnChange::ProfileAdded(new).into())).await?;
+    let change = vpn_routes::addition(&call.state, user, new, names_only)?;
+    let changed = call.propose(Body::Vpn(change.into())).await?;
     let state = &*changed.state;
     let email = &user.email;
     // A repeated request gets the outcome of the first one, which had another key.
@@ -216,24 +218,30 @@ async fn create_profile(call: CallTo<PutVpnProfile>) -> Reply<PutVpnProfile> {
                 }),
             (!state.allows_local_credentials(id)).then(|| super::person::outlasts_provider("profile", email)),
         ];
+    let routes = state.profile_routes(&profile_id(public_key));
+    let local_networks = vpn_routes::local_network_warnings(&call, state, routes);
     let configuration =
-        setup.configuration(stored, private_key.as_deref().map(String::as_str), dns != Some(false));
+        setup.configuration(stored, routes, private_key.as_deref().map(String::as_str), dns != Some(false));
     let created = CreatedVpnProfile {
         profile: render(state, stored),
         configuration,
         file_name: state.profile_file_name(),
     };
     let message = format!("profile {} of {email} added", created.profile.profile_id);
-    Ok(ApiResponse::new(changed.revision, message, created).with_warnings(warnings.into_iter().flatten()))
+    Ok(ApiResponse::new(changed.revision, message, created)
+        .with_warnings(warnings.into_iter().flatten().chain(local_networks)))
 }
 
 fn email<'a>(state: &'a ClusterState, profile: &access::VpnProfile) -> &'a str {
     state.users().get(&profile.user).map_or("", |user| &user.email)
 }
 
-fn render(state: &ClusterState, profile: &access::VpnProfile) -> VpnProfile {
+pub(super) fn render(state: &ClusterState, profile: &access::VpnProfile) -> VpnProfile {
+    let id = profile_id(profile.public_key);
     VpnProfile {
-        profile_id: profile_id(profile.public_key),
+        networks: vpn_routes::addresses(state.profile_routes(&id)),
+        missing_networks: vpn_routes::addresses(&missing_routes(state, &id)),
+        profile_id: id,
         user_id: profile.user,
         email: email(state, profile).to_owned(),
         name: profile.name.clone(),

@@ -17,6 +17,7 @@ mod levels;
 mod limits;
 mod manifests;
 mod members;
+mod networks;
 mod no_dns;
 mod no_keyring;
 mod oidc;

@@ -32,7 +32,7 @@ const CASES: &[([u16; 8], &str)] = &[
         GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetOrgRules GetRoles GetRole GetApiKey GetAccess
         GetOrgBans GetAccessExplanation GetAdmissions GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
-        GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions GetOidc",
+        GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions GetOidc GetResourceNetwork",
     ),
     (
         [OK, 403, OK, 403, 404, 404, 404, 401],
@@ -44,7 +44,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PostResourceGuests PostResourceGuestAdd PostResourceGuestRemove
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgRules PostOrgSignIn
         PutOrgBan PostOrgBanRemoval PutOrgBanExemption PostOrgBanExemptionRemoval
-        PostObjectSettings PutApplication GetObjectExport DeleteRestrictions PostSiteHandOver
+        PostObjectSettings PostResourceNetwork PutApplication GetObjectExport DeleteRestrictions PostSiteHandOver
         GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
         PutAccessKey DeleteAccessKey DeleteAdmission DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
         PostResourceSettings PostTargetSettings PutDeviceAuthorities DeleteDeviceAuthorities PutRevokedDevice PostOidc DeleteOidc",
@@ -78,7 +78,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PutBan PostBanRemoval PutBanExemption PostBanExemptionRemoval
         PostTimeReset PutDnsProvider PostDnsProviderResume DeleteDnsProvider
         PostBranding PostUserSuspend PostUserResume DeleteUserCredential PutUserToken DeleteAccountLink PutDevice DeleteDevice
-        PutVpn DeleteVpn PutVpnProfile PutFloatingAddress PostFloatingMove PostFloatingResume DeleteFloatingAddress
+        PutVpn DeleteVpn PutVpnProfile PostVpnProfileCompletion PutFloatingAddress PostFloatingMove PostFloatingResume DeleteFloatingAddress
         PutAlertChannel DeleteAlertChannel PostAlertTest PutCrowdSec DeleteCrowdSec PutHeartbeat DeleteHeartbeat PostHeartbeatTest PutLocationUpload PutLocationPart PutLocationDatabase DeleteLocationDatabase
         PostRequestRetention PostNearestNode
         PostDatabaseAdopt PostDatabaseSwitchover PostDatabaseFailover PostDatabasePause PostDatabaseResume PostDatabaseRebuild
@@ -91,7 +91,7 @@ const CASES: &[([u16; 8], &str)] = &[
 const RECENT_SIGN_IN: &str = "
     PutLocationDatabase DeleteLocationDatabase
     PostControlHost PostControlHostRemove PostResourceRename PutMember PutFloatingAddress PostOidc PostOidcKeyRotation
-    PostBackupExport PutBackupBucket DeleteBackupBucket
+    PostBackupExport PutBackupBucket DeleteBackupBucket PostResourceNetwork PostVpnProfileCompletion
     PutImportedUser DeleteRestrictions PostSiteHandOver PutDnsProvider PostDnsProviderResume
     PutUser PostUser PutUserLink PutAdministratorLink DeleteSecondFactor PostOrgUser PostOrgRules PostOrgSignIn PutRole PostRole PutApiKey
     PutResourceRule PostResourceRule DeleteResourceRule PostResourcePassword PostResourcePin PostResourceBasic

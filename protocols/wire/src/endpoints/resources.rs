@@ -3,7 +3,9 @@
 use pangolin_core::{ResourceId, SiteId, Slug};
 
 use super::{declaration::endpoints, parameter::query};
-use crate::{CreateApplication, RenameResource, Resource, ResourceSummaryList, UpdateAliases};
+use crate::{
+    CreateApplication, NetworkInfo, RenameResource, Resource, ResourceSummaryList, SetNetwork, UpdateAliases,
+};
 
 query! {
     /// Selects resources.
@@ -44,6 +46,14 @@ endpoints! {
     /// Add and remove aliases: further host names with the same targets and access settings.
     PostResourceAliases(resource: ResourceId) = POST "/resource/{resourceId}/aliases"
         { permission: Owner, body: UpdateAliases, response: 200 Resource }
+    /// Show the network of a resource, and whether the connector of its site carries it.
+    /// A resource without a network gets 404.
+    GetResourceNetwork(resource: ResourceId) = GET "/resource/{resourceId}/network"
+        { permission: Owner, response: 200 NetworkInfo }
+    /// Change the network of a resource.
+    /// A resource without one needs `siteId` and `addresses`.
+    PostResourceNetwork(resource: ResourceId) = POST "/resource/{resourceId}/network"
+        { permission: Owner, body: SetNetwork, response: 200 NetworkInfo, recent_sign_in: true }
     /// Publish a name as one change: its resource, access, targets and ports, and a missing organisation, domain or site.
     PutApplication(org: Slug) = PUT "/org/{orgId}/application"
         { permission: Owner, body: CreateApplication, response: 201 Resource, secret_body: true, recent_sign_in: true }

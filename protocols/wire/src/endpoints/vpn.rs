@@ -18,6 +18,10 @@ endpoints! {
     /// A repeated request gets 409, because the cluster does not store the key.
     PutVpnProfile(user: UserId) = PUT "/user/{userId}/vpn-profile"
         { permission: Administrator, body: CreateVpnProfile, response: 201 CreatedVpnProfile, recent_sign_in: true }
+    /// Add the missing networks and gateways to a VPN profile.
+    /// The profile keeps its key, so the configuration has the placeholder `YOUR_PRIVATE_KEY`.
+    PostVpnProfileCompletion(profile: String) = POST "/vpn/profile/{profileId}/complete"
+        { permission: Administrator, response: 200 CreatedVpnProfile, recent_sign_in: true }
     /// List the VPN profiles of all users.
     /// To remove one, delete the credential `vpn-ID` of its user.
     GetVpnProfiles = GET "/vpn/profiles"

@@ -276,7 +276,10 @@ fn names(
         Named::New => is_new(states, resource),
         Named::User => visit.visitor.contains(&states[1].users()[&chosen.user].email[..3]),
         Named::Everywhere(visitors) => is_among(visitors),
-        Named::Site => states[1].targets_of(resource).any(|target| target.site == chosen.site),
+        Named::Site => {
+            states[1].targets_of(resource).any(|target| target.site == chosen.site)
+                || states[1].network_of(resource).is_some_and(|network| network.site_id == chosen.site)
+        }
     }
 }
 

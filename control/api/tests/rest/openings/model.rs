@@ -32,7 +32,7 @@ const VISITORS: [&str; 12] = [
 /// The address of each client, and whether it comes through the proxy.
 const CLIENTS: [([u8; 4], bool); 3] =
     [([192, 0, 2, 1], false), ([198, 51, 100, 1], false), ([192, 0, 2, 1], true)];
-/// The path of a visit to a private port.
+/// The path of a visit to a private port or a network.
 const PRIVATE_PORT: &str = "private port";
 const PROXY: [u8; 4] = [10, 0, 0, 1];
 
@@ -80,6 +80,14 @@ pub(super) fn reached(state: &ClusterState) -> Reached {
                 .get(&port.host)
                 .filter(|route| route.access.is_some() && admits(state, route, &port.host, &visit, peer));
             found.extend(route.map(|route| (visit, route.resource)));
+        }
+        for resource in plan.networks.keys() {
+            let host = &state.resources()[resource].host;
+            let visit = Visit { place: host.to_string(), visitor: "ada 2 vpn", client, path: PRIVATE_PORT };
+            let route = plan.routes.get(host).filter(|route| route.access.is_some());
+            if route.is_some_and(|route| admits(state, route, host, &visit, peer)) {
+                found.insert(visit, *resource);
+            }
         }
         for name in NAMES.into_iter().filter(|_| !is_banned) {
             let host: HostName = format!("{name}.{DOMAIN}").parse().expect("a name");

@@ -16,7 +16,7 @@ pub(super) enum Named {
     User,
     /// That of the visitors who begin with one of these texts, everywhere.
     Everywhere(&'static [&'static str]),
-    /// Everything at the resources with a target in the site.
+    /// Everything at the resources with a target or a network in the site.
     Site,
 }
 
@@ -31,6 +31,12 @@ pub(super) const REQUESTS: &[(&str, &str, Named)] = &[
     ("PutApplication", r#"{"fullDomain": "$HOST", "public": true, "target": $TARGET}"#, New),
     ("PutApplication", r#"{"fullDomain": "$HOST", "members": true, "target": $TARGET}"#, New),
     ("PutApplication", r#"{"fullDomain": "$HOST", "pin": "123456", "target": $TARGET}"#, New),
+    (
+        "PutApplication",
+        r#"{"fullDomain": "$HOST", "members": true, "siteId": $SITE, "network": "10.0.0.0/24"}"#,
+        New,
+    ),
+    ("PostResourceNetwork", r#"{"siteId": $SITE, "addresses": "10.0.1.0/24"}"#, Resource),
     ("PostResource", r#"{"enabled": true}"#, Resource),
     ("PostResource", r#"{"enabled": false}"#, Nothing),
     ("PostResource", r#"{"middlewares": ["deny@file"]}"#, Nothing),
@@ -169,7 +175,7 @@ pub(super) const CREDENTIALS: &str = "
     PutApiKey PostRole PutUserLink PutAdministratorLink PutUserToken PutDevice PutDeviceAuthorities DeleteSecondFactor
     DeleteUserCredential PutIdentityProvider PutMailServer PostSiteSecret PutInvitation PutProvisioningKey PutToken
     PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset PutMember PutVpn PutVpnProfile
-    PostOidcKeyRotation";
+    PostOidcKeyRotation PostVpnProfileCompletion";
 
 /// These routes can't give a visitor access to a name or a port.
 pub(super) const OPEN_NOTHING: &str = "

@@ -45,16 +45,16 @@ pub(in crate::pages) fn trust(is_internal: bool) -> (&'static str, &'static str,
 }
 
 pub(super) fn with_invitation(
-    CreatedInvitation { invitation, install_command, expires_at, .. }: &CreatedInvitation,
+    CreatedInvitation { invitation, install_command, networks, expires_at, .. }: &CreatedInvitation,
 ) -> Markup {
     let expiry = html! { p.soft { "The invitation works once, and expires in " (text::duration(expires_at.0.since(pangolin_host::clock::now()))) "." } };
-    let invitation = shell_word(invitation);
+    let arguments = format!("{}{}", shell_word(invitation), pangolin_wire::allow_network_options(networks));
     let without_root = choice(
         "Linux without root",
         false,
         "With the program on the host, this command runs in the foreground. \
          It keeps its credentials in `~/.local/state/pangolin-connector`, so you can repeat it:",
-        &format!("pangolin-connector run {invitation}"),
+        &format!("pangolin-connector run {arguments}"),
         &expiry,
     );
     if let Some(line) = install_command {
@@ -71,7 +71,7 @@ pub(super) fn with_invitation(
             "Linux with systemd",
             true,
             "Install the package `pangolin-connector`, or copy the program to the host. This command starts it as a service:",
-            &format!("sudo pangolin-connector install {invitation}"),
+            &format!("sudo pangolin-connector install {arguments}"),
             &expiry,
         ))
         (without_root)
@@ -80,7 +80,7 @@ pub(super) fn with_invitation(
             false,
             "Unpack the archive of the connector, and run `docker build --tag pangolin-connector .` in it. \
                 The volume keeps the credentials:",
-            &format!("docker run --detach --restart always {volume} pangolin-connector run {invitation}"),
+            &format!("docker run --detach --restart always {volume} pangolin-connector run {arguments}"),
             &expiry,
         ))
     }
