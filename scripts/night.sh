@@ -92,7 +92,7 @@ long_tests() {
 
 # These tests check times, so they run alone.
 vpn_tests() {
-    ./scripts/ci/install-tools.sh sshd
+    ./scripts/ci/install-tools.sh sshd smbd smbclient nmap
     cargo build --locked --workspace --bins --tests || return
     "$isolated" cargo test --locked --workspace --test black_box -- --ignored --test-threads 1 --nocapture vpn::
 }

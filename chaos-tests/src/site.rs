@@ -22,6 +22,8 @@ pub const ORG: &str = "demo";
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause between two checks while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Shell command that runs a program with another `/etc/hosts`, which is the first argument.
+const WITH_HOST_NAMES: &str = r#"mount --bind "$1" /etc/hosts && shift && exec "$@""#;
 
 /// An organisation, and the domain in which it publishes.
 #[derive(Clone, Debug)]
@@ -172,6 +174,31 @@ impl Site {
         command.args(&self.connector_command);
         self.program_host.configure(&mut command);
         self.connector = Some(Process::spawn("connector", command, &self.connector_log)?);
+        Ok(())
+    }
+
+    /// Restarts the connector with one more `--allow-network`.
+    ///
+    /// # Errors
+    /// The connector can't be started.
+    pub fn allow_network(&mut self, network: &str) -> Result<()> {
+        self.kill_connector();
+        self.connector_command.extend(["--allow-network", network].map(str::to_owned));
+        self.start_connector()
+    }
+
+    /// Lets the connector resolve the names in these lines of `/etc/hosts`, from its next start. That start needs root.
+    ///
+    /// # Errors
+    /// The file can't be written.
+    pub fn set_host_names(&mut self, lines: &str) -> Result<()> {
+        let file = self.connector_log.with_extension("hosts");
+        std::fs::write(&file, format!("127.0.0.1 localhost\n{lines}\n"))?;
+        let program = std::mem::replace(&mut self.connector_program, "unshare".into());
+        let mut command = ["--mount", "sh", "-c", WITH_HOST_NAMES, "sh"].map(str::to_owned).to_vec();
+        command.extend([file.display().to_string(), program.display().to_string()]);
+        command.append(&mut self.connector_command);
+        self.connector_command = command;
         Ok(())
     }
 

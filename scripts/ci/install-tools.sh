@@ -8,7 +8,7 @@ set -euo pipefail
 # command:package
 NEEDED=(cc:gcc make:make curl:curl dig:dnsutils jq:jq sqlite3:sqlite3 ip:iproute2 nft:nftables ps:procps nsd:nsd knotd:knot knsupdate:knot-dnsutils pdns_server:pdns-backend-sqlite3 unbound:unbound pebble:pebble promtool:prometheus wireguard-go:wireguard-go wg-quick:wireguard-tools dnsviz:dnsviz ethtool:ethtool file:file patch:patch systemd-analyze:systemd mmdebstrap:mmdebstrap openssl:openssl python3:python3 pgrep:procps initdb:postgresql pgbouncer:pgbouncer redis-cli:redis-server chromium:chromium chromium-headless-shell:chromium-headless-shell gtlsclient:ngtcp2-client nginx:nginx caddy:caddy node:nodejs npm:npm)
 # These are installed only if their command is named.
-[[ $# -eq 0 ]] || NEEDED+=(qemu-system-x86_64:qemu-system-x86 busybox:busybox-static depmod:kmod xz:xz-utils tinyproxy:tinyproxy-bin mosquitto:mosquitto pip3:python3-pip sshd:openssh-server gpg:gpg gpg-agent:gpg-agent gpgv:gpgv keepalived:keepalived)
+[[ $# -eq 0 ]] || NEEDED+=(qemu-system-x86_64:qemu-system-x86 busybox:busybox-static depmod:kmod xz:xz-utils tinyproxy:tinyproxy-bin mosquitto:mosquitto pip3:python3-pip sshd:openssh-server smbd:samba smbclient:smbclient nmap:nmap gpg:gpg gpg-agent:gpg-agent gpgv:gpgv keepalived:keepalived)
 
 # CrowdSec is only unpacked, because its installation registers with a central service. tests/bans/crowdsec/server.rs looks here.
 unpack_crowdsec() {
@@ -43,6 +43,7 @@ if [[ $EUID -eq 0 ]] && command -v apt-get > /dev/null; then
             [[ " ${missing[*]} " != *" $server "* ]] || systemctl disable --now "$server" > /dev/null 2>&1 || true
         done
         [[ " ${missing[*]} " != *" openssh-server "* ]] || systemctl disable --now ssh > /dev/null 2>&1 || true
+        [[ " ${missing[*]} " != *" samba "* ]] || systemctl disable --now smbd nmbd > /dev/null 2>&1 || true
         exit 0
     fi
     echo "note: apt-get did not install them (see /tmp/pangolin-packages.log); continuing without: ${missing[*]}"

@@ -5,7 +5,7 @@ use tokio::time::timeout;
 
 use super::{
     ends::End,
-    paths::{INTERFACE_AT_NODE, LOCAL_SITE, NO_INTERFACE, Path, Paths},
+    paths::{INTERFACE_AT_NODE, LOCAL_SITE, NETWORK_WITHOUT_INTERFACE, NO_INTERFACE, Path, Paths},
     visitor::Protocol,
 };
 use crate::hosts::TIMEOUT;
@@ -35,7 +35,7 @@ async fn assert_broken(path: &Path, end: &mut End) {
 
 /// Targets notice it at once, and visitors after the timeout of the tunnel.
 pub(super) async fn kill_connector(paths: &mut Paths, waits_for_visitors: bool) {
-    let all = open(paths, &[NO_INTERFACE, INTERFACE_AT_NODE]).await;
+    let all = open(paths, &[NO_INTERFACE, INTERFACE_AT_NODE, NETWORK_WITHOUT_INTERFACE]).await;
     paths.kill_connector_without_interface();
     for Open { path, mut visitor, mut target } in all {
         assert_broken(&path, &mut target).await;

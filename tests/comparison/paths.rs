@@ -19,7 +19,10 @@ use super::{
 };
 use crate::{
     hosts::{TIMEOUT, wait_for},
-    vpn::lab::{Lab, ROUTER, SECOND_SITE, SITE, nft, until},
+    vpn::{
+        lab::{Lab, ROUTER, SECOND_SITE, SITE, nft, until},
+        lan::{HOSTS, LAN, Lan, named_addresses, publish_lan},
+    },
 };
 
 /// The node with a network interface for its tunnels.
@@ -36,6 +39,8 @@ pub(super) const INTERFACE_AT_NODE: &str = "an interface at the node";
 pub(super) const OVER_TLS: &str = "WireGuard over TLS";
 /// The route on which the first node connects to the target itself.
 pub(super) const LOCAL_SITE: &str = "a local site";
+/// The route to an unpublished host, on which both the node and the connector have their own TCP.
+pub(super) const NETWORK_WITHOUT_INTERFACE: &str = "a network, without an interface";
 /// The first of the public ports. Each site has one.
 const FIRST_PORT: u16 = 2000;
 const PRIVATE_PORT: u16 = 22;
@@ -99,6 +104,7 @@ pub(super) struct Paths {
     /// The connection without a cluster.
     pub(super) direct: Path,
     sites: Vec<Site>,
+    _lans: [Lan; 2],
     pub(super) lab: Lab,
 }
 
@@ -132,7 +138,7 @@ fn private_address(lab: &Lab, site: &str, node: usize) -> SocketAddr {
     let IpAddr::V4(any) = until("a private address", || lab.resolve(&format!("{site}-vpn"))) else {
         panic!("no IPv4 address")
     };
-    (Ipv4Addr::new(100, 88, 64 * node as u8, any.octets()[3]), PRIVATE_PORT).into()
+    (Ipv4Addr::new(100, 88, 64 * node as u8 + any.octets()[2] % 64, any.octets()[3]), PRIVATE_PORT).into()
 }
 
 /// Returns the node that keeps the only tunnel of a site. The leader first moves it away from the control socket, which ends
@@ -152,7 +158,8 @@ async fn final_home(cluster: &Cluster, site: &Site) -> usize {
 impl Paths {
     /// Returns none if this machine can't run the test.
     pub(super) async fn start() -> Option<Self> {
-        let lab = Lab::start_with(&Connector::Pangolin(None), false, configure).await?;
+        let mut lab = Lab::start_with(&Connector::Pangolin(None), false, configure).await?;
+        lab.site.allow_network(LAN).expect("a connector");
         let log = std::fs::read_to_string(lab.cluster.nodes[WITH_INTERFACE].log()).expect("read");
         assert!(log.contains("backend=tun"), "{log}");
         let network = |position: usize| lab.network.plugs[position].network.clone();
@@ -170,7 +177,12 @@ impl Paths {
         ] {
             let host = Host { network: Some(network(position)), ..Host::default() };
             let label = format!("{name}-sample");
-            sites.push(Site::publish_on(&lab.cluster, name, &label, connector, host).await.expect("a site"));
+            let mut site =
+                Site::publish_on(&lab.cluster, name, &label, connector, host).await.expect("a site");
+            if name != "newt" {
+                site.allow_network(LAN).expect("a connector");
+            }
+            sites.push(site);
         }
         lab.ctl("site create rack");
         lab.ctl("site local rack --node n1");
@@ -186,6 +198,11 @@ impl Paths {
         ];
         for ((site, position), public_port) in hosts.into_iter().zip(FIRST_PORT..) {
             publish(&lab, site, targets.listen(&network(position)), public_port);
+        }
+        let lans = [Lan::new("home", &network(SITE)), Lan::new("office", &network(SECOND_SITE))];
+        // The first of these networks gets the literal addresses.
+        for site in ["home", "container", "office", "branch"] {
+            publish_lan(&lab, site, "--no-wait");
         }
         lab.add_profile("laptop");
         for site in &mut sites {
@@ -224,6 +241,24 @@ impl Paths {
                 all.push(Path { route, has_newt, visitor, targets: targets.clone() });
             }
         }
+        let ports = lans.each_ref().map(|lan| targets.listen_at(&lan.hosts[0], HOSTS[0]));
+        let by_name = |site: &str, node: usize| named_addresses(&lab, site, HOSTS[0])[node];
+        for (route, address, port) in [
+            ("a network, by address", IpAddr::from(HOSTS[0]), ports[0]),
+            ("a network, with interfaces", by_name("home", WITH_INTERFACE), ports[0]),
+            (NETWORK_WITHOUT_INTERFACE, by_name("container", IN_PROCESS), ports[0]),
+            ("a network, over TLS", by_name("office", IN_PROCESS), ports[1]),
+            ("a relay to a network", by_name("branch", (branch_node + 1) % 3), ports[0]),
+        ] {
+            let visitor = Visitor {
+                protocol: Protocol::Vpn,
+                network: lab.device.network.clone(),
+                address: SocketAddr::new(address, port),
+                host: String::new(),
+                authority: Arc::clone(&authority),
+            };
+            all.push(Path { route, has_newt: false, visitor, targets: targets.clone() });
+        }
         futures_util::future::join_all(all.iter().map(Path::wait_until_open)).await;
 
         let address = (Ipv4Addr::LOCALHOST, targets.listen(&network(SITE))).into();
@@ -235,7 +270,7 @@ impl Paths {
             authority,
         };
         let direct = Path { route: "direct", has_newt: false, visitor, targets };
-        Some(Self { all, direct, sites, lab })
+        Some(Self { all, direct, sites, _lans: lans, lab })
     }
 
     /// Replaces the fault of the network. Nodes always reach each other.

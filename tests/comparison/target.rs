@@ -1,6 +1,6 @@
 //! The application in a site. It passes each connection to the test that has announced its number.
 
-use std::{collections::HashMap, io, sync::Arc};
+use std::{collections::HashMap, io, net::Ipv4Addr, sync::Arc};
 
 use pangolin_chaos::host::Network;
 use parking_lot::Mutex;
@@ -21,7 +21,7 @@ const RESPONSE: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnect
 const UPGRADE: &str = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
                        Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n";
 
-/// Listens on loopback in several networks.
+/// Listens in several networks.
 #[derive(Clone, Default)]
 pub(super) struct Targets {
     expected: Arc<Mutex<Expected>>,
@@ -34,9 +34,14 @@ struct Expected {
 }
 
 impl Targets {
-    /// Returns the port.
+    /// Listens on loopback, and returns the port.
     pub(super) fn listen(&self, network: &Network) -> u16 {
-        let listener = network.within(|| Ok(std::net::TcpListener::bind("127.0.0.1:0")?)).expect("bound");
+        self.listen_at(network, Ipv4Addr::LOCALHOST)
+    }
+
+    /// Does the same at another address.
+    pub(super) fn listen_at(&self, network: &Network, address: Ipv4Addr) -> u16 {
+        let listener = network.within(move || Ok(std::net::TcpListener::bind((address, 0))?)).expect("bound");
         listener.set_nonblocking(true).expect("not blocking");
         let listener = TcpListener::from_std(listener).expect("a listener");
         let port = listener.local_addr().expect("an address").port();

@@ -20,10 +20,10 @@ use crate::{
     hosts::{TIMEOUT, back_up, copy, restore_on_second_host},
 };
 
-const CUT_OFF: &str = "table inet cut { chain in { type filter hook input priority 0; policy drop; }; \
+pub(super) const CUT_OFF: &str = "table inet cut { chain in { type filter hook input priority 0; policy drop; }; \
                        chain out { type filter hook output priority 0; policy drop; }; }";
 
-fn gateway_of(address: IpAddr) -> usize {
+pub(super) fn gateway_of(address: IpAddr) -> usize {
     let IpAddr::V4(address) = address else { panic!("{address} is not in the VPN") };
     usize::from(address.octets()[2] / 64)
 }

@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, Read as _, Write as _},
-    net::{IpAddr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket},
     time::{Duration, Instant},
 };
 
@@ -52,15 +52,20 @@ pub(crate) fn nft(network: &Network, rules: &str) {
 
 /// Returns what it receives on the TCP ports 7 and 8, and on UDP port 7.
 pub(crate) fn serve_echo(site: &Network) {
+    serve_echo_at(site, Ipv4Addr::LOCALHOST);
+}
+
+/// Does the same at another address.
+pub(crate) fn serve_echo_at(site: &Network, address: Ipv4Addr) {
     for port in [7, 8] {
-        let listener = site.within(move || Ok(TcpListener::bind(("127.0.0.1", port))?)).expect("bound");
+        let listener = site.within(move || Ok(TcpListener::bind((address, port))?)).expect("bound");
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 std::thread::spawn(move || io::copy(&mut &stream, &mut &stream));
             }
         });
     }
-    let socket = site.within(|| Ok(UdpSocket::bind("127.0.0.1:7")?)).expect("bound");
+    let socket = site.within(move || Ok(UdpSocket::bind((address, 7))?)).expect("bound");
     let mut buffer = vec![0; 9000];
     std::thread::spawn(move || {
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {

@@ -4,6 +4,9 @@
 
 mod failures;
 pub(crate) mod lab;
+pub(crate) mod lan;
+mod network_programs;
+mod networks;
 mod sharing;
 
 use std::{
