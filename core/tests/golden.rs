@@ -360,7 +360,8 @@ fn oidc() -> [OidcChange; 9] {
 fn profile_routes() -> [VpnChange; 3] {
     let user = UserId(1);
     let name = "phone".to_owned();
-    let profile = NewProfile { user, name, public_key: TunnelKey([9; 32]), until: Timestamp(9), session: None };
+    let profile =
+        NewProfile { user, name, public_key: TunnelKey([9; 32]), until: Timestamp(9), session: None };
     let addresses = "10.0.0.0/24".parse().expect("a network");
     let routes = vec![pangolin_core::model::access::ProfileRoute { addresses, resource: ResourceId(4) }];
     [

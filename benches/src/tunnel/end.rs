@@ -82,6 +82,8 @@ pub(super) fn plan(sites: impl IntoIterator<Item = (SiteId, Ipv4Addr, TunnelKey)
             epoch: Epoch(1),
             config_version: 1,
             targets: Vec::new(),
+            networks: Vec::new(),
+            published: Vec::new(),
         };
         (site, tunnel)
     });

@@ -61,8 +61,8 @@ impl FlowLimit {
         let mut open = self.lock();
         let has_few = open.by_port.get(&port).is_none_or(|count| *count < self.limit / FEW_PARTS);
         let reserve = if has_few { 0 } else { self.limit / RESERVE_PARTS };
-        let has_whole_share =
-            port == NETWORK_PORT && open.by_port.get(&port).is_some_and(|count| *count >= self.network_share());
+        let has_whole_share = port == NETWORK_PORT
+            && open.by_port.get(&port).is_some_and(|count| *count >= self.network_share());
         if open.total + reserve >= self.limit || has_whole_share {
             return None;
         }

@@ -270,7 +270,10 @@ mod tests {
         for (settings, expected) in [
             ("# allow_network = []\nmtu = 1400", Some(format!("# allow_network = []\nmtu = 1400\n{new}"))),
             (new, Some(new.to_owned())),
-            ("allow_network=[\r\n  '10.1.0.0/24',\r\n]\r\nmtu = 1400\r\n", Some(format!("{new}mtu = 1400\n"))),
+            (
+                "allow_network=[\r\n  '10.1.0.0/24',\r\n]\r\nmtu = 1400\r\n",
+                Some(format!("{new}mtu = 1400\n")),
+            ),
             ("allow_network = [", None),
         ] {
             assert_eq!(with_networks(settings, &networks).ok(), expected, "{settings}");

@@ -79,7 +79,8 @@ impl Status {
 
     /// Returns a line for each published network of which the settings don't allow every address.
     pub(crate) fn closed_network_lines(&self) -> Vec<String> {
-        let is_allowed = |network: &Ipv4Net| self.allowed_networks.iter().any(|allowed| allowed.contains(network));
+        let is_allowed =
+            |network: &Ipv4Net| self.allowed_networks.iter().any(|allowed| allowed.contains(network));
         let line = |network: &Ipv4Net| {
             format!(
                 "the cluster publishes {network}, but this connector does not allow all of it: to agree, add it to \

@@ -271,9 +271,11 @@ impl Tunnels {
             })
         });
         let tunnels: Vec<TunnelStatus> = statuses.collect();
-        let networks: BTreeSet<_> = desired.networks.networks.iter().map(|network| network.addresses).collect();
+        let networks: BTreeSet<_> =
+            desired.networks.networks.iter().map(|network| network.addresses).collect();
         self.status.send_if_modified(|status| {
-            let changed = status.address != desired.address || status.tunnels != tunnels || status.networks != networks;
+            let changed =
+                status.address != desired.address || status.tunnels != tunnels || status.networks != networks;
             status.networks = networks;
             (status.address, status.tunnels) = (desired.address, tunnels);
             changed

@@ -218,7 +218,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                         cell(&resource.nice_id),
                         cell(&resource.name),
                         cell(yes(resource.enabled)),
-                        resource.network_addresses.as_ref().map_or_else(|| cell(resource.target_ids.len()), cell),
+                        resource
+                            .network_addresses
+                            .as_ref()
+                            .map_or_else(|| cell(resource.target_ids.len()), cell),
                         cell(print::word(resource.access)),
                     ]
                 });
@@ -257,7 +260,11 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("created", print::moment(resource.created_at)),
                 ];
                 let shown = settings::show(Kind::Resource, &answer.data, facts, &["network"]);
-                if network_rows.is_empty() { shown } else { format!("{shown}\n\n{}", print::pairs(network_rows)) }
+                if network_rows.is_empty() {
+                    shown
+                } else {
+                    format!("{shown}\n\n{}", print::pairs(network_rows))
+                }
             })
         }
         Verb::Update { resource, options } => {

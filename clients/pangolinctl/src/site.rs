@@ -327,13 +327,20 @@ async fn test_address(session: &Session, site: SiteId, address: Address) -> Resu
 }
 
 /// Only the invitation is written to stdout, for scripts.
-async fn print_invitation(session: &Session, id: SiteId, request: &CreateInvitation, allowed: &[Ipv4Net]) -> Result<(), Failure> {
+async fn print_invitation(
+    session: &Session,
+    id: SiteId,
+    request: &CreateInvitation,
+    allowed: &[Ipv4Net],
+) -> Result<(), Failure> {
     let site: Site = session.parse(&session.call(GetSite(id)).await?)?;
     let mut answer = session.send(PutInvitation(id), request).await?;
     if !allowed.is_empty() {
         let CreatedInvitation { install_command, networks, .. } = session.parse_exact(&answer)?;
-        let more = Vec::from_iter(allowed.iter().map(Ipv4Net::to_string).filter(|new| !networks.contains(new)));
-        answer.data["installCommand"] = install_command.map(|line| line + &allow_network_options(&more)).into();
+        let more =
+            Vec::from_iter(allowed.iter().map(Ipv4Net::to_string).filter(|new| !networks.contains(new)));
+        answer.data["installCommand"] =
+            install_command.map(|line| line + &allow_network_options(&more)).into();
         answer.data["networks"] = [networks, more].concat().into();
     }
     session.show(&answer, |created: CreatedInvitation| created.invitation)?;
@@ -364,7 +371,9 @@ pub(crate) fn instructions(
     let options = allow_network_options(networks);
     let consent = match networks.is_empty() {
         true => "",
-        false => " With --allow-network, the connector lets people in the VPN reach the hosts of that network.",
+        false => {
+            " With --allow-network, the connector lets people in the VPN reach the hosts of that network."
+        }
     };
     format!(
         "{start}\n\n  sudo pangolin-connector install {invitation}{options}\n\nIt works once, until {}.{consent}",

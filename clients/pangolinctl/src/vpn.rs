@@ -142,7 +142,9 @@ async fn find(session: &Session, id: &str) -> Result<VpnProfile, Failure> {
     let query = DevicesQuery { search: Some(id.to_owned()), ..DevicesQuery::default() };
     let found: VpnProfileList = session.parse(&session.query(GetVpnProfiles, &query).await?)?;
     found.profiles.into_iter().find(|profile| profile.profile_id == id).ok_or_else(|| {
-        Failure::new(format!("there is no profile {id:?}")).code("not_found").hint("See `pangolinctl vpn list`.")
+        Failure::new(format!("there is no profile {id:?}"))
+            .code("not_found")
+            .hint("See `pangolinctl vpn list`.")
     })
 }
 

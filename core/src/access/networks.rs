@@ -14,7 +14,9 @@ use crate::{
 
 /// Returns whether one of a profile's routes leads to all addresses of `wanted`.
 fn is_covered(wanted: &ProfileRoute, current: &[ProfileRoute]) -> bool {
-    current.iter().any(|route| route.resource == wanted.resource && route.addresses.contains(&wanted.addresses))
+    current
+        .iter()
+        .any(|route| route.resource == wanted.resource && route.addresses.contains(&wanted.addresses))
 }
 
 /// Returns the routes for a profile of a user that has the routes `current`, sorted by address.

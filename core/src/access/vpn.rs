@@ -12,7 +12,10 @@ use super::{
 use crate::{
     model::{
         ResourceSpec,
-        access::{Admission, VpnAccess, VpnProfile, admitted_network, is_locally_translated, profile_id, untranslated},
+        access::{
+            Admission, VpnAccess, VpnProfile, admitted_network, is_locally_translated, profile_id,
+            untranslated,
+        },
         record::{Resource, User},
         rules::{Action, Rule, Values},
         traffic::PortKind,

@@ -188,6 +188,8 @@ mod tests {
             epoch: Epoch(1),
             config_version: 1,
             targets: Vec::new(),
+            networks: Vec::new(),
+            published: Vec::new(),
         }
     }
 

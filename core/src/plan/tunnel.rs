@@ -191,7 +191,8 @@ fn site_tunnel(state: &ClusterState, site: &Site, nodes: &BTreeMap<NodeId, Tunne
     let networks: Vec<TunnelNetwork> =
         enabled.map(|(resource, spec)| TunnelNetwork { resource, spec: spec.clone() }).collect();
     let excluded = state.targets_at(site.id).take_while(|_| !networks.is_empty());
-    let published: BTreeSet<(String, u16)> = excluded.map(|target| (target.host.clone(), target.port)).collect();
+    let published: BTreeSet<(String, u16)> =
+        excluded.map(|target| (target.host.clone(), target.port)).collect();
     SiteTunnel {
         site: site.id,
         address: site.address,

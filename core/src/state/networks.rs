@@ -126,7 +126,8 @@ impl ClusterState {
                 old.iter().chain(&new).for_each(|network| self.touch_site(network.site_id));
             }
             // An address at a gateway must not lead to another host while devices still have it in their caches.
-            let place = |state: &Self| state.network_of(*id).map(|network| (network.site_id, network.addresses));
+            let place =
+                |state: &Self| state.network_of(*id).map(|network| (network.site_id, network.addresses));
             if place(before) != place(self) {
                 self.vpn.offsets.remove(id);
                 for offset in before.offsets_of(*id) {
@@ -174,7 +175,9 @@ impl ClusterState {
     /// Refuses a host name that belongs to an address of a network.
     fn check_names(&self, resource: &Resource) -> Result<(), Refusal> {
         for name in resource.names() {
-            let Some(above) = name.parent().and_then(|parent| self.index.resource_at(&parent)) else { continue };
+            let Some(above) = name.parent().and_then(|parent| self.index.resource_at(&parent)) else {
+                continue;
+            };
             if self.network_of(above).is_some_and(|network| is_name_in(network, name)) {
                 let field = if *name == resource.host { "fullDomain" } else { "aliases" };
                 let fault = Fault::Taken(name.to_string(), Key::Resource(above));
@@ -186,7 +189,9 @@ impl ClusterState {
 
     /// Checks the network of a resource against its site, its targets, and the resources with names below its own.
     fn check_network(&self, id: ResourceId) -> Result<(), Refusal> {
-        let Some((resource, network)) = self.resources.get(&id).zip(self.network_of(id)) else { return Ok(()) };
+        let Some((resource, network)) = self.resources.get(&id).zip(self.network_of(id)) else {
+            return Ok(());
+        };
         let key = Key::Resource(id);
         let host = &resource.host;
         let site_key = Key::Site(network.site_id);
@@ -209,9 +214,14 @@ impl ClusterState {
             )));
         }
         for other in self.resources_below(host) {
-            let is_taken = |name: &&HostName| name.parent().as_ref() == Some(host) && is_name_in(network, name);
+            let is_taken =
+                |name: &&HostName| name.parent().as_ref() == Some(host) && is_name_in(network, name);
             if let Some(name) = other.names().find(is_taken) {
-                return Err(refusal(&key, "fullDomain", Fault::Taken(name.to_string(), Key::Resource(other.id))));
+                return Err(refusal(
+                    &key,
+                    "fullDomain",
+                    Fault::Taken(name.to_string(), Key::Resource(other.id)),
+                ));
             }
         }
         Ok(())

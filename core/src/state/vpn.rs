@@ -7,9 +7,9 @@ use crate::{
     model::{
         Actor, Key, Object, Refusal, ResourceSpec,
         access::{
-            AccountRefusal, Admission, DNS_OFFSET, GATEWAYS_MAX, NewProfile, ProfileNetworks, USER_ADMISSIONS_MAX,
-            USER_PROFILES_MAX, VPN_ADDRESSES_MAX, VpnAccess, VpnChange, VpnProfile, VpnSetup,
-            admitted_network, profile_id,
+            AccountRefusal, Admission, DNS_OFFSET, GATEWAYS_MAX, NewProfile, ProfileNetworks,
+            USER_ADMISSIONS_MAX, USER_PROFILES_MAX, VPN_ADDRESSES_MAX, VpnAccess, VpnChange, VpnProfile,
+            VpnSetup, admitted_network, profile_id,
         },
         record::{Node, NodeRole},
     },

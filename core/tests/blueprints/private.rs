@@ -314,8 +314,7 @@ fn a_network_does_not_avoid_the_changes_of_operators() {
 
 #[test]
 fn a_manifest_names_the_site_of_a_network_and_warns_about_its_connector() {
-    let network =
-        json!({ "site": "b", "addresses": "10.0.0.0/24", "ports": ["22/tcp"], "included_targets": ["10.0.0.7:22"] });
+    let network = json!({ "site": "b", "addresses": "10.0.0.0/24", "ports": ["22/tcp"], "included_targets": ["10.0.0.7:22"] });
     let lan = json!({ "host": NAS, "access": { "sign_in": { "members": true } }, "network": network });
     let document = json!({ "version": 1, "manifest": "m2", "org": "acme", "resources": { "lan": lan } });
     let plan = |state: &ClusterState, document: &Value| {

@@ -312,7 +312,8 @@ pub(crate) fn with_network(mut state: ClusterState) -> ClusterState {
     let mut batch = Batch::default();
     let [left, right, resource] = [(); 3].map(|()| batch.new_id());
     for (id, name) in [(left, "left"), (right, "right")] {
-        let site = json!({ "orgId": "full", "niceId": name, "name": name, "connectorId": format!("{name:0<15}") });
+        let site =
+            json!({ "orgId": "full", "niceId": name, "name": name, "connectorId": format!("{name:0<15}") });
         put(&mut batch, &state, &Kind::Site.key(id).expect("a kind with IDs"), &site);
     }
     let domain = find(&state, Kind::Domain, "full.example").id();

@@ -79,7 +79,10 @@ impl Lab {
     }
 
     fn complete(&mut self) {
-        self.apply_as(Actor::User(ADA), vpn(VpnChange::ProfileCompleted(ADA, PHONE.to_owned(), self.wanted())));
+        self.apply_as(
+            Actor::User(ADA),
+            vpn(VpnChange::ProfileCompleted(ADA, PHONE.to_owned(), self.wanted())),
+        );
     }
 }
 
@@ -152,7 +155,10 @@ fn networks_share_the_addresses_of_the_gateways() {
     lab.set(&key(1), Value::Null);
     lab.set(&key(3), large(3));
     assert_eq!(lab.state.vpn().resources.len(), 1 + 256 + 3 * 4096);
-    assert_eq!(lab.host_called("10-8-15-255.large3.home.example"), Some((ResourceId(603), address("10.8.15.255"))));
+    assert_eq!(
+        lab.host_called("10-8-15-255.large3.home.example"),
+        Some((ResourceId(603), address("10.8.15.255")))
+    );
 }
 
 #[test]
@@ -162,9 +168,13 @@ fn a_profile_keeps_the_meaning_of_its_addresses_until_it_is_completed() {
     let state_of = |lab: &Lab| lab.state.profile_state(&lab.state.vpn().profiles[PHONE], Timestamp(NOW));
     assert_eq!((state_of(&lab), destination(&lab.state, PHONE, nas)), (ProfileState::Outdated, None));
     lab.complete();
-    assert_eq!((state_of(&lab), destination(&lab.state, PHONE, nas)), (ProfileState::Active, Some((LAN, nas))));
+    assert_eq!(
+        (state_of(&lab), destination(&lab.state, PHONE, nas)),
+        (ProfileState::Active, Some((LAN, nas)))
+    );
     let setup = lab.state.enabled_vpn().expect("enabled");
-    let file = setup.configuration(&lab.state.vpn().profiles[PHONE], lab.state.profile_routes(PHONE), None, true);
+    let file =
+        setup.configuration(&lab.state.vpn().profiles[PHONE], lab.state.profile_routes(PHONE), None, true);
     assert!(file.contains("AllowedIPs = 100.88.0.0/18, 10.0.0.0/24\n"), "{file}");
 
     // Equal and public networks, and those inside the VPN, work only by name.
@@ -180,7 +190,10 @@ fn a_profile_keeps_the_meaning_of_its_addresses_until_it_is_completed() {
     assert_eq!(destination(&lab.state, PHONE, address("10.0.0.8")), None);
 
     let bob = UserId(700);
-    lab.set(&Key::User(bob), json!({ "email": "bob@corp.test", "name": "Bob", "memberships": { "acme": [] } }));
+    lab.set(
+        &Key::User(bob),
+        json!({ "email": "bob@corp.test", "name": "Bob", "memberships": { "acme": [] } }),
+    );
     for owner in [ADA, bob] {
         let theirs = vpn(VpnChange::ProfileCompleted(owner, PHONE.to_owned(), Vec::new()));
         assert!(lab.state.after(theirs, Actor::User(bob)).is_err());
@@ -196,7 +209,13 @@ fn a_profile_for_names_lacks_no_route() {
     let mut lab = Lab::with_lan();
     let id = "02".repeat(6);
     let name = "laptop".to_owned();
-    let new = NewProfile { user: ADA, name, public_key: TunnelKey([2; 32]), until: Timestamp(NOW + DAY), session: None };
+    let new = NewProfile {
+        user: ADA,
+        name,
+        public_key: TunnelKey([2; 32]),
+        until: Timestamp(NOW + DAY),
+        session: None,
+    };
     lab.apply(vpn(VpnChange::ProfileAddedForNames(new))).expect("a profile");
     assert!(lab.state.has_only_names(&id) && missing_routes(&lab.state, &id).is_empty());
     lab.apply(vpn(VpnChange::ProfileCompleted(ADA, id.clone(), Vec::new()))).expect("completed");
@@ -219,7 +238,10 @@ fn the_connector_receives_its_networks_and_all_targets() {
         planner.update(&lab.state);
         let site = &planner.plan().tunnel.sites[&HOME];
         assert!(site.config_version > version, "{key}");
-        assert_eq!([site.networks.len(), site.published.len(), planner.plan().edge.networks.len()], [count; 3]);
+        assert_eq!(
+            [site.networks.len(), site.published.len(), planner.plan().edge.networks.len()],
+            [count; 3]
+        );
     }
     lab.set(&Key::Site(HOME), json!({ "enabled": false }));
     planner.update(&lab.state);

@@ -87,7 +87,10 @@ fn more_addresses_and_ports_of_a_network_are_openings() {
         (json!({ "ports": ["20-22", "23-30"] }), &[]),
         (json!({ "ports": ["21-25"] }), &[]),
         (json!({ "ports": ["22", "22/udp"] }), &["now has the open ports 22/udp"]),
-        (json!({ "includedTargets": ["10.0.0.7:8080"] }), &["also if you publish an application there later"]),
+        (
+            json!({ "includedTargets": ["10.0.0.7:8080"] }),
+            &["also if you publish an application there later"],
+        ),
         (json!({ "ports": [] }), &["all ports", "without the access settings of hello.demo.test"]),
     ];
     for (change, expected) in steps {
@@ -104,7 +107,10 @@ fn a_target_that_a_network_reaches_is_an_opening_and_is_in_the_summary() {
     set_network(&mut lab, &json!({ "includedTargets": ["10.0.0.8:8080"] }));
     assert_each_contains(
         &set(&mut lab, &target, &json!({ "ip": "10.0.0.8" })),
-        &["now reach http://10.0.0.8:8080 directly", "now reach http://10.0.0.7:8080: a network excludes only"],
+        &[
+            "now reach http://10.0.0.8:8080 directly",
+            "now reach http://10.0.0.7:8080: a network excludes only",
+        ],
     );
     assert_eq!(
         summary(&lab, RESOURCE),
@@ -114,13 +120,20 @@ fn a_target_that_a_network_reaches_is_an_opening_and_is_in_the_summary() {
         &set(&mut lab, &target, &json!({ "ip": "nas" })),
         &["might now reach http://nas:8080 directly"],
     );
-    assert_each_contains(&set(&mut lab, &target, &Value::Null), &["might now reach http://nas:8080: a network"]);
+    assert_each_contains(
+        &set(&mut lab, &target, &Value::Null),
+        &["might now reach http://nas:8080: a network"],
+    );
 }
 
 #[test]
 fn a_network_that_is_not_carried_has_one_problem() {
     let of_network = |lab: &Lab| -> Vec<String> {
-        lab.problems().iter().filter(|problem| problem.fails.contains(&LAN)).map(ToString::to_string).collect()
+        lab.problems()
+            .iter()
+            .filter(|problem| problem.fails.contains(&LAN))
+            .map(ToString::to_string)
+            .collect()
     };
     let mut lab = with_network();
     allow(&mut lab, &["10.0.0.0/25", "10.0.0.128/25"]);
@@ -165,7 +178,11 @@ fn literal_addresses_need_a_complete_profile_and_its_gateway() {
     setup.gateways[1].node = Some((lab.nodes[1], "n2.test".to_owned()));
     lab.apply(Body::Vpn(VpnChange::Enabled(setup.clone().into()).into()));
     let user = UserId(500);
-    set(&mut lab, &Key::User(user), &json!({ "email": "ada@corp.test", "name": "Ada", "memberships": { "acme": [] } }));
+    set(
+        &mut lab,
+        &Key::User(user),
+        &json!({ "email": "ada@corp.test", "name": "Ada", "memberships": { "acme": [] } }),
+    );
     let profile = |key: u8| NewProfile {
         user,
         name: format!("device {key}"),
@@ -176,17 +193,21 @@ fn literal_addresses_need_a_complete_profile_and_its_gateway() {
     let routes = vec![ProfileRoute { addresses: NETWORK.parse().expect("a network"), resource: LAN }];
     lab.apply(Body::Vpn(VpnChange::ProfileAddedWithRoutes(profile(1), routes).into()));
     lab.apply(Body::Vpn(VpnChange::ProfileAdded(profile(2)).into()));
-    let outdated = lab.problems().into_iter().find(|problem| problem.id == "vpn:outdated").expect("a problem");
+    let outdated =
+        lab.problems().into_iter().find(|problem| problem.id == "vpn:outdated").expect("a problem");
     assert_eq!(outdated.cause, "these lack the literal addresses of a network: device 2 of ada@corp.test");
 
     let situation = lab.situation();
     let dependencies = Dependencies::of(&situation);
     let reasons = |loss: Loss, effect: Effect| -> Vec<String> {
-        let outages = dependencies.forecast(&loss).outages.into_iter().filter(|outage| outage.effect == effect);
-        let outages = outages.filter(|outage| outage.names.iter().any(|one| one.name.as_str() == "lan.demo.test"));
+        let outages =
+            dependencies.forecast(&loss).outages.into_iter().filter(|outage| outage.effect == effect);
+        let outages =
+            outages.filter(|outage| outage.names.iter().any(|one| one.name.as_str() == "lan.demo.test"));
         outages.map(|outage| outage.risk.reason).collect()
     };
-    let (_, complete) = lab.state.profiles_of(user).find(|(_, one)| one.name == "device 1").expect("a profile");
+    let (_, complete) =
+        lab.state.profiles_of(user).find(|(_, one)| one.name == "device 1").expect("a profile");
     let literal = setup.literal_gateway(complete).expect("a gateway");
     assert_each_contains(
         &reasons(Loss::Node(lab.nodes[literal]), Effect::Degraded),

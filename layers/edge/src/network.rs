@@ -77,7 +77,11 @@ impl Network {
         Arc::new(Port {
             host: self.host.clone(),
             kind,
-            rules: PortRules { connections: NETWORK_FLOWS_MAX, per_source: DEVICE_FLOWS_MAX, ..PortRules::usual(kind) },
+            rules: PortRules {
+                connections: NETWORK_FLOWS_MAX,
+                per_source: DEVICE_FLOWS_MAX,
+                ..PortRules::usual(kind)
+            },
             is_private: true,
             admits_networks: false,
             route: Arc::clone(&self.route),
@@ -160,7 +164,8 @@ impl NetworkFlow {
             return None;
         };
         let destination = NetworkDestination { resource, site: network.spec.site_id, to };
-        let known = NetworkPort { destination, is_included_target: network.spec.included_targets.contains(&to) };
+        let known =
+            NetworkPort { destination, is_included_target: network.spec.included_targets.contains(&to) };
         let client = PortClient::admit(context, network.port(known, kind), device.peer, Some(device))?;
         if !network.is_open(known, kind) {
             client.trace.refused("the port is not open in this network", None);
@@ -171,7 +176,8 @@ impl NetworkFlow {
 
     /// Connects to the destination of a TCP flow. `None`: the request log has the reason.
     pub async fn connect(&self) -> Option<BoxedIo> {
-        let dialed = self.wait_for_connector(self.context.connector.dialer().dial_network(self.destination)).await?;
+        let dialed =
+            self.wait_for_connector(self.context.connector.dialer().dial_network(self.destination)).await?;
         self.record_path(dialed.via);
         Some(dialed.io)
     }

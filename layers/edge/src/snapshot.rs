@@ -344,14 +344,20 @@ impl Snapshot {
             let Some(host) = host_of(plan, *id, former.map(|network| &network.host)) else { continue };
             let Some(route) = snapshot.routes.get(host.as_str()).cloned() else { continue };
             let state = former.map_or_else(PortState::new, |network| Arc::clone(&network.state));
-            snapshot.networks.insert(*id, Network { host: host.clone(), spec: Arc::clone(spec), route, state });
+            snapshot
+                .networks
+                .insert(*id, Network { host: host.clone(), spec: Arc::clone(spec), route, state });
         }
         snapshot
     }
 }
 
 /// Returns the name of a resource without aliases. It searches all routes only if that is not the `former` one.
-fn host_of<'a>(plan: &'a EdgePlan, resource: ResourceId, former: Option<&'a HostName>) -> Option<&'a HostName> {
+fn host_of<'a>(
+    plan: &'a EdgePlan,
+    resource: ResourceId,
+    former: Option<&'a HostName>,
+) -> Option<&'a HostName> {
     former
         .filter(|host| plan.routes.get(host).is_some_and(|route| route.resource == resource))
         .or_else(|| plan.routes.iter().find(|(_, route)| route.resource == resource).map(|(host, _)| host))

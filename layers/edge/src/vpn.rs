@@ -83,7 +83,8 @@ impl Edge {
             // Browsers remember HTTP/3 from outside the tunnel, and continue with TCP.
             (None, PortKind::Udp(number)) if is_https(number) => return None,
             (None, _) => {
-                let trace = Trace::of_port(&context, resource.id, resource.host.as_str(), kind, client.peer.ip());
+                let trace =
+                    Trace::of_port(&context, resource.id, resource.host.as_str(), kind, client.peer.ip());
                 context
                     .gate
                     .profile(resource.id, &client.profile)

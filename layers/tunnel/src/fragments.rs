@@ -169,7 +169,14 @@ impl Reassembly {
             }
             let to = fragment.to;
             let ident = fragment.ident;
-            datagrams.push(Incomplete { to, ident, started: now, pieces: Vec::new(), received: 0, length: None });
+            datagrams.push(Incomplete {
+                to,
+                ident,
+                started: now,
+                pieces: Vec::new(),
+                received: 0,
+                length: None,
+            });
             datagrams.len() - 1
         });
         self.next_sweep.get_or_insert(now + SWEEP_INTERVAL);

@@ -86,7 +86,9 @@ impl NetworkRequest {
         let is_udp = match stream.read_u8().await? {
             TCP => false,
             UDP => true,
-            other => return Err(io::Error::new(io::ErrorKind::InvalidData, format!("unknown protocol {other}"))),
+            other => {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, format!("unknown protocol {other}")));
+            }
         };
         let resource = ResourceId(stream.read_u64().await?);
         let address = stream.read_u32().await?;
@@ -120,12 +122,16 @@ pub async fn open(
     match exchange.await {
         Ok(None) => Ok(()),
         Ok(Some(refusal)) => Err(refusal),
-        Err(error) => Err(NetworkRefusal::new(RefusalKind::Broken, format!("no response from the connector: {error}"))),
+        Err(error) => {
+            Err(NetworkRefusal::new(RefusalKind::Broken, format!("no response from the connector: {error}")))
+        }
     }
 }
 
 /// Reads a response; none if the flow is accepted. It reads no byte after the response.
-pub(crate) async fn read_refusal(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<NetworkRefusal>> {
+pub(crate) async fn read_refusal(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<Option<NetworkRefusal>> {
     use RefusalKind::{Broken, Busy, Closed, NotAllowed, Published, Unreachable};
 
     let number = stream.read_u8().await?;
@@ -162,8 +168,9 @@ pub async fn refuse(stream: &mut (impl AsyncWrite + Unpin), refusal: &NetworkRef
 }
 
 fn with_length(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    let length = u16::try_from(bytes.len())
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "the datagram is longer than 65,535 bytes"))?;
+    let length = u16::try_from(bytes.len()).map_err(|_| {
+        io::Error::new(io::ErrorKind::InvalidInput, "the datagram is longer than 65,535 bytes")
+    })?;
     Ok([&length.to_be_bytes()[..], bytes].concat())
 }
 

@@ -57,7 +57,7 @@ response! {
         /// Up to 4 of the roles and users that can sign in. `Members` stands for all members.
         #[serde(default)]
         audience: Vec<String>,
-        /// The sites of its targets.
+        /// The sites of its targets, or the site of its network.
         sites: Vec<SiteReference>,
         /// Whether visitors need permission.
         access: AccessMode,

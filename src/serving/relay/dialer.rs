@@ -120,7 +120,12 @@ impl Dialer for NodeDialer {
 
 impl NodeDialer {
     /// Connects to a port of the site's tunnel address, without the nodes in `exclude`.
-    pub(super) async fn connect(&self, site: SiteId, port: u16, exclude: Vec<NodeId>) -> Result<Dialed, DialError> {
+    pub(super) async fn connect(
+        &self,
+        site: SiteId,
+        port: u16,
+        exclude: Vec<NodeId>,
+    ) -> Result<Dialed, DialError> {
         let dial = |node| async move {
             if node == self.ctx.node {
                 self.direct.connect(site, port).await.map(|io| Dialed { io, via: Via::Local })

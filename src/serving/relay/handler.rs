@@ -110,8 +110,9 @@ impl DatagramRelayHandler {
 /// Checks that a site has an enabled network. Its connector checks the destination.
 async fn check_networks(cluster: &Cluster, site: SiteId) -> Result<(), DialError> {
     let found = cluster.find(|state| {
-        let has_network =
-            state.networks_at(site).any(|(id, _)| state.resources().get(&id).is_some_and(|resource| resource.enabled));
+        let has_network = state
+            .networks_at(site)
+            .any(|(id, _)| state.resources().get(&id).is_some_and(|resource| resource.enabled));
         (has_network && state.sites().get(&site)?.enabled).then_some(())
     });
     found.await.ok_or_else(|| DialError::at(Via::Local, format!("site {site} has no enabled network")))

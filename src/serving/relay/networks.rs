@@ -33,7 +33,11 @@ pub(super) async fn open(
 ) -> Result<Dialed, NetworkError> {
     let NetworkDestination { resource, site, to } = destination;
     let mut dialed = Box::pin(dialer.connect(site, NETWORK_PORT, Vec::new())).await.map_err(|error| {
-        if error.by_target() { NetworkError::Refused(UNSUPPORTED.into()) } else { NetworkError::Path(error.reason) }
+        if error.by_target() {
+            NetworkError::Refused(UNSUPPORTED.into())
+        } else {
+            NetworkError::Path(error.reason)
+        }
     })?;
     let response = network::open(&mut dialed.io, NetworkRequest { resource, to, is_udp });
     let error = match timeout(RESPONSE_TIMEOUT + TRAVEL_TIMEOUT, response).await {

@@ -111,14 +111,25 @@ impl Flows {
 }
 
 /// Returns `None` if the flow is refused without an entry in the request log.
-fn client_of(state: &ClusterState, flow: &NewFlow, resource: &Resource, peer: SocketAddr) -> Option<VpnClient> {
+fn client_of(
+    state: &ClusterState,
+    flow: &NewFlow,
+    resource: &Resource,
+    peer: SocketAddr,
+) -> Option<VpnClient> {
     let profile = profile_id(flow.device.key);
     let user = state.users().get(&state.vpn().profiles.get(&profile)?.user)?;
     // The request log of another organisation must not identify the person.
     if !user.memberships.contains_key(&resource.org) && !has_access(state, user, resource) {
         return None;
     }
-    Some(VpnClient { profile: profile.into(), resource: resource.id, address: flow.from, peer, server: flow.to })
+    Some(VpnClient {
+        profile: profile.into(),
+        resource: resource.id,
+        address: flow.from,
+        peer,
+        server: flow.to,
+    })
 }
 
 async fn serve_datagrams(admitted: VpnFlow, datagrams: &DeviceDatagrams) {

@@ -67,7 +67,11 @@ pub(super) async fn serve(admitted: Option<NetworkFlow>, kind: FlowKind, attempt
 }
 
 /// Returns whether the flow is refused. Its first datagrams wait in its queue until the connector has responded.
-async fn carry_datagrams(admitted: Option<NetworkFlow>, datagrams: &DeviceDatagrams, attempt: Permit) -> bool {
+async fn carry_datagrams(
+    admitted: Option<NetworkFlow>,
+    datagrams: &DeviceDatagrams,
+    attempt: Permit,
+) -> bool {
     let Some(flow) = admitted else { return true };
     let Some(session) = flow.connect_datagrams().await else { return true };
     drop(attempt);

@@ -421,6 +421,8 @@ mod tests {
                 target(2, Method::Http, Some(2)),
                 target(3, Method::Http, None),
             ],
+            networks: Vec::new(),
+            published: Vec::new(),
         };
         let start = Instant::now();
         let mut unreported = UnreportedTargets::default();

@@ -41,7 +41,9 @@ pub(super) fn check_settings<'a>(
     let address: Ipv4Addr = *request.to.ip();
     let port = request.port();
     if !can_be_carried(address) {
-        return refuse(format!("{address} is a loopback, link-local or reserved address, which no connector carries"));
+        return refuse(format!(
+            "{address} is a loopback, link-local or reserved address, which no connector carries"
+        ));
     }
     if config.tunnels.is_some_and(|tunnels| tunnels.contains(&address)) {
         return refuse(format!("{address} is an address of the cluster's tunnels"));
@@ -52,7 +54,11 @@ pub(super) fn check_settings<'a>(
     };
     let has_port = network.ports.is_empty() || network.ports.iter().any(|range| range.contains(port));
     if !has_port || request.to.port() == 0 {
-        return refuse(format!("port {} is not open in the network {}", request.to.port(), network.addresses));
+        return refuse(format!(
+            "port {} is not open in the network {}",
+            request.to.port(),
+            network.addresses
+        ));
     }
     if !allowed.iter().any(|allowed| allowed.contains(&address)) {
         return refuse(format!(
@@ -72,13 +78,17 @@ pub(super) fn check_host(
     let to = request.to;
     let address = IpAddr::V4(*to.ip());
     if facts.is_broadcast {
-        return Err(NetworkRefusal::new(RefusalKind::NotAllowed, format!("{address} is a broadcast address")));
+        return Err(NetworkRefusal::new(
+            RefusalKind::NotAllowed,
+            format!("{address} is a broadcast address"),
+        ));
     }
     if network.included_targets.contains(&to) {
         return Ok(());
     }
     // A program that listens at one address of this host often listens at all of them.
-    let is_own = |address: &IpAddr| address.is_loopback() || address.is_unspecified() || facts.own.contains(address);
+    let is_own =
+        |address: &IpAddr| address.is_loopback() || address.is_unspecified() || facts.own.contains(address);
     let is_destination = |other: &IpAddr| *other == address || is_own(other) && is_own(&address);
     let reason = if facts.targets.iter().any(|target| target.addresses.iter().any(is_destination)) {
         format!("{to} is a published target: use its resource, or open it with --include-target {to}")
@@ -148,7 +158,8 @@ mod tests {
 
     #[test]
     fn published_targets_are_refused_unless_they_are_included() {
-        let addresses = |text: &str| -> Vec<IpAddr> { text.split_whitespace().map(|one| one.parse().unwrap()).collect() };
+        let addresses =
+            |text: &str| -> Vec<IpAddr> { text.split_whitespace().map(|one| one.parse().unwrap()).collect() };
         let network = network(1, "10.0.0.0/24", &[]);
         // The destination, and the addresses of a target with its port.
         for (to, target, expected) in [

@@ -51,7 +51,8 @@ pub(crate) async fn refuse_at_limit(mut stream: TunnelStream, reason: String) {
 
 /// Resets the stream unless a valid request arrives in time.
 async fn read_request(stream: &mut TunnelStream) -> Option<NetworkRequest> {
-    let request = timeout(GATEWAY_TIMEOUT, NetworkRequest::read(&mut *stream)).await.ok().and_then(Result::ok);
+    let request =
+        timeout(GATEWAY_TIMEOUT, NetworkRequest::read(&mut *stream)).await.ok().and_then(Result::ok);
     if request.is_none() {
         stream.reset();
     }
@@ -100,10 +101,12 @@ async fn connect_and_carry(stream: &mut TunnelStream, request: NetworkRequest) -
     };
     network::accept(&mut *stream).await?;
     match destination {
-        Destination::Tcp(mut connection) => match carry(stream, &mut connection, CarryLimits::default()).await.end {
-            End::Complete => Ok(()),
-            end => Err(io::Error::other(end)),
-        },
+        Destination::Tcp(mut connection) => {
+            match carry(stream, &mut connection, CarryLimits::default()).await.end {
+                End::Complete => Ok(()),
+                end => Err(io::Error::other(end)),
+            }
+        }
         Destination::Udp(session) => carry_datagrams(stream, &session).await,
     }
 }

@@ -52,7 +52,8 @@ impl RecentAddresses {
         }
         self.addresses.retain(|(address, at)| !found.contains(address) && now - *at < ADDRESS_LIFETIME);
         self.addresses.truncate(FORMER_ADDRESSES_MAX);
-        self.addresses = found.iter().map(|address| (*address, now)).chain(self.addresses.iter().copied()).collect();
+        self.addresses =
+            found.iter().map(|address| (*address, now)).chain(self.addresses.iter().copied()).collect();
     }
 
     fn all(&self) -> Vec<IpAddr> {
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn former_addresses_count_for_a_while_and_outlast_failures() {
-        let addresses = |hosts: &[u8]| -> Vec<IpAddr> { hosts.iter().map(|host| [10, 0, 0, *host].into()).collect() };
+        let addresses =
+            |hosts: &[u8]| -> Vec<IpAddr> { hosts.iter().map(|host| [10, 0, 0, *host].into()).collect() };
         let start = Instant::now();
         let mut recent = RecentAddresses::default();
         let cases: [(u64, &[u8], &[u8]); 5] =

@@ -76,7 +76,8 @@ mod tests {
             ("lan", "use a form such as"),
             (many.join(",").as_str(), "at most 64"),
         ] {
-            let found = parse(&[text.to_owned()]).map_or_else(|error| error.to_string(), |all| format!("{all:?}"));
+            let found =
+                parse(&[text.to_owned()]).map_or_else(|error| error.to_string(), |all| format!("{all:?}"));
             assert!(found.contains(expected), "{text}: {found}");
         }
     }

@@ -13,7 +13,8 @@ use pangolin_tunnel::{
 use super::*;
 
 const RESOURCE: ResourceId = ResourceId(7);
-const SET_UP: &str = "ip link set lo up && ip address add 10.0.0.1/23 dev lo && ip address add 169.254.7.7/32 dev lo";
+const SET_UP: &str =
+    "ip link set lo up && ip address add 10.0.0.1/23 dev lo && ip address add 169.254.7.7/32 dev lo";
 
 /// Returns true in the namespace. Otherwise, runs the test again in one.
 #[expect(clippy::print_stdout, reason = "says why tests are skipped")]
@@ -32,7 +33,11 @@ fn enter_own_network() -> bool {
         return false;
     }
     let mut again = in_namespace(&format!("{SET_UP} && exec \"$@\""));
-    again.arg(std::env::current_exe().unwrap()).arg("--exact").args(std::thread::current().name()).env(MARK, "1");
+    again
+        .arg(std::env::current_exe().unwrap())
+        .arg("--exact")
+        .args(std::thread::current().name())
+        .env(MARK, "1");
     let output = again.output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     let has_passed = output.status.success() && printed.contains(" 1 passed");
@@ -85,7 +90,8 @@ async fn only_allowed_and_unpublished_destinations_are_reached() {
         let listener = std::net::TcpListener::bind((address, 0)).unwrap();
         listener.set_nonblocking(true).unwrap();
         let to = listener.local_addr().unwrap();
-        publish(&shared, node, &format!("{address}/32"), target.map(|host| (host, to.port())).as_slice()).await;
+        publish(&shared, node, &format!("{address}/32"), target.map(|host| (host, to.port())).as_slice())
+            .await;
         assert_eq!(open(node, to, false).await.err(), Some(expected), "{to}");
         assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock, "{to} was contacted");
     }

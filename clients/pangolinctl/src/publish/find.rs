@@ -54,7 +54,8 @@ pub(super) struct Objects {
 
 pub(super) async fn plan(session: &Session, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
     let host = wanted.host;
-    let Objects { mut plan, sites, targets } = objects(session, host, wanted.site, wanted.here.is_some()).await?;
+    let Objects { mut plan, sites, targets } =
+        objects(session, host, wanted.site, wanted.here.is_some()).await?;
     let resource = plan.resource.as_ref();
     if let Some(network) = resource.and_then(|known| known.network_addresses.as_ref()) {
         return Err(Failure::new(format!("{host} exists already, and is the network {network}"))
@@ -184,8 +185,7 @@ fn steps(
 
 /// Returns the site without `--site`: the only one, or the only one that the name uses.
 fn default_site<'a>(sites: &'a [Site], used: &[SiteId]) -> Result<&'a Site, Failure> {
-    let mut possible =
-        sites.iter().filter(|site| used.iter().all(|id| *id == site.site_id));
+    let mut possible = sites.iter().filter(|site| used.iter().all(|id| *id == site.site_id));
     match (possible.next(), possible.next()) {
         (Some(only), None) => Ok(only),
         _ if sites.is_empty() => Err(Failure::usage("missing site: there is none yet")
@@ -248,7 +248,11 @@ async fn find_site(session: &Session, org: &Slug, text: &str) -> Result<Option<S
 }
 
 /// Refuses to publish with objects that somebody has disabled.
-pub(super) fn check_enabled(site: Option<&Site>, resource: Option<&Resource>, steps: &[Step]) -> Result<(), Failure> {
+pub(super) fn check_enabled(
+    site: Option<&Site>,
+    resource: Option<&Resource>,
+    steps: &[Step],
+) -> Result<(), Failure> {
     let target = steps.iter().filter_map(|step| step.existing.as_ref()).find(|target| !target.enabled);
     let disabled = [
         site.filter(|site| !site.enabled).map(|site| ("site", site.nice_id.to_string())),

@@ -239,7 +239,11 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
 }
 
 /// The address of the application, if it can be published like this. If it runs on this host, its IP address as well.
-fn address(session: &Session, args: &Publish, service: &Service) -> Result<(Service, Option<IpAddr>), Failure> {
+fn address(
+    session: &Session,
+    args: &Publish,
+    service: &Service,
+) -> Result<(Service, Option<IpAddr>), Failure> {
     let host = &args.name;
     let range = service.range;
     let mut to = service.address.clone();
@@ -294,7 +298,8 @@ async fn until_it_answers(
 ) -> Result<(Vec<(String, Found)>, Vec<String>), Failure> {
     let working = async {
         if is_missing {
-            wait::connector(check.session, &check.published.site, patience.unwrap_or(CONNECTOR_PATIENCE)).await?;
+            wait::connector(check.session, &check.published.site, patience.unwrap_or(CONNECTOR_PATIENCE))
+                .await?;
         }
         let found = check.application(patience.unwrap_or(APPLICATION_PATIENCE)).await?;
         let mut warnings = check.unchecked(&found);

@@ -48,7 +48,9 @@ pub(crate) fn addresses(text: &str) -> Result<Ipv4Net, InvalidValue> {
 pub(super) fn target(text: &str) -> Result<SocketAddrV4, InvalidValue> {
     text.trim().parse().map_err(|_| {
         let shown = cut(text, SHOWN_MAX);
-        InvalidValue::new(format!("invalid target {shown:?}: use an address with a port, such as 10.0.0.7:22"))
+        InvalidValue::new(format!(
+            "invalid target {shown:?}: use an address with a port, such as 10.0.0.7:22"
+        ))
     })
 }
 
@@ -57,7 +59,9 @@ pub(super) async fn run(session: &Session, args: &Publish, addresses: Ipv4Net) -
         return Err(Failure::usage("a network works only through the VPN").hint("Add --private."));
     }
     if !args.tls.is_empty() {
-        return Err(Failure::usage("--tls-verify, --tls-roots and --tls-server-name don't apply to a network"));
+        return Err(Failure::usage(
+            "--tls-verify, --tls-roots and --tls-server-name don't apply to a network",
+        ));
     }
     let Objects { plan, .. } = find::objects(session, &args.name, args.site.as_deref(), false).await?;
     find::check_enabled(plan.site.existing(), plan.resource.as_ref(), &[])?;
@@ -79,9 +83,13 @@ pub(super) async fn run(session: &Session, args: &Publish, addresses: Ipv4Net) -
         created.iter().for_each(|kind| print::remark(&format!("{kind} created")));
         print::remark(&create::private_access(&args.name, request.members));
     }
-    let lost_limit = before.filter(|known| !known.ports.is_empty() && args.network_port.is_empty()).map(|known| {
-        format!("all ports are now open, not only {}. To limit them, add --network-port", print::list(&known.ports))
-    });
+    let lost_limit =
+        before.filter(|known| !known.ports.is_empty() && args.network_port.is_empty()).map(|known| {
+            format!(
+                "all ports are now open, not only {}. To limit them, add --network-port",
+                print::list(&known.ports)
+            )
+        });
     session.warn(&lost_limit);
 
     let site: Site = session.parse(&session.call(GetSite(network.site_id)).await?)?;
@@ -204,7 +212,10 @@ pub(crate) fn facts(network: &NetworkInfo) -> Vec<(&'static str, String)> {
     let mut rows = vec![
         ("network", format!("{} of site {}", network.addresses, network.site)),
         ("network ports", ports),
-        ("by address", network.example_address.as_ref().map_or_else(|| "-".to_owned(), |one| format!("ssh {one}"))),
+        (
+            "by address",
+            network.example_address.as_ref().map_or_else(|| "-".to_owned(), |one| format!("ssh {one}")),
+        ),
         ("by name", format!("ssh {}", network.example_name)),
         ("excluded targets", print::list(&network.excluded)),
         ("included targets", print::list(&network.included_targets)),

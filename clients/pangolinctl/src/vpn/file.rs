@@ -40,22 +40,29 @@ impl ProfileFile {
         let unreadable = |error: io::Error| Failure::usage(format!("can't read {name}: {error}"));
         let path = fs::canonicalize(given).map_err(unreadable)?;
         let mut bytes = Vec::new();
-        File::open(&path).and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut bytes)).map_err(unreadable)?;
+        File::open(&path)
+            .and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut bytes))
+            .map_err(unreadable)?;
         if bytes.len() as u64 > FILE_MAX {
-            return Err(Failure::usage(format!("{name} has more than {FILE_MAX} bytes, the limit for a profile")));
+            return Err(Failure::usage(format!(
+                "{name} has more than {FILE_MAX} bytes, the limit for a profile"
+            )));
         }
         let text = decode_text(&bytes).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
         let all = sections(&text);
         let interface = all.iter().find(|section| section.is("Interface"));
         // The key can be in another file.
-        let is_meant = interface.is_some_and(|interface| match interface.value("PrivateKey").and_then(id_of_key) {
-            Some(id) => id == profile.profile_id,
-            None => interface.address().is_some_and(|address| address == profile.address),
-        });
+        let is_meant =
+            interface.is_some_and(|interface| match interface.value("PrivateKey").and_then(id_of_key) {
+                Some(id) => id == profile.profile_id,
+                None => interface.address().is_some_and(|address| address == profile.address),
+            });
         if !is_meant {
             let VpnProfile { profile_id: id, name: device, email, address, .. } = profile;
-            return Err(Failure::usage(format!("{name} is not the file of profile {id} ({device} of {email})"))
-                .hint(format!("Its file has the line `Address = {address}/32`. Nothing was changed.")));
+            return Err(Failure::usage(format!(
+                "{name} is not the file of profile {id} ({device} of {email})"
+            ))
+            .hint(format!("Its file has the line `Address = {address}/32`. Nothing was changed.")));
         }
         Ok(Self { path, text, has_crlf: bytes.contains(&b'\r') })
     }
@@ -68,8 +75,9 @@ impl ProfileFile {
         let temporary = self.path.with_file_name(format!(".{}.tmp", Uuid::new_v4()));
         self.replace(&temporary, &text).map_err(|error| {
             let _ = fs::remove_file(&temporary);
-            Failure::new(format!("can't write {}: {error}", self.path.display()))
-                .hint("The file is unchanged, and still lacks the new networks. Repeat the command as its owner.")
+            Failure::new(format!("can't write {}: {error}", self.path.display())).hint(
+                "The file is unchanged, and still lacks the new networks. Repeat the command as its owner.",
+            )
         })
     }
 
@@ -130,7 +138,9 @@ fn sections(text: &str) -> Vec<Section> {
 
 impl Section {
     fn is(&self, name: &str) -> bool {
-        self.lines.first().is_some_and(|line| without_comment(line).eq_ignore_ascii_case(&format!("[{name}]")))
+        self.lines
+            .first()
+            .is_some_and(|line| without_comment(line).eq_ignore_ascii_case(&format!("[{name}]")))
     }
 
     fn value(&self, key: &str) -> Option<&str> {
@@ -160,7 +170,8 @@ fn merged(old: &str, new: &str) -> String {
     let new = sections(new);
     let interface = new.iter().find(|section| section.is("Interface")).cloned().unwrap_or_default();
     let vpn = interface.address().and_then(|address| Ipv4Net::new(address, VPN_PREFIX).ok());
-    let is_in_vpn = |entry: &str| address_of(entry).zip(vpn).is_some_and(|(address, vpn)| vpn.contains(&address));
+    let is_in_vpn =
+        |entry: &str| address_of(entry).zip(vpn).is_some_and(|(address, vpn)| vpn.contains(&address));
     let mut gateways: Vec<Section> = new.into_iter().filter(|section| section.is("Peer")).collect();
     let mut lines = Vec::new();
     for mut section in sections(old) {
@@ -169,7 +180,8 @@ fn merged(old: &str, new: &str) -> String {
             let servers = Vec::from_iter(interface.entries("DNS").into_iter().chain(others)).join(", ");
             section.set("DNS", &servers);
         } else if section.is("Peer") {
-            let same = gateways.iter().position(|gateway| gateway.value("PublicKey") == section.value("PublicKey"));
+            let same =
+                gateways.iter().position(|gateway| gateway.value("PublicKey") == section.value("PublicKey"));
             if let Some(position) = same {
                 let gateway = gateways.remove(position);
                 for key in ["Endpoint", "AllowedIPs"] {

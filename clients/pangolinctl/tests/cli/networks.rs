@@ -31,7 +31,9 @@ async fn a_network_is_published_changed_renamed_and_removed() {
     }
     let first = format!("{PUBLISH} --site home --network 10.0.0.0/24 --network-port 22 --private");
     let first = printed(&server, &first).await;
-    for part in ["ssh 10.0.0.7", "ssh 10-0-0-7.lan.lab.example.com", " --allow-network 10.0.0.0/24\n", "vpn complete"] {
+    for part in
+        ["ssh 10.0.0.7", "ssh 10-0-0-7.lan.lab.example.com", " --allow-network 10.0.0.0/24\n", "vpn complete"]
+    {
         assert!(first.contains(part), "{part}: {first}");
     }
     printed(&server, "publish wiki.lab.example.com --to 10.0.0.5 --no-wait").await;
@@ -47,7 +49,10 @@ async fn a_network_is_published_changed_renamed_and_removed() {
     }
     printed(&server, "resource rename lan.lab.example.com net.lab.example.com").await;
     for (line, part) in [
-        ("site invite home --allow-network 10.1.0.0/24", "--allow-network 10.0.0.5/32 --allow-network 10.1.0.0/24"),
+        (
+            "site invite home --allow-network 10.1.0.0/24",
+            "--allow-network 10.0.0.5/32 --allow-network 10.1.0.0/24",
+        ),
         ("resource list", "10.0.0.5/32"),
         ("resource show net.lab.example.com", "ssh net.lab.example.com"),
         ("unpublish net.lab.example.com --yes", "removed the network 10.0.0.5/32"),

@@ -1,9 +1,6 @@
 //! The networks of sites, which people reach through the VPN.
 
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, SocketAddrV4},
-};
+use std::{collections::BTreeSet, net::SocketAddrV4};
 
 use ipnet::{IpNet, Ipv4Net};
 use pangolin_core::{
@@ -118,8 +115,10 @@ pub(super) fn parse_targets(texts: &[String]) -> Result<BTreeSet<SocketAddrV4>, 
     let parse = |text: &String| {
         text.trim().parse::<SocketAddrV4>().ok().filter(|target| target.port() != 0).ok_or_else(|| {
             let shown = cut(text, SHOWN_MAX);
-            ApiFailure::invalid(format!("invalid target {shown:?}: use an address with a port, such as 10.0.0.7:22"))
-                .field("includedTargets")
+            ApiFailure::invalid(format!(
+                "invalid target {shown:?}: use an address with a port, such as 10.0.0.7:22"
+            ))
+            .field("includedTargets")
         })
     };
     texts.iter().map(parse).collect()
@@ -145,7 +144,9 @@ pub(super) fn check_connector(
 
 /// A Newt has one tunnel, and reports no host name.
 fn has_newt(state: &ClusterState, site: SiteId) -> bool {
-    let Some(connector) = state.connectors().get(&site).filter(|known| !known.multi_homed) else { return false };
+    let Some(connector) = state.connectors().get(&site).filter(|known| !known.multi_homed) else {
+        return false;
+    };
     let secrets = state.connector_secrets(site);
     let mut records = secrets.into_iter().filter_map(|secret| state.connector_record(site, secret));
     records.any(|record| record.tunnel_key == connector.tunnel_key && record.host.name.is_empty())
@@ -166,16 +167,8 @@ pub(super) fn addresses_at(state: &ClusterState, site: SiteId) -> Vec<String> {
 
 /// Returns the targets of the site that are in a network, or have a name that might lead there.
 fn excluded(state: &ClusterState, network: &NetworkSpec) -> Vec<String> {
-    let specs = state.targets_at(network.site_id).filter_map(|target| state.target_spec(target.id));
-    let inside = specs.filter(|spec| match spec.ip.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
-        Ok(IpAddr::V4(address)) => {
-            network.addresses.contains(&address)
-                && !network.included_targets.contains(&SocketAddrV4::new(address, spec.port))
-        }
-        Ok(IpAddr::V6(_)) => false,
-        Err(_) => true,
-    });
-    let distinct: BTreeSet<String> = inside.map(|spec| format!("{}:{}", spec.ip, spec.port)).collect();
+    let distinct: BTreeSet<String> =
+        state.excluded_targets(network).map(|target| format!("{}:{}", target.host, target.port)).collect();
     distinct.into_iter().collect()
 }
 
@@ -183,8 +176,9 @@ fn render(call: &Call, view: View<'_>, id: ResourceId) -> Result<NetworkInfo, Ap
     let state = view.state;
     let resource = view.resource(id)?;
     let host = &resource.host;
-    let network =
-        state.network_of(id).ok_or_else(|| ApiFailure::new(Code::NotFound, format!("{host} has no network")))?;
+    let network = state
+        .network_of(id)
+        .ok_or_else(|| ApiFailure::new(Code::NotFound, format!("{host} has no network")))?;
     let addresses = network.addresses;
     let example = addresses.hosts().take(EXAMPLE_POSITION + 1).last().unwrap_or(addresses.addr());
     let vpn = state.vpn().setup.as_ref().map_or(VPN_NETWORK, |setup| setup.network);

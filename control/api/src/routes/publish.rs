@@ -3,7 +3,8 @@
 use pangolin_core::{
     ClusterState, DomainId, ResourceId, SiteId, Slug, TargetId,
     model::{
-        Batch, DomainSpec, Key, NetworkSpec, OrgSpec, ResourceSpec, Secret, SiteSpec, Spec, TargetSpec, UsersSpec,
+        Batch, DomainSpec, Key, NetworkSpec, OrgSpec, ResourceSpec, Secret, SiteSpec, Spec, TargetSpec,
+        UsersSpec,
     },
     values::feature,
 };
@@ -67,9 +68,8 @@ pub(super) async fn publish(call: CallTo<PutApplication>) -> Reply<PutApplicatio
         (None, None) => Vec::new(),
     };
     let records = wanted.new_domain.as_ref().and_then(|name| super::domain::known_records(&call.state, name));
-    Ok(response.with_warnings(
-        warnings.into_iter().chain(records).chain(network::warnings(&changed.state, found)),
-    ))
+    Ok(response
+        .with_warnings(warnings.into_iter().chain(records).chain(network::warnings(&changed.state, found))))
 }
 
 fn check(wanted: &CreateApplication) -> Result<(), ApiFailure> {
@@ -84,7 +84,11 @@ fn check(wanted: &CreateApplication) -> Result<(), ApiFailure> {
     } else if wanted.new_site.is_some() && wanted.site_id.is_some() {
         ("newSite", "siteId and newSite exclude each other: use one of them".to_owned())
     } else if is_network && (has_targets || wanted.local_node_id.is_some()) {
-        ("network", "a network needs a connector, and has no targets: omit target, targets and localNodeId".to_owned())
+        (
+            "network",
+            "a network needs a connector, and has no targets: omit target, targets and localNodeId"
+                .to_owned(),
+        )
     } else if is_network && (wanted.public || wanted.pin.is_some()) {
         ("network", "a network is only for people with an account: omit public and pin".to_owned())
     } else if !is_network && wanted.network_ports.len() + wanted.included_targets.len() > 0 {
@@ -141,7 +145,8 @@ impl Publication<'_> {
             let (key, usual) = self.new_target(id, self.view.site(new.site_id)?.id);
             self.put(key, target::merged(&usual.into(), new)?)?;
         }
-        let needs_site = !wanted.targets.is_empty() || wanted.new_site.is_some() || wanted.local_node_id.is_some();
+        let needs_site =
+            !wanted.targets.is_empty() || wanted.new_site.is_some() || wanted.local_node_id.is_some();
         if needs_site && wanted.network.is_none() {
             let site = self.site()?;
             wanted.targets.iter().try_for_each(|target| self.put_target(id, site, target))?;

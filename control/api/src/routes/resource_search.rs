@@ -126,7 +126,9 @@ fn selected<'a>(call: &'a Call, query: &ResourcesQuery) -> Result<Vec<&'a Resour
         resource.names().any(|host| host.as_str().contains(&text))
             || resource.nice_id.as_str().contains(&text)
             || resource.name.to_lowercase().contains(&text)
-            || state.network_of(resource.id).is_some_and(|network| network.addresses.to_string().contains(&text))
+            || state
+                .network_of(resource.id)
+                .is_some_and(|network| network.addresses.to_string().contains(&text))
             || state
                 .targets_of(resource.id)
                 .any(|target| format!("{}:{}", target.host, target.port).to_lowercase().contains(&text))

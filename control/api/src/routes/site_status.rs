@@ -71,7 +71,8 @@ async fn list(call: CallTo<GetSiteSummaries>) -> Reply<GetSiteSummaries> {
     }
     sites.retain(|(state, _)| wanted.as_ref().is_none_or(|wanted| wanted == state));
     sites.sort_by_cached_key(|(name, site)| {
-        let is_unused = state.targets_at(site.id).next().is_none();
+        let is_unused =
+            state.targets_at(site.id).next().is_none() && state.networks_at(site.id).next().is_none();
         // Resources fail while their site waits for its first connector.
         let is_awaited = *name == "waiting" && !is_unused;
         let rank = STATES.iter().position(|known| known == name).filter(|_| !is_awaited);

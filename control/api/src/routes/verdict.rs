@@ -51,7 +51,9 @@ pub(super) async fn verdict(call: &Call, about: &About) -> Verdict {
     let (overview, partial) = call.app.node.problems().await;
     let effects = Effects::of(&overview.problems);
     let (mut found, mut problems) = match resource {
-        Some(resource) if resource.enabled && is_network => (of_network(call, resource), effects.on(resource).1),
+        Some(resource) if resource.enabled && is_network => {
+            (of_network(call, resource), effects.on(resource).1)
+        }
         Some(resource) => (of_application(resource, &targets), effects.on(resource).1),
         None => of_other(&call.state, about, &overview.problems, &effects),
     };

@@ -38,7 +38,11 @@ pub(super) fn addition(
     }
     // There are no networks below level 6.
     let routes = wanted_routes(state, user, &[]);
-    Ok(if routes.is_empty() { VpnChange::ProfileAdded(new) } else { VpnChange::ProfileAddedWithRoutes(new, routes) })
+    Ok(if routes.is_empty() {
+        VpnChange::ProfileAdded(new)
+    } else {
+        VpnChange::ProfileAddedWithRoutes(new, routes)
+    })
 }
 
 /// Returns the addresses of routes as texts.
@@ -47,7 +51,11 @@ pub(super) fn addresses(routes: &[ProfileRoute]) -> Vec<String> {
 }
 
 /// Warns about the routed networks whose connector has the public address of the caller.
-pub(super) fn local_network_warnings(call: &Call, state: &ClusterState, routes: &[ProfileRoute]) -> Vec<String> {
+pub(super) fn local_network_warnings(
+    call: &Call,
+    state: &ClusterState,
+    routes: &[ProfileRoute],
+) -> Vec<String> {
     let Some(caller) = call.request.caller.remote.map(|remote| remote.ip().to_canonical()) else {
         return Vec::new();
     };
@@ -55,7 +63,8 @@ pub(super) fn local_network_warnings(call: &Call, state: &ClusterState, routes: 
     let warning = |route: &ProfileRoute| {
         let site = state.sites().get(&state.network_of(route.resource)?.site_id)?;
         let connectors = situation.reports().filter_map(|(_, report)| report.connectors.get(&site.id));
-        let sources: BTreeSet<IpAddr> = connectors.flatten().map(|seen| seen.address.ip().to_canonical()).collect();
+        let sources: BTreeSet<IpAddr> =
+            connectors.flatten().map(|seen| seen.address.ip().to_canonical()).collect();
         sources.contains(&caller).then(|| {
             format!(
                 "you have the same public address as the connector of site {}. If the device is there, too, it sends its \
@@ -85,7 +94,8 @@ pub(super) async fn complete(call: CallTo<PostVpnProfileCompletion>) -> Reply<Po
     let changed = call.propose(Body::Vpn(change.into())).await?;
     let state = &*changed.state;
     let profile = find(state, &id)?;
-    let setup = state.vpn().setup.as_ref().ok_or_else(|| ApiFailure::new(Code::Conflict, "the VPN is off"))?;
+    let setup =
+        state.vpn().setup.as_ref().ok_or_else(|| ApiFailure::new(Code::Conflict, "the VPN is off"))?;
     let routes = state.profile_routes(&id);
     let completed = CreatedVpnProfile {
         profile: super::vpn::render(state, profile),

@@ -126,10 +126,8 @@ impl AccountPages {
         self.change_own(request, login, "added a VPN profile", Body::Vpn(change.into())).await?;
         let state = self.cluster.state();
         let id = profile_id(public_key);
-        let (setup, profile) = state
-            .enabled_vpn()
-            .zip(state.vpn().profiles.get(&id))
-            .ok_or(Failure::Unavailable)?;
+        let (setup, profile) =
+            state.enabled_vpn().zip(state.vpn().profiles.get(&id)).ok_or(Failure::Unavailable)?;
         Ok(html(
             StatusCode::OK,
             vpn::new_profile(

@@ -75,7 +75,8 @@ pub(super) fn profiles<'a>(state: &'a ClusterState, user: &User, now: Timestamp)
             state: status,
             routed: addresses(state.profile_routes(id)),
             missing,
-            gateway: setup.and_then(|setup| profile.endpoints.get(setup.literal_gateway(profile)?)?.as_deref()),
+            gateway: setup
+                .and_then(|setup| profile.endpoints.get(setup.literal_gateway(profile)?)?.as_deref()),
             has_only_names,
             can_complete: setup.is_some() && status != ProfileState::Expired && lacks_something,
         }
@@ -84,7 +85,12 @@ pub(super) fn profiles<'a>(state: &'a ClusterState, user: &User, now: Timestamp)
 }
 
 /// Returns the change that creates a profile.
-pub(super) fn addition(state: &ClusterState, user: &User, profile: NewProfile, names_only: bool) -> VpnChange {
+pub(super) fn addition(
+    state: &ClusterState,
+    user: &User,
+    profile: NewProfile,
+    names_only: bool,
+) -> VpnChange {
     match (state.feature_level() >= feature::SIXTH, names_only) {
         (false, _) => VpnChange::ProfileAdded(profile),
         (true, true) => VpnChange::ProfileAddedForNames(profile),
@@ -98,7 +104,11 @@ fn own_profile<'a>(state: &'a ClusterState, user: &User, id: &str) -> Result<&'a
     profile.ok_or_else(|| Failure::text("This device no longer exists."))
 }
 
-fn routing_peer<'a>(setup: &VpnSetup, profile: &'a VpnProfile, routes: &[ProfileRoute]) -> Option<RoutingPeer<'a>> {
+fn routing_peer<'a>(
+    setup: &VpnSetup,
+    profile: &'a VpnProfile,
+    routes: &[ProfileRoute],
+) -> Option<RoutingPeer<'a>> {
     let index = setup.literal_gateway(profile)?;
     let mut allowed = addresses(routes);
     allowed.insert(0, setup.range(index).to_string());
@@ -135,7 +145,8 @@ impl AccountPages {
         let user = &login.user;
         let id = request.form.get("id");
         let profile = own_profile(&state, user, id)?;
-        let has_new_gateways = state.enabled_vpn().is_some_and(|setup| setup.endpoints() != profile.endpoints);
+        let has_new_gateways =
+            state.enabled_vpn().is_some_and(|setup| setup.endpoints() != profile.endpoints);
         let routes = wanted_routes(&state, user, state.profile_routes(id));
         let change = VpnChange::ProfileCompleted(user.id, id.to_owned(), routes);
         self.change_own(request, login, "completed a VPN profile", Body::Vpn(change.into())).await?;

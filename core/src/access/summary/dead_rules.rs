@@ -157,7 +157,9 @@ fn cause(earlier: &[Rule], rule: &Rule, is_dead: bool, work: &mut Work) -> Optio
 
 /// Returns whether the rules of a resource also decide about some of its ports.
 pub(crate) fn guards_ports(spec: &ResourceSpec) -> bool {
-    !spec.private_ports.is_empty() || spec.network.is_some() || spec.ports.values().any(|port| port.admit_seconds.is_some())
+    !spec.private_ports.is_empty()
+        || spec.network.is_some()
+        || spec.ports.values().any(|port| port.admit_seconds.is_some())
 }
 
 /// Returns the dead rules of a resource.

@@ -133,7 +133,8 @@ impl ClusterState {
     #[must_use]
     pub fn has_only_ports(&self, resource: &Resource) -> bool {
         self.resource_spec(resource.id).is_some_and(|spec| {
-            let has_ports = !(spec.ports.is_empty() && spec.private_ports.is_empty()) || spec.network.is_some();
+            let has_ports =
+                !(spec.ports.is_empty() && spec.private_ports.is_empty()) || spec.network.is_some();
             has_ports && spec.redirects.is_empty() && !self.has_web_target(resource.id)
         })
     }

@@ -90,13 +90,15 @@ pub fn served_certificate<'a>(state: &'a ClusterState, name: &HostName) -> Optio
         .max_by_key(|c| (c.names.contains(name), state.issuance().sources.contains_key(&c.id), c.id))
 }
 
-/// Returns whether visitors of a resource get a certificate of the cluster. TCP, UDP and TLS passthrough need none.
+/// Returns whether visitors of a resource get a certificate of the cluster. TCP, UDP, TLS passthrough and networks need none.
 #[must_use]
 pub fn uses_certificate(state: &ClusterState, resource: &Resource) -> bool {
     let is_web =
         state.targets_of(resource.id).map(|target| !matches!(target.method, Method::Tcp | Method::Udp));
     let redirects = || state.resource_spec(resource.id).is_some_and(|spec| !spec.redirects.is_empty());
-    resource.enabled && (is_web.max() != Some(false) || redirects())
+    resource.enabled
+        && state.network_of(resource.id).is_none()
+        && (is_web.max() != Some(false) || redirects())
 }
 
 /// Returns the names of the control host, and then those of resources, the newest first. Visitors open a name with HTTPS if

@@ -55,7 +55,9 @@ impl<'a> Planner<'a> {
             return Err("a site can only publish its own targets: remove the field site".to_owned());
         }
         if entry.get("network").is_some_and(|network| network["site"].as_str() != own) {
-            return Err("a site can only publish its own networks: remove the fields site and sites".to_owned());
+            return Err(
+                "a site can only publish its own networks: remove the fields site and sites".to_owned()
+            );
         }
         Ok(())
     }
@@ -72,7 +74,9 @@ impl<'a> Planner<'a> {
             Some((_, spec)) => self.check_move(spec, host).and_then(|()| self.check_name(host))?,
             None => self.check_name(host)?,
         }
-        if entry.get("network").is_some() && self.state.restriction(org, host).is_some_and(|own| own.has_port_limits()) {
+        if entry.get("network").is_some()
+            && self.state.restriction(org, host).is_some_and(|own| own.has_port_limits())
+        {
             return Err(format!(
                 "{host} would be a network, but an operator has closed or limited its ports: {}",
                 self.advise_lift(host)

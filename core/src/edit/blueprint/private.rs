@@ -210,7 +210,9 @@ fn port_targets(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Value>, Rejection> {
     if ports.listed.is_empty() {
-        let Some(reasons) = filled(ports.skipped) else { return Err(Rejection::Skipped(NO_PORTS.to_owned())) };
+        let Some(reasons) = filled(ports.skipped) else {
+            return Err(Rejection::Skipped(NO_PORTS.to_owned()));
+        };
         return Err(Rejection::Skipped(format!(
             "{}. For more ports, use the host's IPv4 address in the site's network as its destination",
             reasons.join("; ")

@@ -128,7 +128,9 @@ pub(super) fn warnings(before: &ClusterState, after: &ClusterState) -> Vec<Strin
         }
         if let Some(Spec::Resource(resource)) = new {
             warnings.extend(super::oidc::warnings(resource));
-            if let Some(network) = resource.network.as_ref().filter(|_| place_of_network(old) != place_of_network(new)) {
+            if let Some(network) =
+                resource.network.as_ref().filter(|_| place_of_network(old) != place_of_network(new))
+            {
                 let site = shown_name(after, &Key::Site(network.site_id));
                 warnings.push(network_condition(&resource.full_domain, &site, network.addresses));
             }

@@ -75,7 +75,9 @@ impl NetworkOpening {
                         f,
                         ". This might bypass the access settings of {hosts}: only the connector knows the addresses of their targets"
                     ),
-                    None if bypassed.is_empty() => f.write_str(", also if you publish an application there later"),
+                    None if bypassed.is_empty() => {
+                        f.write_str(", also if you publish an application there later")
+                    }
                     None => Ok(()),
                 }
             }
@@ -114,7 +116,8 @@ impl Judge<'_> {
             // With more ports, the same address can lead to more targets.
             let is_known = was.is_some_and(|was| {
                 was.included_targets.contains(address)
-                    && (new_ports(&was.ports, &is.ports).is_none() || included(after, was, *address) == opening)
+                    && (new_ports(&was.ports, &is.ports).is_none()
+                        || included(after, was, *address) == opening)
             });
             found.extend((!is_known || is_enabled_again).then_some(opening));
         }
@@ -129,7 +132,8 @@ impl Judge<'_> {
         let after = self.after;
         let old = before.targets().get(&id);
         let new = after.targets().get(&id);
-        let is_unchanged = |old: &Target, new: &Target| has_same_address(old, new) && old.method == new.method;
+        let is_unchanged =
+            |old: &Target, new: &Target| has_same_address(old, new) && old.method == new.method;
         if old.zip(new).is_some_and(|(old, new)| is_unchanged(old, new)) {
             return;
         }
@@ -138,7 +142,8 @@ impl Judge<'_> {
             for (network, spec) in enabled_networks_for(after, new) {
                 self.found.read.insert(Key::Resource(network.id));
                 let Some(certainty) = inclusion(spec, new) else { continue };
-                let opening = NetworkOpening::Bypassed { network: network.host.clone(), target: url(new), certainty };
+                let opening =
+                    NetworkOpening::Bypassed { network: network.host.clone(), target: url(new), certainty };
                 self.push(&Key::Target(id), host, OpeningKind::Network(opening));
             }
         }

@@ -144,7 +144,8 @@ fn of_site(
     site: SiteId,
 ) -> impl Iterator<Item = (BlueprintSource, &ResourceSpec, &RestrictionSpec)> {
     let networks = state.networks_at(site).map(|(id, _)| id);
-    let resources: BTreeSet<_> = state.targets_at(site).map(|target| target.resource).chain(networks).collect();
+    let resources: BTreeSet<_> =
+        state.targets_at(site).map(|target| target.resource).chain(networks).collect();
     resources.into_iter().filter_map(move |id| {
         let spec = state.resource_spec(id)?;
         let origin = state.origin_of(spec).filter(|origin| origin.site == site.0)?;

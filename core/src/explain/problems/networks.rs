@@ -30,9 +30,10 @@ fn problem(situation: &Situation, id: ResourceId, network: &NetworkSpec) -> Opti
             advice = Some(Advice::new("Enable the site, or disable the network.", action));
             (format!("the site {name} is disabled"), remedy)
         }
-        NetworkState::NotAllowed => {
-            (format!("the connector of site {name} does not allow {}", network.addresses), remedy(state, id, found)?)
-        }
+        NetworkState::NotAllowed => (
+            format!("the connector of site {name} does not allow {}", network.addresses),
+            remedy(state, id, found)?,
+        ),
         NetworkState::Unsupported => {
             (format!("site {name} has a Newt or an older connector"), remedy(state, id, found)?)
         }

@@ -107,8 +107,9 @@ fn unavailable(situation: &Situation) -> Option<ClusterProblem> {
     }
     let is_enabled = situation.state.vpn().is_enabled;
     let all = situation.state.unusual_resources().filter(|(_, spec)| spec.enabled);
-    let dependent =
-        all.filter(|(_, spec)| !spec.private_ports.is_empty() || spec.network.is_some() || spec.access.vpn == VpnAccess::Only);
+    let dependent = all.filter(|(_, spec)| {
+        !spec.private_ports.is_empty() || spec.network.is_some() || spec.access.vpn == VpnAccess::Only
+    });
     let (fails, hosts): (Vec<_>, Vec<_>) = dependent.map(|(id, spec)| (id, &spec.full_domain)).unzip();
     let (cause, remedy) = match is_enabled {
         true => ("no gateway works", "See `pangolinctl vpn show`."),
@@ -155,6 +156,7 @@ fn outdated_profiles(Situation { state, clock, .. }: &Situation) -> Option<Clust
              the key. `pangolinctl vpn list` shows the IDs.",
         );
     }
-    (!causes.is_empty())
-        .then(|| warning("outdated", "VPN profiles are outdated".to_owned(), causes.join("; "), &remedies.join(" ")))
+    (!causes.is_empty()).then(|| {
+        warning("outdated", "VPN profiles are outdated".to_owned(), causes.join("; "), &remedies.join(" "))
+    })
 }

@@ -35,7 +35,9 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
     let control = state.settings().is_some_and(|settings| settings.control_host == *name)
         || state.control_aliases().any(|alias| alias == name);
     let resource = state.resource_for(name);
-    if let Some(explanation) = network::address_name(history, name).filter(|_| state.resource_at(name).is_none()) {
+    if let Some(explanation) =
+        network::address_name(history, name).filter(|_| state.resource_at(name).is_none())
+    {
         return explanation;
     }
     let owner = resource.map(|resource| resource.org.clone()).or(owner);
@@ -335,7 +337,8 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
         text.push_str(&format!(", exempt from the rules of org {}", resource.org));
     }
     let summary = AccessSummary::of(history.state, resource, &mut Work::for_resource());
-    let has_other_ways = !summary.ports.is_empty() || !summary.bypasses.is_empty() || summary.tokens.is_some();
+    let has_other_ways =
+        !summary.ports.is_empty() || !summary.bypasses.is_empty() || summary.tokens.is_some();
     if settings.has_rules() || !org_rules.is_empty() || has_other_ways {
         text.push_str(&format!(". Who can get in: {summary}"));
     }

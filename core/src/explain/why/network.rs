@@ -15,8 +15,10 @@ use crate::{
 pub(super) fn facts(history: &History<'_>, resource: &Resource, network: &NetworkSpec) -> Vec<Fact> {
     let state = history.state;
     let object = Object::Resource(resource.id);
-    let ports = listed(&network.ports).map_or_else(|| "all ports".to_owned(), |ports| format!("the ports {ports}"));
-    let text = format!("connections through the VPN go to {ports} of the network {}", describe(state, network));
+    let ports =
+        listed(&network.ports).map_or_else(|| "all ports".to_owned(), |ports| format!("the ports {ports}"));
+    let text =
+        format!("connections through the VPN go to {ports} of the network {}", describe(state, network));
     let fields = ["network", "network.siteId", "network.addresses", "network.ports"];
     let mut facts = vec![history.fact(text, [history.edit(&object, &fields)])];
     let example = network.addresses.hosts().next().unwrap_or(network.addresses.addr());
@@ -27,7 +29,10 @@ pub(super) fn facts(history: &History<'_>, resource: &Resource, network: &Networ
     );
     facts.push(history.fact(text, []));
     facts.extend(listed(state.excluded_targets(network).map(url)).map(|targets| {
-        history.fact(format!("the connector refuses these published targets, if they are in the network: {targets}"), [])
+        history.fact(
+            format!("the connector refuses these published targets, if they are in the network: {targets}"),
+            [],
+        )
     }));
     facts.extend(listed(&network.included_targets).map(|targets| {
         let text = format!("included, without the access settings of any application there: {targets}");

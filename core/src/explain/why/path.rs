@@ -127,9 +127,10 @@ pub fn request_path<'a>(evidence: &PathEvidence<'a>) -> Vec<PathStep<'a>> {
             (None, Dns) if is_network => {
                 (StageVerdict::NotUsed, "the gateways of the VPN answer for its names".to_owned())
             }
-            (None, Certificate) if is_network => {
-                (StageVerdict::NotUsed, "the nodes forward its connections without decrypting them".to_owned())
-            }
+            (None, Certificate) if is_network => (
+                StageVerdict::NotUsed,
+                "the nodes forward its connections without decrypting them".to_owned(),
+            ),
             (None, Application) if is_network => {
                 (StageVerdict::NotChecked, "the cluster does not probe the hosts of a network".to_owned())
             }

@@ -80,7 +80,8 @@ impl NetworkSpec {
     /// Returns whether a port is open.
     #[must_use]
     pub fn has_port(&self, kind: PortKind) -> bool {
-        kind != PortKind::Tls && (self.ports.is_empty() || self.ports.iter().any(|range| range.contains(kind)))
+        kind != PortKind::Tls
+            && (self.ports.is_empty() || self.ports.iter().any(|range| range.contains(kind)))
     }
 
     /// Returns whether profiles can route its addresses. Public ones work only by name, so that nobody can divert the
@@ -104,14 +105,18 @@ impl NetworkSpec {
             return Err(InvalidSetting::new(FIELD, reason));
         }
         if !can_be_carried(network.addr()) {
-            let reason = format!("{network} has loopback, link-local or reserved addresses, which no connector carries");
+            let reason = format!(
+                "{network} has loopback, link-local or reserved addresses, which no connector carries"
+            );
             return Err(InvalidSetting::new(FIELD, reason));
         }
         at_most("network.ports", "ranges of ports of the network", self.ports.len(), PORT_RANGES_MAX)?;
         let field = "network.includedTargets";
         at_most(field, "included targets of the network", self.included_targets.len(), INCLUDED_TARGETS_MAX)?;
         match self.included_targets.iter().find(|target| !network.contains(target.ip())) {
-            Some(target) => Err(InvalidSetting::new(field, format!("{target} is not in the network {network}"))),
+            Some(target) => {
+                Err(InvalidSetting::new(field, format!("{target} is not in the network {network}")))
+            }
             None => Ok(()),
         }
     }
@@ -134,7 +139,9 @@ impl PortRange {
     #[must_use]
     pub fn contains(self, kind: PortKind) -> bool {
         match (kind, self.is_udp) {
-            (PortKind::Tcp(port), false) | (PortKind::Udp(port), true) => (self.first..=self.last).contains(&port),
+            (PortKind::Tcp(port), false) | (PortKind::Udp(port), true) => {
+                (self.first..=self.last).contains(&port)
+            }
             _ => false,
         }
     }
@@ -159,7 +166,10 @@ impl FromStr for PortRange {
             (1..=last).contains(&first).then_some(Self { first, last, is_udp })
         };
         read().ok_or_else(|| {
-            InvalidValue::new(format!("invalid ports {:?}: use a form such as 22/tcp or 8000-8100/udp", cut(text, 40)))
+            InvalidValue::new(format!(
+                "invalid ports {:?}: use a form such as 22/tcp or 8000-8100/udp",
+                cut(text, 40)
+            ))
         })
     }
 }

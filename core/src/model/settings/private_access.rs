@@ -30,17 +30,21 @@ impl ResourceSpec {
         let Some(network) = &mut self.network else { return Ok(()) };
         network.prepare()?;
         let excluded = |field: &str, what: &str| {
-            let reason = format!("a resource with a network can't have {what}: use two resources with different names");
+            let reason = format!(
+                "a resource with a network can't have {what}: use two resources with different names"
+            );
             Err(InvalidSetting::new(field, reason))
         };
         if self.access.public {
             let reason = "a network can't be public: choose the users or roles that have access";
             Err(InvalidSetting::new("access.public", reason))
         } else if self.full_domain.is_wildcard() {
-            let reason = "a network can't have a wildcard name: its addresses get their own names below its host name";
+            let reason =
+                "a network can't have a wildcard name: its addresses get their own names below its host name";
             Err(InvalidSetting::new("fullDomain", reason))
         } else if self.full_domain.child("255-255-255-255").is_err() {
-            let reason = "the host name is too long for the names of the network's addresses: use a shorter one";
+            let reason =
+                "the host name is too long for the names of the network's addresses: use a shorter one";
             Err(InvalidSetting::new("fullDomain", reason))
         } else if !self.ports.is_empty() {
             excluded("ports", "public ports")

@@ -65,7 +65,10 @@ impl Gate for TestGate {
     /// The ID of a profile is that of its user.
     fn profile(&self, resource: ResourceId, id: &str) -> SessionState {
         let Ok(user) = id.parse() else { return SessionState::Ended };
-        self.session(resource, &UserVisit { user, session: SessionId([0; 16]), revision: Revision::default() })
+        self.session(
+            resource,
+            &UserVisit { user, session: SessionId([0; 16]), revision: Revision::default() },
+        )
     }
 
     fn admitted_until(

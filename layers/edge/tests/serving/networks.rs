@@ -44,7 +44,9 @@ fn lab() -> Lab {
         cluster_requests_per_minute: None,
         devices: Default::default(),
     };
-    lab.plan.routes.insert(name(HOST), Route { resource: RESOURCE, access: Some(access), ..Route::default() });
+    lab.plan
+        .routes
+        .insert(name(HOST), Route { resource: RESOURCE, access: Some(access), ..Route::default() });
     let mut network = NetworkSpec::new(SiteId(1), "10.0.0.0/24".parse().expect("a network"));
     network.ports.insert("22-23".parse().expect("ports"));
     network.included_targets.insert(address(22));

@@ -79,6 +79,8 @@ mod tests {
             epoch: Epoch(1),
             config_version: version,
             targets: Vec::new(),
+            networks: Vec::new(),
+            published: Vec::new(),
         };
         Arc::new(TunnelPlan { sites: [(SITE, site)].into(), ..TunnelPlan::default() })
     }

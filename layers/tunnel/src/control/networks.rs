@@ -46,7 +46,11 @@ impl SiteNetworks {
             ports: network.spec.ports.clone(),
             included_targets: network.spec.included_targets.clone(),
         };
-        Self { networks: site.networks.iter().map(published).collect(), published: site.published.clone(), tunnels }
+        Self {
+            networks: site.networks.iter().map(published).collect(),
+            published: site.published.clone(),
+            tunnels,
+        }
     }
 }
 
@@ -63,8 +67,10 @@ impl SentNetworks {
     /// Returns the networks if they must be sent now. The first message is also sent without networks, because the connector might
     /// still have some from another socket.
     pub(super) fn update(&mut self, site: &SiteTunnel, tunnels: Option<Ipv4Net>) -> Option<SiteNetworks> {
-        let is_current =
-            self.last.as_ref().is_some_and(|(version, sent)| *version == site.config_version && sent.tunnels == tunnels);
+        let is_current = self
+            .last
+            .as_ref()
+            .is_some_and(|(version, sent)| *version == site.config_version && sent.tunnels == tunnels);
         if !self.is_supported || is_current {
             return None;
         }

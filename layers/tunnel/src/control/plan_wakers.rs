@@ -81,6 +81,8 @@ mod tests {
             epoch: Epoch(1),
             config_version,
             targets: Vec::new(),
+            networks: Vec::new(),
+            published: Vec::new(),
         };
         Arc::new(TunnelPlan { sites: [(site.site, site)].into(), ..TunnelPlan::default() })
     }

@@ -180,7 +180,9 @@ impl Devices {
         let stack = device.stack.lock().get_or_insert_with(start).clone();
         let Some(request) = stack.request_in(bytes) else { return stack.input(bytes) };
         if let Some(request) = request.unless_repeated() {
-            self.offer(&device, request.segment.key, |permit| FlowKind::Tcp(NewConnection { request, permit }));
+            self.offer(&device, request.segment.key, |permit| {
+                FlowKind::Tcp(NewConnection { request, permit })
+            });
         }
     }
 
@@ -346,7 +348,10 @@ mod tests {
             let FlowKind::Udp(flow) = flows.recv().await.unwrap().kind else { panic!("not UDP") };
             assert_eq!(flow.next().await.unwrap().len(), 4000);
             flow.send(b"response");
-            assert_eq!(packets.recv().await.unwrap(), packet::udp(to, SocketAddrV4::new(GREEDY, 1), b"response"));
+            assert_eq!(
+                packets.recv().await.unwrap(),
+                packet::udp(to, SocketAddrV4::new(GREEDY, 1), b"response")
+            );
         }
     }
 

@@ -104,6 +104,8 @@ mod tests {
                 epoch: Epoch(1),
                 config_version: 1,
                 targets: Vec::new(),
+                networks: Vec::new(),
+                published: Vec::new(),
             };
             (SiteId(*id), tunnel)
         });

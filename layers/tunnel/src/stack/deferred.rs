@@ -35,7 +35,12 @@ impl Stack {
         let known = self.0.tcp.lock().get(&segment.key).cloned();
         let is_new = bytes.len() <= usize::from(self.0.settings.mtu)
             && known.is_none_or(|flow| flow.end_if_replaced(&syn));
-        is_new.then(|| ConnectionRequest { stack: self.clone(), segment, packet: bytes.into(), _waiting: None })
+        is_new.then(|| ConnectionRequest {
+            stack: self.clone(),
+            segment,
+            packet: bytes.into(),
+            _waiting: None,
+        })
     }
 }
 

@@ -122,6 +122,8 @@ fn plan() -> TunnelPlan {
                 epoch: Epoch(1),
                 config_version: 5,
                 targets: vec![target],
+                networks: Vec::new(),
+                published: Vec::new(),
             };
             (site, tunnel)
         })

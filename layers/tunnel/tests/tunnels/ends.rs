@@ -47,6 +47,8 @@ pub(crate) fn plan(address: Ipv4Addr, sites: &[(SiteId, Ipv4Addr, TunnelKey)]) -
             epoch: Epoch(1),
             config_version: 1,
             targets: Vec::new(),
+            networks: Vec::new(),
+            published: Vec::new(),
         };
         (*site, tunnel)
     });

@@ -11,18 +11,20 @@ query! {
     /// Selects resources.
     #[derive(Default)]
     ResourcesQuery {
-        /// Only resources with this text in a name, or in the address of a target.
+        /// Only resources with this text in a name, or in the address of a target or a network.
         "search" search: Option<String>,
         /// Only this state: `fails`, `degraded`, `maintenance`, `works` or `disabled`. `problem` selects the first two.
         "state" state: Option<String>,
         /// Only the resources of this organisation.
         "orgId" org: Option<Slug>,
-        /// Only resources with a target in this site.
+        /// Only resources with a target or a network in this site.
         "siteId" site: Option<SiteId>,
         /// Only this resource.
         "resourceId" resource: Option<ResourceId>,
         /// True: only the resources that redirect every path, and have no targets or ports. False: only the others.
         "redirects" redirects: Option<bool>,
+        /// True: only networks. False: only the other resources.
+        "networks" networks: Option<bool>,
         /// Only such redirects that lead to a name of this resource.
         "destinationId" destination: Option<ResourceId>,
         /// Most entries on the page: 1 to 1000, and 1000 by default.

@@ -171,11 +171,20 @@ impl Import {
         let rows = |direct: &str, of_policy: &str| {
             [protected.direct(direct), protected.of_policy(of_policy)].concat()
         };
-        self.admitted_people(org, &rows("roleResources", "rolePolicies"), &rows("userResources", "userPolicies"))
+        self.admitted_people(
+            org,
+            &rows("roleResources", "rolePolicies"),
+            &rows("userResources", "userPolicies"),
+        )
     }
 
     /// Returns the field `sign_in` for rows that refer to roles and users.
-    pub(super) fn admitted_people(&self, org: &Slug, roles: &[&Row], users: &[&Row]) -> Result<Value, String> {
+    pub(super) fn admitted_people(
+        &self,
+        org: &Slug,
+        roles: &[&Row],
+        users: &[&Row],
+    ) -> Result<Value, String> {
         let roles = roles.iter().filter_map(|row| self.roles.get(&row.id("roleId")));
         let roles: BTreeSet<_> =
             roles.filter(|(own, name)| own == org && name != ADMINISTRATORS).map(|role| &role.1).collect();

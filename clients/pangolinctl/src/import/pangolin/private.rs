@@ -128,7 +128,8 @@ impl Import {
     fn sites_of(&self, database: &Database, org: &Slug, row: &Row) -> Result<BTreeSet<&str>, String> {
         let rows = database.find("siteNetworks", "networkId", &row.id("networkId")).chain([row]);
         let sites = rows.filter_map(|row| self.sites.get(&row.id("siteId")));
-        let sites: BTreeSet<&str> = sites.filter(|(own, _)| own == org).map(|(_, name)| name.as_str()).collect();
+        let sites: BTreeSet<&str> =
+            sites.filter(|(own, _)| own == org).map(|(_, name)| name.as_str()).collect();
         if sites.is_empty() { Err("none of its sites is imported".to_owned()) } else { Ok(sites) }
     }
 }
@@ -137,12 +138,16 @@ impl Import {
 fn declaration(row: &Row) -> Result<Value, String> {
     let mode = row.id("mode");
     if mode != "host" && mode != "cidr" {
-        return Err(format!("the mode {mode} is not imported: publish it with `pangolinctl publish --private`"));
+        return Err(format!(
+            "the mode {mode} is not imported: publish it with `pangolinctl publish --private`"
+        ));
     }
     let destination = row.id("destination");
     // As a network, a host keeps its address for the people who use that.
     let mut declared = match destination.trim().parse::<Ipv4Addr>() {
-        Ok(address) if can_be_carried(address) => json!({ "mode": "cidr", "destination": format!("{address}/32") }),
+        Ok(address) if can_be_carried(address) => {
+            json!({ "mode": "cidr", "destination": format!("{address}/32") })
+        }
         _ => json!({ "mode": mode, "destination": destination }),
     };
     if row.flag("enabled") == Some(false) {
@@ -165,11 +170,14 @@ fn choose_host(
     taken: &BTreeSet<HostName>,
 ) -> Result<HostName, String> {
     let base = bases.first().ok_or("it needs a host name, but the organisation has no domain")?;
-    let alias = row.text("alias").and_then(|alias| host_name(alias).ok()).filter(|alias| !alias.is_wildcard());
+    let alias =
+        row.text("alias").and_then(|alias| host_name(alias).ok()).filter(|alias| !alias.is_wildcard());
     let label = alias.as_ref().and_then(|alias| alias.as_str().split('.').next());
     let below = label.into_iter().chain([name.as_str()]);
     let below = below.filter_map(|label| host_name(&format!("{label}.{SUBDOMAIN}.{base}")).ok());
     let own = alias.clone().filter(|alias| bases.iter().any(|base| alias.is_within(base)));
     let free = own.into_iter().chain(below).find(|host| !taken.contains(host));
-    free.ok_or_else(|| format!("{name}.{SUBDOMAIN}.{base} is taken: publish it with `pangolinctl publish --private`"))
+    free.ok_or_else(|| {
+        format!("{name}.{SUBDOMAIN}.{base} is taken: publish it with `pangolinctl publish --private`")
+    })
 }

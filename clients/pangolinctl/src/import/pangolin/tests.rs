@@ -217,7 +217,11 @@ fn private_hosts_and_subnets_are_converted() {
     let by_name = json!({ "destination": "nas.lan", "tcpPortRangeString": "22", "udpPortRangeString": "" });
     for (changes, pointer, expected) in [
         (json!({}), "/nas/network", json!({ "site": "home", "addresses": "10.0.0.7/32" })),
-        (json!({}), "/nas/access", json!({ "sign_in": { "roles": ["1 Admin"], "users": [] }, "vpn": "only" })),
+        (
+            json!({}),
+            "/nas/access",
+            json!({ "sign_in": { "roles": ["1 Admin"], "users": [] }, "vpn": "only" }),
+        ),
         (json!({}), "/nas/host", json!("nas.vpn.example.com")),
         (json!({ "alias": "files.internal" }), "/nas/host", json!("files.vpn.example.com")),
         (json!({ "alias": "files.example.com" }), "/nas/host", json!("files.example.com")),
@@ -226,7 +230,11 @@ fn private_hosts_and_subnets_are_converted() {
         (json!({ "networkId": null, "siteId": 1 }), "/nas/network/site", json!("home")),
         (json!({ "enabled": 0 }), "/nas/enabled", json!(false)),
         (json!({ "udpPortRangeString": null }), "/nas/network/ports", json!(["1-65535/tcp"])),
-        (json!({ "mode": "cidr", "destination": "10.0.0.0/24" }), "/nas/network/addresses", json!("10.0.0.0/24")),
+        (
+            json!({ "mode": "cidr", "destination": "10.0.0.0/24" }),
+            "/nas/network/addresses",
+            json!("10.0.0.0/24"),
+        ),
         (by_name, "/nas/private_ports", json!({ "22/tcp": {} })),
     ] {
         let import = convert_private(&changes);

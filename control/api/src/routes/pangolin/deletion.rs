@@ -36,7 +36,9 @@ fn dependents(state: &ClusterState, key: &Key, with_resources: bool) -> BTreeSet
         Key::Site(id) if with_resources => {
             state.targets_at(*id).map(|target| Key::Resource(target.resource)).chain(networks(*id)).collect()
         }
-        Key::Site(id) => state.targets_at(*id).map(|target| Key::Target(target.id)).chain(networks(*id)).collect(),
+        Key::Site(id) => {
+            state.targets_at(*id).map(|target| Key::Target(target.id)).chain(networks(*id)).collect()
+        }
         _ => {
             let sites = state.sites().keys().copied().map(Key::Site);
             let resources = state.resources().keys().copied().map(Key::Resource);

@@ -7,7 +7,10 @@ use pangolin_core::model::access::PROFILE_DAYS;
 use pangolin_web::templates::{pictures::qr_code, vpn::download};
 use pangolin_wire::{
     CreatedVpnProfile, Failure, VpnStatus,
-    endpoints::{DeleteVpn, DevicesQuery, GetNodes, GetVpn, GetVpnProfiles, PostVpnProfileCompletion, PutVpn, PutVpnProfile},
+    endpoints::{
+        DeleteVpn, DevicesQuery, GetNodes, GetVpn, GetVpnProfiles, PostVpnProfileCompletion, PutVpn,
+        PutVpnProfile,
+    },
 };
 use serde_json::json;
 

@@ -161,7 +161,10 @@ fn heading_with(ctx: &PageContext, resource: &Resource, summary: &Markup, button
     let pages = [
         ("Overview", base.clone()),
         ("Access", format!("{base}/access")),
-        (if resource.network_addresses.is_some() { "Connections" } else { "Requests" }, format!("{base}/requests")),
+        (
+            if resource.network_addresses.is_some() { "Connections" } else { "Requests" },
+            format!("{base}/requests"),
+        ),
         ("Why", text::address("/why", &[("name", host), ("kind", "host")])),
     ];
     let icon = resource

@@ -133,7 +133,10 @@ fn targets(network: &NetworkInfo) -> Markup {
         [html! { (target) }, html! { "Excluded: people reach it only through its application" }]
     });
     let included = network.included_targets.iter().map(|target| {
-        [html! { (target) }, state(Tone::Warning, "Included: the access settings of its application don't apply", None)]
+        [
+            html! { (target) },
+            state(Tone::Warning, "Included: the access settings of its application don't apply", None),
+        ]
     });
     let empty = "None. The connector refuses the addresses and ports of published targets, so that their access settings apply.";
     table("network-targets", ["Target", "Through this network"], excluded.chain(included), empty)

@@ -20,8 +20,7 @@ use crate::{
     form::{ChangeForm, CommandLine, Done, Field, Prepared, Submission},
 };
 
-const CONNECTOR_MUST_ALLOW: &str =
-    "The connector of the site carries only networks that its own settings allow. The page of the network shows how to allow it.";
+const CONNECTOR_MUST_ALLOW: &str = "The connector of the site carries only networks that its own settings allow. The page of the network shows how to allow it.";
 
 /// Returns the entries of a list, which people separate with commas or line breaks.
 fn entries(text: &str) -> Vec<String> {
@@ -131,7 +130,9 @@ pub(super) async fn create(ctx: PageContext) -> Prepared {
             new_file(&ctx, &site.org_id, &body, entry).await
         });
     Ok(match is_vpn_off {
-        true => form.consequence(html! { "It works after you " a href="/vpn/enable" target="_blank" { "enable the VPN" } "." }),
+        true => form.consequence(
+            html! { "It works after you " a href="/vpn/enable" target="_blank" { "enable the VPN" } "." },
+        ),
         false => form,
     })
 }
@@ -166,7 +167,9 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
     fixed["fullDomain"] = resource.full_domain.as_str().into();
     let title = format!("Change the network {}", resource.full_domain);
     Ok(edited
-        .form(title, &PostResourceNetwork(resource.resource_id), |entry, body| entry["network"] = network_entry(body))
+        .form(title, &PostResourceNetwork(resource.resource_id), |entry, body| {
+            entry["network"] = network_entry(body)
+        })
         .fixed(fixed)
         .fields([site_choice(site)])
         .fields(network_fields())

@@ -51,7 +51,8 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
     let containers = inquiries::containers(&ctx, &orgs).await;
     let label = ctx.filter("name").and_then(|name| Slug::from_title(&name));
     let is_setup = ctx.filter("setup").is_some() || ctx.path().starts_with("/setup");
-    let network_form = text::address(NEW_NETWORK, &[("org", ctx.query.get("org")), ("site", ctx.query.get("site"))]);
+    let network_form =
+        text::address(NEW_NETWORK, &[("org", ctx.query.get("org")), ("site", ctx.query.get("site"))]);
     let introduction = html! {
         p.soft {
             "Publish a web application, or a TCP or UDP port, of one of your sites under a name."
@@ -180,7 +181,12 @@ async fn publish_file(ctx: PageContext, body: Value) -> Result<String, Failure> 
 }
 
 /// Returns the file for a new resource, with the names that the API derives.
-pub(super) async fn new_file(ctx: &PageContext, org: &Slug, body: &Value, mut entry: Value) -> Result<String, Failure> {
+pub(super) async fn new_file(
+    ctx: &PageContext,
+    org: &Slug,
+    body: &Value,
+    mut entry: Value,
+) -> Result<String, Failure> {
     let host = body["fullDomain"].as_str().unwrap_or_default();
     let title = body["name"].as_str().unwrap_or(host);
     let name = Slug::from_title(title)

@@ -14,7 +14,10 @@ use crate::{
     },
     content::{Content, PageError, Shown},
     context::PageContext,
-    pages::{all_settings, events, overview, resources::{network, tiles::with_slowness}},
+    pages::{
+        all_settings, events, overview,
+        resources::{network, tiles::with_slowness},
+    },
     routes::Routes,
     text,
 };

@@ -28,7 +28,9 @@ pub(super) fn read_subnet(fields: &Fields, destination: &str) -> Result<Ipv4Net,
             format!("{subnet} is an IPv6 network: use the IPv4 network, or list the ports of each host")
         }
         IpNet::V4(subnet) if subnet.prefix_len() < NETWORK_PREFIX_MIN => {
-            format!("{subnet} is larger than a /{NETWORK_PREFIX_MIN}, the limit: publish the parts of it that you use")
+            format!(
+                "{subnet} is larger than a /{NETWORK_PREFIX_MIN}, the limit: publish the parts of it that you use"
+            )
         }
         IpNet::V4(subnet) if !can_be_carried(subnet.addr()) => {
             format!("{subnet} has loopback, link-local or reserved addresses: list the ports of each host")
@@ -49,9 +51,9 @@ pub(super) fn host(
             Err(Rejection::Skipped(format!("a network can't have the wildcard {host}: remove *. from alias")))
         }
         Ok(host) => Ok(host),
-        Err(reason) => {
-            domain.and_then(|domain| host_name(&format!("{name}.{domain}")).ok()).ok_or(Rejection::Skipped(reason))
-        }
+        Err(reason) => domain
+            .and_then(|domain| host_name(&format!("{name}.{domain}")).ok())
+            .ok_or(Rejection::Skipped(reason)),
     }
 }
 
@@ -79,7 +81,9 @@ pub(super) fn settings(site: &str, addresses: Ipv4Net, lists: &[PortList]) -> Re
     let mut ports = BTreeSet::new();
     for PortList { protocol, ranges, .. } in lists {
         match ranges {
-            Some(ranges) => ports.extend(ranges.iter().map(|range| format!("{}/{protocol}", range_text(range)))),
+            Some(ranges) => {
+                ports.extend(ranges.iter().map(|range| format!("{}/{protocol}", range_text(range))))
+            }
             None => ports.extend([format!("1-65535/{protocol}")]),
         }
     }

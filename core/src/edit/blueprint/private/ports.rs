@@ -83,7 +83,9 @@ impl Ports {
                 }
             }
             ports.skipped.extend(first_skipped.map(|part| {
-                format!("{part} in {field} exceeds the limit of {PORTS_MAX} ports: list only those that you use")
+                format!(
+                    "{part} in {field} exceeds the limit of {PORTS_MAX} ports: list only those that you use"
+                )
             }));
         }
         ports

@@ -64,7 +64,12 @@ fn hosts_and_web_applications_are_converted() {
             "--allow-network 10.0.0.7/32",
         ),
         (json!({ "tcp-ports": "*" }), "/network/ports", json!(["1-65535/tcp"]), "A Newt"),
-        (json!({ "tcp-ports": "8000-9000,22" }), "/network/ports", json!(["22/tcp", "8000-9000/tcp"]), "A Newt"),
+        (
+            json!({ "tcp-ports": "8000-9000,22" }),
+            "/network/ports",
+            json!(["22/tcp", "8000-9000/tcp"]),
+            "A Newt",
+        ),
         (
             json!({ "mode": "cidr", "destination": "10.0.0.7/24", "sites": ["a", "home"] }),
             "/network",

@@ -402,7 +402,8 @@ impl<'a> Dependencies<'a> {
         let state = &situation.state;
         let mut outages = Outages::new();
         for affected in names {
-            let network = state.resource_at(&affected.name).and_then(|resource| state.network_of(resource.id));
+            let network =
+                state.resource_at(&affected.name).and_then(|resource| state.network_of(resource.id));
             let key = match network {
                 Some(_) if !only_connector => (
                     Effect::Down,

@@ -120,7 +120,8 @@ impl<'a> Paths<'a> {
     }
 
     fn nodes_where(&self, condition: impl Fn(NodeId, &Report) -> bool) -> Nodes {
-        let nodes = self.nodes.iter().filter(|(id, report)| report.is_some_and(|report| condition(**id, report)));
+        let nodes =
+            self.nodes.iter().filter(|(id, report)| report.is_some_and(|report| condition(**id, report)));
         nodes.map(|(id, _)| *id).collect()
     }
 

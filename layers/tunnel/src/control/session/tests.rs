@@ -75,6 +75,8 @@ fn world() -> World {
         epoch: Epoch(1),
         config_version: 5,
         targets: vec![target(7, 40_001, "10.0.0.5")],
+        networks: Vec::new(),
+        published: Vec::new(),
     };
     let nodes = (1..=3).map(|number| (NodeId(u64::from(number)), node(number))).collect();
     World {
