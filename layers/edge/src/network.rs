@@ -58,9 +58,21 @@ pub enum NetworkError {
     /// The port is closed, or the host does not respond.
     #[error("{0}")]
     Destination(String),
-    /// The path to the site, or its connector, has failed.
+    /// No node has a tunnel to the site.
     #[error("{0}")]
-    Path(String),
+    Offline(String),
+    /// The connector is at a limit, or the path to it has failed. Another attempt might succeed.
+    #[error("{0}")]
+    Temporary(String),
+}
+
+/// How to respond to a flow that is not carried. The request log has the reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FlowFailure {
+    /// Respond like a closed port.
+    Refused,
+    /// Send no response, so that the device tries again. The port might be open.
+    Temporary,
 }
 
 /// A network in a snapshot.
@@ -124,17 +136,19 @@ pub struct NetworkFlow {
 
 impl Edge {
     /// Decides about a flow to the address `to` in the network of the resource with this host, and logs a refusal.
-    #[must_use]
+    ///
+    /// # Errors
+    /// The device has no access, or too many flows.
     pub fn admit_to_network(
         &self,
         device: &VpnClient,
         host: &HostName,
         to: SocketAddrV4,
         is_udp: bool,
-    ) -> Option<NetworkFlow> {
+    ) -> Result<NetworkFlow, FlowFailure> {
         let context = self.context();
         let flow = NetworkFlow::admit(context, device, host, to, is_udp);
-        if flow.is_none() {
+        if flow.is_err() {
             bump(&context.counters.refused_connections);
         }
         flow
@@ -148,9 +162,9 @@ impl NetworkFlow {
         host: &HostName,
         to: SocketAddrV4,
         is_udp: bool,
-    ) -> Option<Self> {
+    ) -> Result<Self, FlowFailure> {
         if context.stop.is_cancelled() {
-            return None;
+            return Err(FlowFailure::Refused);
         }
         let resource = device.resource;
         let kind = if is_udp { PortKind::Udp(to.port()) } else { PortKind::Tcp(to.port()) };
@@ -161,46 +175,57 @@ impl NetworkFlow {
                 trace.set_user(&user.email);
             }
             trace.refused("the network or its site is disabled", None);
-            return None;
+            return Err(FlowFailure::Refused);
         };
         let destination = NetworkDestination { resource, site: network.spec.site_id, to };
         let known =
             NetworkPort { destination, is_included_target: network.spec.included_targets.contains(&to) };
-        let client = PortClient::admit(context, network.port(known, kind), device.peer, Some(device))?;
+        let client = PortClient::try_admit(context, network.port(known, kind), device.peer, Some(device))?;
         if !network.is_open(known, kind) {
             client.trace.refused("the port is not open in this network", None);
-            return None;
+            return Err(FlowFailure::Refused);
         }
-        Some(Self { context: Arc::clone(context), client, destination, _task: context.background.token() })
+        Ok(Self { context: Arc::clone(context), client, destination, _task: context.background.token() })
     }
 
-    /// Connects to the destination of a TCP flow. `None`: the request log has the reason.
-    pub async fn connect(&self) -> Option<BoxedIo> {
+    /// Connects to the destination of a TCP flow.
+    ///
+    /// # Errors
+    /// The connector has not reached it, or the access is withdrawn.
+    pub async fn connect(&self) -> Result<BoxedIo, FlowFailure> {
         let dialed =
             self.wait_for_connector(self.context.connector.dialer().dial_network(self.destination)).await?;
         self.record_path(dialed.via);
-        Some(dialed.io)
+        Ok(dialed.io)
     }
 
-    /// Opens the session of a UDP flow. `None`: the request log has the reason.
-    pub async fn connect_datagrams(&self) -> Option<BoxedDatagrams> {
+    /// Opens the session of a UDP flow.
+    ///
+    /// # Errors
+    /// The same as for [`Self::connect`].
+    pub async fn connect_datagrams(&self) -> Result<BoxedDatagrams, FlowFailure> {
         let dialer = self.context.connector.dialer();
         let (session, via) = self.wait_for_connector(dialer.dial_network_datagrams(self.destination)).await?;
         self.record_path(via);
-        Some(session)
+        Ok(session)
     }
 
-    async fn wait_for_connector<T>(&self, dial: impl Future<Output = Result<T, NetworkError>>) -> Option<T> {
-        match self.run(dial).await? {
-            Ok(opened) => return Some(opened),
+    async fn wait_for_connector<T>(
+        &self,
+        dial: impl Future<Output = Result<T, NetworkError>>,
+    ) -> Result<T, FlowFailure> {
+        let result = self.run(dial).await.ok_or(FlowFailure::Refused)?;
+        let is_temporary = matches!(result, Err(NetworkError::Temporary(_)));
+        match result {
+            Ok(opened) => return Ok(opened),
             Err(NetworkError::Refused(reason)) => self.client.trace.refused(&reason, None),
             Err(NetworkError::Destination(reason)) => self.client.trace.failed(&reason),
-            Err(NetworkError::Path(reason)) => {
+            Err(NetworkError::Offline(reason) | NetworkError::Temporary(reason)) => {
                 bump(&self.context.counters.upstream_errors);
                 self.client.trace.failed(&reason);
             }
         }
-        None
+        Err(if is_temporary { FlowFailure::Temporary } else { FlowFailure::Refused })
     }
 
     /// Returns `None` if the access is withdrawn, or the edge is closed, before the work is done.

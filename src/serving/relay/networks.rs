@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use futures_util::future::BoxFuture;
 use pangolin_edge::{
-    BoxedIo, Datagrams, Dialed,
+    BoxedIo, Cause, Datagrams, DialError, Dialed,
     network::{NetworkDestination, NetworkError},
 };
 use pangolin_host::stream::ByteStream as _;
@@ -32,26 +32,33 @@ pub(super) async fn open(
     is_udp: bool,
 ) -> Result<Dialed, NetworkError> {
     let NetworkDestination { resource, site, to } = destination;
-    let mut dialed = Box::pin(dialer.connect(site, NETWORK_PORT, Vec::new())).await.map_err(|error| {
-        if error.by_target() {
-            NetworkError::Refused(UNSUPPORTED.into())
-        } else {
-            NetworkError::Path(error.reason)
-        }
-    })?;
+    let mut dialed = Box::pin(dialer.connect(site, NETWORK_PORT, Vec::new())).await.map_err(dial_error)?;
     let response = network::open(&mut dialed.io, NetworkRequest { resource, to, is_udp });
     let error = match timeout(RESPONSE_TIMEOUT + TRAVEL_TIMEOUT, response).await {
         Ok(Ok(())) => return Ok(dialed),
-        Ok(Err(NetworkRefusal { kind, reason })) => match kind {
-            RefusalKind::NotAllowed | RefusalKind::Published => NetworkError::Refused(reason),
-            RefusalKind::Closed | RefusalKind::Unreachable => NetworkError::Destination(reason),
-            RefusalKind::Busy | RefusalKind::Broken => NetworkError::Path(reason),
-        },
-        Err(_) => NetworkError::Path("the connector did not respond in time".into()),
+        Ok(Err(refusal)) => refusal_error(refusal),
+        Err(_) => NetworkError::Temporary("the connector did not respond in time".into()),
     };
     // After an orderly end, each attempt of a port scan would keep a port of the tunnel for a minute.
     dialed.io.reset();
     Err(error)
+}
+
+fn dial_error(error: DialError) -> NetworkError {
+    match error.cause {
+        Cause::Target | Cause::Tls(_) => NetworkError::Refused(UNSUPPORTED.into()),
+        Cause::Disconnected => NetworkError::Offline(error.reason),
+        Cause::Path => NetworkError::Temporary(error.reason),
+    }
+}
+
+fn refusal_error(refusal: NetworkRefusal) -> NetworkError {
+    match refusal.kind {
+        RefusalKind::NotAllowed | RefusalKind::Published => NetworkError::Refused(refusal.reason),
+        RefusalKind::Closed | RefusalKind::Unreachable => NetworkError::Destination(refusal.reason),
+        // A connector that is far above its limit resets the stream without a response.
+        RefusalKind::Busy | RefusalKind::Broken => NetworkError::Temporary(refusal.reason),
+    }
 }
 
 /// The datagrams in a stream. Both directions work at the same time.
@@ -84,5 +91,28 @@ impl Datagrams for FramedDatagrams {
             buffer[..length].copy_from_slice(&datagram[..length]);
             Ok(length)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pangolin_edge::Via;
+
+    use super::*;
+
+    #[test]
+    fn only_limits_and_failed_paths_are_temporary() {
+        let refusal = |kind| refusal_error(NetworkRefusal::new(kind, ""));
+        for (error, expected) in [
+            (refusal(RefusalKind::Busy), true),
+            (refusal(RefusalKind::Broken), true),
+            (refusal(RefusalKind::Closed), false),
+            (refusal(RefusalKind::Published), false),
+            (dial_error(DialError::at(Via::Local, "")), true),
+            (dial_error(DialError::no_path("")), false),
+            (dial_error(DialError::refused(Via::Local, "")), false),
+        ] {
+            assert_eq!(matches!(error, NetworkError::Temporary(_)), expected, "{error:?}");
+        }
     }
 }

@@ -18,7 +18,7 @@ use pangolin_core::{
 };
 use pangolin_edge::{
     Edge,
-    network::NetworkFlow,
+    network::{FlowFailure, NetworkFlow},
     vpn::{VpnClient, VpnFlow},
 };
 use pangolin_tunnel::gateway::{DeviceDatagrams, FlowKind, Gateway, NewFlow};
@@ -72,7 +72,7 @@ impl Flows {
         // A dropped flow gets no response, so the device tries again. A reset would report an open port as closed.
         let Some(attempt) = self.attempts.begin(flow.device.address).await else { return };
         let peer = self.gateway.endpoint(flow.device.key).await;
-        let admitted = peer.and_then(|peer| self.admit_to_network(&flow, peer));
+        let admitted = peer.ok_or(FlowFailure::Refused).and_then(|peer| self.admit_to_network(&flow, peer));
         networks::serve(admitted, flow.kind, attempt).await;
     }
 
@@ -100,11 +100,12 @@ impl Flows {
         self.edge.admit_vpn(client, resource, kind, state.nodes().get(&self.ctx.node)?.spec.https_port)
     }
 
-    fn admit_to_network(&self, flow: &NewFlow, peer: SocketAddr) -> Option<NetworkFlow> {
+    fn admit_to_network(&self, flow: &NewFlow, peer: SocketAddr) -> Result<NetworkFlow, FlowFailure> {
         let state = self.ctx.cluster.state();
-        let (id, address) = destination(&state, &profile_id(flow.device.key), *flow.to.ip())?;
-        let resource = state.resources().get(&id)?;
-        let client = client_of(&state, flow, resource, peer)?;
+        let (id, address) =
+            destination(&state, &profile_id(flow.device.key), *flow.to.ip()).ok_or(FlowFailure::Refused)?;
+        let resource = state.resources().get(&id).ok_or(FlowFailure::Refused)?;
+        let client = client_of(&state, flow, resource, peer).ok_or(FlowFailure::Refused)?;
         let to = SocketAddrV4::new(address, flow.to.port());
         self.edge.admit_to_network(&client, &resource.host, to, matches!(flow.kind, FlowKind::Udp(_)))
     }

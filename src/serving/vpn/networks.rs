@@ -2,7 +2,10 @@
 
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
-use pangolin_edge::network::NetworkFlow;
+use pangolin_edge::{
+    BoxedIo,
+    network::{FlowFailure, NetworkFlow},
+};
 use pangolin_host::{
     connections::{ConnectionLimiter, Permit},
     stream::ByteStream as _,
@@ -24,6 +27,8 @@ const TURN_TIMEOUT: Duration = Duration::from_millis(800);
 const TURN_CHECK: Duration = Duration::from_millis(20);
 /// How long the refusal of a UDP flow also applies to its next datagrams, which then cause no entries in the request log.
 const REFUSAL_TIME: Duration = Duration::from_secs(5);
+/// The same after a temporary failure, which drops them. Most clients repeat a datagram after a second.
+const DROP_TIME: Duration = Duration::from_millis(500);
 
 /// Limits the flows that wait for a connector.
 pub(super) struct AttemptLimiter {
@@ -48,32 +53,43 @@ impl AttemptLimiter {
     }
 }
 
-/// Serves a flow until it ends, or refuses it. `attempt` counts it until the connector has responded.
-pub(super) async fn serve(admitted: Option<NetworkFlow>, kind: FlowKind, attempt: Permit) {
+/// Serves a flow until it ends, refuses it, or drops it. `attempt` counts it until the connector has responded.
+pub(super) async fn serve(admitted: Result<NetworkFlow, FlowFailure>, kind: FlowKind, attempt: Permit) {
     match kind {
-        FlowKind::Tcp(connection) => {
-            let Some(flow) = admitted else { return FlowKind::Tcp(connection).refuse() };
-            let Some(far) = flow.connect().await else { return FlowKind::Tcp(connection).refuse() };
-            drop(attempt);
-            let Some((near, _permit)) = connection.accept() else { return far.reset() };
-            flow.carry(Box::new(near), far).await;
-        }
-        FlowKind::Udp(datagrams) => {
-            if carry_datagrams(admitted, &datagrams, attempt).await {
+        FlowKind::Tcp(connection) => match connect(admitted).await {
+            Ok((flow, far)) => {
+                drop(attempt);
+                let Some((near, _permit)) = connection.accept() else { return far.reset() };
+                flow.carry(Box::new(near), far).await;
+            }
+            Err(FlowFailure::Refused) => FlowKind::Tcp(connection).refuse(),
+            // The device repeats its first segment, which starts a new flow.
+            Err(FlowFailure::Temporary) => {}
+        },
+        FlowKind::Udp(datagrams) => match carry_datagrams(admitted, &datagrams, attempt).await {
+            Ok(()) => {}
+            Err(FlowFailure::Refused) => {
                 let _ = timeout(REFUSAL_TIME, refuse_datagrams(&datagrams)).await;
             }
-        }
+            Err(FlowFailure::Temporary) => sleep(DROP_TIME).await,
+        },
     }
 }
 
-/// Returns whether the flow is refused. Its first datagrams wait in its queue until the connector has responded.
+async fn connect(admitted: Result<NetworkFlow, FlowFailure>) -> Result<(NetworkFlow, BoxedIo), FlowFailure> {
+    let flow = admitted?;
+    let far = flow.connect().await?;
+    Ok((flow, far))
+}
+
+/// Carries a UDP flow until it ends. Its first datagrams wait in its queue until the connector has responded.
 async fn carry_datagrams(
-    admitted: Option<NetworkFlow>,
+    admitted: Result<NetworkFlow, FlowFailure>,
     datagrams: &DeviceDatagrams,
     attempt: Permit,
-) -> bool {
-    let Some(flow) = admitted else { return true };
-    let Some(session) = flow.connect_datagrams().await else { return true };
+) -> Result<(), FlowFailure> {
+    let flow = admitted?;
+    let session = flow.connect_datagrams().await?;
     drop(attempt);
     let (sender, received) = mpsc::channel(1);
     let send = |datagram: &[u8]| datagrams.send(datagram);
@@ -85,8 +101,9 @@ async fn carry_datagrams(
     if is_refused {
         // The datagrams that were forwarded are no longer in the queue.
         datagrams.refuse();
+        return Err(FlowFailure::Refused);
     }
-    is_refused
+    Ok(())
 }
 
 async fn refuse_datagrams(datagrams: &DeviceDatagrams) {

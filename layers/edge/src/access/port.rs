@@ -26,7 +26,8 @@ use tokio::{
 
 use super::{open::INTERVAL, rule_of};
 use crate::{
-    SessionState, bans::Entrance, context::EdgeContext, request_log::Trace, snapshot::Port, vpn::VpnClient,
+    SessionState, bans::Entrance, context::EdgeContext, network::FlowFailure, request_log::Trace,
+    snapshot::Port, vpn::VpnClient,
 };
 
 /// Without any change, flows are checked at multiples of this time, for rules about times and for the grace time.
@@ -101,30 +102,41 @@ impl PortClient {
         peer: SocketAddr,
         vpn: Option<&VpnClient>,
     ) -> Option<Self> {
+        Self::try_admit(context, port, peer, vpn).ok()
+    }
+
+    /// Does the same as [`Self::admit`]. The failure is temporary if the client has access, but is at a limit.
+    pub(crate) fn try_admit(
+        context: &EdgeContext,
+        port: Arc<Port>,
+        peer: SocketAddr,
+        vpn: Option<&VpnClient>,
+    ) -> Result<Self, FlowFailure> {
         let state = vpn.map(|vpn| context.gate.profile(port.route.resource, &vpn.profile));
         // Devices behind the same router don't share a limit.
         let proven = vpn.map_or(peer, |vpn| vpn.address.into());
         let ban = ban_at(context, &port, peer, vpn.is_some());
         ban.iter().for_each(|ban| context.bans.count_refusal(ban));
-        let permit = ban
-            .as_ref()
-            .map_or_else(
-                || check(context, &port, peer, state.as_ref()),
-                |ban| Err(Reason::Because(ban.source.refusal())),
-            )
-            .and_then(|_| port.permit(proven.ip()).ok_or(Reason::Because(TOO_MANY)));
+        let access = ban.as_ref().map_or_else(
+            || check(context, &port, peer, state.as_ref()),
+            |ban| Err(Reason::Because(ban.source.refusal())),
+        );
+        let failure = if access.is_ok() { FlowFailure::Temporary } else { FlowFailure::Refused };
+        let permit = access.and_then(|_| port.permit(proven.ip()).ok_or(Reason::Because(TOO_MANY)));
         // Anyone can forge the source of a datagram.
         if permit.is_err() && vpn.is_none() && matches!(port.kind, PortKind::Udp(_)) {
-            return None;
+            return Err(failure);
         }
         let own_name = port.in_network.map(|known| name_of(&port.host, *known.destination.to.ip()));
         let name = own_name.as_deref().unwrap_or(port.host.as_str());
         let trace = Box::new(Trace::of_port(context, port.route.resource, name, port.kind, peer.ip()));
         state.iter().filter_map(SessionState::user).for_each(|user| trace.set_user(&user.email));
         ban.iter().for_each(|ban| trace.refused(&ban.to_string(), None));
-        let permit =
-            permit.inspect_err(|reason| trace.refused(&reason.to_string(), rule_of(*reason))).ok()?;
-        Some(Self {
+        let permit = permit.map_err(|reason| {
+            trace.refused(&reason.to_string(), rule_of(reason));
+            failure
+        })?;
+        Ok(Self {
             port,
             peer,
             proven,

@@ -338,6 +338,9 @@ impl Dialer for TestDialer {
     }
 
     fn dial_network(&self, destination: NetworkDestination) -> BoxFuture<'_, Result<Dialed, NetworkError>> {
+        if destination.to.port() == BUSY_PORT {
+            return Box::pin(async { Err(NetworkError::Temporary("the connector is busy".into())) });
+        }
         let dialed = self.dial(&target_at(destination.to.port()), &[]);
         Box::pin(async move { dialed.await.map_err(|error| NetworkError::Refused(error.reason)) })
     }
@@ -354,6 +357,9 @@ impl Dialer for TestDialer {
         Some(NodeId(1))
     }
 }
+
+/// For this port of a network, the dialer responds like a connector at its limit.
+pub(crate) const BUSY_PORT: u16 = 24;
 
 /// Returns the target with this ID and port.
 fn target_at(port: u16) -> RouteTarget {

@@ -11,13 +11,17 @@ use pangolin_core::{
     model::{NetworkSpec, access::AccessSettings, request_log::RequestOutcome},
     plan::Route,
 };
-use pangolin_edge::{Via, network::NetworkFlow, vpn::VpnClient};
+use pangolin_edge::{
+    Via,
+    network::{FlowFailure, NetworkFlow},
+    vpn::VpnClient,
+};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, duplex},
     net::TcpListener,
 };
 
-use crate::lab::{Lab, in_time, name};
+use crate::lab::{BUSY_PORT, Lab, in_time, name};
 
 const HOST: &str = "lan.test.example";
 const RESOURCE: ResourceId = ResourceId(7);
@@ -28,7 +32,7 @@ fn address(port: u16) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 7), port)
 }
 
-/// Publishes a network for Ann, with the ports 22 and 23. Port 22 is an included target.
+/// Publishes a network for Ann, with the ports 22 to 24. Port 22 is an included target.
 fn lab() -> Lab {
     let mut lab = Lab::start();
     let users = vec![Member::User("ann@example.com".into())];
@@ -48,14 +52,14 @@ fn lab() -> Lab {
         .routes
         .insert(name(HOST), Route { resource: RESOURCE, access: Some(access), ..Route::default() });
     let mut network = NetworkSpec::new(SiteId(1), "10.0.0.0/24".parse().expect("a network"));
-    network.ports.insert("22-23".parse().expect("ports"));
+    network.ports.insert("22-24".parse().expect("ports"));
     network.included_targets.insert(address(22));
     lab.plan.networks.insert(RESOURCE, Arc::new(network));
     lab.apply();
     lab
 }
 
-fn admit(lab: &Lab, profile: &str, port: u16) -> Option<NetworkFlow> {
+fn admit(lab: &Lab, profile: &str, port: u16) -> Result<NetworkFlow, FlowFailure> {
     let device = VpnClient {
         profile: profile.into(),
         resource: RESOURCE,
@@ -69,15 +73,27 @@ fn admit(lab: &Lab, profile: &str, port: u16) -> Option<NetworkFlow> {
 #[tokio::test]
 async fn refusals_in_a_network_are_logged_with_the_destination() {
     let lab = lab();
-    assert!(admit(&lab, BOB, 22).is_none());
-    assert!(admit(&lab, ANN, 80).is_none());
-    assert!(admit(&lab, ANN, 23).expect("a flow").connect().await.is_none());
+    assert_eq!(admit(&lab, BOB, 22).err(), Some(FlowFailure::Refused));
+    assert_eq!(admit(&lab, ANN, 80).err(), Some(FlowFailure::Refused));
+    assert_eq!(admit(&lab, ANN, 23).expect("a flow").connect().await.err(), Some(FlowFailure::Refused));
     let logged = in_time(lab.edge.requests().receive()).await;
     let hosts: Vec<&str> = logged.iter().map(|request| &*request.entry.host).collect();
     assert_eq!(hosts, [22, 80, 23].map(|port| format!("10-0-0-7.{HOST}:{port}")));
     assert!(logged.iter().all(|request| request.entry.outcome == RequestOutcome::Refused));
     assert_eq!(logged[0].entry.user.as_deref(), Some("bob@example.com"));
     assert_eq!(logged[2].entry.reason.as_deref(), Some("no tunnel is alive"));
+}
+
+#[tokio::test]
+async fn limits_do_not_report_a_port_as_closed() {
+    let lab = lab();
+    let busy = admit(&lab, ANN, BUSY_PORT).expect("a flow");
+    assert_eq!(busy.connect().await.err(), Some(FlowFailure::Temporary));
+    let held = Vec::from_iter(std::iter::from_fn(|| admit(&lab, ANN, 22).ok()).take(10_000));
+    assert_eq!(admit(&lab, ANN, 22).err(), Some(FlowFailure::Temporary));
+    assert_eq!(admit(&lab, BOB, 22).err(), Some(FlowFailure::Refused));
+    drop(held);
+    assert!(admit(&lab, ANN, 22).is_ok());
 }
 
 #[tokio::test]
