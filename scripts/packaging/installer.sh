@@ -155,10 +155,27 @@ start_container() {
     wait_for_connection
 }
 
+# Checks a network as the connector does. Otherwise a working container would be replaced by one that can't start.
+is_network() (
+    case "$1" in *[!0-9./]*) return 1 ;; esac
+    byte='(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])'
+    echo "$1" | grep -Eqx "($byte\.){3}$byte(/(3[0-2]|[12]?[0-9]))?" || return 1
+    IFS=./
+    # shellcheck disable=SC2086
+    set -- $1 32
+    first=$(($1 << 24 | $2 << 16 | $3 << 8 | $4)) size=$((1 << (32 - $5)))
+    [ $((first % size)) -eq 0 ] || return 1
+    [ "$5" -le 1 ] || can_be_carried "$first" || can_be_carried $((first + size - 1))
+)
+
+# can_be_carried NUMBER: fails for loopback, link-local and reserved addresses.
+can_be_carried() {
+    [ $(($1 >> 24 != 0 && $1 >> 24 != 127 && $1 >> 24 < 224 && $1 >> 16 != (169 << 8 | 254))) -eq 1 ]
+}
+
 allow_network() {
-    case "$1" in
-        '' | *[!0-9./]*) refuse "invalid network \"$1\" after --allow-network: use a form such as 10.0.0.0/24" ;;
-    esac
+    is_network "$1" || refuse "invalid network \"$1\" after --allow-network: use a form such as 10.0.0.0/24 or 10.0.0.7, \
+without bits after the prefix, and no loopback, link-local or reserved addresses"
     case "$networks " in *" $1 "*) ;; *) networks="$networks $1" ;; esac
 }
 

@@ -130,6 +130,8 @@ fn the_installation_line_passes_allowed_networks_on() {
         ),
         ("--allow-network --compose", "invalid network \"--compose\""),
         ("--compose --allow-network", "invalid network \"\""),
+        ("--container --upgrade --allow-network 10.0.0.7/24", "invalid network \"10.0.0.7/24\""),
+        ("--container --allow-network 127.0.0.0/8", "invalid network \"127.0.0.0/8\""),
     ] {
         let output = host.paste(&format!("pangolin-connector install INVITATION {options}"));
         assert!(output.contains(expected), "{options}: {output}");
