@@ -288,7 +288,7 @@ async fn private_resources_are_published_only_while_the_site_has_the_permission(
         .await;
     assert!(lab.resource("nas").await.is_none());
 
-    lab.allow(&format!("--private --private-port {port}"));
+    lab.allow(&format!("--private --private-port {port} --networks"));
     lab.wait_until("nas", Some(true)).await;
     let nas = lab.resource("nas").await.expect("the resource");
     assert!(nas.ports.is_empty() && nas.private_ports == [port.as_str()], "{nas:?}");

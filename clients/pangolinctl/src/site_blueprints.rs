@@ -32,12 +32,15 @@ pub(crate) struct Args {
     /// Allow this role in sso-roles and roles (can be repeated)
     #[arg(long = "role", conflicts_with = "off", value_name = "ROLE")]
     roles: Vec<String>,
-    /// Allow private-resources, which people reach only through the VPN. This includes networks with any ports
+    /// Allow private-resources, which people reach only through the VPN
     #[arg(long, conflicts_with = "off")]
     private: bool,
     /// Allow this port only in the VPN, such as 22/tcp (can be repeated)
     #[arg(long = "private-port", requires = "private", conflicts_with = "off", value_name = "PORT")]
     private_ports: Vec<PortKind>,
+    /// Allow networks with any addresses and any ports. --port and --private-port don't limit them
+    #[arg(long, requires = "private", conflicts_with = "off")]
+    networks: bool,
     /// Time for which a container can be missing before its resource is disabled [default: 1m]
     #[arg(long, conflicts_with = "off", value_parser = duration, value_name = "TIME")]
     grace: Option<Duration>,
@@ -79,6 +82,7 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
         roles: args.roles.into_iter().collect(),
         private_resources: args.private,
         private_ports: args.private_ports.into_iter().map(PortName).collect(),
+        networks: args.networks,
         grace_seconds: grace.unwrap_or_else(|| BlueprintSpec::default().grace_seconds),
     };
     let site: Site = session.parse_exact(&session.call(GetSite(id)).await?)?;
@@ -107,7 +111,7 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
 fn replacement(allowed: &BlueprintSpec, current: Option<&Value>) -> Value {
     let unused = json!(BlueprintSpec::default());
     let mut wanted = json!(allowed);
-    for name in ["privateResources", "privatePorts"] {
+    for name in ["privateResources", "privatePorts", "networks"] {
         let was_used = current.and_then(|current| current.get(name)).is_some_and(|old| *old != unused[name]);
         if !was_used
             && wanted[name] == unused[name]
@@ -178,6 +182,7 @@ mod tests {
             let sent = replacement(allowed, Some(&current));
             assert_eq!(sent.get("privateResources").and_then(Value::as_bool), expected, "{current}");
             assert_eq!(sent.get("privatePorts"), None);
+            assert_eq!(sent.get("networks"), None);
         }
     }
 }

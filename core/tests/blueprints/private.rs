@@ -19,6 +19,13 @@ fn allowed() -> ClusterState {
     state
 }
 
+/// Also lets the site declare networks.
+fn allowed_with_networks() -> ClusterState {
+    let mut state = allowed();
+    edit(&mut state, Kind::Site, "a", &json!({ "blueprints": { "networks": true } }));
+    state
+}
+
 fn host_with(ports: &str) -> Value {
     json!({ "mode": "host", "destination": "10.0.0.7", "alias": NAS, "tcp-ports": ports, "udp-ports": "" })
 }
@@ -81,7 +88,11 @@ fn the_permission_needs_the_sixth_level_is_an_opening_and_does_not_return_with_a
     let before = cluster();
     let key = find(&before, Kind::Site, "a");
     assert!(before.spec(&key).expect("there").level() < feature::SIXTH);
-    for permission in [json!({ "privateResources": true }), json!({ "privatePorts": ["22/tcp"] })] {
+    for permission in [
+        json!({ "privateResources": true }),
+        json!({ "privatePorts": ["22/tcp"] }),
+        json!({ "networks": true }),
+    ] {
         let mut after = before.clone();
         edit(&mut after, Kind::Site, "a", &json!({ "blueprints": permission }));
         assert_eq!(after.spec(&key).expect("there").level(), feature::SIXTH);
@@ -271,11 +282,12 @@ fn only_the_site_can_end_its_vpn_requirement() {
 #[test]
 fn a_site_declares_only_its_own_networks_and_only_with_the_permission() {
     let mut subnet = json!({ "mode": "cidr", "destination": "10.0.0.0/24", "udp-ports": "" });
-    let mut state = cluster();
+    let mut state = allowed();
     declare(&mut state, "private-resources", &subnet);
     assert_eq!(enabled(&state, "nas"), None);
+    assert!(warnings(&state).contains("site blueprints --networks"), "{}", warnings(&state));
 
-    let mut state = allowed();
+    let mut state = allowed_with_networks();
     assert_eq!(declare(&mut state, "private-resources", &subnet), "");
     assert_eq!(nas(&state)["fullDomain"], NAS);
     assert_eq!(nas(&state)["network"]["ports"], json!(["1-65535/tcp"]));
@@ -290,14 +302,40 @@ fn a_site_declares_only_its_own_networks_and_only_with_the_permission() {
 }
 
 #[test]
-fn a_network_does_not_avoid_the_changes_of_operators() {
+fn without_the_permission_for_networks_a_host_has_only_its_allowed_ports() {
+    for ports in ["*", "1-100"] {
+        let mut state = allowed();
+        declare_ports(&mut state, ports);
+        assert_eq!(enabled(&state, "nas"), None, "{ports}");
+    }
     let mut state = allowed();
+    let mut host = host_with("22");
+    host["udp-ports"] = "*".into();
+    assert_eq!(declare(&mut state, "private-resources", &host), "");
+    assert_eq!(served(&state), "22/tcp");
+    assert_eq!(state.networks().count(), 0);
+}
+
+#[test]
+fn withdrawing_the_permission_for_networks_deletes_them() {
+    let mut state = allowed_with_networks();
+    declare_ports(&mut state, "*");
+    assert_eq!(state.networks().count(), 1);
+    edit(&mut state, Kind::Site, "a", &json!({ "blueprints": { "networks": false } }));
+    let batch = blueprint::withdrawn(&state, NOW).expect("a batch");
+    commit_as(&mut state, Actor::Leader(NodeId(1)), batch);
+    assert_eq!(state.networks().count(), 0);
+}
+
+#[test]
+fn a_network_does_not_avoid_the_changes_of_operators() {
+    let mut state = allowed_with_networks();
     declare_ports(&mut state, "22,445");
     edit(&mut state, Kind::Resource, "nas", &json!({ "privatePorts": { "445/tcp": null } }));
     assert!(declare(&mut state, "private-resources", &host_with("*")).contains("would be a network"));
     assert_eq!(nas(&state)["network"], Value::Null);
 
-    let mut state = allowed();
+    let mut state = allowed_with_networks();
     declare_ports(&mut state, "*");
     edit(&mut state, Kind::Resource, "nas", &json!({ "access": { "signIn": { "secondFactor": true } } }));
     declare_ports(&mut state, "1-100");

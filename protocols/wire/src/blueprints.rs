@@ -56,6 +56,7 @@ impl Site {
             roles,
             private_resources: self.blueprint_private_ports.is_some(),
             private_ports: self.blueprint_private_ports.clone().unwrap_or_default(),
+            networks: self.blueprint_networks,
             grace_seconds,
         })
     }

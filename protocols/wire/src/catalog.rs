@@ -223,6 +223,9 @@ response! {
         /// The ports that it can open only in the VPN; missing = it can't publish private resources.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         blueprint_private_ports: Option<std::collections::BTreeSet<pangolin_core::model::PortName>>,
+        /// Whether its private resources can be networks with any ports; missing = no.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        blueprint_networks: bool,
         /// The refused and unused parts of its blueprints, by source: `file`, `labels` or `provisioning`.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         blueprint_warnings: BTreeMap<String, Vec<String>>,
@@ -681,6 +684,7 @@ mod tests {
             region: None,
             blueprints: None,
             blueprint_private_ports: None,
+            blueprint_networks: false,
             settings: None,
             blueprint_warnings: BTreeMap::new(),
         };

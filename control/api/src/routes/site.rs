@@ -204,6 +204,7 @@ pub(super) fn render(state: &ClusterState, site: &record::Site) -> Site {
         blueprint_private_ports: allowed
             .filter(|allowed| allowed.private_resources)
             .map(|allowed| allowed.private_ports.clone()),
+        blueprint_networks: allowed.is_some_and(|allowed| allowed.private_resources && allowed.networks),
         blueprint_warnings: pangolin_core::edit::blueprint::warnings(state, site.id),
     }
 }

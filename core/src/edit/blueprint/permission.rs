@@ -103,6 +103,7 @@ impl BlueprintNeeds {
             ports: names(&entry["ports"]),
             private: entry["access"]["vpn"] == "only",
             private_ports: names(&entry["private_ports"]),
+            network: entry.get("network").is_some(),
             roles: texts(&entry["access"]["sign_in"]["roles"]),
             without_login: entry["access"] == "public"
                 || texts(&entry["rules"]).iter().any(|rule| rule.starts_with("allow")),
@@ -133,6 +134,9 @@ impl BlueprintNeeds {
         }
         if self.private && !allowed.private_resources {
             return refuse("the site can't publish private resources".to_owned(), "--private");
+        }
+        if self.network && !allowed.networks {
+            return refuse("the site can't publish networks".to_owned(), "--networks");
         }
         let is_unlisted = |port: &&String| {
             is_closed(port) && !allowed.private_ports.iter().any(|known| known.to_string() == **port)

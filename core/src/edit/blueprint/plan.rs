@@ -131,7 +131,7 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     let mut mistakes = Vec::new();
     let mut skipped = Vec::new();
     let private = match allowed.private_resources {
-        true => PrivateResources::Within(&allowed.domains),
+        true => PrivateResources::Within(allowed),
         false => PrivateResources::NotAllowed,
     };
     let defaults = Defaults { site: site.nice_id.as_ref(), domain: allowed.domains.first(), private };

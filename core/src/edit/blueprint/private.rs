@@ -1,8 +1,8 @@
 //! Converts private resources, which people reach only through the VPN.
 //!
 //! Each resource needs a host name. The ports of a host become private ports, each with its own target, because every connector
-//! can serve those. A subnet becomes a network, and so does a host that private ports can't represent. A part without an
-//! equivalent is skipped, which can only reduce access. A mistake refuses the resource, as in the public section.
+//! can serve those. If networks are allowed, a subnet becomes one, and so does a host that private ports can't represent. A part
+//! without an equivalent is skipped, which can only reduce access. A mistake refuses the resource, as in the public section.
 
 mod network;
 mod ports;
@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     edit::manifest::network_condition,
+    model::BlueprintSpec,
     values::{
         HostName, InvalidValue, Slug, cut,
         typed::{host_name, target_address},
@@ -35,6 +36,8 @@ const PORTS_MAX: usize = 32;
 const SITES_MAX: usize = 8;
 /// Why a resource with two empty lists of ports is skipped.
 const NO_PORTS: &str = "it has no ports: list them in tcp-ports or udp-ports";
+/// Why a subnet is skipped if its site lacks the permission.
+const NO_NETWORKS: &str = "the site can't publish networks: see `pangolinctl site blueprints --networks`";
 
 /// Which private resources are converted.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,8 +47,8 @@ pub enum PrivateResources<'a> {
     NotAllowed,
     /// None, because the operator who converts a file has not asked for them.
     NotRequested,
-    /// Those of a site, whose names must be in these domains.
-    Within(&'a BTreeSet<HostName>),
+    /// Those of a site, within this permission.
+    Within(&'a BlueprintSpec),
     /// Those with any name.
     All,
 }
@@ -59,6 +62,15 @@ impl PrivateResources<'_> {
             Self::Within(_) | Self::All => return None,
         };
         Some(format!("{section}: unless you {step}, it is {NO_EFFECT}"))
+    }
+
+    /// A network is not limited by the site's lists of ports, so it needs its own permission.
+    fn allows_networks(self) -> bool {
+        match self {
+            Self::NotAllowed | Self::NotRequested => false,
+            Self::Within(allowed) => allowed.networks,
+            Self::All => true,
+        }
     }
 }
 
@@ -135,6 +147,10 @@ fn convert(
     warnings: &mut Vec<String>,
 ) -> Result<Value, Rejection> {
     let mode = read_mode(&fields.required("mode")?.to_lowercase())?;
+    let allows_networks = defaults.private.allows_networks();
+    if mode == Mode::Subnet && !allows_networks {
+        return Err(Rejection::Skipped(NO_NETWORKS.to_owned()));
+    }
     let field = if mode == Mode::Web { "full-domain" } else { "alias" };
     let written = fields.text(field)?;
     // A network can do without an alias, because people can use its addresses.
@@ -162,7 +178,7 @@ fn convert(
         let addresses = match &host {
             _ if mode == Mode::Subnet => Some(network::read_subnet(&fields, &destination)?),
             Ok(host) if host.is_wildcard() || ports.skipped.is_empty() => None,
-            _ => network::single_address(&destination),
+            _ => network::single_address(&destination).filter(|_| allows_networks),
         };
         if let Some(addresses) = addresses {
             if let (Err(reason), Some(_)) = (&host, &written) {
@@ -214,7 +230,8 @@ fn port_targets(
             return Err(Rejection::Skipped(NO_PORTS.to_owned()));
         };
         return Err(Rejection::Skipped(format!(
-            "{}. For more ports, use the host's IPv4 address in the site's network as its destination",
+            "{}. For more ports, use the host's IPv4 address in the site's network as its destination. A site also needs \
+             `pangolinctl site blueprints --networks`",
             reasons.join("; ")
         )));
     }
@@ -252,8 +269,8 @@ fn check_host(
         return Err(Rejection::Skipped(format!("{text:?} is a pattern: use a name, or begin it with *.")));
     }
     let host = host_name(text).map_err(|error| fields.error(field, &error.to_string()))?;
-    if let PrivateResources::Within(domains) = private
-        && !domains.iter().any(|domain| host.is_within(domain))
+    if let PrivateResources::Within(allowed) = private
+        && !allowed.domains.iter().any(|domain| host.is_within(domain))
     {
         return Err(Rejection::Skipped(format!(
             "{host} is not in a domain that the site can use: change {field}, or see `pangolinctl site blueprints --allow`"

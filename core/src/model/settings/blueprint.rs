@@ -46,6 +46,10 @@ pub struct BlueprintSpec {
     #[schemars(extend("x-level" = 6, "x-restore" = "stricter", "x-stricter" = "common"))]
     #[schemars(title = "Ports only in the VPN", extend("x-option" = "blueprint-private-port"))]
     pub private_ports: BTreeSet<PortName>,
+    /// Its private resources can be networks, with any addresses and any ports. The lists of ports don't limit them.
+    #[schemars(extend("x-level" = 6, "x-restore" = "stricter", "x-stricter" = "off"))]
+    #[schemars(title = "Allow networks with any ports", extend("x-option" = "blueprint-networks"))]
+    pub networks: bool,
     /// Seconds for which a container can be missing before its resource is disabled.
     #[schemars(range(max = GRACE_MAX), extend("x-restore" = "earlier"))]
     #[schemars(title = "Seconds for a restart", extend("x-option" = "blueprint-grace", "x-counts" = "s"))]
@@ -61,6 +65,7 @@ impl Default for BlueprintSpec {
             roles: BTreeSet::new(),
             private_resources: false,
             private_ports: BTreeSet::new(),
+            networks: false,
             grace_seconds: 60,
         }
     }
@@ -75,6 +80,9 @@ impl fmt::Display for BlueprintSpec {
         if self.private_resources {
             f.write_str(", private resources")?;
             self.private_ports.iter().try_for_each(|port| write!(f, ", private port {port}"))?;
+            if self.networks {
+                f.write_str(", networks with any ports")?;
+            }
         }
         self.roles.iter().try_for_each(|role| write!(f, ", role {}", role.escape_debug()))
     }
@@ -189,7 +197,7 @@ pub struct BlueprintNeeds {
     pub roles: Vec<String>,
     /// Whether it is public, or has a rule that allows.
     pub without_login: bool,
-    // Released clients reject unknown fields here, so other resources don't have the next two.
+    // Released clients reject unknown fields here, so other resources don't have the next three.
     /// Whether it is a private resource.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schemars(extend("x-level" = 6, "default" = false))]
@@ -198,4 +206,8 @@ pub struct BlueprintNeeds {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-level" = 6, "default" = []))]
     pub private_ports: Vec<String>,
+    /// Whether it is a network.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("x-level" = 6, "default" = false))]
+    pub network: bool,
 }

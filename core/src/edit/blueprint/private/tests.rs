@@ -8,7 +8,8 @@ const ALIAS: &str = "db.apps.example.com";
 fn with_permission(run: impl FnOnce(Defaults<'_>) -> Blueprint) -> Blueprint {
     let site = "home".parse().ok();
     let domains: BTreeSet<HostName> = BTreeSet::from(["apps.example.com".parse().unwrap()]);
-    run(Defaults { site: site.as_ref(), domain: None, private: PrivateResources::Within(&domains) })
+    let allowed = BlueprintSpec { domains, networks: true, ..BlueprintSpec::default() };
+    run(Defaults { site: site.as_ref(), domain: None, private: PrivateResources::Within(&allowed) })
 }
 
 /// Converts a host with one port, after these changes. Null removes a field.
