@@ -197,7 +197,7 @@ async fn a_database_that_is_added_at_one_node_works_at_all_until_it_is_replaced_
     wait_for("the former file is deleted", async || has_files(1)).await;
 
     let removed = pangolinctl(&cluster, 0, &["location-database", "remove", "country", "--yes"]);
-    assert!(removed.success, "{removed:?}");
+    assert!(removed.success && removed.stderr.contains("use `country`"), "{removed:?}");
     wait_for("all files are deleted", async || has_files(0)).await;
 }
 

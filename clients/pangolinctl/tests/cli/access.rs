@@ -92,7 +92,8 @@ async fn rules_of_an_organisation_apply_unless_an_application_is_exempt() {
     let explain = ["access", "explain", "wiki", "--from", "203.0.113.7"];
     assert!(ok(&server, &explain).await.contains("has no access"));
 
-    ok(&server, &["access", "set", "wiki", "--skip-org-rules"]).await;
+    let exempted = ok(&server, &["access", "set", "wiki", "--skip-org-rules"]).await;
+    assert!(exempted.contains("the rules of its organisation don't apply"), "{exempted}");
     assert!(ok(&server, &show).await.contains("org rules     exempt\n"));
     assert!(ok(&server, &rules).await.ends_with(&format!("exempt  {HOST}\n")));
     assert!(ok(&server, &explain).await.contains("has access"));

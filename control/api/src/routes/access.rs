@@ -143,6 +143,8 @@ pub(super) fn respond(
         AccessMode::Public => format!("{} is public", resource.host),
         AccessMode::Protected => format!("{} is protected", resource.host),
     };
+    let is_exempt = changed.state.access_of(resource.id).skip_org_rules;
+    let message = message + if is_exempt { "; the rules of its organisation don't apply" } else { "" };
     Ok(ApiResponse::new(changed.revision, message, access).with_warnings(opened))
 }
 

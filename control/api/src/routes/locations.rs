@@ -173,7 +173,36 @@ async fn remove(call: CallTo<DeleteLocationDatabase>) -> Reply<DeleteLocationDat
         Ok(())
     };
     let changed = call.update(Key::Cluster, change).await?;
-    Ok(ApiResponse::without_data(changed.revision, "location database removed"))
+    let has = |state: &ClusterState, kind: LocationKind| {
+        state.cluster_spec().is_some_and(|spec| spec.location_databases.contains_key(&kind))
+    };
+    let removed = [LocationKind::Country, LocationKind::Asn].into_iter();
+    let warnings = removed
+        .filter(|kind| has(&call.state, *kind) && !has(&changed.state, *kind))
+        .filter_map(|kind| rules_warning(&changed.state, kind));
+    Ok(ApiResponse::without_data(changed.revision, "location database removed").with_warnings(warnings))
+}
+
+/// Returns a warning if rules need the database of a kind that was removed.
+fn rules_warning(state: &ClusterState, kind: LocationKind) -> Option<String> {
+    let name = kind.as_str();
+    let uses = |rule: &String| rule.split_whitespace().any(|word| word.eq_ignore_ascii_case(name));
+    let orgs = state.orgs().keys().filter(|org| state.org_rules(org).iter().any(uses));
+    let resources = state.resources().values().filter(|resource| {
+        let access = state.access_of(resource.id);
+        access.rules.iter().chain(access.rule_limits.iter().flatten()).any(uses)
+    });
+    let mut owners =
+        orgs.map(|org| format!("org {org}")).chain(resources.map(|resource| resource.host.to_string()));
+    let first = owners.next()?;
+    let more = match owners.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Some(format!(
+        "rules of {first}{more} use `{name}`. A node without its own file in dns.regions now applies the strictest rule to every \
+         public address. Add a database again, or remove these rules"
+    ))
 }
 
 #[cfg(test)]

@@ -176,6 +176,8 @@ async fn removing_an_automatic_ban_stores_an_exemption_until_its_end() {
     );
     let overview = server.ok("GET /bans?address=198.51.100.7", Value::Null).await;
     assert!(overview["listed"] == 1 && overview["bans"][0]["source"] == "crowdsec", "{overview}");
+    let listed = send(&server, "GET /bans?address=198.51.100.7", Value::Null).await;
+    assert_says(&listed, &["does not apply in the whole cluster"]);
     let operator = TestCaller::operator();
     assert_eq!(
         networks(&server, &operator, "/bans", "exemptions").await,

@@ -102,6 +102,10 @@ async fn overview(call: &Call, org: Option<&Slug>, query: BanQuery) -> ApiRespon
         ScannerMode::Observe => "observe",
         ScannerMode::Ban => "ban",
     };
+    let lifted = decision.as_ref().and(selected(List::Exemptions).next()).map(|exemption| {
+        let scope = scope_text(exemption.org_id.as_ref());
+        format!("the ban of CrowdSec does not apply in {scope}, because {} is exempt", exemption.network)
+    });
     let overview = BanOverview {
         scanner_mode: scanner_mode.to_owned(),
         bans: selected(List::Bans).chain(decision).collect(),
@@ -112,4 +116,5 @@ async fn overview(call: &Call, org: Option<&Slug>, query: BanQuery) -> ApiRespon
         unavailable,
     };
     ApiResponse::new(call.state.revision(), format!("bans in {}", scope_text(org)), overview)
+        .with_warnings(lifted)
 }
