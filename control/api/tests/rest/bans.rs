@@ -74,6 +74,8 @@ async fn an_organisation_changes_and_lists_only_its_own_bans() {
     ] {
         assert_eq!(networks(&server, caller, path, list).await, expected, "{path} {list}");
     }
+    let searched = lab.call(&server, "GET /org/lab/bans?address=198.51.100.8", Value::Null).await;
+    assert_says(&searched, &["banned 198.51.100.0/24 in the whole cluster"]);
     let removed = lab.call(&server, "POST /org/lab/ban/remove", named("198.51.100.7")).await;
     assert_says(&removed, &["in org lab removed", "198.51.100.0/24 in the whole cluster still applies"]);
     let again = lab.call(&server, "POST /org/lab/ban/remove", named("198.51.100.0/24")).await;

@@ -106,6 +106,14 @@ async fn overview(call: &Call, org: Option<&Slug>, query: BanQuery) -> ApiRespon
         let scope = scope_text(exemption.org_id.as_ref());
         format!("the ban of CrowdSec does not apply in {scope}, because {} is exempt", exemption.network)
     });
+    // An organisation learns of a ban of the cluster what the banned visitor does.
+    let hidden = List::Bans
+        .current(&call.state, org, now())
+        .into_iter()
+        .filter(|ban| !is_selected(ban) && address.is_some_and(|address| ban.network.contains(&address)));
+    let hidden =
+        hidden.map(|ban| format!("an administrator has banned {} in the whole cluster", ban.network));
+    let warnings: Vec<String> = hidden.chain(lifted).collect();
     let overview = BanOverview {
         scanner_mode: scanner_mode.to_owned(),
         bans: selected(List::Bans).chain(decision).collect(),
@@ -116,5 +124,5 @@ async fn overview(call: &Call, org: Option<&Slug>, query: BanQuery) -> ApiRespon
         unavailable,
     };
     ApiResponse::new(call.state.revision(), format!("bans in {}", scope_text(org)), overview)
-        .with_warnings(lifted)
+        .with_warnings(warnings)
 }
