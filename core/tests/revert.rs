@@ -136,7 +136,7 @@ fn every_setting_returns_after_a_deletion_except_credentials_and_rights() {
         ]
         .concat()
     );
-    assert_eq!(withheld.len(), 8, "{withheld:?}");
+    assert_eq!(withheld.len(), 7, "{withheld:?}");
     assert!(
         full.specs()
             .keys()
@@ -324,7 +324,6 @@ fn withdrawn_access_stays_withdrawn() {
                     | OpeningKind::Created(_)
                     | OpeningKind::Tokens(TokenOpening::Client)
                     | OpeningKind::Ban(_)
-                    | OpeningKind::OrgRule(..)
             )
         });
         assert_eq!(reported.count(), usize::from(![&user, &Key::Mail].contains(&key)), "{change}");

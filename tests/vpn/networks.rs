@@ -134,9 +134,11 @@ fn equal_networks_work_by_name(lab: &Lab) {
 }
 
 fn a_newt_is_refused(lab: &Lab) {
-    publish_lan(lab, "old", "");
-    lab.wait_for_output("resource show old-lan.demo.test", "Newt");
-    expect_refusal(lab, (named_addresses(lab, "old", HOSTS[0])[0], 7));
+    let refused = lab.try_ctl("publish old-lan.demo.test --site old --network 10.0.0.0/24 --private");
+    assert!(
+        !refused.success && refused.stderr.contains("is a Newt, which can't carry a network"),
+        "{refused:?}"
+    );
 }
 
 fn published_targets_are_excluded(lab: &Lab) {

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
+use ipnet::Ipv4Net;
+
 use super::sign_in::has_access;
 use crate::{
     model::{
@@ -22,7 +24,7 @@ fn is_covered(wanted: &ProfileRoute, current: &[ProfileRoute]) -> bool {
 /// Returns the routes for a profile of a user that has the routes `current`, sorted by address.
 ///
 /// Of equal networks, and above [`PROFILE_ROUTES_MAX`], those with a current route come first, and then the oldest ones. The others
-/// work only by name.
+/// work only by name. So does a later network inside that of another site, whose addresses it would take over.
 #[must_use]
 pub fn wanted_routes(state: &ClusterState, user: &User, current: &[ProfileRoute]) -> Vec<ProfileRoute> {
     let Some(setup) = &state.vpn().setup else { return Vec::new() };
@@ -37,9 +39,15 @@ pub fn wanted_routes(state: &ClusterState, user: &User, current: &[ProfileRoute]
     });
     let mut candidates: Vec<ProfileRoute> = candidates.collect();
     candidates.sort_by_cached_key(|route| (!is_covered(route, current), route.resource));
-    let mut routes = BTreeMap::new();
+    let site_of = |route: &ProfileRoute| state.network_of(route.resource).map(|network| network.site_id);
+    let mut routes: BTreeMap<Ipv4Net, ProfileRoute> = BTreeMap::new();
     for route in candidates {
-        if routes.len() < PROFILE_ROUTES_MAX {
+        let loses_addresses = |known: &ProfileRoute| {
+            known.addresses.contains(&route.addresses) && site_of(known) != site_of(&route)
+        };
+        if routes.len() < PROFILE_ROUTES_MAX
+            && (is_covered(&route, current) || !routes.values().any(loses_addresses))
+        {
             routes.entry(route.addresses).or_insert(route);
         }
     }

@@ -85,13 +85,13 @@ pub fn warnings(state: &ClusterState, resource: ResourceId) -> Vec<String> {
     } else {
         let others = state.networks().filter_map(|(id, other)| {
             let resource = state.resources().get(&id).filter(|resource| resource.org == own.org)?;
-            (resource.enabled && other.site_id != network.site_id && overlap(addresses, other.addresses))
+            (resource.enabled && id != own.id && overlap(addresses, other.addresses))
                 .then(|| format!("{} ({})", resource.host, describe(state, other)))
         });
         warnings.extend(listed(others).map(|others| {
             format!(
                 "{addresses} overlaps {others}: names work for each network, but a profile routes a literal address to only \
-                 one of them"
+                 one of them, whose people and ports then apply"
             )
         }));
     }

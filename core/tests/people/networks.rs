@@ -181,8 +181,10 @@ fn a_profile_keeps_the_meaning_of_its_addresses_until_it_is_completed() {
     for (id, addresses) in [(505, "10.0.0.0/24"), (506, "192.0.2.0/28"), (507, "100.88.1.0/28")] {
         lab.set(&Key::Resource(ResourceId(id)), network(&format!("net{id}"), OFFICE, addresses));
     }
+    // So does one inside the network of another site.
+    lab.set(&Key::Resource(ResourceId(508)), network("half", OFFICE, "10.0.0.0/25"));
     assert!(missing_routes(&lab.state, PHONE).is_empty());
-    lab.set(&Key::Resource(OTHER), network("nas", OFFICE, "10.0.0.7/32"));
+    lab.set(&Key::Resource(OTHER), network("nas", HOME, "10.0.0.7/32"));
     assert_eq!(destination(&lab.state, PHONE, nas), Some((LAN, nas)));
     lab.complete();
     assert_eq!(destination(&lab.state, PHONE, nas), Some((OTHER, nas)));

@@ -5,7 +5,7 @@ use std::{net::SocketAddrV4, time::Duration};
 use ipnet::{IpNet, Ipv4Net};
 use pangolin_core::{
     InvalidValue, ResourceId, Slug,
-    model::PortRange,
+    model::{PortRange, traffic::PortKind},
     values::{cut, typed},
 };
 use pangolin_wire::{
@@ -209,14 +209,17 @@ pub(crate) fn facts(network: &NetworkInfo) -> Vec<(&'static str, String)> {
         other => other,
     };
     let ports = if network.ports.is_empty() { "all".to_owned() } else { print::list(&network.ports) };
+    let has_ssh =
+        |range: &String| range.parse::<PortRange>().is_ok_and(|range| range.contains(PortKind::Tcp(22)));
+    let command = if network.ports.is_empty() || network.ports.iter().any(has_ssh) { "ssh " } else { "" };
     let mut rows = vec![
         ("network", format!("{} of site {}", network.addresses, network.site)),
         ("network ports", ports),
         (
             "by address",
-            network.example_address.as_ref().map_or_else(|| "-".to_owned(), |one| format!("ssh {one}")),
+            network.example_address.as_ref().map_or_else(|| "-".to_owned(), |one| format!("{command}{one}")),
         ),
-        ("by name", format!("ssh {}", network.example_name)),
+        ("by name", format!("{command}{}", network.example_name)),
         ("excluded targets", print::list(&network.excluded)),
         ("included targets", print::list(&network.included_targets)),
         ("state", state.to_owned()),
