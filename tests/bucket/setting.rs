@@ -176,7 +176,10 @@ async fn the_bucket_in_the_configuration_of_a_node_wins() {
         &format!("set {BUCKET} --prefix shared {}", store.options(KEY_ID, SECRET)),
     );
     assert!(saved.success && saved.stderr.contains("[backup.s3]"), "{saved:?}");
-    store.wait_for_copy("lab", &cluster.nodes[0].state_dir(), &back_up(&client).await.name).await;
+    // The node's first backup can have the same revision. Then the bucket keeps that file, whose bytes differ.
+    let name = back_up(&client).await.name;
+    let has_copy = || store.files("lab").iter().any(|(path, _)| path.ends_with(&name)).then_some(());
+    wait_for(&name, || async { has_copy() }).await;
     assert!(store.files("shared").is_empty());
     let shown = bucket_command(&cluster, 0, "show");
     assert!(shown.stdout.contains("from its pangolin.toml"), "{shown:?}");
