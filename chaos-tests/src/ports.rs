@@ -132,6 +132,18 @@ mod tests {
 
     use super::*;
 
+    /// Binds a port that `taken` has just tried. A process that another test starts can briefly have a copy of that socket.
+    fn once_free<S>(bind: impl Fn() -> std::io::Result<S>) -> S {
+        let end = Instant::now() + Duration::from_secs(10);
+        loop {
+            match bind() {
+                Ok(socket) => return socket,
+                Err(error) => assert!(Instant::now() < end, "{error}"),
+            }
+            std::thread::yield_now();
+        }
+    }
+
     #[test]
     fn a_port_in_use_is_returned() {
         let addresses = own_addresses(2);
@@ -145,11 +157,11 @@ mod tests {
             }
         };
         becomes(None);
-        let here = TcpListener::bind((addresses[1], ports.http)).expect("bound");
+        let here = once_free(|| TcpListener::bind((addresses[1], ports.http)));
         becomes(Some(here.local_addr().expect("an address")));
         drop(here);
         becomes(None);
-        let _udp = UdpSocket::bind((addresses[0], ports.tunnel)).expect("bound");
+        let _udp = once_free(|| UdpSocket::bind((addresses[0], ports.tunnel)));
         becomes(Some(SocketAddr::new(addresses[0], ports.tunnel)));
     }
 
