@@ -33,8 +33,8 @@ pub use self::{
     plan::{Plan, plan},
     state::ClusterState,
     values::{
-        CertificateId, ClusterId, DnsName, DomainId, Epoch, HostName, InvalidValue, NameError, NodeId,
-        RequestId, ResourceId, Revision, RoleId, SiteId, Slug, TargetId, TextError, Timestamp, TokenId,
-        UserId, codec::CodecError, decode_text, feature::FeatureLevel,
+        CertificateId, ClusterId, DeadlineId, DnsName, DomainId, Epoch, HostName, InvalidValue, NameError,
+        NodeId, RequestId, ResourceId, Revision, RoleId, SiteId, Slug, TargetId, TextError, Timestamp,
+        TokenId, UserId, codec::CodecError, decode_text, feature::FeatureLevel,
     },
 };

@@ -67,6 +67,7 @@ pub(crate) struct Inner {
     pub(crate) started: Instant,
     pub(crate) clock: Clock,
     pub(crate) state: watch::Receiver<Arc<ClusterState>>,
+    pub(crate) closed: Mutex<Option<crate::deadlines::ClosedState>>,
     pub(crate) in_flight: Semaphore,
     pub(crate) receiving: tokio::sync::Mutex<()>,
     /// Requests from this and other nodes that wait until this leader has confirmed its role.
@@ -185,6 +186,7 @@ impl Cluster {
             started: Instant::now(),
             clock: config.clock,
             state,
+            closed: Mutex::default(),
             in_flight: Semaphore::new(IN_FLIGHT_BYTES),
             receiving: tokio::sync::Mutex::default(),
             confirmation: SharedRequest::default(),

@@ -11,6 +11,7 @@ mod catch_up;
 mod checkpoints;
 mod cluster;
 mod config;
+mod deadlines;
 mod election;
 mod error;
 #[cfg(any(test, fuzzing))]
@@ -43,6 +44,7 @@ mod types;
 
 pub use cluster::Cluster;
 pub use config::{Clock, RaftConfig, Timing};
+pub use deadlines::EffectiveStates;
 pub use error::{ConfirmError, MembershipError, NotYet, ProposeError, RaftError};
 pub use leader::Leader;
 pub use propose::{Committed, IN_FLIGHT_BYTES, PROPOSE_DEADLINE, Proposal};

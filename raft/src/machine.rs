@@ -14,7 +14,7 @@ use openraft::{
 };
 use pangolin_core::{
     Body, ClusterState, Command, Outcome,
-    model::cluster::agreement::is_checkpoint,
+    model::{cluster::agreement::is_checkpoint, deadline::Payload},
     values::{codec, feature},
 };
 use pangolin_storage::{Snapshot, SnapshotStore};
@@ -169,6 +169,10 @@ const SHORT_BATCH_MAX: usize = 32;
 fn is_long(command: &Command) -> bool {
     match &command.body {
         Body::Batch(batch) => batch.operations.len() > SHORT_BATCH_MAX,
+        Body::Deadline(change) => match change.payload() {
+            Some(Payload::Batch(batch)) => batch.operations.len() > SHORT_BATCH_MAX,
+            payload => payload.is_some(),
+        },
         body => matches!(body, Body::CatalogReplaced { .. } | Body::StagedBatch { .. }),
     }
 }

@@ -342,6 +342,8 @@ pub enum Body {
     AdvisedProblems(Box<super::problems::AdvisedProblems>),
     /// An application has got or revoked tokens of OpenID Connect, or the key for them was replaced.
     Oidc(Box<OidcChange>),
+    /// Settings were changed until a deadline, or such a change was reverted, kept or extended.
+    Deadline(Box<super::deadline::DeadlineChange>),
 }
 
 impl Body {
@@ -412,6 +414,7 @@ impl Body {
             Self::Floating(_) => "Floating",
             Self::AdvisedProblems(_) => "AdvisedProblems",
             Self::Oidc(change) => change.name(),
+            Self::Deadline(_) => "Deadline",
             Self::Database(_) => "Database",
             Self::RecoveryKeyCreated { .. } => "RecoveryKeyCreated",
             Self::TimeReset { .. } => "TimeReset",
@@ -442,7 +445,9 @@ impl Body {
             | Self::DnsProvider(_)
             | Self::ControlHost(_) => feature::FIFTH,
             Self::Vpn(change) => change.feature_level(),
-            Self::Floating(_) | Self::AdvisedProblems(_) | Self::Oidc(_) => feature::SIXTH,
+            Self::Floating(_) | Self::AdvisedProblems(_) | Self::Oidc(_) | Self::Deadline(_) => {
+                feature::SIXTH
+            }
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
             _ => feature::FIRST,

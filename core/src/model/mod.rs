@@ -8,6 +8,7 @@ pub mod cluster;
 mod command;
 pub mod crowdsec;
 pub mod database;
+pub mod deadline;
 pub mod decision;
 pub mod delegation;
 pub mod dns_provider;

@@ -99,6 +99,7 @@ impl ClusterState {
             recovery_proofs: _,
             oidc: _,
             profile_networks: _,
+            deadlines: _,
         } = self;
         if *settings != after.settings
             || *second_name != after.second_name

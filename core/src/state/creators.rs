@@ -115,7 +115,7 @@ mod tests {
         people.refresh_tokens vpn.admissions oidc.sessions";
     /// Secrets that are settings, or belong to the cluster. Operators replace them: see "Remove a person" in docs/people.md.
     const SHARED: &str = "cluster nodes recovery recovery_proofs keys dns issuance rollovers authority_replacement \
-        accesses.settings identity.providers identity.mail named_fields restrictions set_aside vpn.setup floating oidc.keys";
+        accesses.settings identity.providers identity.mail named_fields restrictions set_aside vpn.setup floating oidc.keys deadlines";
     /// Nothing in these gives access.
     const OTHERS: &str = "revision time sequence settings leadership orgs users roles domains resources targets record_sets \
         placements connectors certificates requests feature_level upgrade epoch_floor staged autopilot decisions traffic \

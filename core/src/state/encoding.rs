@@ -105,4 +105,5 @@ sections! {
     91 problem_advice
     92 oidc
     93 profile_networks
+    94 deadlines
 }

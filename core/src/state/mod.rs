@@ -16,6 +16,7 @@ mod control_host;
 pub(crate) mod creators;
 pub mod credential_list;
 mod databases;
+mod deadlines;
 mod decisions;
 mod devices;
 pub(crate) mod dns;
@@ -201,6 +202,7 @@ pub struct ClusterState {
     pub(crate) oidc: Oidc,
     /// By the ID of the profile. Profiles that could have routes, but have none, are omitted.
     pub(crate) profile_networks: OrdMap<String, crate::model::access::ProfileNetworks>,
+    pub(crate) deadlines: crate::model::deadline::Deadlines,
     /// Derived from the tables and `named_fields`.
     pub(crate) specs: OrdMap<Key, Spec>,
     /// Derived from `specs`.
@@ -279,6 +281,8 @@ impl ClusterState {
         vpn: Vpn;
         /// Keys, sessions and waiting logouts of OpenID Connect.
         oidc: Oidc;
+        /// The changes that revert themselves.
+        deadlines: crate::model::deadline::Deadlines;
         /// The digests of the secrets of spare connectors, by site.
         spare_secrets: OrdMap<SiteId, Vec<crate::model::record::Digest>>;
         /// Problems that the leader has recorded.
@@ -442,6 +446,17 @@ impl ClusterState {
         self.check(command.fence)?;
         // A refused command must have no partial effect. The copy is cheap.
         let mut next = self.clone();
+        let deadline = match &command.body {
+            Body::Deadline(change) => Some(&**change),
+            _ => None,
+        };
+        // The settings of a deadline have the effects and the checks of any other batch.
+        let unwrapped = deadline.and_then(|change| change.payload()).map(|payload| Command {
+            body: payload.body(),
+            cause: command.cause.clone(),
+            ..*command
+        });
+        let command = unwrapped.as_ref().unwrap_or(command);
         let unstaged;
         let command = match command.body {
             Body::StagedBatch { digest, .. } => {
@@ -453,6 +468,9 @@ impl ClusterState {
             _ => command,
         };
         let made = next.change_and_follow(self, command)?;
+        if let Some(change) = deadline {
+            next.change_deadline(self, change, &command.cause.actor)?;
+        }
         let changes = self.changes_to(&next, &command.body);
         // The former state is dropped first, so that the list of decisions is not copied.
         *self = next;
@@ -476,6 +494,7 @@ impl ClusterState {
         self.follow_vpn(before, &changed)?;
         self.forget_ended_profiles(before);
         self.check_client_ids(before)?;
+        self.follow_deadlines(before, &changed);
         self.end_withdrawn_oidc_sessions(before, command);
         tenancy::check(before, self, command)?;
         Ok(made)
@@ -619,6 +638,8 @@ impl ClusterState {
             Body::Vpn(change) => self.change_vpn(change, &command.cause.actor),
             Body::Floating(change) => self.change_floating(change),
             Body::Oidc(change) => self.change_oidc(change),
+            // `execute` changes deadlines, because they need the settings after the command.
+            Body::Deadline(_) => Ok(None),
             Body::Alerts(change) => self.change_alerts(change),
             Body::Database(change) => self.change_database(change),
             Body::Batch(batch) => self.apply_batch(&self.clone(), batch),

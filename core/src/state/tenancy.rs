@@ -297,6 +297,7 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::Account(_)
         | Body::Identity(_)
         | Body::Devices(_)
+        | Body::Deadline(_)
         | Body::People(_) => Ok(()),
         // Organisations can't request these.
         Body::ClusterCreated(_)

@@ -75,6 +75,13 @@ impl ClusterState {
         self.requests.limit_times(to);
         self.reset_credentials(reset);
         self.reset_nodes(reset);
+        // A deadline that was set with the wrong time keeps its remaining time.
+        self.change_pending_deadlines(|deadline| {
+            if deadline.since > to {
+                reset.shift(&mut deadline.until);
+                reset.restart(&mut deadline.since);
+            }
+        });
         self.reset_keys_and_orders(reset);
         update(&mut self.problems.open, |record| {
             record.problem.since = record.problem.since.map(|since| since.min(to));

@@ -45,6 +45,8 @@ numeric_id! {
     TargetId;
     /// A certificate with its private key.
     CertificateId;
+    /// A change that reverts itself.
+    DeadlineId;
     /// The epoch of a site's placement. It increases with each move.
     Epoch;
 }

@@ -2,6 +2,7 @@
 
 mod blueprints;
 pub(crate) mod certificates;
+mod deadlines;
 pub mod delegation;
 mod distance;
 pub(crate) mod dns_providers;
@@ -129,6 +130,7 @@ impl LeaderTasks {
                     self.issuance_loop(keyring),
                     self.keyring_loop(keyring),
                     Box::pin(self.blueprints_loop()),
+                    Box::pin(self.deadlines_loop()),
                     Box::pin(self.dns_providers_loop(keyring)),
                     Box::pin(self.oidc_key_loop(keyring)),
                 );

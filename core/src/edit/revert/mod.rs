@@ -1,9 +1,10 @@
-//! Returns to earlier settings: [`restore`] for all objects, and [`undo`] for one change.
+//! Returns to earlier settings: [`restore`] for all objects, [`undo`] for one change, and [`deadline`] for one that reverts itself.
 //!
-//! Both work on whole settings. Each field says what a restore does with it, see [`Restore`](crate::model::Restore).
+//! All work on whole settings. Each field says what a restore does with it, see [`Restore`](crate::model::Restore).
 
 mod certificates;
 mod credentials;
+pub mod deadline;
 mod offer;
 mod oidc;
 mod own_names;

@@ -28,7 +28,7 @@ pub fn restore(
     reseal: Reseal<'_>,
 ) -> Result<Reversal, RevertError> {
     let converted = (now.feature_level() >= feature::FIFTH).then(|| then.with_converted_restrictions());
-    let then = converted.as_deref().unwrap_or(then);
+    let then = &*super::deadline::without_reverted(converted.as_deref().unwrap_or(then), now);
     let earlier: Wanted = now
         .spec_changes(then)
         // API keys that were created since remain, like all credentials.

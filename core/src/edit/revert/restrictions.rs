@@ -203,3 +203,8 @@ pub(super) fn undone(
         }),
     }
 }
+
+/// Returns the restriction after a deadline. Unless the revert states it, the new settings of the resource count as an operator's request.
+pub(super) fn at_deadline(now: &ClusterState, name: Name<'_>) -> Option<RestrictionSpec> {
+    undone(now, now, name.wanted.is_none(), name)
+}

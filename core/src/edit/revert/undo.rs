@@ -60,6 +60,8 @@ pub fn undo(
     let converted = (now.feature_level() >= feature::FIFTH)
         .then(|| [before, after].map(ClusterState::with_converted_restrictions));
     let (before, after) = converted.as_ref().map_or((before, after), |[before, after]| (&**before, &**after));
+    let before = &*super::deadline::without_reverted(before, now);
+    let after = &*super::deadline::without_reverted(after, now);
     let conflict = |key: &Key, field: String| {
         let object = kind_and_name(key, now, after);
         let later = later_change(now, after.revision(), key, &field);

@@ -10,6 +10,7 @@ use crate::{
         },
         certificates::CertificatesChange,
         cluster::tunnels::TunnelsChange,
+        deadline::DeadlineChange,
         dns::DnsChange,
     },
     state::{ClusterState, rights::Rights},
@@ -201,6 +202,12 @@ fn owners<'a>(state: &'a ClusterState, body: &'a Body) -> Option<Vec<&'a Slug>> 
         Body::Vpn(change) => match &**change {
             VpnChange::AdmissionEnded(resource, _) => of_resource(resource),
             _ => None,
+        },
+        Body::Deadline(change) => match &**change {
+            DeadlineChange::Kept(id) | DeadlineChange::Moved { id, .. } => {
+                state.deadlines().pending.get(id)?.administering_org()
+            }
+            DeadlineChange::Set { .. } | DeadlineChange::Reverted { .. } => None,
         },
         Body::Devices(change) => match &**change {
             DeviceChange::CertificateRevoked { org, .. } => Some(org),

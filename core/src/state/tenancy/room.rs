@@ -43,6 +43,7 @@ pub fn staged_limit(state: &ClusterState, bodies: &[Body]) -> Option<(usize, usi
                 state_limit(state, &Body::Batch(codec::decode(&bytes, BATCH_MAX).ok()?))?
             }
             Body::CatalogReplaced { .. } => STATE_MAX,
+            Body::Deadline(_) => state_limit(state, body)?,
             _ => continue,
         };
         return Some((limit, bytes.len()));
@@ -99,6 +100,7 @@ fn adds(body: &Body) -> bool {
             )
         }
         Body::Batch(batch) => batch.main_changes().any(|operation| operation.expected.is_none()),
+        Body::Deadline(change) => matches!(**change, model::deadline::DeadlineChange::Set { .. }),
         Body::Routing(change) => change.adds(),
         Body::Access(change) => change.adds(),
         Body::Account(change) => change.adds(),

@@ -1,0 +1,132 @@
+//! Changes that revert themselves.
+//!
+//! [`with_deadline`] checks that a batch can be reverted, and wraps it in a command that also stores the settings before and after it.
+//! [`revert`] derives the batch that ends it, from these two and the current settings: `merge.rs` for one object, and `ending.rs` for
+//! the objects together. The leader proposes that batch when the deadline has passed.
+//!
+//! Until then, and without a quorum, each node serves [`closed_at`]: the state without the access that overdue changes have given. It
+//! lifts no restriction, because the node can't know whether the majority has kept the change.
+
+mod ending;
+mod merge;
+mod rules;
+mod start;
+
+use std::{borrow::Cow, cmp::Reverse};
+
+use self::ending::{Ending, Step};
+pub use self::start::{DeadlineError, TemporaryChange, with_deadline};
+use super::report;
+use crate::{
+    edit::openings::{Opening, judge},
+    model::{
+        Batch, Body,
+        deadline::{Deadline, DeadlineChange, DeadlineConflict, Payload},
+    },
+    state::ClusterState,
+    values::{DeadlineId, Timestamp, codec::CodecError},
+};
+
+/// The end of a change, if it is reverted now.
+#[derive(Clone, Debug)]
+pub struct Revert {
+    id: DeadlineId,
+    until: Timestamp,
+    /// The changes of settings.
+    pub batch: Batch,
+    /// The state afterwards.
+    pub after: ClusterState,
+    /// Where later changes prevent the earlier settings.
+    pub conflicts: Vec<DeadlineConflict>,
+}
+
+impl Revert {
+    /// Returns what changes in the state `now`, one text for each object. Empty: the change no longer has an effect.
+    #[must_use]
+    pub fn changes(&self, now: &ClusterState) -> Vec<String> {
+        report::changes(now, &self.after)
+    }
+
+    /// Returns the access that the revert gives.
+    #[must_use]
+    pub fn openings(&self, now: &ClusterState) -> Vec<Opening> {
+        judge(now, &self.after).openings
+    }
+
+    /// Returns the access that ends with the revert. Keeping or extending the change gives it.
+    #[must_use]
+    pub fn closings(&self, now: &ClusterState) -> Vec<Opening> {
+        judge(&self.after, now).openings
+    }
+
+    /// Returns the commands to propose, in this order.
+    ///
+    /// # Errors
+    /// The batch is too long.
+    pub fn into_bodies(self) -> Result<Vec<Body>, CodecError> {
+        let Self { id, until, batch, conflicts, .. } = self;
+        wrap(batch, |payload| DeadlineChange::Reverted { id, until, payload, conflicts })
+    }
+}
+
+/// Returns the commands of a batch, with the last one inside the command of a deadline.
+fn wrap(batch: Batch, change: impl FnOnce(Payload) -> DeadlineChange) -> Result<Vec<Body>, CodecError> {
+    let mut bodies = batch.into_bodies()?;
+    let payload = match bodies.pop() {
+        Some(Body::StagedBatch { digest, .. }) => Payload::Staged(digest),
+        Some(Body::Batch(batch)) => Payload::Batch(batch),
+        _ => Payload::Batch(Box::default()),
+    };
+    bodies.push(change(payload).into());
+    Ok(bodies)
+}
+
+/// Prepares the revert of a pending change. It never fails: what can't return is closed, and reported as a conflict.
+#[must_use]
+pub fn revert(now: &ClusterState, deadline: &Deadline) -> Revert {
+    Ending::new(now, deadline, Step::Earlier).prepare()
+}
+
+/// Returns the deadlines that have passed, in the order in which they are reverted.
+#[must_use]
+pub fn overdue(state: &ClusterState, now: Timestamp) -> Vec<&Deadline> {
+    let mut due: Vec<&Deadline> =
+        state.deadlines().pending.values().filter(|deadline| deadline.until <= now).collect();
+    due.sort_by_key(|deadline| (deadline.until, Reverse(deadline.id)));
+    due
+}
+
+/// Returns the state without the access that overdue changes have given. Their deadlines are still pending in it.
+#[must_use]
+pub fn closed_at(state: &ClusterState, now: Timestamp) -> ClusterState {
+    let mut closed = state.clone();
+    for deadline in overdue(state, now) {
+        closed = Ending::new(&closed, deadline, Step::Closing).prepare().after;
+    }
+    closed.deadlines = state.deadlines.clone();
+    closed
+}
+
+/// Returns the state after all its deadlines, for example for an export.
+#[must_use]
+pub fn permanent(state: &ClusterState) -> Cow<'_, ClusterState> {
+    without(state, |_| true)
+}
+
+/// Returns an earlier state without the changes that were reverted since. Otherwise, they could return without their deadlines.
+pub(super) fn without_reverted<'a>(then: &'a ClusterState, now: &ClusterState) -> Cow<'a, ClusterState> {
+    let known = now.deadlines();
+    without(then, |deadline| {
+        let is_pending =
+            known.pending.get(&deadline.id).is_some_and(|same| same.revision == deadline.revision);
+        !is_pending && !known.kept.contains(&deadline.id)
+    })
+}
+
+fn without(state: &ClusterState, ends: impl Fn(&Deadline) -> bool) -> Cow<'_, ClusterState> {
+    let mut result = Cow::Borrowed(state);
+    for deadline in state.deadlines().pending.values().rev().filter(|deadline| ends(deadline)) {
+        result = Cow::Owned(revert(&result, deadline).after);
+    }
+    result
+}

@@ -1,0 +1,234 @@
+//! Stores the changes that revert themselves, with the settings before and after them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    ClusterState,
+    rights::{Right, Rights},
+};
+use crate::{
+    model::{
+        Actor, Key, Refusal, Spec,
+        deadline::{
+            CONFLICTS_MAX, ChangedObject, DEADLINE_BYTES_MAX, DEADLINES_MAX, Deadline, DeadlineChange,
+            DeadlineConflict, ENDED_DEADLINES_MAX, EndedDeadline, KEPT_CHANGES_MAX,
+        },
+    },
+    values::{DeadlineId, Revision, Slug, Timestamp},
+};
+
+fn stored_bytes(deadline: &Deadline) -> usize {
+    let settings = deadline.objects.iter().flat_map(|object| object.before.iter().chain(&object.after));
+    settings.map(String::len).sum()
+}
+
+impl ClusterState {
+    /// Returns the earliest pending deadline.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Timestamp> {
+        self.deadlines.pending.values().map(|deadline| deadline.until).min()
+    }
+
+    /// Returns the pending deadlines whose changes include an object.
+    pub fn deadlines_with<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = &'a Deadline> {
+        self.deadlines.pending.values().filter(|deadline| deadline.object(key).is_some())
+    }
+
+    /// Returns the deadline that a revision has set, also if it has ended.
+    #[must_use]
+    pub fn deadline_of(&self, revision: Revision) -> Option<&Deadline> {
+        let ended = self.deadlines.ended.values().map(|ended| &ended.deadline);
+        self.deadlines.pending.values().chain(ended).find(|deadline| deadline.revision == revision)
+    }
+
+    /// Returns the organisation of an object, with the time of its creation.
+    pub(crate) fn dated_owner(&self, key: &Key) -> Option<(Slug, Timestamp)> {
+        let org = self.orgs.get(self.owner(key)?)?;
+        Some((org.id.clone(), org.created_at))
+    }
+
+    /// Completes a command whose settings have changed the state `before`.
+    pub(crate) fn change_deadline(
+        &mut self,
+        before: &Self,
+        change: &DeadlineChange,
+        actor: &Actor,
+    ) -> Result<(), Refusal> {
+        match change {
+            DeadlineChange::Set { until, org, .. } => {
+                self.set_deadline(before, *until, org.clone(), actor)?
+            }
+            DeadlineChange::Reverted { id, until, conflicts, .. } => {
+                if before.deadline_for(*id, actor)?.until != *until {
+                    return Err(Refusal::Invalid(format!("change {id} has another deadline now")));
+                }
+                self.end_deadline(*id, actor, Some(conflicts));
+            }
+            DeadlineChange::Kept(id) => {
+                before.deadline_for(*id, actor)?;
+                self.end_deadline(*id, actor, None);
+            }
+            DeadlineChange::Moved { id, until } => {
+                let moved = Deadline { until: *until, ..before.deadline_for(*id, actor)?.clone() };
+                self.deadlines.pending.insert(*id, moved);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a pending deadline that the actor can change.
+    fn deadline_for(&self, id: DeadlineId, actor: &Actor) -> Result<&Deadline, Refusal> {
+        let ended = || Refusal::Invalid(format!("change {id} has no deadline: it was reverted or kept"));
+        let deadline = self.deadlines.pending.get(&id).ok_or_else(ended)?;
+        if Rights::of(self, actor).within(deadline.administering_org()) != Some(Right::Administer) {
+            return Err(Refusal::Forbidden(format!("{actor} can't change the deadline of change {id}")));
+        }
+        Ok(deadline)
+    }
+
+    fn set_deadline(
+        &mut self,
+        before: &Self,
+        until: Timestamp,
+        org: Option<Slug>,
+        author: &Actor,
+    ) -> Result<(), Refusal> {
+        let json = |spec: &Spec| spec.without_defaults().to_string();
+        let objects = before.spec_changes(self).map(|change| ChangedObject {
+            key: change.key.clone(),
+            owner: before.dated_owner(change.key).or_else(|| self.dated_owner(change.key)),
+            before: change.before.map(json),
+            after: change.after.map(json),
+        });
+        let mut objects: Vec<ChangedObject> = objects.collect();
+        objects.sort_by(|one, other| one.key.cmp(&other.key));
+        let deadline = Deadline {
+            id: DeadlineId(self.deadlines.last_id.0 + 1),
+            until,
+            since: self.time,
+            revision: self.revision,
+            author: author.clone(),
+            is_by_org: org.is_some() && Rights::of(before, author).for_changes().cluster.is_none(),
+            org,
+            objects,
+            departures: BTreeSet::new(),
+        };
+        self.check_room_for(&deadline)?;
+        self.deadlines.last_id = deadline.id;
+        self.deadlines.pending.insert(deadline.id, deadline);
+        Ok(())
+    }
+
+    fn check_room_for(&self, new: &Deadline) -> Result<(), Refusal> {
+        let shares_limits = |other: &&Deadline| other.administering_org() == new.administering_org();
+        let pending = || self.deadlines.pending.values().filter(shares_limits);
+        if pending().count() >= DEADLINES_MAX {
+            return Err(Refusal::Limit { what: "pending deadlines".to_owned(), limit: DEADLINES_MAX as u64 });
+        }
+        let ended = self.deadlines.ended.values().map(|ended| &ended.deadline).filter(shares_limits);
+        if pending().chain(ended).chain([new]).map(stored_bytes).sum::<usize>() > DEADLINE_BYTES_MAX {
+            return Err(Refusal::Invalid(format!(
+                "the deadlines would store more than {} MiB of settings, the limit: change fewer objects, or end other \
+                 deadlines with `pangolinctl pending`",
+                DEADLINE_BYTES_MAX >> 20
+            )));
+        }
+        Ok(())
+    }
+
+    /// Ends a deadline. `conflicts` is `None` if its change is kept.
+    pub(crate) fn end_deadline(
+        &mut self,
+        id: DeadlineId,
+        by: &Actor,
+        conflicts: Option<&[DeadlineConflict]>,
+    ) {
+        let Some(deadline) = self.deadlines.pending.remove(&id) else { return };
+        let is_kept = conflicts.is_none();
+        if is_kept {
+            self.deadlines.kept.insert(id);
+            if self.deadlines.kept.len() > KEPT_CHANGES_MAX {
+                self.deadlines.kept.remove_min();
+            }
+        }
+        let ended = EndedDeadline {
+            deadline,
+            at: self.time,
+            revision: self.revision,
+            by: by.clone(),
+            is_kept,
+            conflicts: conflicts.unwrap_or_default().iter().take(CONFLICTS_MAX).cloned().collect(),
+            last_id: self.deadlines.last_id,
+        };
+        self.deadlines.ended.insert(id, ended);
+        self.forget_ended_deadlines();
+    }
+
+    /// Removes the settings that no pending deadline needs, and all but the latest of these deadlines.
+    fn forget_ended_deadlines(&mut self) {
+        let all = self.deadlines.clone();
+        let is_needed =
+            |ended: &EndedDeadline| all.pending.values().any(|later| ended.is_contained_in(later));
+        let mut unused: Vec<&EndedDeadline> = all.ended.values().filter(|ended| !is_needed(ended)).collect();
+        unused.sort_by_key(|ended| ended.revision);
+        let mut counts: BTreeMap<Option<&Slug>, usize> = BTreeMap::new();
+        for ended in unused.into_iter().rev() {
+            let id = ended.deadline.id;
+            let count = counts.entry(ended.deadline.administering_org()).or_default();
+            *count += 1;
+            if *count > ENDED_DEADLINES_MAX {
+                self.deadlines.ended.remove(&id);
+            } else if stored_bytes(&ended.deadline) > 0 {
+                let mut short = ended.clone();
+                short.deadline.departures.clear();
+                short.deadline.objects.truncate(CONFLICTS_MAX);
+                for object in &mut short.deadline.objects {
+                    object.before = None;
+                    object.after = None;
+                }
+                self.deadlines.ended.insert(id, short);
+            }
+        }
+    }
+
+    /// Completes a command that has changed the state `before`. `keys` are the objects that might differ.
+    pub(super) fn follow_deadlines(&mut self, before: &Self, keys: &BTreeSet<Key>) {
+        if self.deadlines.pending.is_empty() && self.deadlines.ended.is_empty() {
+            return;
+        }
+        for key in keys {
+            match key {
+                Key::User(id) => {
+                    let was = before.users.get(id).into_iter().flat_map(|user| user.memberships.keys());
+                    let is = self.users.get(id).map(|user| &user.memberships);
+                    let left: Vec<&Slug> =
+                        was.filter(|org| is.is_none_or(|is| !is.contains_key(*org))).collect();
+                    for org in left {
+                        self.change_pending_deadlines(|deadline| {
+                            if deadline.org.as_ref().is_none_or(|own| own == org) {
+                                deadline.departures.insert((org.clone(), *id));
+                            }
+                        });
+                    }
+                }
+                // A new organisation with this name must not see them.
+                Key::Org(org) if !self.orgs.contains_key(org) => {
+                    self.change_pending_deadlines(|deadline| drop(deadline.org.take_if(|own| own == org)));
+                    for (id, mut ended) in self.deadlines.ended.clone() {
+                        if ended.deadline.org.take_if(|own| own == org).is_some() {
+                            self.deadlines.ended.insert(id, ended);
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    pub(super) fn change_pending_deadlines(&mut self, change: impl Fn(&mut Deadline)) {
+        let ids: Vec<DeadlineId> = self.deadlines.pending.keys().copied().collect();
+        for id in ids {
+            self.deadlines.pending.get_mut(&id).into_iter().for_each(&change);
+        }
+    }
+}
