@@ -71,7 +71,7 @@ wanted() {
 }
 
 # Tests are marked `#[ignore]` if they wait for minutes, or need a release or the next version. They start programs that were
-# built with the same profile. The property tests of the libraries get random cases; the printed seed repeats them.
+# built with the same profile. The property tests of the libraries get more and random cases; the printed seed repeats them.
 long_tests() {
     local seed=$RANDOM third fourth fifth release
     third="$(./scripts/ci/build-old-version.sh a3e98aa9)" || return
@@ -80,7 +80,10 @@ long_tests() {
     cargo build --locked --workspace --bins --tests
     ./scripts/ci/next.sh || return
     echo "PROPTEST_RNG_SEED=$seed"
-    PROPTEST_RNG_SEED=$seed "$isolated" cargo test --locked --workspace --lib --test logic --test rest || return
+    PANGOLIN_TEST_ALL_CASES=1 PROPTEST_RNG_SEED=$seed "$isolated" cargo test --locked --workspace --lib --test logic --test rest || return
+    # With the usual seed, the test also checks that each kind of request succeeds at least once.
+    PANGOLIN_TEST_ALL_CASES=1 "$isolated" cargo test --locked --workspace --test rest whatever_a_change_opens || return
+    "$isolated" cargo test --locked --workspace --test providers -- --ignored || return
     PANGOLIN_RELEASE="$fifth" "$isolated" cargo test --locked --workspace --test black_box --test serving -- \
         --ignored --test-threads 8 --skip for_100000_requests --skip vpn:: --skip comparison:: || return
     # Without optimisation, the preview reaches its time limit.

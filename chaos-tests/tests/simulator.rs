@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Default number of seeds. `PANGOLIN_SIM_SEEDS` sets another one, and `scripts/night.sh` runs 2,000.
-const SEEDS: u64 = 50;
+const SEEDS: u64 = 12;
 
 fn simulate(args: &[&str]) -> (Option<i32>, Value, String) {
     let out = tempfile::tempdir().expect("tempdir");

@@ -278,7 +278,7 @@ fn observations() -> impl Strategy<Value = (Observations, Timestamp)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(facts::case_count(400)))]
 
     #[test]
     fn any_log_results_in_the_same_bytes_with_snapshots(log in any::log(), cuts in vec(0..70usize, 0..3)) {

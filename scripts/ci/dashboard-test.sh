@@ -5,7 +5,7 @@
 #
 #     --programs DIR   the directory with the programs of the cluster (default: target/debug)
 #     --name PATTERN   only the tests with such a name
-#     --all-views      run axe-core on every page in light and dark mode at both widths, instead of in one of these views, and do the tasks at both
+#     --all-views      run axe-core on every page in light and dark mode at both widths, instead of in one of these views, and do all tasks at both
 #     --serve          start the cluster and the browser, print the argument for --attach, and wait
 #     --attach RUN     use the cluster and the browser of --serve
 #     --install        only install what the tests need

@@ -73,6 +73,7 @@ async fn a_slow_application_works_and_gets_few_probes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes about a minute: scripts/night.sh runs it"]
 async fn a_shutdown_is_no_crash_and_the_loss_of_all_nodes_is_one_alert() {
     let mut cluster = Cluster::start(test_options(3)).await.expect("a cluster");
     let _site = publish_site(&cluster).await;

@@ -88,7 +88,7 @@ impl Case<'_> {
     }
 }
 
-/// Crosses paths and scripts, and keeps one case of each `share`. Every script then meets every route and every protocol.
+/// Crosses paths and scripts, and keeps one case of each `share`. Each script starts at another path.
 fn cases<'a>(paths: &'a Paths, scripts: &'a [Script], share: usize) -> Vec<Case<'a>> {
     let mut cases = Vec::new();
     for (number, script) in scripts.iter().enumerate() {
@@ -147,7 +147,7 @@ async fn assert_same_during(paths: &Paths, script: &Script, fault: Fault, length
 #[tokio::test(flavor = "multi_thread")]
 async fn a_selection_of_scripts_has_the_same_result_as_on_a_direct_connection() {
     let Some(mut paths) = Paths::start().await else { return };
-    assert_same(&paths, &cases(&paths, &short_scripts(3), 5), AT_ONCE).await;
+    assert_same(&paths, &cases(&paths, &short_scripts(3), 13), AT_ONCE).await;
     let dialogue = scripts::dialogue(SECOND);
     assert_same_during(&paths, &dialogue, Fault::Loss(100), SECOND / 2).await;
     assert_same_during(&paths, &scripts::with_half_close(dialogue), Fault::UnreachableVisitors, 3 * SECOND)

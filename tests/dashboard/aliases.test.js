@@ -10,7 +10,7 @@ async function publish(name) {
 
 const statusOf = async host => (await cluster.request('/', { host })).status;
 
-for (const width of [1280, 390]) {
+for (const width of process.env.DASHBOARD_ALL_VIEWS ? [1280, 390] : [390]) {
   test(`an application gets a second name, and loses it again, at ${width} px`, async () => {
     const [name, second] = [`films-${width}`, `cinema-${width}.lab.test`];
     const [id, address] = [await publish(name), `/resources/lab/${name}`];

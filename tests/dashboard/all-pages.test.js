@@ -1,6 +1,7 @@
 // Opens one example of every page on a populated cluster, as each kind of user.
 const { assert, cluster, open, test, until, visit } = require('./harness');
 const { findOverflow, findViolations } = require('./support/browser');
+const { record } = require('./support/coverage');
 const { crawl, linksIn } = require('./support/crawl');
 const { FORMULA, IMAGE, OTHER_NAME, SCRIPT, addUnusualNames, populate } = require('./support/population');
 
@@ -18,6 +19,9 @@ const CRAWL_TIMEOUT_MS = (process.env.DASHBOARD_ALL_VIEWS ? 40 : 10) * 60_000;
 const forms = [];
 const elementKinds = new Set();
 
+/** The markup of a name that was not escaped. */
+const INJECTED = /<script>alert|<img id=injected/;
+
 /** Opens every page that a user finds. `check(page, address, route, html)` returns the faults of one. */
 async function checkPages(user, check) {
   const [pages, faults] = [[await open(user), await open(user)], []];
@@ -29,11 +33,30 @@ async function checkPages(user, check) {
     if (!response) return [];
     const html = await response.text();
     const found = response.ok() ? await check(page, address, route, html) : [`${response.status()} ${await page.innerText('main')}`];
-    if (/<script>alert|<img id=injected/.test(html)) found.push('a name has become markup');
+    if (INJECTED.test(html)) found.push('a name has become markup');
     faults.push(...found.map(fault => `${address}: ${fault}`));
     return linksIn(html);
   };
   faults.push(...(await crawl(SEEDS, load, pages.length)));
+  assert.equal(faults.join('\n'), '');
+}
+
+/** Like `checkPages`, for checks that need only the HTML. Rendering takes most of the time, so only --all-views does it. */
+async function checkHtml(user, check) {
+  if (process.env.DASHBOARD_ALL_VIEWS) return checkPages(user, (page, address, route, html) => check(route, html));
+  const page = await open(user);
+  const faults = [];
+  const load = async (address, route) => {
+    const response = await page.request.get(address, { headers: { accept: 'text/html' } });
+    if (response.headers()['content-disposition']) return [];
+    const html = await response.text();
+    const found = response.ok() ? check(route, html) : [`${response.status()} ${html.match(/<main[^]*<\/main>/)}`];
+    if (INJECTED.test(html)) found.push('a name has become markup');
+    faults.push(...found.map(fault => `${address}: ${fault}`));
+    for (const url of [address, response.url()]) record(process.env.DASHBOARD_RUN, 'page', new URL(url, cluster.origin).pathname);
+    return linksIn(html);
+  };
+  faults.push(...(await crawl(SEEDS, load, 2)));
   assert.equal(faults.join('\n'), '');
 }
 
@@ -72,7 +95,7 @@ test('every page is accessible, and fits into the window', { timeout: CRAWL_TIME
   }));
 
 test('a viewer can open every page, and gets no link to a form', () =>
-  checkPages('viewer', (page, address, route) => (route.kind === 'form' ? ['a page links to this form'] : [])));
+  checkHtml('viewer', route => (route.kind === 'form' ? ['a page links to this form'] : [])));
 
 test('a viewer gets no button that makes a change', async () => {
   const page = await open('viewer');
@@ -84,7 +107,7 @@ test('a viewer gets no button that makes a change', async () => {
 });
 
 test('the administrator of an organisation finds nothing of another one', async () => {
-  await checkPages('org-administrator', (page, address, route, html) => html.match(OTHER_ORG)?.slice(0, 1) ?? []);
+  await checkHtml('org-administrator', (route, html) => html.match(OTHER_ORG)?.slice(0, 1) ?? []);
   const [page, administrator] = [await open('org-administrator'), await open('administrator')];
   for (const kind of ['resources', 'sites']) {
     assert.match(await visit(administrator, `/${kind}?q=${OTHER_NAME}`), OTHER_ORG);

@@ -12,6 +12,8 @@ const HELLO = `127.0.0.1:${cluster.hello.port}`;
 const DAY_MS = 86_400_000;
 // Each width takes minutes, and the other files use the wide one.
 const WIDTHS = process.env.DASHBOARD_ALL_VIEWS ? [1280, 390] : [390];
+/** The option of tasks whose forms are also sent by other files. */
+const NIGHTLY = { skip: !process.env.DASHBOARD_ALL_VIEWS && 'runs with --all-views' };
 
 const mainText = page => page.innerText('main');
 const click = (page, link) => Promise.all([page.waitForEvent('load'), link.click()]);
@@ -71,7 +73,7 @@ async function createForMembers(context, name) {
 }
 
 for (const width of WIDTHS) {
-  test(`an owner publishes with a PIN, finds a wrong port, opens a path, shares, undoes and removes, at ${width} px`, async context => {
+  test(`an owner publishes with a PIN, finds a wrong port, opens a path, shares, undoes and removes, at ${width} px`, NIGHTLY, async context => {
     const [name, niceId, host] = [`Albums${width}`, `albums${width}`, `albums${width}.lab.test`];
     const page = await open('administrator', { width });
     removeLater(context, niceId);
@@ -117,7 +119,7 @@ for (const width of WIDTHS) {
     await assert.rejects(find(niceId), { status: 404 });
   });
 
-  test(`an owner opens ports and invites a partner, who adds a phone, a TV and a passkey, at ${width} px`, async context => {
+  test(`an owner opens ports and invites a partner, who adds a phone, a TV and a passkey, at ${width} px`, NIGHTLY, async context => {
     const [name, email, mails] = [`Theatre${width}`, `partner-${width}@example.com`, []];
     const [page, partner] = [await open('administrator', { width }), await open(null, { width })];
     const { host } = await createForMembers(context, name);

@@ -120,6 +120,21 @@ async fn wait_for_voters(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_next_leader_finishes_a_planned_published_or_finalized_order_once() {
+    if skipped() {
+        return;
+    }
+    let points = [
+        KillPoint::Planned(Blocked::Response),
+        KillPoint::Published,
+        KillPoint::Request(AcmeRequest::Finalize, Blocked::Request),
+        KillPoint::Request(AcmeRequest::Finalize, Blocked::Response),
+    ];
+    kill_at(&mut Lab::start(3, Behaviour::default()).await, &points).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes: scripts/night.sh runs it"]
 async fn whenever_the_leader_dies_the_next_one_finishes_the_order_once() {
     if skipped() {
         return;
@@ -129,14 +144,20 @@ async fn whenever_the_leader_dies_the_next_one_finishes_the_order_once() {
 
 /// `nodes_serve_proofs`: a node that hangs stops the order. It does not if a DNS provider serves them.
 pub(super) async fn kill_in_each_step(lab: &mut Lab, nodes_serve_proofs: bool) {
+    let points: Vec<KillPoint> = KillPoint::all()
+        .filter(|point| nodes_serve_proofs || !matches!(point, KillPoint::Published))
+        .collect();
+    kill_at(lab, &points).await;
+}
+
+/// Kills the leader during one order for each point. The first point must be `Planned(Blocked::Response)`, which adds the issuer.
+async fn kill_at(lab: &mut Lab, points: &[KillPoint]) {
     let mut generation =
         lab.zone_certificate().await.and_then(|certificate| certificate.generation).unwrap_or(0);
     let mut slowest = Duration::ZERO;
     let mut requests = 0;
     let slowdown = Slowdown::watch();
-    let points =
-        KillPoint::all().filter(|point| nodes_serve_proofs || !matches!(point, KillPoint::Published));
-    for (earlier, point) in points.enumerate() {
+    for (earlier, &point) in points.iter().enumerate() {
         let (leader, frozen) = start_order(lab, point, &mut requests).await;
         lab.cluster.nodes[leader].kill();
         let died = Instant::now();

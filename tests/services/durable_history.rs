@@ -16,6 +16,7 @@ async fn events(client: &Client, query: &str) -> EventPage {
 }
 
 #[tokio::test]
+#[ignore = "takes about a minute: scripts/night.sh runs it"]
 async fn old_events_are_read_from_postgres_and_missing_ones_are_marked() {
     let Some(mut postgres) = start_postgres() else { return };
     let (mut cluster, _) = start_first_node(1).await;

@@ -140,6 +140,7 @@ async fn roll_back_upgrades_by_hand(mut lab: Lab) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes about a minute: scripts/night.sh runs it"]
 async fn a_rollback_also_returns_nodes_that_were_upgraded_by_hand() {
     roll_back_upgrades_by_hand(Lab::start().await).await;
 }

@@ -3,11 +3,12 @@
 use pangolin_core::model::database::Kind;
 
 use super::world::{Bug, Violation, World};
+use crate::facts::case_count;
 
-const SEEDS: u64 = 200;
+const SEEDS: u32 = 200;
 
 fn assert_no_violation(run: fn(&mut World) -> Result<(), Violation>, kind: Kind) {
-    for seed in 0..SEEDS {
+    for seed in 0..u64::from(case_count(SEEDS)) {
         let mut world = World::new(kind, seed, Bug::None);
         let result = run(&mut world);
         assert_eq!(result, Ok(()), "{kind}, seed {seed}:\n{}", world.describe());
@@ -50,6 +51,6 @@ fn the_simulator_finds_planted_bugs() {
         (Bug::IgnoresTimeline, Violation::LostCommit),
     ] {
         let finds = |seed| World::new(Kind::Postgres, seed, bug).run_with_faults() == Err(violation);
-        assert!((0..SEEDS * 5).any(finds), "{bug:?} was not found");
+        assert!((0..u64::from(SEEDS) * 5).any(finds), "{bug:?} was not found");
     }
 }

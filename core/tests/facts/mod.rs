@@ -41,6 +41,11 @@ use pangolin_core::{
     values::{ClientId, SessionId, feature},
 };
 
+/// Returns the number of random cases of a slow test: all for `scripts/night.sh`, and otherwise a quarter.
+pub(crate) fn case_count(all: u32) -> u32 {
+    if std::env::var_os("PANGOLIN_TEST_ALL_CASES").is_some() { all } else { all / 4 }
+}
+
 pub(crate) fn slug(text: &str) -> Slug {
     text.parse().expect("a short name")
 }

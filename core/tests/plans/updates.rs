@@ -11,7 +11,7 @@ use proptest::{collection::vec, prelude::*, sample::Index, test_runner::RngSeed}
 use serde_json::{Value, json};
 
 use crate::facts::{
-    any as generated,
+    any as generated, case_count,
     full::{commit, find, full_cluster, put, small_cluster},
     host,
 };
@@ -159,7 +159,7 @@ fn names_that_are_added_one_by_one_share_their_record_sets() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: case_count(150), rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn an_updated_plan_equals_a_new_one_for_any_log(log in generated::log(), skip in 2..12u64) {

@@ -19,6 +19,7 @@ fn lists(lab: &Lab, position: usize) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "takes about a minute: scripts/night.sh runs it"]
 async fn fifteen_zones_stay_below_the_limits_of_desec_and_fail_over_after_a_day() {
     let (server, throttle) = desec::start_limited().await;
     let mut lab = Lab::new(server);

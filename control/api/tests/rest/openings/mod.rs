@@ -23,6 +23,16 @@ use crate::{Server, callers::TestCaller, catalog::create_objects};
 const SEQUENCES: u64 = 14;
 const STEPS: usize = 150;
 
+/// Returns whether all sequences run, as in `scripts/night.sh`. They take minutes.
+fn runs_all_cases() -> bool {
+    std::env::var_os("PANGOLIN_TEST_ALL_CASES").is_some()
+}
+
+/// Returns how many of a test's sequences run: all of them, or the first third.
+fn sequence_count(all: u64) -> u64 {
+    if runs_all_cases() { all } else { all.div_ceil(3) }
+}
+
 /// A seeded generator of random numbers (SplitMix64).
 struct Dice(u64);
 
@@ -302,7 +312,7 @@ async fn whatever_a_change_opens_is_named_or_has_a_warning() {
         // Further ones run only until the rare requests have succeeded, too.
         let is_complete = REQUESTS.iter().all(|(route, ..)| succeeded.contains(route))
             && writers.iter().all(|writer| opened.contains(writer));
-        if sequence >= SEQUENCES && is_complete {
+        if sequence >= sequence_count(SEQUENCES) && (is_complete || !runs_all_cases()) {
             break;
         }
         let mut lab = Lab::start().await;
@@ -314,8 +324,9 @@ async fn whatever_a_change_opens_is_named_or_has_a_warning() {
             opened.extend(has_opened.then_some(route));
         }
     }
-    // Other seeds can miss a rare request.
-    if seed == 1 {
+    assert!(!opened.is_empty(), "no request opens anything");
+    // Other seeds and fewer sequences can miss a rare request.
+    if seed == 1 && runs_all_cases() {
         let unused: BTreeSet<_> =
             REQUESTS.iter().map(|(route, ..)| route).filter(|route| !succeeded.contains(*route)).collect();
         assert!(unused.is_empty(), "these requests never succeed: {unused:?}");

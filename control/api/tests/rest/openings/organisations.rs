@@ -11,7 +11,7 @@ use pangolin_core::{
 };
 use serde_json::{Value, json};
 
-use super::{Chosen, Dice, Lab, requests::REQUESTS};
+use super::{Chosen, Dice, Lab, requests::REQUESTS, sequence_count};
 use crate::{callers::TestCaller, catalog::create_objects};
 
 const SEQUENCES: u64 = 3;
@@ -100,9 +100,14 @@ impl Others {
 #[tokio::test]
 async fn an_organisation_changes_nothing_for_the_people_of_another_one() {
     let seed: u64 = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let mut succeeded = BTreeSet::new();
+    let mut succeeded = BTreeSet::<&str>::new();
     let mut has_invited = false;
+    let expected_routes = ["DeleteMember", "PostRole", "PostAccess"];
     for sequence in 0..SEQUENCES {
+        let is_complete = has_invited && expected_routes.iter().all(|route| succeeded.contains(route));
+        if sequence >= sequence_count(SEQUENCES) && is_complete {
+            break;
+        }
         let mut dice = Dice(seed.wrapping_mul(SEQUENCES).wrapping_add(sequence));
         let mut lab = Lab::start().await;
         let others = Others::create(&lab).await;
@@ -140,8 +145,5 @@ async fn an_organisation_changes_nothing_for_the_people_of_another_one() {
             );
         }
     }
-    assert!(
-        has_invited
-            && ["DeleteMember", "PostRole", "PostAccess"].iter().all(|route| succeeded.contains(route))
-    );
+    assert!(has_invited && expected_routes.iter().all(|route| succeeded.contains(route)));
 }

@@ -10,7 +10,7 @@ use pangolin_core::{
 };
 use serde_json::{Value, json};
 
-use super::{Dice, Lab, model::reached};
+use super::{Dice, Lab, model::reached, sequence_count};
 use crate::callers::TestCaller;
 
 const SEQUENCES: u64 = 8;
@@ -274,7 +274,7 @@ impl Sides {
 #[tokio::test]
 async fn what_either_side_withdraws_is_refused_and_what_both_admit_works() {
     let seed: u64 = std::env::var("PROPTEST_RNG_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    for sequence in 0..SEQUENCES {
+    for sequence in 0..sequence_count(SEQUENCES) {
         let mut dice = Dice(seed.wrapping_mul(SEQUENCES).wrapping_add(sequence));
         let mut sides = Sides::start(&mut dice).await;
         let mut backup = sides.lab.server.cluster.state().revision().to_string();
