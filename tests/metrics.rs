@@ -92,6 +92,7 @@ async fn the_metrics_match_their_documentation() {
         ("pangolin_cluster_nodes{verdict=\"up\"}", 1.0),
         ("pangolin_cluster_failure_tolerance ", 0.0),
         ("pangolin_cluster_changes_possible ", 1.0),
+        ("pangolin_temporary_changes{state=\"pending\"}", 0.0),
         ("pangolin_certificates{state=\"valid\"}", 1.0),
         ("pangolin_certificate_orders{phase=\"finalizing\"}", 0.0),
         ("pangolin_keyring_active_key ", 1.0),

@@ -10,7 +10,7 @@ use std::{
 
 use pangolin_core::model::problems::{Advice, RemedyAction, TargetCorrection};
 use pangolin_core::{
-    Actor, Body, Cause, CertificateId, ClusterState, Command, DomainId, Epoch, FeatureLevel, Fence, NodeId,
+    Actor, Body, Cause, CertificateId, ClusterState, Command, DeadlineId, DomainId, Epoch, FeatureLevel, Fence, NodeId,
     Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId, UserId,
     model::{
         Batch, Key, Limits, LineageBegun, UpgradeChange,
@@ -31,6 +31,7 @@ use pangolin_core::{
             tunnels::{Capacity, ConnectorHost, TunnelsChange},
         },
         database::DatabaseChange,
+        deadline::{DeadlineChange, DeadlineConflict, Payload, Resolution},
         decision::Subject,
         dns::{AnswerPolicy, DnsChange},
         dns_provider::{ProviderChange, ProviderProgress},
@@ -109,6 +110,12 @@ fn variant(body: &Body) -> &'static str {
         | Body::Oidc(_)
         | Body::Batch(_)
         | Body::StagedBatch { .. } => body.name(),
+        Body::Deadline(change) => match &**change {
+            DeadlineChange::Set { .. } => "DeadlineSet",
+            DeadlineChange::Reverted { .. } => "DeadlineReverted",
+            DeadlineChange::Kept(_) => "DeadlineKept",
+            DeadlineChange::Moved { .. } => "DeadlineMoved",
+        },
         Body::Certificates(change) => match &**change {
             CertificatesChange::IssuersSet(_) => "IssuersSet",
             CertificatesChange::AccountKeyMade { .. } => "AccountKeyMade",
@@ -167,7 +174,7 @@ fn variant(body: &Body) -> &'static str {
 }
 
 /// Number of variants.
-const VARIANTS: usize = 166;
+const VARIANTS: usize = 170;
 
 /// Returns a command of every variant, in an order in which most of them succeed. Only append to this list.
 fn all_commands() -> Vec<Command> {
@@ -319,7 +326,26 @@ fn all_commands() -> Vec<Command> {
     list.push(command(at, Body::AdvisedProblems(Box::new(change.into()))));
     list.extend(oidc().map(|change| command(at, Body::Oidc(Box::new(change)))));
     list.extend(profile_routes().map(|change| command(at, Body::Vpn(Box::new(change)))));
+    list.extend(deadlines().map(|change| command(at, change.into())));
     list
+}
+
+fn deadlines() -> [DeadlineChange; 4] {
+    let id = DeadlineId(1);
+    let until = Timestamp(1_900_000_000_000);
+    let conflict = |resolution| DeadlineConflict {
+        key: Key::Resource(ResourceId(4)),
+        object: "resource hello.demo.test".to_owned(),
+        field: "name".to_owned(),
+        resolution,
+    };
+    let conflicts = [Resolution::Stricter, Resolution::Disabled, Resolution::Unchanged].map(conflict).into();
+    [
+        DeadlineChange::Set { payload: Payload::Batch(Box::default()), until, org: Some(slug("acme")) },
+        DeadlineChange::Moved { id, until: Timestamp(1_900_000_001_000) },
+        DeadlineChange::Reverted { id, until, payload: Payload::Staged(Digest([1; 32])), conflicts },
+        DeadlineChange::Kept(id),
+    ]
 }
 
 fn oidc() -> [OidcChange; 9] {

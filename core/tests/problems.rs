@@ -4,6 +4,7 @@ mod actions;
 mod addresses;
 mod crowdsec;
 mod databases;
+mod deadlines;
 mod headline;
 mod health_checks;
 mod heartbeat;

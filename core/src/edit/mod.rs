@@ -2,6 +2,7 @@
 
 pub mod blueprint;
 pub mod credential_warnings;
+mod former_rights;
 pub mod lockouts;
 pub mod maintenance;
 pub mod manifest;

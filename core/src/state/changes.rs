@@ -5,6 +5,7 @@
 mod access;
 mod accounts;
 mod databases;
+mod deadlines;
 mod devices;
 mod dns;
 mod dns_providers;
@@ -94,6 +95,7 @@ impl ClusterState {
         changes.pending_memberships();
         changes.floating();
         changes.oidc_keys();
+        changes.deadlines();
         changes.found
     }
 

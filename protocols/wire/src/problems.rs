@@ -96,7 +96,8 @@ pub struct Problem {
 #[serde(rename_all = "camelCase")]
 pub struct ProblemAction {
     /// `addTarget`, `editTarget`, `enableSite`, `inviteConnector`, `drainNode`, `replaceNode`, `setAddresses`,
-    /// `renewCertificate`, `createOidcSecret` or `editLogoutAddress`. Later versions can add kinds.
+    /// `renewCertificate`, `createOidcSecret`, `editLogoutAddress`, `revertChange` or `reviewConflicts`.
+    /// Later versions can add kinds.
     pub kind: String,
     /// The text of a button.
     pub title: String,
@@ -158,6 +159,12 @@ impl ProblemAction {
                 "Edit the address",
                 Some(format!("/resources/id/{resource}/access/oidc")),
             ),
+            RemedyAction::RevertChange { change } => {
+                ("revertChange", "Revert the change", Some(format!("/temporary-changes/{change}/revert")))
+            }
+            RemedyAction::ReviewConflicts => {
+                ("reviewConflicts", "Show the conflicts", Some("/temporary-changes".to_owned()))
+            }
             RemedyAction::SetAddresses { addresses: new, .. } => {
                 addresses.clone_from(new);
                 (Self::SET_ADDRESSES, "Set the addresses of the node", None)

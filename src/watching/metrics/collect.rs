@@ -164,6 +164,14 @@ fn cluster(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error
         &["verdict"],
         vec![(vec!["up"], count(NodeHealth::Up)), (vec!["down"], count(NodeHealth::Down))],
     )?;
+    let pending = &state.deadlines().pending;
+    let overdue = pending.values().filter(|deadline| deadline.until <= snapshot.now).count();
+    page.gauges(
+        "pangolin_temporary_changes",
+        "Number of temporary changes that are `pending` before their deadline, or `overdue` after it.",
+        &["state"],
+        vec![(vec!["pending"], (pending.len() - overdue) as f64), (vec!["overdue"], overdue as f64)],
+    )?;
     let open = &state.problems().open;
     let problems = ProblemKind::ALL.iter().flat_map(|kind| {
         [(Severity::Warning, "warning"), (Severity::Critical, "critical")].map(|(severity, label)| {

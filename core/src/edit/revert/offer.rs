@@ -3,6 +3,7 @@
 use crate::{
     model::{
         Form, Key, Object,
+        deadline::EndedDeadline,
         decision::{Change, ChangeKind, Decision, Edit},
     },
     state::ClusterState,
@@ -27,8 +28,13 @@ const PARTS: [&str; 11] = [
 #[must_use]
 pub fn is_undoable(now: &ClusterState, decision: &Decision) -> bool {
     let exists = |key: &Key| now.spec(key).is_some();
+    // An undo reads earlier states without the changes that were reverted, so it would find nothing.
+    let is_reverted = |ended: &EndedDeadline| {
+        !ended.is_kept && [ended.deadline.revision, ended.revision].contains(&decision.revision)
+    };
     decision.cause.actor.is_operator()
         && decision.changes.iter().any(|change| changes_settings(change, exists))
+        && !now.deadlines().ended.values().any(is_reverted)
 }
 
 fn changes_settings(Change { subject, what }: &Change, exists: impl Fn(&Key) -> bool) -> bool {

@@ -28,6 +28,15 @@ impl Situation {
         let ends = self.clocks.values().min().zip(self.clocks.values().max());
         ends.is_none_or(|(first, last)| u128::from(last.abs_diff(*first)) <= TIME_AHEAD_MAX.as_millis())
     }
+
+    /// Returns the time that most clocks have.
+    pub(super) fn median_clock(&self) -> Timestamp {
+        let mut clocks: Vec<i64> = self.clocks.values().copied().collect();
+        clocks.sort_unstable();
+        // The higher one of two medians, because `wrong_clocks` reports one clock that is behind.
+        let median = clocks.get(clocks.len() / 2).map(|ahead| self.now.0.saturating_add_signed(*ahead));
+        median.map_or(self.clock, Timestamp)
+    }
 }
 
 /// Compares the cluster's time with the clocks. This also works on a single node.
@@ -38,15 +47,11 @@ pub(super) fn cluster_time(situation: &Situation) -> Vec<ClusterProblem> {
 
 /// Returns the problem that the cluster's time is ahead of most clocks.
 fn time_ahead(situation: &Situation) -> Option<ClusterProblem> {
-    let mut clocks: Vec<i64> = situation.clocks.values().copied().collect();
-    clocks.sort_unstable();
-    // The higher one of two medians, because `wrong_clocks` reports one clock that is behind.
-    let median = clocks.get(clocks.len() / 2).map(|ahead| situation.now.0.saturating_add_signed(*ahead));
-    let ahead = situation.state.time().since(median.map_or(situation.clock, Timestamp));
+    let ahead = situation.state.time().since(situation.median_clock());
     if ahead <= TIME_AHEAD_MAX {
         return None;
     }
-    let whose = match clocks.len() {
+    let whose = match situation.clocks.len() {
         0 | 1 => format!("the clock of {}", situation.name_of(situation.node)),
         _ => "the clocks of the nodes".to_owned(),
     };

@@ -12,6 +12,7 @@ mod certificates;
 mod clocks;
 pub mod crowdsec;
 mod databases;
+mod deadlines;
 mod delegation;
 mod dns_providers;
 pub mod downtime;
@@ -184,6 +185,8 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         oidc::missing_secrets,
         oidc::waiting_logouts,
         crowdsec::problems,
+        deadlines::overdue,
+        deadlines::conflicts,
     ];
     let moved = new_addresses(&situation.state, &situation.seen, situation.now);
     let actual = Situation { state: with_new_addresses(&situation.state, &moved), ..situation.clone() };

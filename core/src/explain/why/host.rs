@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use super::{Explanation, Fact, certificate, history::History, network, node, site};
+use super::{Explanation, Fact, certificate, deadlines, history::History, network, node, site};
 use crate::{
     access::{
         sign_in::needs_second_factor,
@@ -49,6 +49,7 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
         ));
     } else if let Some(resource) = resource {
         facts.push(published(history, resource, name));
+        facts.extend(deadlines::facts(history, resource));
     }
     // The gateways answer for the names of a network, and it has no certificate.
     if let Some(resource) = resource.filter(|resource| resource.enabled)

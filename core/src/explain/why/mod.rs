@@ -10,6 +10,7 @@
 mod about;
 mod certificate;
 mod database;
+mod deadlines;
 mod history;
 mod host;
 mod network;

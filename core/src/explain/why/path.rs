@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use super::deadlines;
 use crate::{
     access::summary::{AccessSummary, Work},
     decide::{
@@ -271,9 +272,11 @@ impl PathEvidence<'_> {
     fn access(&self) -> Finding {
         let summary = AccessSummary::of(self.state(), self.resource, &mut Work::for_resource());
         let is_denied = summary.web.as_ref().is_some_and(|web| web.denies_all);
+        let pending = deadlines::of_resource(self.state(), self.resource);
+        let note = pending.first().map(|next| format!("; {}", deadlines::describe(next))).unwrap_or_default();
         (
             if is_denied { StageVerdict::Warning } else { StageVerdict::Works },
-            format!("who can get in: {summary}"),
+            format!("who can get in: {summary}{note}"),
         )
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     model::record::Method,
-    values::{CertificateId, HostName, ResourceId, Slug, TargetId},
+    values::{CertificateId, DeadlineId, HostName, ResourceId, Slug, TargetId},
 };
 
 /// The remedy of a problem for people who don't use a terminal.
@@ -40,6 +40,8 @@ pub enum RemedyAction {
     RenewCertificate { certificate: CertificateId },
     CreateOidcSecret { resource: ResourceId, host: HostName },
     EditLogoutAddress { resource: ResourceId, host: HostName },
+    RevertChange { change: DeadlineId },
+    ReviewConflicts,
 }
 
 /// The settings of a target that are probably wrong.
@@ -86,6 +88,8 @@ impl RemedyAction {
             Self::EditLogoutAddress { host, .. } => {
                 format!("pangolinctl access oidc {host} --backchannel-logout URL")
             }
+            Self::RevertChange { change } => format!("pangolinctl pending revert {change}"),
+            Self::ReviewConflicts => "pangolinctl pending list --ended".to_owned(),
         }
     }
 }

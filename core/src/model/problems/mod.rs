@@ -128,6 +128,8 @@ kinds! {
     Oidc = "oidc",
     /// Nodes can't read the decisions of CrowdSec, or there are too many.
     CrowdSec = "crowdsec",
+    /// A temporary change is overdue, or its revert had conflicts.
+    Deadline = "deadline",
 }
 
 impl ProblemKind {
