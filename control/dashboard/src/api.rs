@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, header};
 use pangolin_core::Revision;
 use pangolin_wire::{
-    BASE_PATH, Code, Envelope, Failure, REQUEST_ID_HEADER, REVISION_HEADER, UNTIL_SERVED_HEADER,
+    BASE_PATH, Code, DeadlineInfo, Envelope, Failure, REQUEST_ID_HEADER, REVISION_HEADER, UNTIL_SERVED_HEADER,
     endpoints::Endpoint,
 };
 use serde::de::DeserializeOwned;
@@ -67,6 +67,11 @@ impl ApiReply {
 
     pub(super) fn data<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         T::deserialize(&self.envelope()?.data.unwrap_or_default()).map_err(unreadable)
+    }
+
+    /// The temporary change that the request has made.
+    pub(super) fn deadline(&self) -> Option<DeadlineInfo> {
+        self.envelope().ok()?.deadline
     }
 
     /// Effects on access that the request did not name, and the nodes and sites that have not applied the change in time.

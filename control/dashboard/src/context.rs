@@ -5,8 +5,8 @@ use std::{net::SocketAddr, ops::Deref, str::FromStr, sync::Arc};
 use pangolin_core::{Revision, Slug, state::rights::Right};
 use pangolin_web::form::Form;
 use pangolin_wire::{
-    CallerInfo, Failure, Org, ProblemList,
-    endpoints::{GetCaller, GetOrgs, PageQuery},
+    CallerInfo, DeadlineInfo, Failure, Org, ProblemList,
+    endpoints::{GetCaller, GetDeadlines, GetOrgs, PageQuery},
 };
 use tokio::sync::OnceCell;
 
@@ -14,6 +14,7 @@ use super::{
     Dashboard, SessionKey,
     api::{self, ApiCall},
     content::{PageError, Shown},
+    pages::overview::optional,
     routes::{Handler, Parameters},
     shared_problems, text,
 };
@@ -40,6 +41,7 @@ pub(super) struct ContextFields {
     /// The revision at which the user had the rights in `caller`.
     revision: Option<Revision>,
     problems: OnceCell<Result<Arc<ProblemList>, Failure>>,
+    pending_changes: OnceCell<Vec<DeadlineInfo>>,
 }
 
 impl Deref for PageContext {
@@ -75,6 +77,7 @@ impl PageContext {
             is_update,
             parameters: parameters.unwrap_or_default(),
             problems: OnceCell::new(),
+            pending_changes: OnceCell::new(),
         })))
     }
 
@@ -136,6 +139,21 @@ impl PageContext {
                 return Ok(orgs);
             }
         }
+    }
+
+    /// Returns the temporary changes that still have an effect, the earliest deadline first. All parts of a page share one request,
+    /// and are shown without these changes if it fails.
+    pub(super) async fn pending_changes(&self) -> &[DeadlineInfo] {
+        if self.dashboard.cluster.state().next_deadline().is_none() {
+            return &[];
+        }
+        let read = Box::pin(async {
+            let list = optional(self.get(GetDeadlines)).await;
+            let mut pending = list.map(|list| list.deadlines).unwrap_or_default();
+            pending.retain(|change| !change.changes.is_empty());
+            pending
+        });
+        self.pending_changes.get_or_init(|| read).await.as_slice()
     }
 
     /// Returns the response to `GET /problems`, which the frame of every page needs, too.

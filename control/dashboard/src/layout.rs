@@ -19,7 +19,7 @@ use super::{
     context::PageContext,
     live, local_time, navigation,
     notice::Notice,
-    pages::events,
+    pages::{deadlines, events},
     text,
 };
 
@@ -89,7 +89,7 @@ const MENU: [MenuEntry; 7] = [
     },
     MenuEntry {
         icon: "M4 17v-5M10 17V3M16 17V8",
-        ..entry("Activity", &["/activity", "/requests", "/bans", "/usage", "/events"], &[])
+        ..entry("Activity", &["/activity", "/requests", "/bans", "/usage", "/events", "/temporary-changes"], &[])
     },
     MenuEntry { needs_cluster: true, ..entry("VPN", &["/vpn"], &["vpn"]) },
     MenuEntry {
@@ -193,7 +193,12 @@ pub(super) async fn body(ctx: &PageContext, at: &str, content: &Content, notice:
         main #main .gate[content.standalone].wide[content.standalone] data-title=[content.has_live_title.then(|| title(ctx, content))] {
             @if content.standalone { (mark(ctx)) (banner(ctx)) }
             (content.main)
-            @if let Some(notice) = notice { p.toast role="status" { span { (notice.text) } (undo) } }
+            @if let Some(notice) = notice {
+                p.toast role="status" {
+                    span { (notice.text) }
+                    @if let Some(id) = notice.deadline_id { (deadlines::offers(id)) } @else { (undo) }
+                }
+            }
         }
         (footer(ctx, content.standalone))
     }

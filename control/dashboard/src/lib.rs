@@ -192,11 +192,12 @@ impl Dashboard {
     }
 
     fn has_rights(&self, user: UserId) -> bool {
-        !Rights::of(&self.cluster.state(), &Actor::User(user)).is_empty()
+        !Rights::of(&self.cluster.effective_state(), &Actor::User(user)).is_empty()
     }
 
     fn has_second_factor(&self, session: SessionKey) -> bool {
-        self.cluster.state().accounts().sessions.get(&session).is_some_and(|session| session.factors >= 2)
+        let state = self.cluster.effective_state();
+        state.accounts().sessions.get(&session).is_some_and(|session| session.factors >= 2)
     }
 
     /// Returns the address of the sign-in page that returns to a page. With `fresh`, signed-in users also have to sign in.

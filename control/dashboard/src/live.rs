@@ -122,7 +122,7 @@ fn open(
         return Err("Only pages of the dashboard get updates.");
     }
     let session = session.ok_or(SESSION_ENDED)?;
-    let rights = Rights::of(&dashboard.cluster.state(), &Actor::User(session.0));
+    let rights = Rights::of(&dashboard.cluster.effective_state(), &Actor::User(session.0));
     let group = usize::from(rights.cluster.is_some());
     let mut open = dashboard.streams[group].open.lock();
     if open.values().sum::<usize>() >= STREAMS_MAX || open.get(&session.0) >= Some(&USER_STREAMS_MAX) {
@@ -169,7 +169,7 @@ impl Stream {
     /// Waits until the session can no longer use the dashboard.
     async fn session_end(&self) -> &'static str {
         let is_open = || {
-            let state = self.dashboard.cluster.state();
+            let state = self.dashboard.cluster.effective_state();
             state
                 .accounts()
                 .sessions

@@ -66,6 +66,12 @@ pub(super) fn short(at: Timestamp, now: Timestamp) -> String {
     )
 }
 
+/// Returns "14:03" for today, and the date with the time otherwise.
+pub(super) fn with_minute(at: Timestamp, now: Timestamp) -> String {
+    let minute = format(at, "%R");
+    if local(at).date() == local(now).date() { minute } else { format!("{minute} on {}", short(at, now)) }
+}
+
 /// Returns "Today", "Yesterday", or the date.
 pub(super) fn day(at: Timestamp, now: Timestamp) -> String {
     match (local(now).date() - local(at).date()).get_days() {
@@ -78,6 +84,12 @@ pub(super) fn day(at: Timestamp, now: Timestamp) -> String {
 /// Returns the start of the day that contains a time.
 pub(super) fn midnight(at: Timestamp) -> Timestamp {
     parse("00:00", at).map_or(at, |start| start.0)
+}
+
+/// Returns the end of the day that contains a time. Days with a change of daylight saving time don't have 24 hours.
+pub(super) fn next_midnight(at: Timestamp) -> Timestamp {
+    let tomorrow = local(at).date().tomorrow().ok();
+    tomorrow.and_then(|day| parse(&format!("{day} 00:00"), at)).map_or(at, |end| end.0)
 }
 
 /// Reads `13:55`, `2026-11-21 13:55`, or a time with its own offset.
@@ -106,6 +118,9 @@ fn times_are_shown_and_read_in_the_zone() {
                 (at(expected), shown)
             );
         }
+        let long_day = at("2026-10-24T22:30:00Z").expect("a time").0;
+        assert_eq!(Some(Moment(next_midnight(long_day))), at("2026-10-25T23:00:00Z"));
+        assert_eq!([with_minute(now, now), with_minute(long_day, now)], ["00:30", "00:30 on 25 October"]);
         assert_eq!(["1.912", "1355", "yesterday noon", "25:00"].map(|text| parse(text, now)), [None; 4]);
     });
     assert_eq!(name_of(&find("../etc/passwd")), "UTC");

@@ -76,6 +76,7 @@ pub(super) const ACTIVITY: Tabs = Tabs {
         place("Bans", "/bans", Need::Read),
         place("Usage", "/usage", Need::Read),
         place("Events", "/events", Need::Read),
+        place("Temporary changes", "/temporary-changes", Need::Read),
     ],
 };
 

@@ -19,6 +19,9 @@ pub(super) struct Notice {
     /// Whether one undo reverts all that the form has done.
     #[serde(default)]
     pub(super) is_one_change: bool,
+    /// The number of the change, if it is temporary.
+    #[serde(default)]
+    pub(super) deadline_id: Option<u64>,
 }
 
 impl Notice {
@@ -28,7 +31,13 @@ impl Notice {
             text: text.chars().take(TEXT_MAX).collect(),
             revision: revisions.iter().max().map(ToString::to_string),
             is_one_change: matches!(revisions, [only] if *only > before),
+            deadline_id: None,
         }
+    }
+
+    /// Offers to keep or revert a temporary change, instead of an undo.
+    pub(super) fn with_deadline(self, deadline_id: Option<u64>) -> Self {
+        Self { is_one_change: self.is_one_change && deadline_id.is_none(), deadline_id, ..self }
     }
 
     pub(super) fn read(headers: &HeaderMap) -> Option<Self> {

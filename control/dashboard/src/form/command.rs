@@ -97,6 +97,12 @@ impl CommandLine {
         }
     }
 
+    /// Adds an option to all commands.
+    pub(super) fn with_each(mut self, option: &str, value: &str) -> Self {
+        self.lines.iter_mut().for_each(|line| line.push_str(&format!(" {option} {}", shell_word(value))));
+        self
+    }
+
     pub(super) fn finish(self) -> String {
         self.lines.join("\n")
     }

@@ -3,6 +3,7 @@
 
 mod command;
 mod conflict;
+mod deadline;
 mod field;
 pub(super) mod file;
 mod second_factor;
@@ -14,6 +15,7 @@ mod view;
 use std::{future::Future, sync::Arc};
 
 pub(super) use command::CommandLine;
+pub(super) use deadline::DeadlineChoices;
 pub(super) use field::Field;
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
@@ -55,6 +57,7 @@ pub(super) struct ChangeForm {
     parents: Vec<(String, String)>,
     introduction: Markup,
     fields: Vec<Field>,
+    deadlines: DeadlineChoices,
     /// Each with whether it is a warning.
     consequences: Vec<(bool, Markup)>,
     /// What the user must type to confirm.
@@ -91,6 +94,7 @@ impl ChangeForm {
             parents: Vec::new(),
             introduction: html! {},
             fields: Vec::new(),
+            deadlines: DeadlineChoices::None,
             consequences: Vec::new(),
             confirmation: None,
             declaration,

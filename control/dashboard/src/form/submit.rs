@@ -1,6 +1,6 @@
 //! Handles a form that a browser has sent.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
@@ -9,10 +9,13 @@ use pangolin_core::Revision;
 use pangolin_core::values::shell_word;
 use pangolin_edge::RequestBody;
 use pangolin_web::gate::response::see_other;
-use pangolin_wire::{AccessPreview, BASE_PATH, Code, Failure, endpoints::Endpoint, set_value, value_at};
+use pangolin_wire::{
+    AccessPreview, BASE_PATH, Code, DeadlineInfo, Failure, endpoints::Endpoint, revert_after_text, set_value, value_at,
+    with_deadline_prefix,
+};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::Value;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{
@@ -28,6 +31,7 @@ use crate::{
     content::{Content, PageError, Shown},
     context::PageContext,
     notice::Notice,
+    pages::deadlines,
     routes::Handler,
     text,
 };
@@ -74,6 +78,8 @@ pub(crate) struct Submission {
     pub(crate) body: Value,
     id: Uuid,
     call: (Method, String, bool),
+    /// None: the change is permanent.
+    revert_after: Option<Duration>,
     /// Only the first call has the condition, because it changes the object.
     tag: Mutex<Option<String>>,
     /// The revisions and the warnings of all calls.
@@ -123,9 +129,18 @@ impl Submission {
 
     /// Makes a change. The API combines the ID with the method and the path, so all calls can have the same one.
     pub(crate) async fn change<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T, Failure> {
+        let call = match self.revert_after {
+            None => call,
+            Some(_) if self.results.lock().changes > 0 => {
+                return Err(failure(Code::Internal, "a form with a deadline can make only one change"));
+            }
+            Some(time) => ApiCall { uri: with_deadline_prefix(&call.uri, time), ..call },
+        };
         let if_match = self.tag.lock().take();
         let reply = self.ctx.call(ApiCall { id: Some(self.id), if_match, ..call }).await?;
         let mut results = self.results.lock();
+        results.changes += 1;
+        results.deadline = reply.deadline();
         results.revisions.extend(reply.revision());
         results.warnings.extend(reply.warnings());
         reply.data()
@@ -162,8 +177,12 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
     if !attempt.errors.is_empty() {
         return Ok(form.show_attempt(ctx, &attempt));
     }
+    let revert_after = match form.revert_after(ctx, &values) {
+        Ok(time) => time,
+        Err(failure) => return Ok(form.show_failure(ctx, attempt, failure)),
+    };
     if is_preview {
-        let equivalents = Some(form.equivalents(ctx, &values, body).await);
+        let equivalents = Some(form.equivalents(ctx, &values, body, revert_after).await);
         return Ok(form.show_attempt(ctx, &Attempt { equivalents, status: StatusCode::OK, ..attempt }));
     }
     if values.text(SEEN) != form.seen() {
@@ -182,8 +201,9 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
     }
     let submission = Arc::new(Submission {
         ctx: ctx.clone(),
-        id: request_id(&values, &body),
+        id: request_id(&values, &json!([body, revert_after.map(revert_after_text)])),
         body,
+        revert_after,
         call: (form.declaration.method.clone(), form.uri.clone(), form.declaration.has_body),
         tag: Mutex::new(form.tag.clone()),
         results: Mutex::default(),
@@ -194,6 +214,11 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
         None => submission.send::<Value>().await.map(|_| Done::Back),
     };
     match result {
+        // Forms send no request for unchanged values. The user must not believe that the current settings now have a deadline.
+        Ok(_) if revert_after.is_some() && submission.results.lock().changes == 0 => {
+            let reason = "the form changes nothing, so there is nothing to revert later";
+            Ok(form.show_failure(ctx, attempt, failure(Code::Invalid, reason)))
+        }
         Ok(done) => form.finish(done, before, std::mem::take(&mut *submission.results.lock())),
         Err(failure) if failure.code == Code::PreconditionFailed => {
             Ok(prepare(ctx.clone()).await?.show_conflict(ctx, &values))
@@ -210,6 +235,9 @@ pub(crate) async fn submit(ctx: &PageContext, headers: &HeaderMap, body: Request
 /// What the requests of one submission have returned.
 #[derive(Default)]
 struct Results {
+    /// The number of successful requests.
+    changes: usize,
+    deadline: Option<DeadlineInfo>,
     revisions: Vec<Revision>,
     warnings: Vec<String>,
 }
@@ -307,7 +335,8 @@ impl ChangeForm {
         )
     }
 
-    async fn equivalents(&self, ctx: &PageContext, values: &Values, mut body: Value) -> Equivalents {
+    async fn equivalents(&self, ctx: &PageContext, values: &Values, mut body: Value, revert_after: Option<Duration>) -> Equivalents {
+        let time = revert_after.map(revert_after_text);
         let changed = self.fields.iter().filter(|field| field.differs(values));
         for field in self
             .fields
@@ -318,32 +347,44 @@ impl ChangeForm {
         }
         let command = match &self.command {
             Some(write) => {
-                write(CommandLine::new(body.clone(), changed.map(|field| field.name.clone()).collect()))
-                    .finish()
+                let changed = changed.map(|field| field.name.clone()).collect();
+                let command = write(CommandLine::new(body.clone(), changed));
+                match &time {
+                    Some(time) => command.with_each("--revert-after", time).finish(),
+                    None => command.finish(),
+                }
             }
-            None => self.curl(ctx, &body),
+            None => self.curl(ctx, &body, revert_after),
         };
         let file = match &self.file {
             Some(write) => Some(write(ctx.clone(), body).await),
             None => None,
         };
+        let comment = time.map(|time| format!("# Apply it with --revert-after {time}, or the change is permanent.\n"));
+        let file = file.map(|file| file.map(|text| format!("{}{text}", comment.unwrap_or_default())));
         Equivalents { command, file }
     }
 
-    fn curl(&self, ctx: &PageContext, body: &Value) -> String {
+    fn curl(&self, ctx: &PageContext, body: &Value, revert_after: Option<Duration>) -> String {
+        let uri = revert_after.map_or_else(|| self.uri.clone(), |time| with_deadline_prefix(&self.uri, time));
         let url = shell_word(format!(
-            "https://{}{}{BASE_PATH}{}",
+            "https://{}{}{BASE_PATH}{uri}",
             ctx.dashboard.control_host(),
-            ctx.port,
-            self.uri
+            ctx.port
         ));
         let body =
             if self.declaration.has_body { format!(" --json {}", shell_word(body)) } else { String::new() };
         format!("curl --request {} --header @authorization.txt {url}{body}", self.declaration.method)
     }
 
-    fn finish(&self, done: Done, before: Revision, Results { revisions, warnings }: Results) -> Shown {
-        let notes = html! { @for warning in &warnings { p.note.warn { (with_code(&text::sentence(&crate::legacy::without_commands(warning)))) } } };
+    fn finish(&self, done: Done, before: Revision, results: Results) -> Shown {
+        let Results { revisions, warnings, deadline, .. } = results;
+        let deadline_id = deadline.as_ref().map(|change| change.deadline_id);
+        let announcement = deadline.as_ref().map(deadlines::announcement);
+        let notes = html! {
+            @if let Some(id) = deadline_id { p.note { (announcement.as_deref().unwrap_or_default()) " " span.links { (deadlines::offers(id)) } } }
+            @for warning in &warnings { p.note.warn { (with_code(&text::sentence(&crate::legacy::without_commands(warning)))) } }
+        };
         let next = match done {
             Done::Back => self.back().to_owned(),
             Done::Go(address) => address,
@@ -351,7 +392,9 @@ impl ChangeForm {
             Done::Show(content) => return Ok(Content { main: html! { (content.main) (notes) }, ..content }),
         };
         if warnings.is_empty() {
-            let redirect = see_other(&next, Some(&Notice::new(&self.notice, before, &revisions).cookie()));
+            let text = announcement.map_or_else(|| self.notice.clone(), |end| format!("{}. {end}", self.notice));
+            let notice = Notice::new(&text, before, &revisions).with_deadline(deadline_id);
+            let redirect = see_other(&next, Some(&notice.cookie()));
             return Err(PageError::Response(Box::new(redirect.map(Bytes::from))));
         }
         let main = html! { h1 { (self.notice) } (notes) p.section.thin { a.button.primary href=(next) { "Continue" } } };

@@ -10,7 +10,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{
-    ChangeForm, Field, Question, Values,
+    ChangeForm, Field, Question, Values, deadline,
     field::{Input, text_of},
     second_factor,
     submit::{
@@ -146,6 +146,7 @@ impl ChangeForm {
                 @if !advanced.is_empty() {
                     details open[is_open] { summary { "More settings" } .fields { @for field in advanced { (show(field)) } } }
                 }
+                @if let Some(field) = self.deadline_field(ctx) { (show(&field)) }
                 @if !self.consequences.is_empty() {
                     ul.outcome { @for (is_warning, text) in &self.consequences { li.warn[*is_warning] { (text) } } }
                 }
@@ -261,7 +262,7 @@ fn show_field(field: &Field, id: &str, attempt: &Attempt<'_>) -> Markup {
     let notes = html! {
         @if let Some(error) = error { span.error { (with_code(error)) " " } }
         @if differs && field.is_confidential() { b data-emptied { "This field was emptied. " } }
-        @else if differs && attempt.has_conflict { b { "Current value: " (current_value(field)) ". " } }
+        @else if differs && attempt.has_conflict && field.name != deadline::NAME { b { "Current value: " (current_value(field)) ". " } }
         (with_code(&field.hint))
     };
     let notes_id = (!notes.0.is_empty()).then(|| format!("{id}-notes"));

@@ -7,7 +7,7 @@ use pangolin_wire::{ObjectName, Setting};
 use crate::{
     content::PageError,
     context::PageContext,
-    form::{ChangeForm, Prepared, Stored},
+    form::{ChangeForm, DeadlineChoices, Prepared, Stored},
 };
 
 /// Returns a link to the form.
@@ -30,6 +30,7 @@ pub(super) async fn form(ctx: PageContext) -> Prepared {
         Key::Cluster => ("Cluster", "/settings/cluster".to_owned()),
         _ => ("Settings", "/settings".to_owned()),
     };
+    let affects_access = matches!(key, Key::Cluster | Key::Org(_) | Key::User(_) | Key::Site(_) | Key::Resource(_));
     let manifest = stored.values["manifest"].as_str();
     let note = html! { @if let Some(name) = manifest { p.note.warn { "The next apply of the manifest " b { (name) } " can revert this change." } } };
     Ok(ChangeForm::new(
@@ -39,6 +40,7 @@ pub(super) async fn form(ctx: PageContext) -> Prepared {
     .below(parent, address)
     .introduction(note)
     .settings(&stored, |_| true)
+    .deadlines(if affects_access { DeadlineChoices::Usual } else { DeadlineChoices::None })
     .button("Save the settings")
     .notice("Settings saved"))
 }

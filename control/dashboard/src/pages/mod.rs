@@ -5,6 +5,7 @@ mod all_settings;
 pub(super) mod backups;
 mod bans;
 pub(super) mod certificates;
+pub(super) mod deadlines;
 pub(super) mod dns;
 pub(super) mod events;
 pub(super) mod nodes;
@@ -26,6 +27,7 @@ pub(super) fn all() -> Routes {
     backups::routes(&mut routes);
     bans::routes(&mut routes);
     certificates::routes(&mut routes);
+    deadlines::routes(&mut routes);
     dns::routes(&mut routes);
     events::routes(&mut routes);
     nodes::routes(&mut routes);

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{Access, questions};
 use crate::{
     api::invalid,
-    form::{ChangeForm, CommandLine, Done, OFFER, file},
+    form::{ChangeForm, CommandLine, DeadlineChoices, Done, OFFER, file},
     pages::people::lifetime,
 };
 
@@ -78,6 +78,7 @@ impl Access {
         }
         form.introduction(self.manager_note())
             .if_match(self.tag.clone())
+            .deadlines(DeadlineChoices::WithTrial)
             .notice("Access saved")
             .question(move |fields| {
                 questions::about_rules(&settings, &for_question.0(fields).ok()?, &unknown)

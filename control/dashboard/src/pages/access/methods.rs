@@ -13,7 +13,7 @@ use super::{Access, change::RoleNames, summary};
 use crate::{
     content::PageError,
     context::PageContext,
-    form::{ChangeForm, Field, Prepared},
+    form::{ChangeForm, DeadlineChoices, Field, Prepared},
     pages::people::{
         differences,
         lifetime::{self, DAY, HOUR, MINUTE, Unlimited},
@@ -268,6 +268,7 @@ async fn public(ctx: PageContext) -> Prepared {
     let mut form = access
         .change(format!("Make {host} public"))
         .fixed(json!({ "access": "public" }))
+        .deadlines(DeadlineChoices::Usual)
         .dangerous()
         .warning(format!("{who} can open {host} without signing in, unless a rule denies the request."));
     if settings.oidc {

@@ -24,6 +24,7 @@ use pangolin_wire::{
 };
 
 use super::{
+    deadlines,
     people::{action, lifetime},
     resources, sites,
 };
@@ -153,8 +154,10 @@ async fn show(ctx: PageContext) -> Shown {
     }
     let admissions = admissions::show(&ctx, &access).await?;
     let oidc = oidc::show(&ctx, &access).await?;
+    let temporary = deadlines::notes(&ctx, access.resource.resource_id).await;
     let main = html! {
         (resources::heading(&ctx, &access.resource))
+        (temporary)
         #live-access {
             .title.verdict {
                 p { (sentence) }

@@ -19,7 +19,7 @@ use crate::{
     components::{crumbs, section, table, title, with_code},
     content::{Content, PageError, Shown},
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared},
+    form::{ChangeForm, DeadlineChoices, Done, Field, Prepared},
     pages::people::action,
     routes::Routes,
     text,
@@ -79,6 +79,7 @@ impl OrgAccess {
             .below(&self.name, format!("/settings/orgs/{org}"))
             .below("Rules", path(&org))
             .if_unchanged(&self.list.rules)
+            .deadlines(DeadlineChoices::WithTrial)
             .question(move |fields| questions::about_org_rules(&list, &for_question(fields).ok()?))
             .effects(move |ctx, fields| {
                 let endpoint = PostOrgRulesPreview(current.org_id.clone());

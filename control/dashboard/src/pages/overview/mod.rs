@@ -15,7 +15,7 @@ pub(crate) use problems::signs;
 pub(super) use problems::{actions, advice, partial_note, remedy};
 
 pub(crate) use super::requests::traffic;
-use super::{events, requests::visits, resources::tiles, sites};
+use super::{deadlines, events, requests::visits, resources::tiles, sites};
 use crate::{
     components::section,
     content::{Content, Shown},
@@ -36,7 +36,7 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 /// Returns a response without which the page is still useful, if it arrives in time.
-pub(super) async fn optional<T>(request: impl Future<Output = Result<T, Failure>>) -> Option<T> {
+pub(crate) async fn optional<T>(request: impl Future<Output = Result<T, Failure>>) -> Option<T> {
     tokio::time::timeout(PART_TIMEOUT, request).await.ok()?.ok()
 }
 
@@ -70,6 +70,7 @@ async fn show(ctx: PageContext) -> Shown {
     let shown = &applications.resources;
     let shown =
         if total > SHOWN { tiles::rows(&ctx, shown, false).await } else { tiles::tiles(&ctx, shown).await };
+    let temporary = deadlines::summary(ctx.pending_changes().await);
     let mut facts = headline::facts(list, &applications).into_iter();
     let headline = facts.next().unwrap_or_default();
     let main = html! {
@@ -85,6 +86,7 @@ async fn show(ctx: PageContext) -> Shown {
             (problems::most_urgent(&ctx, list))
             @if total == 0 && ctx.can_change_anything() { (invitation()) }
         }
+        (temporary)
         #live-applications { @if total > 0 { section {
             .head.tall {
                 h2 { "Applications" }

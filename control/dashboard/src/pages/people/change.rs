@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::{list, person};
 use crate::{
     context::PageContext,
-    form::{Done, Prepared, Stored},
+    form::{DeadlineChoices, Done, Prepared, Stored},
     routes::Routes,
     text,
 };
@@ -47,7 +47,7 @@ async fn edit(ctx: PageContext) -> Prepared {
             "This is your account. Without \"Administrator\", you can't change it back. {way_back}"
         ));
     }
-    Ok(form.button("Save the person").notice("Person saved"))
+    Ok(form.deadlines(DeadlineChoices::Usual).button("Save the person").notice("Person saved"))
 }
 
 /// Says what ends when a person is suspended or removed.
@@ -86,6 +86,7 @@ async fn resume(ctx: PageContext) -> Prepared {
         form = form.warning("The person is an administrator of the cluster.");
     }
     Ok(form
+        .deadlines(DeadlineChoices::Usual)
         .button("Resume the account")
         .notice(format!("{} resumed", user.email))
         .command(move |command| command.run("user resume").word(&user.email)))

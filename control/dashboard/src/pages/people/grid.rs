@@ -20,7 +20,7 @@ use crate::{
     components::{face, pager, search, search_in, section},
     content::{Content, PageError, Shown},
     context::PageContext,
-    form::{ChangeForm, Done, Prepared},
+    form::{ChangeForm, DeadlineChoices, Done, Prepared},
     pages::{
         access::{
             change::{listed, options},
@@ -322,6 +322,8 @@ async fn review(ctx: PageContext) -> Prepared {
         }
     }
     let form = if changes.is_empty() { form.consequence("Nothing changes.") } else { form };
+    // Each application needs its own request.
+    let form = if changes.len() == 1 { form.deadlines(DeadlineChoices::Usual) } else { form };
     let requests = changes.clone();
     Ok(form
         .if_unchanged(&changes)

@@ -16,7 +16,7 @@ use crate::{
     components::{PAGE_SIZE, offset, pager, section, table},
     content::{Content, Shown},
     context::PageContext,
-    form::{ChangeForm, Field, Prepared},
+    form::{ChangeForm, DeadlineChoices, Field, Prepared},
     routes::Routes,
 };
 
@@ -90,7 +90,7 @@ async fn edit(ctx: PageContext) -> Prepared {
     if ctx.caller.orgs.contains_key(&org) {
         form = form.consequence("The limit also applies to your own session in the dashboard.");
     }
-    Ok(form.button("Save the requirements").notice("Requirements saved").command(move |command| {
+    Ok(form.deadlines(DeadlineChoices::WithTrial).button("Save the requirements").notice("Requirements saved").command(move |command| {
         let command = command.run("org sign-in").word(&org).option("--second-factor", "secondFactor");
         lifetime::option(command, "--session-limit", "sessionLimitSeconds")
     }))

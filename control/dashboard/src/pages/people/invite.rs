@@ -15,7 +15,7 @@ use crate::{
     components::{crumbs, with_code},
     content::Content,
     context::PageContext,
-    form::{ChangeForm, CommandLine, Done, Field, Prepared, Submission, replacing},
+    form::{ChangeForm, CommandLine, DeadlineChoices, Done, Field, Prepared, Submission, replacing},
     routes::Routes,
     text,
 };
@@ -239,6 +239,7 @@ async fn assign(ctx: PageContext) -> Prepared {
     let known = before.clone();
     Ok(form
         .if_match(tag)
+        .deadlines(DeadlineChoices::Usual)
         .button("Save the roles")
         .notice("Roles saved")
         .command(move |command| membership_commands(command, &email, &known, &roles))

@@ -15,7 +15,7 @@ use crate::{
     components::{section, table},
     content::PageError,
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared},
+    form::{ChangeForm, DeadlineChoices, Done, Field, Prepared},
     routes::Routes,
     text,
 };
@@ -98,6 +98,7 @@ async fn add(ctx: PageContext) -> Prepared {
     let form = match &member {
         Some(user) => ChangeForm::new(format!("Roles of {}", user.email), &PutMember(org.clone()))
             .fixed(json!({ "email": user.email, "roleIds": [], "noLink": true }))
+            .deadlines(DeadlineChoices::Usual)
             .button("Save the roles"),
         None => ChangeForm::new("Invite a person", &PutMember(org.clone()))
             .fields([Field::text("email", "Email address").required(), Field::text("name", "Name")])

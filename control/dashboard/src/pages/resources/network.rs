@@ -17,7 +17,7 @@ use crate::{
     components::{PAGE_SIZE, Tone, breakable, facts, section, state, table, time, with_code},
     content::{Content, PageError, Shown},
     context::PageContext,
-    pages::{events, overview},
+    pages::{deadlines, events, overview},
     text,
 };
 
@@ -67,9 +67,11 @@ pub(super) async fn show(ctx: &PageContext, resource: &Resource, spec: &Resource
         ("Manifest", html! { @if let Some(name) = &spec.manifest { (name) } }),
         ("Created", time(resource.created_at)),
     ];
+    let temporary = deadlines::notes(ctx, id).await;
     let main = html! {
         (heading_with(ctx, resource, &state(tone, words, Some(resource.full_domain.as_str())), &buttons))
         #live-notes { (notes(&network, resource.enabled)) }
+        (temporary)
         #live-resource-problems { (overview::signs(ctx, &problems)) }
         .essentials #live-essentials {
             (essential("Network", &addresses(resource, &network), &button("network", "Change the network")))

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     context::PageContext,
-    form::{ChangeForm, CommandLine, Done, Field, Prepared, Submission},
+    form::{ChangeForm, CommandLine, DeadlineChoices, Done, Field, Prepared, Submission},
 };
 
 const CONNECTOR_MUST_ALLOW: &str = "The connector of the site carries only networks that its own settings allow. The page of the network shows how to allow it.";
@@ -115,6 +115,7 @@ pub(super) async fn create(ctx: PageContext) -> Prepared {
         .consequence("All members of the organisation get access, only in the VPN. You can restrict this afterwards.")
         .consequence(CONNECTOR_MUST_ALLOW)
         .button("Publish the network")
+        .deadlines(DeadlineChoices::Usual)
         .notice("Network published")
         .action(publish)
         .command(|command| {
@@ -182,6 +183,7 @@ pub(super) async fn edit(ctx: PageContext) -> Prepared {
         .consequence(CONNECTOR_MUST_ALLOW)
         .consequence("Profiles route new addresses only after they are completed. Names work immediately.")
         .button("Save the network")
+        .deadlines(DeadlineChoices::Usual)
         .notice("Network saved")
         .action(change)
         .command(publish_command))

@@ -16,7 +16,7 @@ use crate::{
     content::{Content, PageError, Shown},
     context::PageContext,
     form::setting_facts,
-    pages::{all_settings, events, overview, requests},
+    pages::{all_settings, deadlines, events, overview, requests},
     text,
 };
 
@@ -85,9 +85,11 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
         },
     );
     let others = Box::pin(super::names::others(&ctx, &resource)).await?;
+    let temporary = deadlines::notes(&ctx, id).await;
     let main = html! {
         (heading_with(&ctx, &resource, &headline(&summary, uptime::since(&summary, uptimes.get(&id)), problems.is_empty()), &buttons))
         #live-notes { (maintenance::note(&resource.maintenance)) }
+        (temporary)
         #live-resource-problems { (overview::signs(&ctx, &problems)) }
         .essentials #live-essentials {
             (essential("Address", &html! { (address(&ctx, &resource)) (others) }, &html! { (button("rename", "Rename")) (button("names", "Names")) }))

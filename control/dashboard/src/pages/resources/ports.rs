@@ -17,7 +17,7 @@ use crate::{
     components::table,
     content::PageError,
     context::PageContext,
-    form::{Done, Field, Prepared, file},
+    form::{DeadlineChoices, Done, Field, Prepared, file},
     pages::people::lifetime,
     text,
 };
@@ -179,6 +179,7 @@ pub(super) async fn set(ctx: PageContext, is_new: bool) -> Prepared {
                 .hint("Empty: 3600, or 60 for UDP.")
                 .advanced(),
         ])
+        .deadlines(DeadlineChoices::Usual)
         .filled_from(&current.map(|(_, port)| port))
         .warning("Public ports have no sign-in: anyone in an allowed network can connect.")
         .command(move |command| {
@@ -211,6 +212,7 @@ pub(super) async fn close(ctx: PageContext) -> Prepared {
         .dangerous()
         .warning("All connections to this port end.")
         .consequence("Its allowed networks and limits are removed. The targets are kept.")
+        .deadlines(DeadlineChoices::WithTrial)
         .notice("Port closed")
         .command(move |command| edited.options(command.run("port close").word(name))))
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::editing::Edited;
 use crate::{
     context::PageContext,
-    form::{CommandLine, Done, Field, Prepared, Stored, file},
+    form::{CommandLine, DeadlineChoices, Done, Field, Prepared, Stored, file},
     text,
 };
 
@@ -56,6 +56,7 @@ pub(super) async fn switch(ctx: PageContext, enabled: bool) -> Prepared {
     Ok(form
         .fixed(json!({ "enabled": enabled }))
         .if_match(edited.tag.clone())
+        .deadlines(DeadlineChoices::Usual)
         .notice(notice)
         .command(move |command| edited.run(command, "resource update").with("--enabled", enabled)))
 }

@@ -8,6 +8,7 @@ use super::uptime::{self, bars, percent};
 use crate::{
     components::{GLOBE, LOCK, Tone, breakable, glyph, state, table},
     context::PageContext,
+    pages::deadlines,
     text,
 };
 
@@ -88,6 +89,7 @@ fn button(ctx: &PageContext, resource: &ResourceSummary) -> Markup {
 /// Shows tiles in the order of creation, so that live updates don't move them.
 pub(in crate::pages) async fn tiles(ctx: &PageContext, resources: &[ResourceSummary]) -> Markup {
     let uptimes = uptime::read(ctx, resources.iter().map(|resource| resource.resource_id).collect()).await;
+    let pending = ctx.pending_changes().await;
     let mut resources: Vec<_> = resources.iter().collect();
     resources.sort_by_key(|resource| resource.resource_id);
     html! { ul.apps {
@@ -107,6 +109,7 @@ pub(in crate::pages) async fn tiles(ctx: &PageContext, resources: &[ResourceSumm
                     span.who { span.hidden { "Access: " } (resource.access_summary) }
                     span { span.hidden { "Uptime: " } (percent(uptime)) }
                 }
+                (deadlines::label(pending, resource.resource_id))
             }
         }
         @if resources.len() == 1 && ctx.can_change_anything() { li.add { a.button href="/resources/new" { "Publish another" } } }
@@ -119,6 +122,7 @@ pub(in crate::pages) async fn rows(
     shows_org: bool,
 ) -> Markup {
     let uptimes = uptime::read(ctx, resources.iter().map(|resource| resource.resource_id).collect()).await;
+    let pending = ctx.pending_changes().await;
     let row = |resource: &ResourceSummary| {
         let ResourceSummary { org_id, name, full_domain, sites, .. } = resource;
         let uptime = uptimes.get(&resource.resource_id);
@@ -133,7 +137,7 @@ pub(in crate::pages) async fn rows(
             resource_state(resource),
             bars(uptime),
             html! { (percent(uptime)) },
-            html! { (resource.access_summary) },
+            html! { (resource.access_summary) (deadlines::label(pending, resource.resource_id)) },
             html! {
                 @for (position, site) in sites.iter().take(SITES_SHOWN).enumerate() {
                     @if position > 0 { ", " }

@@ -50,7 +50,7 @@ const ACTIONS: [Place; 23] = [
 ];
 
 /// Further words for the entries with a path.
-const SYNONYMS: [(&str, &str); 25] = [
+const SYNONYMS: [(&str, &str); 26] = [
     ("/resources", "resources services apps"),
     ("/resources/new", "expose forward ssh game"),
     ("/resources/apply", "manifest yaml"),
@@ -68,6 +68,7 @@ const SYNONYMS: [(&str, &str); 25] = [
     ("/bans/new", "block ip network"),
     ("/bans/exempt", "allowlist whitelist"),
     ("/events", "history audit logs"),
+    ("/temporary-changes", "pending deadlines revert keep extend"),
     ("/certificates", "tls ssl https acme"),
     ("/dns", "records zones dnssec"),
     ("/backups", "s3 bucket restore download"),
@@ -213,6 +214,7 @@ mod tests {
             ("smtp", "/identity/mail/edit"),
             ("status", "/settings/status-pages"),
             ("drain", "/nodes"),
+            ("deadline", "/temporary-changes"),
             ("geoblocking", "/settings"),
             ("backup", "/backups"),
             ("scanner", "/bans"),

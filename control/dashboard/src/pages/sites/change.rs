@@ -13,9 +13,7 @@ use crate::{
     api::invalid,
     content::PageError,
     context::PageContext,
-    form::{
-        ChangeForm, CommandLine, Done, Field, Prepared, Stored,
-        file::{self, Object},
+    form::{ChangeForm, CommandLine, DeadlineChoices, Done, Field, Prepared, Stored, file::{self, Object},
     },
     routes::Routes,
     text,
@@ -102,6 +100,7 @@ async fn set_enabled(ctx: PageContext, enabled: bool) -> Prepared {
     let verb = if enabled { "Enable" } else { "Disable" };
     let form = ChangeForm::new(format!("{verb} {}", site.name), &PostSite(site.site_id))
         .fixed(json!({ "enabled": enabled }))
+        .deadlines(DeadlineChoices::Usual)
         .button(format!("{verb} the site"))
         .notice(format!("Site {}d", verb.to_lowercase()));
     let form = match (enabled, status.resource_count) {

@@ -1,0 +1,86 @@
+//! The forms that keep, extend and revert a temporary change.
+
+use maud::html;
+use pangolin_wire::{
+    DeadlineInfo,
+    endpoints::{Endpoint, PostDeadline, PostDeadlineKeep, PostDeadlineRevert},
+};
+
+use super::{PATH, TITLE, read_all, time};
+use crate::{
+    components::with_code,
+    content::PageError,
+    context::PageContext,
+    form::{ChangeForm, Field, Prepared},
+    legacy,
+    routes::Routes,
+};
+
+pub(super) fn routes(routes: &mut Routes) {
+    routes.form("/temporary-changes/{id}/keep", keep);
+    routes.form("/temporary-changes/{id}/extend", extend);
+    routes.form("/temporary-changes/{id}/revert", revert);
+}
+
+/// Returns the change in the path. It might have ended while the user was reading a page, and the form must then say so.
+async fn find(ctx: &PageContext) -> Result<DeadlineInfo, PageError> {
+    let id: u64 = ctx.parameter("id")?;
+    let all = read_all(ctx).await?;
+    all.into_iter().find(|change| change.deadline_id == id).ok_or(PageError::NotFound)
+}
+
+fn form_for(change: &DeadlineInfo, verb: &str, endpoint: &impl Endpoint<Query = ()>) -> ChangeForm {
+    let introduction = html! {
+        p.soft { "Made by " (legacy::person(&change.author)) " at " (time(change.since)) ": " (with_code(&change.objects.join(", "))) "." }
+        @if let Some(at) = change.ended { p.note.warn { "This change was already " (change.state) " at " (time(at)) "." } }
+        @else { p.soft { "Its deadline is " (time(change.until)) "." } }
+    };
+    ChangeForm::new(format!("{verb} change {}", change.deadline_id), endpoint)
+        .below(TITLE, PATH)
+        .introduction(introduction)
+}
+
+/// Warns of the access that a form gives, which also needs a recent sign-in.
+fn with_access(form: ChangeForm, label: &str, openings: &[String]) -> ChangeForm {
+    openings.iter().fold(form, |form, opening| form.giving_access().warning(html! { (label) ": " (with_code(opening)) }))
+}
+
+fn with_consequences(form: ChangeForm, label: &str, texts: &[String]) -> ChangeForm {
+    texts.iter().fold(form, |form, text| form.consequence(html! { (label) ": " (with_code(text)) }))
+}
+
+async fn keep(ctx: PageContext) -> Prepared {
+    let change = find(&ctx).await?;
+    let id = change.deadline_id;
+    let form = form_for(&change, "Keep", &PostDeadlineKeep(id)).consequence("The change becomes permanent.");
+    Ok(with_access(form, "Access that stays", &change.opens)
+        .button("Keep the change")
+        .notice(format!("Change {id} is permanent"))
+        .command(move |command| command.run("pending keep").word(id)))
+}
+
+async fn extend(ctx: PageContext) -> Prepared {
+    let change = find(&ctx).await?;
+    let id = change.deadline_id;
+    let form = form_for(&change, "Extend", &PostDeadline(id)).fields([Field::text("revertAfter", "Revert after")
+        .placeholder("2h")
+        .hint("Counted from now, such as `30m`, `2h` or `7d`. This replaces the deadline, so it can also be earlier.")
+        .required()]);
+    Ok(with_access(form, "Access that lasts until then", &change.opens)
+        .button("Move the deadline")
+        .notice(format!("The deadline of change {id} was moved"))
+        .command(move |command| command.run("pending extend").word(id).argument("revertAfter")))
+}
+
+async fn revert(ctx: PageContext) -> Prepared {
+    let change = find(&ctx).await?;
+    let id = change.deadline_id;
+    let form = form_for(&change, "Revert", &PostDeadlineRevert(id));
+    let form = with_consequences(form, "Access that ends", &change.opens);
+    let form = with_consequences(form, "Revert", &change.changes);
+    let form = with_consequences(form, "Conflict", &change.conflicts);
+    Ok(with_access(form, "Access that returns", &change.reopens)
+        .button("Revert now")
+        .notice(format!("Change {id} was reverted"))
+        .command(move |command| command.run("pending revert").word(id)))
+}
