@@ -31,7 +31,7 @@ use crate::facts::{
 };
 
 const NOW: Timestamp = Timestamp(1_000_000);
-const PIN: &str = "auth.pincode=012345";
+pub(crate) const PIN: &str = "auth.pincode=012345";
 
 struct PlainHashes;
 
@@ -54,7 +54,7 @@ impl Services for PlainHashes {
 }
 
 /// Returns a cluster with the sites `a` and `b`, which can use `apps.acme.example`, and the resource `blog` of a manifest.
-fn cluster() -> ClusterState {
+pub(crate) fn cluster() -> ClusterState {
     cluster_at(feature::NEWEST)
 }
 
@@ -113,7 +113,7 @@ fn send(state: &mut ClusterState, site: &str, input: Input<'_>, gone: &[&str]) -
 }
 
 /// Sends one container for each key, with the labels `PATH=VALUE`.
-fn labels(state: &mut ClusterState, site: &str, keys: &[(&str, &str)], gone: &[&str]) -> Outcome {
+pub(crate) fn labels(state: &mut ClusterState, site: &str, keys: &[(&str, &str)], gone: &[&str]) -> Outcome {
     let container = |(key, more): &(&str, &str)| {
         let all = format!("full-domain={key}.apps.acme.example targets[0].port=80 {more}");
         let labels = all.split(' ').filter_map(|label| label.split_once('='));

@@ -9,6 +9,7 @@ mod batch;
 mod blueprints;
 mod control_host;
 mod database;
+mod deadlines;
 mod delegation;
 mod devices;
 mod dns_providers;
