@@ -73,6 +73,9 @@ pub(crate) struct Global {
     /// Unlike its variable, the option limits a ban by an administrator of the cluster.
     #[arg(skip)]
     pub(crate) is_org_typed: bool,
+    /// The value of `--revert-after`, which only some commands have.
+    #[arg(skip)]
+    pub(crate) revert_after: Option<Duration>,
 }
 
 /// Output formats.
@@ -91,12 +94,14 @@ pub(crate) enum Command {
     /// List what is broken or about to break, with the cause and the remedy
     Problems(crate::problems::Problems),
     /// Publish a web application, a TCP or UDP service or a network, and create missing objects such as its site
+    #[command(arg = crate::pending::option())]
     Publish(publish::Publish),
     /// Remove a published name with its targets and ports, or only some of its ports
     Unpublish(publish::Unpublish),
     /// Print the domains, records, sites and resources of an organisation as a manifest
     Export(manifest::Export),
     /// Create, change and delete objects so that they match a manifest
+    #[command(arg = crate::pending::option().conflicts_with("dry_run"))]
     Apply(manifest::Apply),
     /// Move from Pangolin: convert its database or its blueprints
     #[command(subcommand)]
@@ -157,8 +162,10 @@ pub(crate) enum Command {
     /// Undo one change of settings, also a deletion, and keep the later changes
     ///
     /// If a later change has touched the same settings, the command names it and changes nothing. Deleted credentials and
-    /// withdrawn rights of users do not return.
+    /// withdrawn rights of users do not return. To end a temporary change early, use `pangolinctl pending revert`.
     Undo(revert::UndoArgs),
+    /// List the changes that were made with --revert-after, and keep, extend or revert them
+    Pending(crate::pending::Pending),
     /// Transfer the leadership
     #[command(subcommand)]
     Leader(leader::Verb),
@@ -299,6 +306,7 @@ impl Command {
                 | Self::Manifest(_)
                 | Self::OidcKey(_)
                 | Self::Org(_)
+                | Self::Pending(_)
                 | Self::Port(_)
                 | Self::Provider(_)
                 | Self::ProvisioningKey(_)
@@ -358,6 +366,7 @@ pub(crate) fn parse() -> Result<Cli, Failure> {
     let is_typed = |option| matches.value_source(option) == Some(ValueSource::CommandLine);
     cli.global.is_until_served_typed = is_typed("until_served");
     cli.global.is_org_typed = is_typed("org");
+    cli.global.revert_after = crate::pending::chosen(&matches);
     if is_typed("socket") && is_typed("endpoint") {
         return Err(Failure::usage("--socket and --endpoint contradict each other: use one of them"));
     }

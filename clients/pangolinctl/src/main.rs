@@ -42,6 +42,7 @@ mod oidc_key;
 mod org;
 mod package;
 mod pagination;
+mod pending;
 mod port;
 mod print;
 mod problems;
@@ -121,6 +122,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     let wait = ServedWait::of(&cli);
     let session = session.until_served(wait.map(|wait| wait.limit));
     let result = runtime.block_on(dispatch(cli.command, &session));
+    session.announce_deadline();
     if let Some(wait) = wait.filter(|_| result.as_ref().err().is_none_or(Failure::is_changes)) {
         runtime.block_on(wait.finish(&session))?;
     }
@@ -156,6 +158,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Token(verb) => token::run(session, verb).await,
         Command::Backup(verb) => backup::run(session, verb).await,
         Command::Undo(args) => revert::undo(session, args).await,
+        Command::Pending(args) => pending::run(session, args).await,
         Command::Leave(args) => leader::leave(session, &args).await,
         Command::Disband { yes } => leader::disband(session, yes).await,
         Command::Time(verb) => time::run(session, verb).await,

@@ -69,6 +69,7 @@ pub(crate) enum Verb {
 
 Rules are written as for `access set`, but can only restrict access: `allow` only skips the later rules of the organisation. \
 They never apply to the dashboard and the sign-in, nor to public ports. `access set NAME --skip-org-rules` exempts an application.")]
+    #[command(arg = crate::pending::option().conflicts_with("preview"))]
     Rules {
         /// Short name
         #[arg(value_parser = short_name)]

@@ -29,6 +29,7 @@ pub(crate) enum Verb {
     /// connections for the resource's name to its targets with the method tcp, without decrypting them. Ports below
     /// 1024 need CAP_NET_BIND_SERVICE, which the systemd unit grants. A port that another program uses on a node is
     /// refused.
+    #[command(arg = crate::pending::option())]
     Open {
         #[command(flatten)]
         open: Open,
@@ -37,6 +38,7 @@ pub(crate) enum Verb {
         private: bool,
     },
     /// Change the given rules of an open port and keep the others
+    #[command(arg = crate::pending::option())]
     Update {
         #[command(flatten)]
         open: Open,
@@ -45,6 +47,7 @@ pub(crate) enum Verb {
         no_admit: bool,
     },
     /// Close a port and end its connections
+    #[command(arg = crate::pending::option())]
     Close {
         /// Port, such as 25565/tcp, 53/udp or tls
         port: PortKind,

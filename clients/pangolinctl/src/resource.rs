@@ -32,6 +32,7 @@ use crate::{
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
     /// Create a resource: publish a host name
+    #[command(arg = crate::pending::option())]
     Create {
         /// Full host name, in a domain of the organisation
         #[arg(value_parser = host_name)]
@@ -54,6 +55,7 @@ pub(crate) enum Verb {
         resource: String,
     },
     /// Change a resource
+    #[command(arg = crate::pending::option())]
     Update {
         /// Id, host, short name or ORG/SHORT-NAME
         resource: String,
@@ -84,6 +86,7 @@ pub(crate) enum Verb {
     #[command(subcommand)]
     Alias(AliasVerb),
     /// Choose how requests, connections and UDP flows are distributed among healthy targets
+    #[command(arg = crate::pending::option())]
     Balance {
         /// Id, host, short name or ORG/SHORT-NAME
         resource: String,
@@ -96,6 +99,7 @@ pub(crate) enum Verb {
     ///
     /// The given fields replace all fields that were set for requests or for responses before. To remove a field from
     /// the message, set it to an empty value: 'Server:'. To delete all rules, use ''.
+    #[command(arg = crate::pending::option())]
     Headers {
         /// Id, host, short name or ORG/SHORT-NAME
         resource: String,
@@ -107,6 +111,7 @@ pub(crate) enum Verb {
         response: Option<Vec<String>>,
     },
     /// Redirect all requests, or those with a path, to another address
+    #[command(arg = crate::pending::option())]
     Redirect {
         /// Id, host, short name or ORG/SHORT-NAME
         resource: String,
@@ -146,6 +151,7 @@ pub(crate) enum Verb {
 #[derive(Debug, Subcommand)]
 pub(crate) enum AliasVerb {
     /// Also publish a resource under these names
+    #[command(arg = crate::pending::option())]
     Add {
         /// Id, host, short name or ORG/SHORT-NAME
         resource: String,
@@ -154,6 +160,7 @@ pub(crate) enum AliasVerb {
         hosts: Vec<HostName>,
     },
     /// Stop publishing a resource under these names
+    #[command(arg = crate::pending::option())]
     Remove {
         /// Id, host, short name or ORG/SHORT-NAME
         resource: String,
@@ -232,12 +239,13 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::resource(session, &resource).await?;
             let traffic = usage::traffic_line(session, Some(id), None).await;
             let answer = session.call(GetResource(id)).await?;
-            let mut network_rows = Vec::new();
+            let mut further_rows = Vec::new();
             if answer.data["networkAddresses"].is_string() && !session.is_json() {
                 let found = network::read(session, id).await?;
                 session.warn(&found.warnings);
-                network_rows = network::facts(&found);
+                further_rows = network::facts(&found);
             }
+            further_rows.extend(crate::pending::rows(session, id).await);
             session.show(&answer, |resource: Resource| {
                 let facts = [
                     (
@@ -260,10 +268,10 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     ("created", print::moment(resource.created_at)),
                 ];
                 let shown = settings::show(Kind::Resource, &answer.data, facts, &["network"]);
-                if network_rows.is_empty() {
+                if further_rows.is_empty() {
                     shown
                 } else {
-                    format!("{shown}\n\n{}", print::pairs(network_rows))
+                    format!("{shown}\n\n{}", print::pairs(further_rows))
                 }
             })
         }

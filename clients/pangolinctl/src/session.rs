@@ -12,6 +12,7 @@ use crate::{
     args::{Global, Output},
     escape,
     failure::Failure,
+    pending::TemporaryChange,
     print,
 };
 
@@ -29,6 +30,8 @@ pub(crate) struct Session {
     pub(crate) is_org_typed: bool,
     /// The file of `--ca-file`.
     pub(crate) ca_file: Option<PathBuf>,
+    /// With `--revert-after`, the change of the command.
+    temporary: Option<TemporaryChange>,
     /// The warnings that were printed. A preview has the same ones as its change.
     warned: std::sync::Mutex<std::collections::BTreeSet<String>>,
 }
@@ -56,6 +59,7 @@ impl Session {
             org: global.org.clone(),
             is_org_typed: global.is_org_typed,
             ca_file: global.ca_file.clone(),
+            temporary: global.revert_after.map(TemporaryChange::new),
             warned: Default::default(),
         })
     }
@@ -82,6 +86,34 @@ impl Session {
             .wait_until_served(limit)
             .await?
             .map_or(ServedReport::EarlierNode, ServedReport::Reported))
+    }
+
+    /// Returns the value of `--revert-after`.
+    pub(crate) fn revert_after(&self) -> Option<Duration> {
+        self.temporary.as_ref().map(|change| change.time)
+    }
+
+    /// Refuses `--revert-after`, for a command that only shows something with its current options.
+    pub(crate) fn refuse_deadline(&self) -> Result<(), Failure> {
+        match self.temporary {
+            Some(_) => Err(Failure::usage("--revert-after needs a change: for the options, see --help")),
+            None => Ok(()),
+        }
+    }
+
+    /// Prints the deadline of the command's change, unless it has none, or the output contains it already.
+    pub(crate) fn announce_deadline(&self) {
+        if let Some(change) = &self.temporary {
+            change.announce(self.is_json());
+        }
+    }
+
+    /// Prints the result of a command as JSON, with the deadline of its change.
+    pub(crate) fn print_json(&self, result: &serde_json::Value) -> Result<(), Failure> {
+        match &self.temporary {
+            Some(change) => print::json(&change.add_to(result.clone())),
+            None => print::json(result),
+        }
     }
 
     /// Whether to print JSON.
@@ -142,17 +174,41 @@ impl Session {
     ) -> Result<ClientResponse, Failure> {
         let method = E::DECLARATION.method;
         let path = endpoint.uri(query);
-        let id = Uuid::new_v4();
         let is_read = method == Method::GET;
-        let body = E::DECLARATION.has_body.then(|| json(body)).transpose()?;
-        // Earlier versions expect an object in each PUT and POST.
-        let body =
-            body.or_else(|| matches!(method, Method::PUT | Method::POST).then(|| serde_json::json!({})));
-        let answer = self.received(match timeout {
-            Some(timeout) => self.client.send_within(method, &path, body, id, timeout).await?,
-            None => self.client.send(method, &path, body, id).await?,
-        });
+        let answer = self.exchange(method, &path, body_of::<E>(body)?, timeout).await?;
         if is_read { self.complete(&path, answer).await } else { Ok(answer) }
+    }
+
+    /// Like [`Self::send`], for a separate step to which `--revert-after` does not apply. It must give no lasting access.
+    pub(crate) async fn send_without_deadline<E: Endpoint<Query: Default>>(
+        &self,
+        endpoint: E,
+        body: &E::Body,
+    ) -> Result<ClientResponse, Failure> {
+        let path = endpoint.uri(&E::Query::default());
+        let body = body_of::<E>(body)?;
+        Ok(self.received(self.client.send(E::DECLARATION.method, &path, body, Uuid::new_v4()).await?))
+    }
+
+    /// Sends one request. With `--revert-after`, a writing one gets the deadline.
+    async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<serde_json::Value>,
+        timeout: Option<Duration>,
+    ) -> Result<ClientResponse, Failure> {
+        let temporary = self.temporary.as_ref().filter(|_| method != Method::GET);
+        let path = temporary.map_or_else(|| path.to_owned(), |change| change.path(path));
+        let id = Uuid::new_v4();
+        let result = match timeout {
+            Some(timeout) => self.client.send_within(method, &path, body, id, timeout).await,
+            None => self.client.send(method, &path, body, id).await,
+        };
+        Ok(self.received(match temporary {
+            Some(change) => change.confirm(result)?,
+            None => result?,
+        }))
     }
 
     /// Sends a GET request. A list contains only its first page.
@@ -172,9 +228,7 @@ impl Session {
         body: &impl Serialize,
         timeout: Duration,
     ) -> Result<ClientResponse, Failure> {
-        let request = Uuid::new_v4();
-        Ok(self
-            .received(self.client.send_within(Method::PUT, path, Some(json(body)?), request, timeout).await?))
+        self.exchange(Method::PUT, path, Some(json(body)?), Some(timeout)).await
     }
 
     /// Escapes the message of a response, and prints its warnings. Commands print those in the data themselves.
@@ -197,7 +251,7 @@ impl Session {
         let message = String::new();
         let warnings = Vec::new();
         let data = escape::texts(&answer.data);
-        self.parse_exact(&ClientResponse { message, warnings, data, ..*answer })
+        self.parse_exact(&ClientResponse { message, warnings, data, deadline: None, ..*answer })
     }
 
     /// Decodes the data of a response without escaping it: for files, and for values that are sent back.
@@ -224,14 +278,14 @@ impl Session {
         human: impl FnOnce(T) -> String,
     ) -> Result<(), Failure> {
         if self.is_json() {
-            return print::json(&answer.data);
+            return self.print_json(&answer.data);
         }
         print::line(&human(self.parse(answer)?))
     }
 
     /// Prints the result of a change: the data of the response as JSON, or its message.
     pub(crate) fn done(&self, answer: &ClientResponse) -> Result<(), Failure> {
-        if self.is_json() { print::json(&answer.data) } else { print::line(&answer.message) }
+        if self.is_json() { self.print_json(&answer.data) } else { print::line(&answer.message) }
     }
 
     /// Prints warnings to stderr. JSON contains them already.
@@ -244,6 +298,14 @@ impl Session {
             }
         }
     }
+}
+
+/// Returns the body of a request to an endpoint.
+fn body_of<E: Endpoint>(body: &E::Body) -> Result<Option<serde_json::Value>, Failure> {
+    let body = E::DECLARATION.has_body.then(|| json(body)).transpose()?;
+    // Earlier versions expect an object in each PUT and POST.
+    let needs_object = matches!(E::DECLARATION.method, Method::PUT | Method::POST);
+    Ok(body.or_else(|| needs_object.then(|| serde_json::json!({}))))
 }
 
 pub(crate) fn json(body: &impl Serialize) -> Result<serde_json::Value, Failure> {

@@ -56,6 +56,7 @@ pub(crate) enum Verb {
         site: String,
     },
     /// Change a site
+    #[command(arg = crate::pending::option())]
     Update {
         /// Id, short name or ORG/SHORT-NAME
         site: String,

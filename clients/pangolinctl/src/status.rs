@@ -146,6 +146,7 @@ fn human(
         None => status.partial.as_ref().map(|reason| format!("This status is from one node only: {reason}")),
     });
     parts.extend(list.and_then(problems::applications));
+    parts.extend(crate::pending::section(&status.deadlines));
     let mut notes = status.notes.as_ref().filter(|_| list.is_some()).unwrap_or(&status.remarks).clone();
     if !details && (status.upgrade.is_some() || status.common_level > status.feature_level) {
         notes.push(format!("feature level {}", level(status)));

@@ -33,6 +33,7 @@ const SUMMARISED: [&str; 8] =
 pub(crate) enum Verb {
     /// Add a target to a resource: an address in the network of a site
     #[command(group = clap::ArgGroup::new("check").multiple(true).arg("health_tcp"))]
+    #[command(arg = crate::pending::option())]
     Create {
         /// Resource: id, host or short name
         #[arg(long)]
@@ -55,6 +56,7 @@ pub(crate) enum Verb {
         id: TargetId,
     },
     /// Change a target
+    #[command(arg = crate::pending::option())]
     Update {
         /// Id of the target
         id: TargetId,
@@ -68,6 +70,7 @@ pub(crate) enum Verb {
         no_health: bool,
     },
     /// Delete a target
+    #[command(arg = crate::pending::option())]
     Delete {
         /// Id of the target
         id: TargetId,
@@ -189,7 +192,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Delete { id, confirmation } => {
             names::target(session, id).await?;
-            confirmation.ask(&format!("delete the target {id}"))?;
+            if session.revert_after().is_none() {
+                confirmation.ask(&format!("delete the target {id}"))?;
+            }
             session.done(&session.call(DeleteTarget(id)).await?)
         }
     }

@@ -24,6 +24,7 @@ pub(crate) enum Verb {
         resource: String,
     },
     /// Change who has access. Settings that are not named stay
+    #[command(arg = crate::pending::option().conflicts_with("preview"))]
     Set(Box<settings::Set>),
     /// Let an application sign people in with their accounts of the cluster (OpenID Connect)
     Oidc(Box<oidc::Oidc>),

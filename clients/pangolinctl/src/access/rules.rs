@@ -81,7 +81,10 @@ pub(crate) async fn of_org(
             return session
                 .show(&answer, |preview| format!("{}\n{}", preview_text(&preview), answer.message));
         }
-        (true, false) => session.call(GetOrgRules(org)).await?,
+        (true, false) => {
+            session.refuse_deadline()?;
+            session.call(GetOrgRules(org)).await?
+        }
         (false, false) => session.send(PostOrgRules(org), &request).await?,
     };
     session.show(&answer, describe)?;

@@ -265,6 +265,7 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
     let id = names::resource(session, resource).await?;
     let answer = session.call(GetAccess(id)).await?;
     let admitted = super::admissions::line(session, id).await;
+    let temporary = crate::pending::rows(session, id).await;
     let mut client_row = None;
     if !session.is_json() && session.parse::<ResourceAccess>(&answer)?.oidc {
         let client: OidcClient = session.parse(&session.call(GetOidc(id)).await?)?;
@@ -301,7 +302,7 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("managed by", or_dash(access.managed_by)),
             ("restrictions", or_dash(Some(access.restrictions.join(", ")).filter(|text| !text.is_empty()))),
         ];
-        print::pairs(rows.into_iter().chain(client_row))
+        print::pairs(rows.into_iter().chain(client_row).chain(temporary))
     })?;
     session.warn(&session.parse::<ResourceAccess>(&answer)?.warnings);
     Ok(())

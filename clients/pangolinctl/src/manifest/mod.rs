@@ -114,6 +114,10 @@ pub(crate) async fn apply(session: &Session, args: Apply) -> Result<(), Failure>
     let answer = answer.map_err(|failure| files.locate_failure(failure))?;
     show(session, &answer, args.dry_run)?;
     let AppliedManifest { changed, .. } = session.parse_exact(&answer)?;
+    if !changed && session.revert_after().is_some() {
+        let text = "nothing has changed, so no deadline was set: for earlier ones, see `pangolinctl pending`";
+        print::warning(text, session.is_json());
+    }
     if args.exit_code && changed { Err(Failure::changes()) } else { Ok(()) }
 }
 

@@ -95,6 +95,8 @@ impl Changes<'_> {
                 || (request.new_org && failure.is("not_found"))
         };
         let answer = match self.session.send(PutApplication(org.clone()), &request).await {
+            // The change and its deadline must be one request.
+            Err(failure) if self.session.revert_after().is_some() => return Err(failure),
             Err(failure) if is_earlier_version(&failure) && wanted.private => {
                 return Err(Failure::usage(
                     "--private needs version 0.5 on all nodes: see `pangolinctl upgrade status`",

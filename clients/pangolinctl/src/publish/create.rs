@@ -45,6 +45,17 @@ pub(super) async fn publish(
     };
     let request = request(session, wanted, plan).await?;
     let resource = match &plan.resource {
+        Some(_) if !has_changes(&request) && session.revert_after().is_some() => {
+            return Err(Failure::new(format!(
+                "{} is published already, so there is nothing that a deadline could revert",
+                wanted.host
+            ))
+            .code("conflict")
+            .hint(
+                "To move an earlier deadline, see `pangolinctl pending`. To change who has access for a while, use \
+                 `pangolinctl access set` with --revert-after.",
+            ));
+        }
         Some(resource) if !has_changes(&request) => {
             allow_here(session, wanted, request.site_id.unwrap_or_default()).await?;
             resource.clone()

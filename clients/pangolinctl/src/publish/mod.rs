@@ -197,6 +197,7 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
     let nodes = wait::places(session).await?;
     let ca = wait::extra_ca(session, args.no_wait)?;
     let published = Box::pin(create::publish(session, &wanted, &plan)).await?;
+    announce_deadline(session);
     if args.public && ports.is_none() && published.resource.access == AccessMode::Protected {
         let command = format!("pangolinctl access set {host} --public");
         session.warn([&format!("{host} existed already and stays protected. To make it public: {command}")]);
@@ -219,7 +220,7 @@ pub(crate) async fn run(session: &Session, args: &Publish) -> Result<(), Failure
     };
     let (found, warnings) = found.unzip();
     if session.is_json() {
-        return print::json(&json!({
+        return session.print_json(&json!({
             "url": check.url(),
             "orgId": published.org,
             "domain": published.domain,
@@ -253,6 +254,12 @@ fn address(
     }
     if !args.here {
         return Ok((Service { address: to, range }, None));
+    }
+    if session.revert_after().is_some() {
+        return Err(Failure::usage("a deadline can't revert --here, which also changes a file on this host").hint(
+            "Publish it with limited access, and without --revert-after. To open it for a while, use that option with \
+             `pangolinctl access set` or `pangolinctl port open`.",
+        ));
     }
     if !session.is_local() {
         return Err(Failure::usage(
@@ -309,13 +316,28 @@ async fn until_it_answers(
         }
         Ok((found, warnings))
     };
-    interruptible(working).await
+    interruptible(check.session, working).await
 }
 
-/// Waits for a result, or until the user interrupts the command.
-async fn interruptible<T>(working: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+/// Prints the deadline before the command starts to wait. JSON has it in the result.
+fn announce_deadline(session: &Session) {
+    if !session.is_json() {
+        session.announce_deadline();
+    }
+}
+
+/// Waits for a result, until the user interrupts the command, or until the deadline of its change.
+async fn interruptible<T>(
+    session: &Session,
+    working: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let time = session.revert_after();
     tokio::select! {
         result = working => result,
+        () = tokio::time::sleep(time.unwrap_or_default()), if time.is_some() => {
+            Err(Failure::unavailable("stopped waiting, because the time of --revert-after has passed")
+                .hint("To see whether the change was reverted, run `pangolinctl pending --ended`."))
+        }
         _ = tokio::signal::ctrl_c() => Err(Failure::unavailable("interrupted: what was created stays")
             .code("interrupted")
             .hint("Repeat the command to wait again.")),
@@ -332,7 +354,7 @@ async fn this_node(session: &Session) -> Result<Node, Failure> {
 /// Creates an invitation for the connector of a site, and prints how to use it.
 async fn invite(session: &Session, site: &Site) -> Result<CreatedInvitation, Failure> {
     let request = CreateInvitation { lifetime_seconds: None, spare: None };
-    let answer = session.send(PutInvitation(site.site_id), &request).await?;
+    let answer = session.send_without_deadline(PutInvitation(site.site_id), &request).await?;
     let invitation: CreatedInvitation = session.parse(&answer)?;
     if !session.is_json() {
         print::remark(&format!(

@@ -91,12 +91,13 @@ pub(super) async fn run(session: &Session, args: &Publish, addresses: Ipv4Net) -
             )
         });
     session.warn(&lost_limit);
+    super::announce_deadline(session);
 
     let site: Site = session.parse(&session.call(GetSite(network.site_id)).await?)?;
     let invitation = if site.connector.is_none() { Some(super::invite(session, &site).await?) } else { None };
     // A program has to see the invitation before a connector can use it.
     if !(args.no_wait || session.is_json() && invitation.is_some()) {
-        network = super::interruptible(until_it_is_reported(session, &site, id, args.wait)).await?;
+        network = super::interruptible(session, until_it_is_reported(session, &site, id, args.wait)).await?;
     }
     if session.is_json() {
         let mut result = json(&network)?;
@@ -105,7 +106,7 @@ pub(super) async fn run(session: &Session, args: &Publish, addresses: Ipv4Net) -
         result["invitation"] = invitation.as_ref().map(|new| new.invitation.clone()).into();
         result["installCommand"] = invitation.and_then(|new| new.install_command).into();
         result["warnings"] = Vec::from_iter(lost_limit.into_iter().chain(network.warnings)).into();
-        return print::json(&result);
+        return session.print_json(&result);
     }
     session.warn(&network.warnings);
     print::line(&print::pairs(facts(&network)))?;

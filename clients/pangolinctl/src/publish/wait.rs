@@ -117,10 +117,12 @@ impl Check<'_> {
         let lifetime = (patience + TOKEN_RESERVE).as_secs();
         let request = new_key(AccessKeyKind::Token, Some("pangolinctl publish".to_owned()), Some(lifetime));
         let create = PutAccessKey(self.published.resource.resource_id);
-        let token: CreatedAccessKey = self.session.parse(&self.session.send(create, &request).await?)?;
+        let created = self.session.send_without_deadline(create, &request).await?;
+        let token: CreatedAccessKey = self.session.parse(&created)?;
         let visitor = visitor.with_access_token(token.key.unwrap_or_default());
         let found = self.until_it_answers(async || self.visit_all(&visitor).await, patience).await;
-        let removed = self.session.call(DeleteAccessKey(token.access_key.access_key_id)).await;
+        let delete = DeleteAccessKey(token.access_key.access_key_id);
+        let removed = self.session.send_without_deadline(delete, &()).await;
         found.and_then(|found| removed.map(|_| found))
     }
 

@@ -48,6 +48,7 @@ fn with_arguments(command: Command) -> Command {
     command
         .args(name)
         .args(Setting::all(kind).iter().filter(|setting| setting.is_editable()).map(options::option))
+        .arg(crate::pending::option())
 }
 
 impl Subcommand for Verb {
@@ -103,6 +104,7 @@ pub(crate) async fn run(session: &Session, Verb { kind, name, options }: Verb) -
         let patch = options.patch(session).await?.into();
         return session.done(&session.send(PostObjectSettings(object), &patch).await?);
     }
+    session.refuse_deadline()?;
     let all = Setting::all(kind).iter().filter(|setting| setting.writer != Writer::Cluster);
     session.show(&answer, |_: Value| print::pairs(all.filter_map(|setting| row(setting, &answer.data))))
 }

@@ -64,11 +64,15 @@ pub(crate) enum Verb {
         user: String,
     },
     /// Lock a user out: end all sessions, connections, tokens and API keys, and refuse every sign-in
+    ///
+    /// The sessions, tokens and keys don't return when the suspension ends.
+    #[command(arg = crate::pending::option())]
     Suspend {
         /// Id or e-mail address
         user: String,
     },
     /// Let a suspended user sign in again
+    #[command(arg = crate::pending::option())]
     Resume {
         /// Id or e-mail address
         user: String,
@@ -97,6 +101,7 @@ pub(crate) enum Verb {
         user: String,
     },
     /// Change a user
+    #[command(arg = crate::pending::option())]
     Update {
         /// Id or e-mail address
         user: String,
@@ -104,6 +109,7 @@ pub(crate) enum Verb {
         options: Options<UpdateUser>,
     },
     /// Add a user to an organisation, or replace the roles of a member
+    #[command(arg = crate::pending::option())]
     Assign {
         /// Id or e-mail address
         user: String,
@@ -115,6 +121,7 @@ pub(crate) enum Verb {
         no_roles: bool,
     },
     /// Remove a user from an organisation
+    #[command(arg = crate::pending::option())]
     Unassign {
         /// Id or e-mail address
         user: String,

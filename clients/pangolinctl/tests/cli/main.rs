@@ -21,6 +21,7 @@ mod rights;
 #[path = "../../../../control/api/tests/rest/server.rs"]
 #[allow(dead_code, reason = "the tests of the API use the rest")]
 mod server;
+mod temporary;
 #[path = "../../../../control/api/tests/rest/unchecked_certificates.rs"]
 mod unchecked_certificates;
 #[path = "../../../../control/api/tests/rest/unchecked_identity.rs"]

@@ -53,7 +53,7 @@ async fn commands_print_what_else_they_open() {
 }
 
 /// Runs a command against a server that answers each request with this envelope. Returns stdout and stderr.
-async fn output_for(envelope: &Value, arguments: &[&str]) -> (String, String) {
+pub(crate) async fn output_for(envelope: &Value, arguments: &[&str]) -> (String, String) {
     let dir = tempfile::tempdir().expect("a directory");
     let socket = dir.path().join("socket");
     let listener = UnixListener::bind(&socket).expect("a socket");
