@@ -19,7 +19,6 @@ pub(crate) enum Verb {
     /// List the restricted names, also those without a resource
     List,
     /// Lift all restrictions of a name. It is then served as its site declares it, which can be public
-    #[command(arg = crate::pending::option())]
     Lift {
         /// Host name, or the short name or ID of its resource
         host: String,
