@@ -7,8 +7,9 @@ use std::{collections::BTreeSet, fmt, time::Duration};
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use super::{Actor, Batch, Body, Key, record::Digest};
+use super::{Actor, Batch, Body, Key, Spec, record::Digest};
 use crate::values::{DeadlineId, Revision, Slug, Timestamp, UserId, feature};
 
 /// Shortest time until a deadline.
@@ -33,8 +34,8 @@ pub struct Deadlines {
     pub pending: OrdMap<DeadlineId, Deadline>,
     /// The latest ones that were reverted or kept, and those on which a pending one depends.
     pub ended: OrdMap<DeadlineId, EndedDeadline>,
-    /// The changes that an operator has made permanent.
-    pub(crate) kept: OrdSet<DeadlineId>,
+    /// The revisions of the changes that an operator has made permanent.
+    pub(crate) kept: OrdSet<Revision>,
     pub(crate) last_id: DeadlineId,
 }
 
@@ -72,6 +73,36 @@ pub struct ChangedObject {
     pub before: Option<String>,
     /// The same after the change.
     pub after: Option<String>,
+    /// The [parts](changed_parts) of the change that later ones have made again. Equal values don't show that.
+    pub repeated: BTreeSet<String>,
+}
+
+/// Names each field that differs between two settings, with its new value. For a list, it names each removed item instead.
+pub(crate) fn changed_parts(old: &Spec, new: &Spec) -> BTreeSet<String> {
+    let mut parts = BTreeSet::new();
+    for change in old.changes_to(new) {
+        let path = change.path.join(".");
+        match (&change.before, &change.after) {
+            (Some(Value::Array(old)), Some(Value::Array(new))) => {
+                let kept: BTreeSet<String> = new.iter().map(|item| item_name(&path, item)).collect();
+                parts.extend(old.iter().map(|item| item_name(&path, item)).filter(|name| !kept.contains(name)));
+            }
+            (_, value) => drop(parts.insert(item_name(&path, value.as_ref().unwrap_or(&Value::Null)))),
+        }
+    }
+    parts
+}
+
+/// Returns the name of a value, or of an item of a list, in [`changed_parts`].
+pub(crate) fn item_name(path: &str, item: &Value) -> String {
+    format!("{path} {item}")
+}
+
+impl ChangedObject {
+    /// Reads [`Self::before`] or [`Self::after`].
+    pub(crate) fn read(&self, json: Option<&str>) -> Option<Spec> {
+        Spec::from_json(self.key.kind(), &serde_json::from_str(json?).ok()?).ok()
+    }
 }
 
 /// A deadline that no longer has an effect.

@@ -11,7 +11,7 @@ use crate::{
         Actor, Key, Refusal, Spec,
         deadline::{
             CONFLICTS_MAX, ChangedObject, DEADLINE_BYTES_MAX, DEADLINES_MAX, Deadline, DeadlineChange,
-            DeadlineConflict, ENDED_DEADLINES_MAX, EndedDeadline, KEPT_CHANGES_MAX,
+            DeadlineConflict, ENDED_DEADLINES_MAX, EndedDeadline, KEPT_CHANGES_MAX, changed_parts,
         },
     },
     values::{DeadlineId, Revision, Slug, Timestamp},
@@ -99,6 +99,7 @@ impl ClusterState {
             owner: before.dated_owner(change.key).or_else(|| self.dated_owner(change.key)),
             before: change.before.map(json),
             after: change.after.map(json),
+            repeated: BTreeSet::new(),
         });
         let mut objects: Vec<ChangedObject> = objects.collect();
         objects.sort_by(|one, other| one.key.cmp(&other.key));
@@ -146,7 +147,7 @@ impl ClusterState {
         let Some(deadline) = self.deadlines.pending.remove(&id) else { return };
         let is_kept = conflicts.is_none();
         if is_kept {
-            self.deadlines.kept.insert(id);
+            self.deadlines.kept.insert(deadline.revision);
             if self.deadlines.kept.len() > KEPT_CHANGES_MAX {
                 self.deadlines.kept.remove_min();
             }
@@ -185,6 +186,7 @@ impl ClusterState {
                 for object in &mut short.deadline.objects {
                     object.before = None;
                     object.after = None;
+                    object.repeated.clear();
                 }
                 self.deadlines.ended.insert(id, short);
             }
@@ -223,6 +225,30 @@ impl ClusterState {
                 _ => {}
             }
         }
+    }
+
+    /// Remembers, for example, that a person who was removed temporarily has been added and removed again.
+    pub(super) fn record_repetitions(&mut self, before: &Self) {
+        if self.deadlines.pending.is_empty() {
+            return;
+        }
+        let after = self.clone();
+        for change in before.spec_changes(&after).filter(|change| after.deadlines_with(change.key).next().is_some()) {
+            if let Some((old, new)) = change.before.zip(change.after) {
+                self.record_repetition(change.key, old, new);
+            }
+        }
+    }
+
+    fn record_repetition(&mut self, key: &Key, old: &Spec, new: &Spec) {
+        let parts = changed_parts(old, new);
+        self.change_pending_deadlines(|deadline| {
+            for object in deadline.objects.iter_mut().filter(|object| object.key == *key) {
+                let versions = object.read(object.before.as_deref()).zip(object.read(object.after.as_deref()));
+                let own = versions.map(|(before, after)| changed_parts(&before, &after)).unwrap_or_default();
+                object.repeated.extend(own.intersection(&parts).cloned());
+            }
+        });
     }
 
     pub(super) fn change_pending_deadlines(&mut self, change: impl Fn(&mut Deadline)) {

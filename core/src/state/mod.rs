@@ -468,6 +468,9 @@ impl ClusterState {
             _ => command,
         };
         let made = next.change_and_follow(self, command)?;
+        if !matches!(deadline, Some(crate::model::deadline::DeadlineChange::Reverted { .. })) {
+            next.record_repetitions(self);
+        }
         if let Some(change) = deadline {
             next.change_deadline(self, change, &command.cause.actor)?;
         }

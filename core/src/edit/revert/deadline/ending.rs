@@ -1,10 +1,11 @@
 //! Derives the batch that ends a change. If the earlier settings of an object no longer fit the state, for example because another
 //! resource has its port, this object gets the next [`Step`], until the batch is accepted.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
 
 use super::{
     Revert,
+    closing::strictest,
     merge::{Merged, Versions, merge, widens},
     start::stays,
 };
@@ -52,6 +53,8 @@ impl Step {
 struct Change {
     before: Option<Spec>,
     after: Option<Spec>,
+    /// As in [`ChangedObject`].
+    repeated: BTreeSet<String>,
 }
 
 /// The settings that the objects get with their current steps.
@@ -137,7 +140,7 @@ impl<'a> Ending<'a> {
 
     /// Adds the settings of one object. Returns false if they would be invalid.
     fn add(&self, attempt: &mut Attempt, key: &Key, step: Step) -> bool {
-        let Change { before, after } = &self.changes[key];
+        let Change { before, after, repeated } = &self.changes[key];
         let current = self.now.spec(key);
         let mut report = |field: &str, resolution| {
             let object = kind_and_name(key, self.now, self.now);
@@ -165,7 +168,7 @@ impl<'a> Ending<'a> {
                 report("", Resolution::Unchanged);
                 return true;
             }
-            (Some(before), None, None) if step <= Step::Closing => Some(before.clone()),
+            (Some(before), None, None) if step == Step::Earlier => Some(before.clone()),
             (Some(before), None, current) => {
                 if current != Some(before) {
                     report("", Resolution::Unchanged);
@@ -187,7 +190,7 @@ impl<'a> Ending<'a> {
             }
             (Some(before), Some(after), Some(current)) => {
                 let versions = Versions { before, after, current };
-                let Merged { mut spec, mut conflicts } = self.edited(versions, step);
+                let Merged { mut spec, mut conflicts } = self.edited(versions, repeated, step);
                 self.withhold_from_former_members(key, &mut spec);
                 if spec != *before && spec != *current && spec.prepare(key, Some(current)).is_err() {
                     return false;
@@ -213,14 +216,14 @@ impl<'a> Ending<'a> {
     }
 
     /// Returns the settings of an object that the change has neither created nor deleted.
-    fn edited(&self, versions: Versions<&Spec>, step: Step) -> Merged {
+    fn edited(&self, versions: Versions<&Spec>, repeated: &BTreeSet<String>, step: Step) -> Merged {
         let Versions { before, after, current } = versions;
         let now = self.now;
-        let Merged { spec, conflicts } = merge(versions, now);
+        let Merged { spec, conflicts } = merge(versions, repeated, now);
         let mut spec = match step {
             Step::Earlier => spec,
-            Step::Closing => without_new_access(&spec, current, now),
-            Step::Restricted => without_new_access(&without_new_access(current, &spec, now), current, now),
+            Step::Closing => strictest(&spec, current, now),
+            Step::Restricted => strictest(&without_new_access(current, &spec, now), current, now),
             Step::Disabled | Step::Unchanged => current.clone(),
         };
         if let (Spec::Resource(spec), Spec::Resource(current)) = (&mut spec, current) {
@@ -256,13 +259,14 @@ impl<'a> Ending<'a> {
     /// operators have changed it again.
     fn restriction(&self, key: &Key) -> Option<Spec> {
         let Key::Restriction(org, host) = key else { return None };
-        let Change { before: Some(before), after: Some(after) } = self.changes.get(key)? else { return None };
+        let Change { before: Some(before), after: Some(after), .. } = self.changes.get(key)? else { return None };
         let current = of_operators(self.now.spec(key));
         let served = self.now.site_resource(org, host).map(|(id, _)| Key::Resource(id));
-        if current != *after && served.is_some_and(|resource| self.changes.contains_key(&resource)) {
+        let change = served.and_then(|resource| self.changes.get(&resource));
+        if change.is_some_and(|change| current != *after || !change.repeated.is_empty()) {
             return None;
         }
-        let merged = merge(Versions { before, after, current: &current }, self.now).spec;
+        let merged = merge(Versions { before, after, current: &current }, &BTreeSet::new(), self.now).spec;
         let declared = RestrictionSpec::at(self.now, org, host).declared;
         let mut restriction = RestrictionSpec { declared, ..RestrictionSpec::of(&merged)?.clone() };
         let granted = &RestrictionSpec::of(&current)?.added.grants;
@@ -335,11 +339,10 @@ fn current_key(now: &ClusterState, key: &Key, change: &Change) -> Key {
 fn stored(object: &ChangedObject) -> Change {
     let kind = object.key.kind();
     let read = |json: &Option<String>| {
-        let spec =
-            json.as_ref().and_then(|json| Spec::from_json(kind, &serde_json::from_str(json).ok()?).ok());
+        let spec = object.read(json.as_deref());
         if kind == Kind::Restriction { Some(of_operators(spec.as_ref())) } else { spec }
     };
-    Change { before: read(&object.before), after: read(&object.after) }
+    Change { before: read(&object.before), after: read(&object.after), repeated: object.repeated.clone() }
 }
 
 /// Returns a restriction without the declaration of the site, which no deadline reverts.
@@ -357,8 +360,9 @@ fn without_earlier_deadlines(now: &ClusterState, deadline: &Deadline, object: &C
         for version in [&mut change.before, &mut change.after] {
             *version = match (&earlier.before, &earlier.after, version.as_ref()) {
                 (Some(before), Some(after), Some(current)) => {
-                    Some(merge(Versions { before, after, current }, now).spec)
+                    Some(merge(Versions { before, after, current }, &earlier.repeated, now).spec)
                 }
+                (None, Some(after @ Spec::Target(_)), Some(current)) if current == after => None,
                 (None, Some(after), Some(current)) if !stays(after.kind()) => {
                     without_creation(after, current)
                 }
@@ -393,7 +397,7 @@ fn disabled(spec: &Spec) -> Option<Spec> {
 }
 
 /// Returns whether a change has added a host name, or has led visitors to another service.
-fn leads_elsewhere(before: &Spec, after: &Spec) -> bool {
+pub(super) fn leads_elsewhere(before: &Spec, after: &Spec) -> bool {
     match (before, after) {
         (Spec::Resource(old), Spec::Resource(new)) => new.names().any(|name| !old.has_name(name)),
         (Spec::Target(old), Spec::Target(new)) => old != new,

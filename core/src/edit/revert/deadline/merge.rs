@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::rules;
 use crate::{
-    model::{AccessSpec, Form, Shape, Spec},
+    model::{AccessSpec, Form, Shape, Spec, deadline::item_name},
     state::{ClusterState, without_new_access},
 };
 
@@ -30,8 +30,9 @@ pub(super) struct Merged {
 
 /// Returns the current settings without the change. They give new access only if the earlier ones did so right after the change,
 /// because only then was the author warned.
-pub(super) fn merge(versions: Versions<&Spec>, state: &ClusterState) -> Merged {
-    if versions.current == versions.after {
+/// `repeated` are the parts that later changes have made again.
+pub(super) fn merge(versions: Versions<&Spec>, repeated: &BTreeSet<String>, state: &ClusterState) -> Merged {
+    if versions.current == versions.after && repeated.is_empty() {
         return Merged { spec: versions.before.clone(), conflicts: Vec::new() };
     }
     let current = versions.current;
@@ -41,7 +42,7 @@ pub(super) fn merge(versions: Versions<&Spec>, state: &ClusterState) -> Merged {
     let json = current.to_json();
     let values = Versions { before: Some(&before), after: Some(&after), current: Some(&json) };
     let [earlier, later] = [true, false].map(|prefers_earlier| {
-        let mut merger = Merger { prefers_earlier, conflicts: &mut conflicts, emptied: &mut emptied };
+        let mut merger = Merger { prefers_earlier, repeated, conflicts: &mut conflicts, emptied: &mut emptied };
         let merged = merger.value(current.kind().shape(), "", values).unwrap_or_default();
         Spec::from_json(current.kind(), &merged).unwrap_or_else(|_| versions.before.clone())
     });
@@ -99,7 +100,24 @@ fn without_replaced_methods(versions: Versions<&Spec>, conflicts: &mut Vec<Strin
             Arc::make_mut(resource).access = access;
         }
     }
+    if let Spec::Resource(earlier) = &mut both[0] {
+        remove_added_methods(&mut Arc::make_mut(earlier).access, &before.access, &after.access);
+    }
     both
+}
+
+/// Removes the methods and people that `new` has in addition to `old`.
+fn remove_added_methods(access: &mut AccessSpec, old: &AccessSpec, new: &AccessSpec) {
+    access.pin.take_if(|pin| new.pin.as_ref() == Some(pin) && old.pin != new.pin);
+    access.password.take_if(|hash| new.password.as_ref() == Some(hash) && old.password != new.password);
+    access.basic.retain(|user, hash| new.basic.get(user) != Some(hash) || old.basic.get(user) == Some(hash));
+    access.guests.retain(|guest| old.guests.contains(guest) || !new.guests.contains(guest));
+    let [was, is] = [old, new].map(|access| access.sign_in.clone().unwrap_or_default());
+    if let Some(named) = &mut access.sign_in {
+        named.users.retain(|id| was.users.contains(id) || !is.users.contains(id));
+        named.roles.retain(|id| was.roles.contains(id) || !is.roles.contains(id));
+        named.members &= was.members || !is.members;
+    }
 }
 
 fn with_methods(access: &AccessSpec, other: &AccessSpec) -> AccessSpec {
@@ -125,6 +143,7 @@ fn is_internal(path: &str) -> bool {
 struct Merger<'a> {
     /// Which value a field with a conflict gets.
     prefers_earlier: bool,
+    repeated: &'a BTreeSet<String>,
     conflicts: &'a mut Vec<String>,
     /// The lists that would allow everything without the items of the change.
     emptied: &'a mut Vec<String>,
@@ -137,7 +156,14 @@ impl Merger<'_> {
         if before == after || current == before {
             return current.cloned();
         }
-        if current == after {
+        let has_parts = |value: Option<&Value>| value.is_some_and(|value| value.is_object() || value.is_array());
+        let is_compound = has_parts(before) && has_parts(after);
+        let is_repeated = !is_compound && self.repeated.contains(&item_name(path, after.unwrap_or(&Value::Null)));
+        if current == after && is_repeated && !is_internal(path) {
+            return self.conflict(path, before.cloned(), current.cloned());
+        }
+        let has_repetition = is_compound && self.repeated.iter().any(|part| part.starts_with(path));
+        if current == after && !has_repetition {
             return before.cloned();
         }
         let is_missing = |value: Option<&Value>| value.is_none_or(Value::is_null);
@@ -197,6 +223,9 @@ impl Merger<'_> {
 
     fn items(&mut self, path: &str, lists: Versions<&[Value]>) -> Vec<Value> {
         let Versions { before, after, current } = lists;
+        let is_removed = |item: &Value| self.repeated.contains(&item_name(path, item)) && !current.contains(item);
+        let rest: Vec<Value> = before.iter().filter(|item| !is_removed(item)).cloned().collect();
+        let before = if rest.len() < before.len() { self.conflict(path, before, &rest[..]) } else { before };
         if ["rules", "access.rules"].contains(&path) {
             let [before, after, current] = [before, after, current].map(texts);
             if let Some(reverted) = rules::revert(&before, &after, &current) {
@@ -213,7 +242,8 @@ impl Merger<'_> {
         if is_unlimited_if_empty(path) {
             if before.is_empty() || after.is_empty() || current.is_empty() {
                 // The later list has replaced a decision about all or none.
-                return self.conflict(path, current.to_vec(), current.to_vec());
+                let rest = if before.is_empty() && !merged.is_empty() { merged } else { current.to_vec() };
+                return self.conflict(path, rest.clone(), rest);
             }
             if merged.is_empty() && returning.is_empty() {
                 self.emptied.push(path.to_owned());

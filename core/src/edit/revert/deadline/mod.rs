@@ -7,6 +7,7 @@
 //! Until then, and without a quorum, each node serves [`closed_at`]: the state without the access that overdue changes have given. It
 //! lifts no restriction, because the node can't know whether the majority has kept the change.
 
+mod closing;
 mod ending;
 mod merge;
 mod rules;
@@ -100,7 +101,8 @@ pub fn overdue(state: &ClusterState, now: Timestamp) -> Vec<&Deadline> {
 #[must_use]
 pub fn closed_at(state: &ClusterState, now: Timestamp) -> ClusterState {
     let mut closed = state.clone();
-    for deadline in overdue(state, now) {
+    // Otherwise, what a later change has added would look like a permanent edit to an earlier one.
+    for deadline in state.deadlines().pending.values().filter(|deadline| deadline.until <= now) {
         closed = Ending::new(&closed, deadline, Step::Closing).prepare().after;
     }
     closed.deadlines = state.deadlines.clone();
@@ -119,7 +121,7 @@ pub(super) fn without_reverted<'a>(then: &'a ClusterState, now: &ClusterState) -
     without(then, |deadline| {
         let is_pending =
             known.pending.get(&deadline.id).is_some_and(|same| same.revision == deadline.revision);
-        !is_pending && !known.kept.contains(&deadline.id)
+        !is_pending && !known.kept.contains(&deadline.revision)
     })
 }
 

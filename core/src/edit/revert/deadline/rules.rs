@@ -61,11 +61,26 @@ pub(super) fn revert(before: &[String], after: &[String], current: &[String]) ->
             None => drop(rules.insert(number, text)),
         }
     }
-    let rules = rules.into_iter().map(|(number, text)| format!("{number}{text}")).collect();
-    Some(RevertedRules { rules, has_conflict })
+    Some(RevertedRules { rules: texts(rules), has_conflict })
 }
 
-/// Inserts a rule at a number that is in use. The following rules keep their order.
+/// Returns `rules` with each rule of `other` that denies, at its number.
+pub(super) fn with_denials(rules: &[String], other: &[String]) -> Vec<String> {
+    let (Some(mut all), Some(other)) = (parse(rules), parse(other)) else { return rules.to_vec() };
+    // An insertion moves only the rules after it.
+    for (number, text) in other.into_iter().rev().filter(|(_, text)| denies(text)) {
+        if all.get(&number) != Some(&text) {
+            insert_before(&mut all, number, text);
+        }
+    }
+    texts(all)
+}
+
+fn texts(rules: Rules<'_>) -> Vec<String> {
+    rules.into_iter().map(|(number, text)| format!("{number}{text}")).collect()
+}
+
+/// Inserts a rule at a number. If that is in use, the following rules move, and keep their order.
 fn insert_before<'a>(rules: &mut Rules<'a>, number: u32, text: &'a str) {
     let mut next = Some(text);
     for at in number..=u32::MAX {

@@ -1,13 +1,15 @@
 //! Checks that a change can be reverted, and judges its revert in advance.
 
-use super::{revert, wrap};
+use std::collections::BTreeSet;
+
+use super::{Revert, ending::leads_elsewhere, merge::widens, revert, wrap};
 use crate::{
-    edit::openings::Opening,
+    edit::openings::{Opening, OpeningKind},
     model::{
         Actor, Batch, Body, FieldChange, Form, Key, Kind, Refusal, Restore, Spec,
         deadline::{DeadlineChange, DeadlineConflict, Payload},
     },
-    state::{ClusterState, SpecChange, kind_and_name, rights::Rights},
+    state::{ClusterState, SpecChange, edits, kind_and_name, rights::Rights},
     values::{Slug, Timestamp, codec::CodecError},
 };
 
@@ -86,7 +88,24 @@ pub fn with_deadline(
     if rights.cluster.is_none() && !is_own_loss {
         after.preview_settings(&revert.batch, author.clone()).map_err(DeadlineError::Forbidden)?;
     }
-    Ok(TemporaryChange { later_openings: revert.openings(&after), staying, bodies: wrap(batch, set)? })
+    Ok(TemporaryChange { later_openings: later_openings(&after, &revert), staying, bodies: wrap(batch, set)? })
+}
+
+/// Returns the access that a revert can give. The judge omits settings without an effect, such as the PIN of a public resource, but
+/// they might have one by then.
+fn later_openings(after: &ClusterState, revert: &Revert) -> Vec<Opening> {
+    let mut openings = revert.openings(after);
+    let judged: BTreeSet<Key> = openings.iter().map(|opening| opening.key.clone()).collect();
+    for change in after.spec_changes(&revert.after).filter(|change| !judged.contains(change.key)) {
+        if let (Some(old @ Spec::Resource(_)), Some(new)) = (change.before, change.after)
+            && (widens(old, new, after) || leads_elsewhere(old, new))
+        {
+            let name = kind_and_name(change.key, after, after);
+            let kind = OpeningKind::Settings(name, edits(change, after, &revert.after));
+            openings.push(Opening { key: change.key.clone(), host: None, former: None, kind });
+        }
+    }
+    openings
 }
 
 /// Returns whether a new object of this kind stays after the deadline. Later objects might belong to it.
