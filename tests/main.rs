@@ -15,6 +15,7 @@ mod cases;
 mod comparison;
 mod copies;
 mod datagrams;
+mod deadlines;
 mod dns;
 mod dns_providers;
 mod floating;

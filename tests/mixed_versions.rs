@@ -1,10 +1,10 @@
 //! A cluster with nodes of a release and of this version keeps equal states, whichever version accepts a change.
 
-use std::process::Command;
+use std::{process::Command, time::Duration};
 
 use pangolin_chaos::{cluster::COMMAND_TIMEOUT, process::run};
 use pangolin_core::values::feature;
-use pangolin_wire::{Client, Health};
+use pangolin_wire::{Client, ClientError, Failure, Health};
 use serde_json::{Value, json};
 
 use crate::{
@@ -48,6 +48,20 @@ async fn move_rule(client: &Client, name: &str) -> Value {
     client.put::<_, Value>(&path, &rule).await.expect("a rule");
     let moved = client.post::<_, Value>(&format!("{path}/7"), &json!({ "priority": 8 })).await;
     moved.expect("moved")["ruleId"].take()
+}
+
+/// Requests a temporary change, which must be refused without any effect.
+async fn refuse_deadline(client: &Client, name: &str) -> Failure {
+    let resource = json!({ "fullDomain": format!("temporary-{name}.demo.test") });
+    let resource: Value = client.put("/org/demo/resource", &resource).await.expect("a resource");
+    let path = format!("/resource/{}/access", resource["resourceId"]);
+    let _: Value = client.post(&path, &json!({ "access": "protected" })).await.expect("protected");
+    let before: Value = client.get(&path).await.expect("the access");
+    let temporary = client.reverting_after(Duration::from_secs(3600));
+    let result = temporary.post::<_, Value>(&path, &json!({ "access": "public" })).await;
+    let Err(ClientError::Refused(failure)) = result else { panic!("not refused: {result:?}") };
+    assert_eq!(client.get::<Value>(&path).await.expect("the access"), before);
+    failure
 }
 
 /// Waits until all nodes report the same hash for a checkpoint after the latest change.
@@ -102,6 +116,10 @@ async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
             }
             assert_eq!(move_rule(&clients[node], &name).await, if level < feature::FOURTH { 8 } else { 7 });
         }
+        let of_new = refuse_deadline(&clients[0], &format!("new{upgraded}")).await;
+        assert_eq!(of_new.reason.as_deref(), Some("upgrade_unfinished"), "{of_new:?}");
+        let of_old = refuse_deadline(&clients[2], &format!("old{upgraded}")).await;
+        assert_eq!(of_old.status, 404, "{of_old:?}");
         compare_states(&clients).await;
         let at_new = pangolinctl(&cluster, 0, &["org", "create", &format!("new{upgraded}")]);
         assert!(at_new.success && at_new.stderr.contains("node n3 (earlier version)"), "{at_new:?}");

@@ -47,11 +47,17 @@ impl Cluster {
     /// Returns what `find` finds in the state. If it finds nothing, this node catches up, and `find` is called again: another node
     /// might have created the object a moment ago.
     pub async fn find<T>(&self, find: impl Fn(&ClusterState) -> Option<T>) -> Option<T> {
-        let state = self.state();
+        let state = self.effective_state();
         match find(&state) {
-            None if self.catch_up(state.revision()).await => find(&self.state()),
+            None if self.catch_up(state.revision()).await => find(&self.effective_state()),
             found => found,
         }
+    }
+
+    /// Returns whether a result of [`Self::effective_state`] is the latest applied state, in which no deadline has closed anything.
+    #[must_use]
+    pub fn is_applied(&self, state: &ClusterState) -> bool {
+        std::ptr::eq(state, std::sync::Arc::as_ptr(&self.state()))
     }
 
     /// Waits until this node has applied everything that any node acknowledged before this call, at most for 1 s.

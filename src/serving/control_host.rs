@@ -65,7 +65,7 @@ impl ControlHost {
     fn alias_of(&self, request: &Request<RequestBody>) -> Option<(HostName, HeaderValue)> {
         let field = || Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok();
         let authority = request.uri().authority().cloned().or_else(field)?;
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let host = authority.host().trim_end_matches('.');
         let alias = state.control_aliases().find(|alias| alias.as_str().eq_ignore_ascii_case(host))?;
         let port = authority.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
@@ -82,7 +82,7 @@ impl ControlHost {
         let has_key = request.headers().contains_key(header::AUTHORIZATION);
         // Cookies and passkeys belong to one name, so browsers must use the control host itself.
         if !has_key && let Some((alias, location)) = self.alias_of(&request) {
-            let is_former = self.cluster.state().former_control_host() == Some(&alias);
+            let is_former = self.cluster.effective_state().former_control_host() == Some(&alias);
             if is_former && AccountPages::serves_at_former_name(request.uri().path()) {
                 return self.accounts.handle(request, peer).await;
             }

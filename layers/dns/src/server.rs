@@ -124,16 +124,17 @@ impl DnsServer {
         Ok((Self { shared, applied: Arc::default() }, task))
     }
 
-    /// Serves `plan`, derived from `revision`, from the next query on. `open` decrypts its keys. Ignores a plan that is
-    /// not newer than the current one, unless a key of that one could not be opened: then it tries again. Encodes
-    /// only the names that differ from the previous plan.
+    /// Serves `plan`, derived from `revision`, from the next query on. `open` decrypts its keys. Ignores a plan with an
+    /// earlier revision. Another plan with the same revision replaces the current one, because a deadline closes access without
+    /// a commit. The same plan only retries keys that could not be opened. Encodes only the names that differ from the previous plan.
     ///
     /// # Errors
     /// The plan is inconsistent. The server continues with the previous one.
     pub fn apply(&self, revision: Revision, plan: &DnsPlan, open: Open<'_>) -> Result<(), DnsError> {
         let mut applied = self.applied.lock();
         let served = self.shared.store.load().revision;
-        if served > Some(revision) || (served == Some(revision) && !applied.keys_missing) {
+        let is_same = served == Some(revision) && applied.plan.as_deref() == Some(plan);
+        if served > Some(revision) || (is_same && !applied.keys_missing) {
             return Ok(());
         }
         applied.open_keys(plan, open);

@@ -175,7 +175,6 @@ fn servfail_before_the_first_plan_and_older_plans_are_ignored() {
     server.apply(at(7), &plan(7), &no_keys).expect("a plan");
     assert_eq!((serial().as_str(), server.revision()), ("7", Some(at(7))));
     server.apply(at(6), &plan(6), &no_keys).expect("ignored");
-    server.apply(at(7), &plan(99), &no_keys).expect("ignored");
     assert_eq!((serial().as_str(), server.revision()), ("7", Some(at(7))));
     server.apply(at(8), &plan(8), &no_keys).expect("a plan that differs by its serial");
     assert_eq!(serial(), "8");
@@ -185,7 +184,8 @@ fn servfail_before_the_first_plan_and_older_plans_are_ignored() {
     let app = zone::host("app.z.test");
     let other = zone("z.test", 0, &[("app.z.test", 15, vec![a("192.0.2.1")])]);
     moved.zones[0].sets.insert(app.clone(), other.sets[&app].clone());
-    server.apply(at(9), &moved, &no_keys).expect("a plan with other sets");
+    server.apply(at(9), &plan(9), &no_keys).expect("a plan");
+    server.apply(at(9), &moved, &no_keys).expect("the same revision with other sets, as after a deadline");
     let app = || by_udp(address, &query("app.z.test.", Rtype::A, None));
     assert_eq!(app(), "NOERROR aa\nan app.z.test. 15 A 192.0.2.1");
 

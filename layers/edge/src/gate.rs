@@ -178,6 +178,8 @@ pub struct ClientPlace {
 pub struct GateVersion {
     /// The revision of the node's state.
     pub revision: Revision,
+    /// The number of temporary changes whose deadlines have passed. Their access ends before a new revision reverts them.
+    pub overdue_changes: usize,
     /// The number of the oldest key with which cookies are accepted.
     pub oldest_key: u32,
 }
@@ -215,6 +217,10 @@ pub trait Gate: Send + Sync + 'static {
 
     /// Checks a share link that the visitor has opened. Access ends when the link expires or is revoked.
     fn link(&self, resource: ResourceId, id: &str) -> Pass;
+
+    /// Returns whether the settings of a resource might be those of a temporary change. Connections that its ports admit now must
+    /// end with that change.
+    fn has_deadline(&self, resource: ResourceId) -> bool;
 
     /// Returns the version of the data behind the answers above.
     fn version(&self) -> GateVersion;

@@ -205,6 +205,8 @@ impl<T: Clone> ByName<T> {
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) revision: Revision,
+    /// Counts the snapshots. Two plans can have the same revision, because a deadline closes access without a commit.
+    pub(crate) number: u64,
     pub(crate) control_host: Option<Box<str>>,
     control_aliases: Vec<Box<str>>,
     routes: ByName<Arc<Route>>,
@@ -270,6 +272,15 @@ impl Snapshot {
             .or_else(|| self.ports.get(&kind).filter(|port| port.route.resource == resource))
     }
 
+    /// Returns the current form of a port from an earlier snapshot, also of one with TLS passthrough.
+    pub(crate) fn successor_of(&self, port: &Port) -> Option<&Arc<Port>> {
+        let resource = port.route.resource;
+        self.port_of(resource, port.kind).or_else(|| {
+            let tls = self.tls.get(port.host.as_str());
+            tls.filter(|tls| tls.kind == port.kind && tls.route.resource == resource)
+        })
+    }
+
     /// Returns whether any port uses TLS passthrough.
     pub(crate) fn passes_tls(&self) -> bool {
         !self.tls.is_empty()
@@ -293,6 +304,7 @@ impl Snapshot {
     ) -> Self {
         let mut snapshot = Self {
             revision,
+            number: former.number + 1,
             control_host: plan.control_host.as_ref().map(|host| host.as_str().into()),
             control_aliases: plan.control_aliases.iter().map(|host| host.as_str().into()).collect(),
             routes: former.routes.clone(),

@@ -100,7 +100,7 @@ impl ConnectorAddresses {
         }
         self.ctx.findings.tunnel_addresses.send_replace(own);
         recent.expire(now);
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         let networks: BTreeSet<_> = recent
             .networks()
             .filter_map(|(site, network)| Some((state.sites().get(&site)?.org.clone(), network)))

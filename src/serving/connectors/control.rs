@@ -51,7 +51,7 @@ pub struct ConnectorBackend {
 impl ConnectorBackend {
     /// The name of this node.
     fn name(&self) -> String {
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         let name = state.nodes().get(&self.ctx.node).map(|node| node.spec.name.to_string());
         name.unwrap_or_else(|| format!("node {}", self.ctx.node))
     }
@@ -64,7 +64,7 @@ impl ConnectorBackend {
         name: Option<String>,
         connector_secret: Digest,
     ) -> Option<(TunnelsChange, String)> {
-        let key = principal::provisioning_key(&self.ctx.cluster.state(), key)?.id.clone();
+        let key = principal::provisioning_key(&self.ctx.cluster.effective_state(), key)?.id.clone();
         let means = format!("provisioning key {key}");
         let connector_id = random_id();
         Some((TunnelsChange::SiteProvisioned { key, name, connector_id, connector_secret }, means))
@@ -77,7 +77,7 @@ impl ConnectorBackend {
         connector_secret: Digest,
     ) -> Option<(TunnelsChange, String)> {
         let site = invitation.site;
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         let known = |secret| principal::knows_invitation(&state, site, secret).then_some(secret);
         let change = match known(invitation.spare_digest()) {
             Some(secret) => TunnelsChange::SpareAdded { site, secret, connector_secret },
@@ -93,7 +93,7 @@ impl ConnectorBackend {
 
 impl SiteControl for ConnectorBackend {
     fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SignedInConnector> {
-        let site = principal::site_of_credentials(&self.ctx.cluster.state(), connector_id, secret)?.id;
+        let site = principal::site_of_credentials(&self.ctx.cluster.effective_state(), connector_id, secret)?.id;
         Some(SignedInConnector { site, secret: principal::digest(secret) })
     }
 
@@ -164,7 +164,7 @@ impl SiteControl for ConnectorBackend {
                 .wait_applied(committed.revision, std::time::Duration::from_secs(2))
                 .await
                 .map_err(|error| failed(error.to_string(), true))?;
-            let state = self.ctx.cluster.state();
+            let state = self.ctx.cluster.effective_state();
             let site = match made {
                 Some(Object::Site(id)) => state.sites().get(&id),
                 _ => None,
@@ -189,7 +189,7 @@ impl SiteControl for ConnectorBackend {
     ) -> BoxFuture<'_, Result<(), RegisterError>> {
         Box::pin(async move {
             // An unchanged connector can register again without a quorum.
-            let known = self.ctx.cluster.state().connectors().get(&site).is_some_and(|connector| {
+            let known = self.ctx.cluster.effective_state().connectors().get(&site).is_some_and(|connector| {
                 connector.tunnel_key == key
                     && connector.version == version
                     && connector.multi_homed == multi_homed
@@ -220,7 +220,7 @@ impl SiteControl for ConnectorBackend {
     }
 
     fn secrets(&self, site: SiteId) -> Option<Vec<Digest>> {
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         state.sites().get(&site).filter(|site| site.enabled).map(|_| state.connector_secrets(site))
     }
 
@@ -238,7 +238,7 @@ impl SiteControl for ConnectorBackend {
     }
 
     fn active_key(&self, site: SiteId) -> Option<TunnelKey> {
-        let connector = self.ctx.cluster.state().connectors().get(&site).cloned()?;
+        let connector = self.ctx.cluster.effective_state().connectors().get(&site).cloned()?;
         let tunnels = self.ctx.reports.tunnels_to(site);
         let alive = tunnels.into_iter().any(|node| !self.ctx.peers.is_suspect(node));
         let connected = self.connectors(site).iter().any(|connector| connector.active);
@@ -263,11 +263,11 @@ impl SiteControl for ConnectorBackend {
     }
 
     fn addresses(&self) -> Option<ClusterAddresses> {
-        ClusterAddresses::of(&self.ctx.cluster.state())
+        ClusterAddresses::of(&self.ctx.cluster.effective_state())
     }
 
     fn reached_at(&self, address: IpAddr) {
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         if state
             .nodes()
             .get(&self.ctx.node)
@@ -286,7 +286,7 @@ impl SiteControl for ConnectorBackend {
     }
 
     fn allows_blueprints(&self, site: SiteId) -> bool {
-        pangolin_core::edit::blueprint::permission(&self.ctx.cluster.state(), site).is_some()
+        pangolin_core::edit::blueprint::permission(&self.ctx.cluster.effective_state(), site).is_some()
     }
 
     fn publish(

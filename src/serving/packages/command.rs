@@ -46,7 +46,7 @@ impl Packages {
         let checksums: Vec<_> =
             preferred.iter().map(|(processor, sha256)| format!("{processor}={sha256}")).collect();
 
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         let mut nodes: Vec<_> =
             state.nodes().values().filter(|node| node.spec.role == NodeRole::Data).collect();
         nodes.sort_by_key(|node| (node.id != self.ctx.node, !node.in_service()));

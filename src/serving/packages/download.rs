@@ -69,7 +69,7 @@ impl Packages {
 
     /// Returns the passes of the site or token that a pass names.
     fn valid_passes(&self, pass: &str) -> Option<Vec<String>> {
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         let now = self.ctx.cluster.log_time();
         let (owner, _) = pass.rsplit_once('-')?;
         if let Some(site) = owner.strip_prefix('s') {

@@ -72,11 +72,11 @@ impl Layers {
     /// # Errors
     /// None. A plan that a layer can't apply is tried again, with a warning.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), std::convert::Infallible> {
-        let mut states = self.ctx.cluster.watch();
+        let mut states = self.ctx.cluster.watch_effective();
         let mut keyrings = self.keyring.watch();
         let mut rollbacks = self.ctx.cluster.rollback();
         let mut stalled = self.ctx.cluster.stalled();
-        let mut former = states.borrow().clone();
+        let mut former = states.current();
         let mut planner = Planner::new(&former, self.ctx.node);
         let mut pacer = Pacer::default();
         let mut ended = Instant::now();
@@ -87,7 +87,8 @@ impl Layers {
             // Before the state, so that the end of a loss is never used with an older one.
             let is_stalled = *stalled.borrow_and_update();
             let is_outdated = rollbacks.borrow_and_update().is_outdated() || is_stalled;
-            let state = states.borrow_and_update().clone();
+            // A deadline changes the plan without a new revision.
+            let state = states.current();
             planner.update(&state);
             // Connectors' sockets also check their credentials, which the plan does not contain.
             let sites_changed = former.sites() != state.sites() || former.connectors() != state.connectors();
@@ -148,7 +149,7 @@ impl Layers {
         for problem in self.edge.apply(revision, &plan.edge, &open) {
             warn!(%revision, %problem, "failed to apply the plan to the edge");
         }
-        self.edge.set_cluster(self.ctx.cluster.state().cluster().map(|cluster| cluster.id));
+        self.edge.set_cluster(self.ctx.cluster.effective_state().cluster().map(|cluster| cluster.id));
         super::proofs::apply(&self.edge, &plan.edge.proofs, &self.keyring.now());
         self.edge_plan.store(Arc::new(plan.edge.clone()));
         self.reached.send_replace(revision);
@@ -204,7 +205,7 @@ impl LiveUpdates {
         let mut known_sites = None;
         let mut carried = BTreeSet::new();
         let mut gone = BTreeSet::new();
-        let mut states = self.ctx.cluster.watch();
+        let mut states = self.ctx.cluster.watch_effective();
         let mut remote = RemoteSites::default();
         let mut period = None;
         let mut keyrings = self.keyring.watch();
@@ -217,7 +218,7 @@ impl LiveUpdates {
                 known_health.clone_from(&health);
                 self.edge.set_target_health(health);
             }
-            remote.update(self.ctx.cluster.state());
+            remote.update(states.current());
             let unreachable = self.unreachable_sites(&remote.ids);
             if known_sites.as_ref() != Some(&unreachable) {
                 known_sites = Some(unreachable.clone());
@@ -267,7 +268,7 @@ impl LiveUpdates {
                     Ok(()) = keyrings.changed() => keyrings.mark_changed(),
                     Ok(()) = peers.changed() => {}
                     Ok(()) = tunnels.changed() => {}
-                    Ok(()) = states.changed() => if !remote.update(self.ctx.cluster.state()) {
+                    Ok(()) = states.changed() => if !remote.update(states.current()) {
                         self.update_dns();
                         continue;
                     },
@@ -319,7 +320,7 @@ impl LiveUpdates {
         let mut own = Vec::new();
         let mut names = BTreeSet::new();
         if !contact {
-            let state = self.ctx.cluster.state();
+            let state = self.ctx.cluster.effective_state();
             let tunnels = self.tunnel.seen();
             let tunnels = tunnels.borrow();
             let local = |site| state.local_nodes(site);

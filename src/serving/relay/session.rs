@@ -94,7 +94,7 @@ impl Session {
     }
 
     fn limit_to_target(&self) -> Limit {
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         let has_tunnel = state.local_nodes(self.site).is_none();
         let connector = state.connectors().get(&self.site).filter(|_| has_tunnel);
         if connector.is_some_and(|connector| is_old_connector(&connector.version)) {

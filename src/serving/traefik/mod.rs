@@ -120,7 +120,7 @@ impl TraefikSync {
 
     fn write(&self, plan: &EdgePlan) -> Result<(), String> {
         let certificates =
-            self.certificates.lock().select(plan, &self.cluster.state(), &self.keyring.now())?;
+            self.certificates.lock().select(plan, &self.cluster.effective_state(), &self.keyring.now())?;
         let document = document::build(&self.config, plan, &self.client, certificates);
         // JSON is also YAML. Indented, it has no two braces in a row, which would begin an action of a Go template.
         TraefikFile::new(&self.config.directory, &self.node).replace(&format!("{document:#}\n"))

@@ -87,7 +87,7 @@ impl DeviceDns {
     async fn reply(&self, device: &Device, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let query = DeviceQuery::read(query).filter(|_| device.admit_query())?;
         let private = {
-            let state = self.ctx.cluster.state();
+            let state = self.ctx.cluster.effective_state();
             let profile = state.vpn().profiles.get(&profile_id(device.key))?;
             let responds = |node| {
                 !if node == self.ctx.node {

@@ -86,13 +86,13 @@ impl Flows {
     }
 
     fn is_for_network(&self, address: Ipv4Addr) -> bool {
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         !self.range.contains(&address)
             || self.resource_at(&state, address).is_some_and(|id| state.network_of(id).is_some())
     }
 
     fn admit(&self, flow: &NewFlow, peer: SocketAddr) -> Option<VpnFlow> {
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         let resource = state.resources().get(&self.resource_at(&state, *flow.to.ip())?)?;
         let kind =
             if matches!(flow.kind, FlowKind::Tcp(_)) { PortKind::Tcp } else { PortKind::Udp }(flow.to.port());
@@ -101,7 +101,7 @@ impl Flows {
     }
 
     fn admit_to_network(&self, flow: &NewFlow, peer: SocketAddr) -> Result<NetworkFlow, FlowFailure> {
-        let state = self.ctx.cluster.state();
+        let state = self.ctx.cluster.effective_state();
         let (id, address) =
             destination(&state, &profile_id(flow.device.key), *flow.to.ip()).ok_or(FlowFailure::Refused)?;
         let resource = state.resources().get(&id).ok_or(FlowFailure::Refused)?;

@@ -13,6 +13,7 @@ use pangolin_core::{
     model::{access::profile_id, record::TunnelKey},
 };
 use pangolin_edge::Edge;
+use pangolin_raft::EffectiveStates;
 use pangolin_tunnel::{
     SecretKey, SiteEndpoints, TunnelError,
     gateway::{Gateway, GatewayConfig},
@@ -71,10 +72,10 @@ impl VpnTask {
     /// # Errors
     /// None. A gateway that can't start is a problem in the report of the node.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let mut states = self.ctx.cluster.watch();
+        let mut states = self.ctx.cluster.watch_effective();
         let report = &self.ctx.findings.gateway;
         while !shutdown.is_cancelled() {
-            let state = states.borrow_and_update().clone();
+            let state = states.current();
             let Some(assignment) = self.assignment(&state) else {
                 self.ctx.progress.vpn.send_replace(state.revision());
                 drop(state);
@@ -90,7 +91,7 @@ impl VpnTask {
                 // Without a gateway, no device gets access, so nobody needs to wait for it.
                 let follow = async {
                     loop {
-                        self.ctx.progress.vpn.send_replace(states.borrow_and_update().revision());
+                        self.ctx.progress.vpn.send_replace(states.current().revision());
                         next_state(&mut states).await;
                     }
                 };
@@ -173,12 +174,12 @@ impl VpnTask {
     }
 
     async fn follow_profiles(&self, gateway: &Gateway, assignment: Assignment) -> Result<(), TunnelError> {
-        let mut states = self.ctx.cluster.watch();
+        let mut states = self.ctx.cluster.watch_effective();
         let mut known = None;
         let mut sampling = interval(SAMPLE_INTERVAL);
         sampling.reset();
         loop {
-            let state = states.borrow_and_update().clone();
+            let state = states.current();
             if self.assignment(&state) != Some(assignment) {
                 return Ok(());
             }
@@ -211,7 +212,7 @@ impl VpnTask {
 }
 
 /// Waits for a change of the state. After the end of the cluster, there is none.
-async fn next_state(states: &mut watch::Receiver<Arc<ClusterState>>) {
+async fn next_state(states: &mut EffectiveStates) {
     if states.changed().await.is_err() {
         std::future::pending().await
     }

@@ -49,7 +49,7 @@ pub struct Factors {
 impl AccountPages {
     /// Returns how a user can confirm a session. `None`: only by signing in again.
     pub fn factors(&self, user: UserId) -> Option<Factors> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let mut passkeys = state.identity().passkeys.iter();
         let has_passkey =
             passkeys.any(|(id, key)| key.user == user && state.passkey_host(id) == control_host(&state));
@@ -76,7 +76,7 @@ impl AccountPages {
         authority: String,
         peer: IpAddr,
     ) -> Result<(), ConfirmationError> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let request = PageRequest::of_form(form, authority, peer);
         self.factors(user).ok_or(ConfirmationError::NoFactor)?;
         let (factor, proved) = if request.form.find("code").is_some() {

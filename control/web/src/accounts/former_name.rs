@@ -25,7 +25,7 @@ impl AccountPages {
         request: &PageRequest,
         destination: Option<&Destination>,
     ) -> Option<(String, String)> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let second = state
             .second_name()
             .filter(|second| second.passkeys.iter().any(|id| state.identity().passkeys.contains_key(id)))?;
@@ -34,7 +34,7 @@ impl AccountPages {
     }
 
     pub(super) fn ask_former_passkey(&self, request: &PageRequest) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let destination = Destination::read(&request.form);
         let former =
             state.former_control_host().filter(|host| request.address_at(host, "") == request.address(""));
@@ -50,7 +50,7 @@ impl AccountPages {
 
     /// Only the former name can send this form. Otherwise, any site could sign a visitor in to another person's account.
     pub(super) fn confirm_former_passkey(&self, request: &PageRequest) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let page = match state
             .former_control_host()
             .filter(|host| request.origin == request.address_at(host, ""))

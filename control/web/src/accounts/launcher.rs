@@ -98,7 +98,7 @@ pub(crate) fn is_in_launcher(state: &ClusterState, user: &User, resource: &Resou
 
 impl AccountPages {
     pub(super) async fn show_applications(&self, request: &PageRequest, login: &Login) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = &login.user;
         let search = request.form.get("q").trim().to_lowercase();
         let own: BTreeSet<_> = applications_of(&state, user).map(|resource| resource.id).collect();
@@ -129,7 +129,7 @@ impl AccountPages {
     }
 
     pub(super) fn web_manifest(&self) -> String {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let name =
             state.cluster_spec().and_then(|spec| spec.operator_name.as_deref()).unwrap_or("Applications");
         let icon = json!({ "src": HOME_SCREEN_ICON, "sizes": "any", "type": "image/svg+xml" });

@@ -45,7 +45,7 @@ impl AccountPages {
                 "It was already used, has expired, or is incomplete. Ask an administrator for a new one.";
             return message(StatusCode::NOT_FOUND, "This link is not valid", text);
         };
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let known = user.and_then(|user| state.users().get(&user));
         let welcome = known.filter(|user| state.is_unused(user.id)).and_then(|user| {
             let sender = state.creator_of_link(&id).and_then(|id| state.users().get(&id));
@@ -90,7 +90,7 @@ impl AccountPages {
             Err(ChangeFailure::Refused(refusal)) => return form(Some(&refusal.to_string())),
             Err(ChangeFailure::Unavailable) => return unavailable(),
         };
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = known.map(|user| user.id).or_else(|| state.user_with_email(&email).map(|user| user.id));
         let Some(user) = user else { return self.ask_password(request, None, None) };
         let dashboard = Destination::dashboard(&state, if known.is_none() { FIRST_RUN } else { HOME });

@@ -106,7 +106,7 @@ impl AccountPages {
     }
 
     pub(super) fn ask_before_leaving(&self, request: &PageRequest, login: &Login) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = login.user.id;
         let chosen = request.form.get("org");
         let Some(membership) = memberships(&state, user).into_iter().find(|own| own.org == chosen) else {
@@ -127,7 +127,7 @@ impl AccountPages {
     }
 
     pub(super) async fn leave(&self, request: &PageRequest, login: &Login) -> Result<&'static str, Failure> {
-        if !memberships(&self.cluster.state(), login.user.id)
+        if !memberships(&self.cluster.effective_state(), login.user.id)
             .iter()
             .any(|own| own.org == request.form.get("org"))
         {

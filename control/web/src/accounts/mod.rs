@@ -182,7 +182,7 @@ impl AccountPages {
         self.activity.record(
             session,
             peer.ip().to_canonical(),
-            &self.cluster.state().settings()?.control_host,
+            &self.cluster.effective_state().settings()?.control_host,
         );
         Some(session)
     }
@@ -202,10 +202,10 @@ impl AccountPages {
         let request = match PageRequest::read(request, peer, &self.cluster).await {
             Ok(request) => request,
             Err((status, text)) => {
-                return finish(message(status, "This request is not possible", text), &self.cluster.state());
+                return finish(message(status, "This request is not possible", text), &self.cluster.effective_state());
             }
         };
-        if let (Some(login), Some(settings)) = (&request.login, self.cluster.state().settings()) {
+        if let (Some(login), Some(settings)) = (&request.login, self.cluster.effective_state().settings()) {
             self.activity.record((login.user.id, login.id), request.peer, &settings.control_host);
         }
         routed.extensions_mut().insert::<routes::Call>((Arc::clone(self), Arc::new(request)));
@@ -245,7 +245,7 @@ impl AccountPages {
         body: Body,
     ) -> Result<Revision, ChangeFailure> {
         let cause = Cause::new(Actor::User(user), reason);
-        let fence = self.cluster.state().account_fence(user, proved);
+        let fence = self.cluster.effective_state().account_fence(user, proved);
         self.propose(Proposal { request, cause, fence, body }).await.map(|(revision, _)| revision)
     }
 

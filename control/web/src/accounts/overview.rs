@@ -46,7 +46,7 @@ impl AccountPages {
         login: &Login,
         done: Result<&str, &str>,
     ) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = login.user.id;
         let now = clock::now();
         let Some(current) = state.accounts().sessions.get(&(user, login.id)) else {

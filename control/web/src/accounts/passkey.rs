@@ -38,7 +38,7 @@ fn bytes(request: &PageRequest, field: &str) -> Vec<u8> {
 impl AccountPages {
     /// Returns a challenge for a user, or for anyone who wants to sign in (user 0).
     pub(super) fn challenge(&self, user: UserId) -> Option<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let scope = Scope { browser: Some(PURPOSE), ..super::sign_in::proof_scope(control_host(&state)?) };
         let visit = UserVisit { user, session: new_id(), revision: state.revision() };
         Some(self.proofs.sign(scope, &Visit::User(visit), clock::now() + CHALLENGE_LIFETIME))
@@ -46,7 +46,7 @@ impl AccountPages {
 
     /// Returns the future session and the revision of a challenge that this cluster has issued for the user.
     pub(super) fn answered(&self, challenge: &str, user: UserId) -> Option<UserVisit> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let text = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(challenge).ok()?).ok()?;
         let scope = Scope { browser: Some(PURPOSE), ..super::sign_in::proof_scope(control_host(&state)?) };
         match self.proofs.read(scope, clock::now(), &text)? {
@@ -61,7 +61,7 @@ impl AccountPages {
         request: &PageRequest,
         destination: Option<&Destination>,
     ) -> Option<PasskeyForm> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         if state.identity().passkeys.is_empty() {
             return None;
         }
@@ -77,7 +77,7 @@ impl AccountPages {
 
     /// Returns the form that adds a passkey.
     pub(super) fn new_passkey(&self, login: &Login) -> Option<PasskeyForm> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let own = state.identity().passkeys.iter().filter(|(_, passkey)| passkey.user == login.user.id);
         Some(PasskeyForm {
             action: format!("{ACCOUNT}/passkey"),
@@ -96,7 +96,7 @@ impl AccountPages {
         login: &Login,
     ) -> Result<&'static str, Failure> {
         self.need_proof(login)?;
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let Some(host) = control_host(&state) else { return Err(Failure::Unavailable) };
         let expected = Expected { host: host.as_str(), origin: &request.address("") };
         let algorithm = request.form.get("algorithm").parse().unwrap_or_default();
@@ -140,7 +140,7 @@ impl AccountPages {
 
     /// Returns the user of a valid signature, the challenge that it covers, and the proof. Others are recorded.
     pub(super) fn verify_passkey(&self, request: &PageRequest) -> Option<(UserId, String, SecondFactor)> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let id = bytes(request, "id");
         let refuse = |reason: &str| {
             self.records.sign_in_refused("passkey", "somebody with a passkey", request.peer, reason);

@@ -102,7 +102,7 @@ impl AccountPages {
                 "Sign in with another one.",
             );
         };
-        let client = match self.providers.client(&self.cluster.state(), &self.keys.now(), &id, &provider) {
+        let client = match self.providers.client(&self.cluster.effective_state(), &self.keys.now(), &id, &provider) {
             Ok(client) => client,
             Err(error) => {
                 self.providers.warn(&id, "an identity provider can't be used", &error.to_string());

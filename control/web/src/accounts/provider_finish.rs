@@ -63,7 +63,7 @@ fn remedy(refusal: &Refusal) -> &'static str {
 impl AccountPages {
     /// Returns the signed-in user, if the session can add a credential.
     pub(super) fn user_who_can_link(&self, request: &PageRequest) -> Option<UserId> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let login = request.login.as_ref()?;
         let session = state.accounts().sessions.get(&(login.user.id, login.id))?;
         let is_proved = state.missing_proof(login.user.id, session, clock::now()).is_none();

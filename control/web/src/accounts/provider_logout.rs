@@ -29,7 +29,7 @@ impl AccountPages {
         let logout = async {
             let client = self
                 .providers
-                .client(&self.cluster.state(), &self.keys.now(), &id, &provider)
+                .client(&self.cluster.effective_state(), &self.keys.now(), &id, &provider)
                 .map_err(|error| error.to_string())?;
             client.logout(request.form.get("logout_token")).await.map_err(|error| error.to_string())
         };
@@ -48,7 +48,7 @@ impl AccountPages {
             let is_user = subject.as_ref().is_none_or(|subject| *subject == known.subject);
             known.provider == id && is_user && (session.is_none() || session == known.session)
         };
-        if self.cluster.state().identity().sessions.values().any(is_named) {
+        if self.cluster.effective_state().identity().sessions.values().any(is_named) {
             let reason = format!("logout at {id}");
             let change = IdentityChange::SessionsEnded { provider: id, subject, session };
             if self.commit(None, &reason, None, Body::Identity(Box::new(change))).await.is_err() {

@@ -171,7 +171,7 @@ pub(super) async fn login(cluster: &Cluster, headers: &HeaderMap) -> Option<Logi
     if cluster.state().revision() < revision {
         let _ = cluster.wait_applied(revision, APPLY_TIMEOUT).await;
     }
-    let state = cluster.state();
+    let state = cluster.effective_state();
     let session = state.accounts().sessions.get(&(user, id)).filter(|known| known.until > clock::now())?;
     verify_slices_are_equal(&session.secret.0, &principal::digest(secret).0).ok()?;
     let user = state.users().get(&user)?.clone();

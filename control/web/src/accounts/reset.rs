@@ -76,7 +76,7 @@ impl AccountPages {
     }
 
     async fn mail_link(&self, email: &str) -> Result<(), String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let found = state.user_with_email(email).zip(state.identity().mail.as_ref());
         let Some((user, _)) = found.filter(|(user, _)| {
             state.allows_reset_by_mail(user.id) && self.mailed.admit(Instant::now(), user.id)

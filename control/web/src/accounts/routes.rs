@@ -138,7 +138,7 @@ fn post(path: BoxedFilter<()>, handler: Handler) -> Route {
         if !request.is_same_origin {
             let text = "Open the address again, and send the form from there.";
             let page = message(StatusCode::FORBIDDEN, "The form was not sent from this page", text);
-            return with_operator(page, &pages.cluster.state());
+            return with_operator(page, &pages.cluster.effective_state());
         }
         // Another node might have just stored a new password. Requests with a session have caught up before.
         if request.login.is_none() {
@@ -158,11 +158,11 @@ async fn respond((pages, request): Call, handler: Handler) -> Response<String> {
         (Public(handler), _) => handler(&pages, &request).await,
         (User(handler), Some(login)) => handler(&pages, &request, login).await,
         (User(_), None) if request.path == super::DEVICES => {
-            see_other(&request.address(&super::vpn::sign_in_address(&pages.cluster.state())), None)
+            see_other(&request.address(&super::vpn::sign_in_address(&pages.cluster.effective_state())), None)
         }
         (User(_), None) => see_other(&request.address(SIGN_IN), None),
     };
-    with_operator(response, &pages.cluster.state())
+    with_operator(response, &pages.cluster.effective_state())
 }
 
 fn not_found() -> Reply<'static> {

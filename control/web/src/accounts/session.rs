@@ -116,7 +116,7 @@ impl AccountPages {
             }
         }
         // An attempt whose result was lost can have opened the session.
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let known = state.accounts().sessions.get(&(user, id));
         let is_open = known.is_some_and(|known| known.secret == new.session.secret);
         let email = state.users().get(&user).map_or("", |user| user.email.as_str());
@@ -158,7 +158,7 @@ impl AccountPages {
         if let Some(to) = destination.filter(|to| to.is_authorization()) {
             return see_other(&request.address(&to.path), None);
         }
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         if let Some(to) =
             destination.filter(|to| state.settings().is_some_and(|own| own.control_host == to.host))
         {
@@ -217,7 +217,7 @@ impl AccountPages {
         login: &Login,
         destination: Option<&Destination>,
     ) -> Response<String> {
-        if self.cluster.state().has_passkey(login.user.id) {
+        if self.cluster.effective_state().has_passkey(login.user.id) {
             return self.ask_again(request, login, destination, None);
         }
         // The session would have two factors if the user had an authenticator app.
@@ -226,7 +226,7 @@ impl AccountPages {
 
     /// Returns the sessions that a sign-out ends: that of the login cookie, and that of the application.
     pub(super) fn sessions_to_end(&self, request: &PageRequest) -> Vec<(UserId, SessionId)> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let mut sessions = Vec::from_iter(request.login.as_ref().map(|login| (login.user.id, login.id)));
         let read =
             |host| self.codes.read(sign_out_scope(host), clock::now(), request.form.get(APPLICATION_SESSION));
@@ -252,7 +252,7 @@ impl AccountPages {
 
     /// Shows the page to which the "Sign out" links of applications lead.
     pub(super) fn ask_sign_out(&self, request: &PageRequest) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let destination = Destination::read(&request.form);
         let Some(user) = self.sessions_to_end(request).first().and_then(|(user, _)| state.users().get(user))
         else {

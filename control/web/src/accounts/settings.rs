@@ -56,7 +56,7 @@ impl AccountPages {
 
     /// Returns the session if the user has recently signed in with the strongest factor of the account.
     pub(super) fn need_proof(&self, login: &Login) -> Result<Session, Failure> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let session = state.accounts().sessions.get(&(login.user.id, login.id));
         let session = session.ok_or_else(|| Failure::text("Your session has ended."))?;
         match state.missing_proof(login.user.id, session, clock::now()) {
@@ -71,7 +71,7 @@ impl AccountPages {
         request: &PageRequest,
         login: &Login,
     ) -> Result<&'static str, Failure> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = login.user.id;
         let mut own = state.credentials_of(user).into_iter().map(|credential| credential.id);
         let removed = |credential| {
@@ -118,7 +118,7 @@ impl AccountPages {
         login: &Login,
     ) -> Result<&'static str, Failure> {
         self.need_proof(login)?;
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         if state.has_password(login.user.id) {
             let credentials = state.accounts().credentials.get(&login.user.id);
             let current = request.form.get("current");
@@ -170,7 +170,7 @@ impl AccountPages {
         let known = totp::read_secret(request.form.get("secret")).filter(|_| error.is_some());
         let secret = known.map_or_else(|| random::<{ totp::SECRET_LEN }>().map(|bytes| bytes.to_vec()), Some);
         let Some(secret) = secret else { return unavailable() };
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let operator = state.cluster_spec().and_then(|spec| spec.operator_name.as_ref());
         // In the label of an app, a colon ends the issuer.
         let issuer = operator.map(|name| name.replace(':', " "));
@@ -192,7 +192,7 @@ impl AccountPages {
     pub(super) async fn set_second_factor(&self, request: &PageRequest, login: &Login) -> Response<String> {
         let user = login.user.id;
         let Ok(current) = self.need_proof(login) else { return self.show_new_factor(request, login, None) };
-        if self.cluster.state().has_authenticator(user) {
+        if self.cluster.effective_state().has_authenticator(user) {
             let error = "You already have an authenticator app. Remove it first.";
             return self.show_account(request, login, Err(error));
         }
@@ -217,7 +217,7 @@ impl AccountPages {
         let destination = Destination::read(&request.form);
         let next =
             Destination::keep(destination.as_ref(), if destination.is_some() { SIGN_IN } else { ACCOUNT });
-        let goal = Destination::goal(destination.as_ref(), &self.cluster.state());
+        let goal = Destination::goal(destination.as_ref(), &self.cluster.effective_state());
         with_cookies(html(StatusCode::OK, setup::recovery_codes(&codes, goal, &next)), [cookie])
     }
 
@@ -226,7 +226,7 @@ impl AccountPages {
         request: &PageRequest,
         login: &Login,
     ) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = login.user.id;
         let removed = async {
             // After the loss of the phone, a passkey or a recovery code has opened the session.

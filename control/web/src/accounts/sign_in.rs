@@ -63,7 +63,7 @@ impl AccountPages {
         request: &PageRequest,
         destination: Option<&Destination>,
     ) -> Option<Response<String>> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let to = destination.filter(|_| request.form.find(SIGNED_OUT).is_none())?;
         let resource = state
             .resource_for(&to.host)
@@ -84,7 +84,7 @@ impl AccountPages {
         destination: Option<&Destination>,
         reason: Option<&str>,
     ) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = login.user.id;
         let session = state.accounts().sessions.get(&(user, login.id));
         // With two factors, the user might have a provider that confirms both.
@@ -105,7 +105,7 @@ impl AccountPages {
         destination: Option<&Destination>,
         error: Option<&str>,
     ) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let goal = Destination::goal(destination, &state);
         let destination = destination.filter(|_| goal != Goal::Account);
         let providers = state.identity().providers.iter();
@@ -172,7 +172,7 @@ impl AccountPages {
         let destination = Destination::read(&request.form);
         let email = request.form.get("email");
         let password = request.form.get("password");
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let known = state.user_with_email(email);
         let known = known.and_then(|user| Some((user.id, state.accounts().credentials.get(&user.id)?)));
         let credentials = known.map(|(_, credentials)| credentials);
@@ -207,7 +207,7 @@ impl AccountPages {
         second_factor: Option<SecondFactor>,
         destination: Option<&Destination>,
     ) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         if !state.identity().sessions.contains_key(&(user, session)) {
             return self.ask_password(request, destination, Some("Signing in has failed. Try again."));
         }
@@ -224,7 +224,7 @@ impl AccountPages {
         second_factor: Option<SecondFactor>,
         destination: Option<&Destination>,
     ) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         if state.has_authenticator(proved.user) && second_factor.is_none() && !state.is_suspended(proved.user)
         {
             let proof = control_host(&state).map(|host| {
@@ -246,7 +246,7 @@ impl AccountPages {
         let destination = Destination::read(&request.form);
         let destination = destination.as_ref();
         let proof = request.form.get("proof");
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let visit =
             control_host(&state).and_then(|host| self.proofs.read(proof_scope(host), clock::now(), proof));
         let is_current = |proved: &UserVisit| !state.account_changed_after(proved.user, proved.revision);

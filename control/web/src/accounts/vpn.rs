@@ -43,7 +43,7 @@ impl AccountPages {
         login: &Login,
         done: Result<&str, &str>,
     ) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = &login.user;
         let now = clock::now();
         let mut networks = state.credentials_of(user.id);
@@ -76,7 +76,7 @@ impl AccountPages {
             "add" => self.add_profile(request, login).await,
             "complete" => self.complete_profile(request, login).await,
             "settings" => {
-                vpn_networks::show_settings(&self.cluster.state(), &login.user, request.form.get("id"), false)
+                vpn_networks::show_settings(&self.cluster.effective_state(), &login.user, request.form.get("id"), false)
             }
             "unlock" => self.unlock_profile(request, login).await.map(show),
             "admit" => self.admit_network(request, login).await.map(show),
@@ -91,7 +91,7 @@ impl AccountPages {
 
     /// Returns for each application in the VPN whether the limit of its organisation has ended a session.
     fn ended_by_limits(&self, login: &Login) -> Vec<bool> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let has_ended = |resource| {
             state.access_end(login.user.id, login.id, resource).is_some_and(|end| end <= clock::now())
         };
@@ -108,7 +108,7 @@ impl AccountPages {
     async fn add_profile(&self, request: &PageRequest, login: &Login) -> Result<Response<String>, Failure> {
         self.need_current_session(login)?;
         // Otherwise anyone with an account could use the resolvers of the nodes.
-        if !offers(&self.cluster.state(), &login.user).vpn {
+        if !offers(&self.cluster.effective_state(), &login.user).vpn {
             return Err(Failure::text("None of your applications uses the VPN. Ask an administrator."));
         }
         let (private_key, public_key) =
@@ -122,9 +122,9 @@ impl AccountPages {
             session: Some(login.id),
         };
         let names_only = request.form.get("reach") == "names";
-        let change = vpn_networks::addition(&self.cluster.state(), &login.user, profile, names_only);
+        let change = vpn_networks::addition(&self.cluster.effective_state(), &login.user, profile, names_only);
         self.change_own(request, login, "added a VPN profile", Body::Vpn(change.into())).await?;
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let id = profile_id(public_key);
         let (setup, profile) =
             state.enabled_vpn().zip(state.vpn().profiles.get(&id)).ok_or(Failure::Unavailable)?;
@@ -153,7 +153,7 @@ impl AccountPages {
 
     /// Admits only the address of the request itself, so that no link or form can name another one.
     async fn admit_network(&self, request: &PageRequest, login: &Login) -> Result<&'static str, Failure> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = &login.user;
         let id = request.form.get("id").parse().ok();
         let found = state.admitting_resources_of(user).find(|(resource, _)| Some(resource.id) == id);

@@ -141,7 +141,7 @@ impl AccountPages {
         request: &PageRequest,
         login: &Login,
     ) -> Result<Response<String>, Failure> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let user = &login.user;
         let id = request.form.get("id");
         let profile = own_profile(&state, user, id)?;
@@ -150,6 +150,6 @@ impl AccountPages {
         let routes = wanted_routes(&state, user, state.profile_routes(id));
         let change = VpnChange::ProfileCompleted(user.id, id.to_owned(), routes);
         self.change_own(request, login, "completed a VPN profile", Body::Vpn(change.into())).await?;
-        show_settings(&self.cluster.state(), user, id, has_new_gateways)
+        show_settings(&self.cluster.effective_state(), user, id, has_new_gateways)
     }
 }

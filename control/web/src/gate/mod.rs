@@ -42,7 +42,8 @@ use pangolin_core::{
         Pass,
         device::{ClientCertificate, ClientDevice, DeviceProblem},
     },
-    model::traffic::PortKind,
+    edit::revert::deadline::overdue,
+    model::{Key, traffic::PortKind},
 };
 use pangolin_edge::{
     ClientPlace, EdgeBody, Gate, GateVersion, OWN_PATHS, PasswordCheck, PersonalToken, PlaceQuery,
@@ -60,6 +61,9 @@ use visit::{CODES, COOKIES, LIFETIME, Scope, SignedVisits};
 use crate::{
     accounts::DEVICES, clock, cookies, form::Form, health::SignInHealth, keys::Keys, templates::vpn,
 };
+
+/// For this time after a revert, the edge might still admit clients with the earlier plan.
+const PLAN_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// Returns the location of a client.
 type Locate = Box<dyn Fn(IpAddr, PlaceQuery) -> ClientPlace + Send + Sync>;
@@ -197,15 +201,20 @@ impl Gate for NodeGate {
     }
 
     fn session(&self, resource: ResourceId, visit: &UserVisit) -> SessionState {
-        self.sessions.get(&self.cluster.state(), resource, visit)
+        let state = self.cluster.effective_state();
+        // Results are remembered by revision, and a deadline closes access without a new one.
+        if state.next_deadline().is_some() && !self.cluster.is_applied(&state) {
+            return users::session(&state, resource, visit);
+        }
+        self.sessions.get(&state, resource, visit)
     }
 
     fn personal_token(&self, resource: ResourceId, token: &PersonalToken) -> SessionState {
-        users::personal_token(&self.cluster.state(), resource, token)
+        users::personal_token(&self.cluster.effective_state(), resource, token)
     }
 
     fn profile(&self, resource: ResourceId, id: &str) -> SessionState {
-        users::profile(&self.cluster.state(), resource, id).unwrap_or(SessionState::Ended)
+        users::profile(&self.cluster.effective_state(), resource, id).unwrap_or(SessionState::Ended)
     }
 
     fn admitted_until(
@@ -214,11 +223,11 @@ impl Gate for NodeGate {
         port: Option<PortKind>,
         client: IpAddr,
     ) -> Option<Timestamp> {
-        self.cluster.state().admitted_until(resource, port, client)
+        self.cluster.effective_state().admitted_until(resource, port, client)
     }
 
     fn is_suspended(&self, email: &str) -> bool {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         state.user_with_email(email).is_some_and(|user| state.is_suspended(user.id))
     }
 
@@ -228,16 +237,26 @@ impl Gate for NodeGate {
         certificate: &ClientCertificate,
         is_trusted: bool,
     ) -> ClientDevice {
-        self.cluster.state().client_device(resource, certificate, is_trusted)
+        self.cluster.effective_state().client_device(resource, certificate, is_trusted)
     }
 
     fn link(&self, resource: ResourceId, id: &str) -> Pass {
-        links::opened(&self.cluster.state(), resource, id)
+        links::opened(&self.cluster.effective_state(), resource, id)
+    }
+
+    fn has_deadline(&self, resource: ResourceId) -> bool {
+        let state = self.cluster.effective_state();
+        let key = Key::Resource(resource);
+        let ended = state.deadlines().ended.values();
+        let mut recent = ended.filter(|ended| !ended.is_kept && state.time().since(ended.at) < PLAN_DELAY_MAX);
+        state.deadlines_with(&key).next().is_some() || recent.any(|ended| ended.deadline.object(&key).is_some())
     }
 
     fn version(&self) -> GateVersion {
         let oldest_key = self.keys.now().numbers().min().unwrap_or_default();
-        GateVersion { revision: self.cluster.state().revision(), oldest_key }
+        let state = self.cluster.effective_state();
+        let overdue_changes = overdue(&state, self.cluster.corrected_clock()).len();
+        GateVersion { revision: state.revision(), overdue_changes, oldest_key }
     }
 
     fn catch_up<'a>(&'a self, session: Option<&'a UserVisit>) -> BoxFuture<'a, ()> {
@@ -255,7 +274,7 @@ impl Gate for NodeGate {
         session: Option<&UserVisit>,
         user: &SignedInUser,
     ) -> Option<HeaderValue> {
-        self.assertions.of(&self.cluster.state(), visitor, session, user)
+        self.assertions.of(&self.cluster.effective_state(), visitor, session, user)
     }
 
     fn record_use(&self, visitor: &Visitor<'_>, client: IpAddr, visit: &UserVisit) -> SessionGuard {
@@ -326,7 +345,7 @@ impl Gate for NodeGate {
                     response::message(visitor, StatusCode::NOT_FOUND, "There is no such page", text)
                 }
             };
-            response::finish(response, &self.cluster.state())
+            response::finish(response, &self.cluster.effective_state())
         })
     }
 
@@ -335,11 +354,11 @@ impl Gate for NodeGate {
             StatusCode::UNAUTHORIZED => sign_in::required(visitor),
             _ => response::refused(visitor, status),
         };
-        response::finish(page, &self.cluster.state())
+        response::finish(page, &self.cluster.effective_state())
     }
 
     fn vpn_page(&self, visitor: &Visitor<'_>, is_locked: bool) -> Response<EdgeBody> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let control_host = state.settings().map_or("", |settings| settings.control_host.as_str());
         let address = format!("https://{control_host}{}{DEVICES}", users::port_of(visitor.authority));
         response::finish(
@@ -349,7 +368,7 @@ impl Gate for NodeGate {
     }
 
     fn device_page(&self, visitor: &Visitor<'_>, problem: DeviceProblem) -> Response<EdgeBody> {
-        response::finish(response::needs_device(visitor, problem), &self.cluster.state())
+        response::finish(response::needs_device(visitor, problem), &self.cluster.effective_state())
     }
 }
 

@@ -30,7 +30,7 @@ impl NodeGate {
         visit: Option<Visit>,
         request: &Request<Bytes>,
     ) -> Response<String> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let is_post = request.method() == Method::POST;
         if is_post && !is_same_origin(visitor.authority, request.headers()) {
             return other_site(visitor);

@@ -155,7 +155,7 @@ impl NodeGate {
     /// Sends a visitor to the control host.
     pub(super) fn begin_sign_in(&self, visitor: &Visitor<'_>, request: &Request<Bytes>) -> Response<String> {
         let form = Form::of_query(request.uri());
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let Some(settings) = state.settings() else {
             return refused(visitor, StatusCode::SERVICE_UNAVAILABLE);
         };
@@ -197,7 +197,7 @@ impl NodeGate {
             return message(visitor, StatusCode::BAD_REQUEST, "You could not be signed in", text);
         };
         self.wait_for_session(&visit).await;
-        match session(&self.cluster.state(), visitor.resource, &visit) {
+        match session(&self.cluster.effective_state(), visitor.resource, &visit) {
             SessionState::Open(user) => self.enter(visitor, &Visit::User(visit), Some(user.until), path),
             SessionState::NotHereYet => refused(visitor, StatusCode::SERVICE_UNAVAILABLE),
             SessionState::Ended => see_other(&start, None),

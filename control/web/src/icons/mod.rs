@@ -140,7 +140,7 @@ impl Icons {
         id: ResourceId,
         session: Option<(UserId, SessionId)>,
     ) -> Response<EdgeBody> {
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let viewer = session.filter(|(user, session)| can_see(&state, *user, *session, id));
         let fingerprint = viewer.and_then(|_| Source::of(&state, id)).map(|source| source.fingerprint);
         drop(state);
@@ -178,14 +178,14 @@ impl Icons {
         let Ok(_turn) = self.searches.acquire().await else { return };
         let Some(fetcher) = self.fetcher.get() else { return };
         // The settings might have changed while the search was waiting.
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let Some(source) = Source::of(&state, id) else { return };
         let finding = Box::pin(find(fetcher, &state, id, &source));
         let outcome = timeout(SEARCH_TIMEOUT, finding).await.unwrap_or(Outcome::Unreachable);
         debug!(resource = %id, is_found = matches!(outcome, Outcome::Found(_)), "searched for an icon");
         let mut cache = self.cache.lock();
         cache.store(id, source.fingerprint, outcome, Instant::now());
-        let latest = self.cluster.state();
+        let latest = self.cluster.effective_state();
         cache.retain(|known| latest.resources().contains_key(&known));
     }
 }

@@ -312,7 +312,7 @@ impl Round<'_> {
     fn has_same_proof(&self, claims: &Claims, last: &mut LastCheck) -> bool {
         let before = std::mem::replace(&mut last.version, self.version);
         before.oldest_key == self.version.oldest_key
-            && (before.revision == self.version.revision
+            && (before == self.version
                 || Proof::current(self.gate, claims, &last.control, last.proof.visit.clone()) == last.proof)
     }
 }

@@ -1,4 +1,4 @@
-//! Admits clients to ports, and ends their flows after a ban, or when a VPN profile or an admission no longer counts.
+//! Admits clients to ports, and ends their flows after a ban or a deadline, or when a VPN profile or an admission no longer counts.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -185,16 +185,16 @@ impl PortClient {
     }
 
     async fn withdrawn(&self, context: &EdgeContext) -> Reason {
-        if !(self.port.is_private || self.port.admits_networks) {
+        let resource = self.port.route.resource;
+        if !(self.port.is_private || self.port.admits_networks || context.gate.has_deadline(resource)) {
             self.port.state.admission_began().await;
         }
-        let resource = self.port.route.resource;
         let mut changes = context.port_changes.sender.subscribe();
         context.port_changes.has_receiver.notify_one();
         loop {
             let port = match self.port.in_network {
                 Some(known) => known.current(&context.snapshot.load(), self.port.kind),
-                None => context.snapshot.load().port_of(resource, self.port.kind).cloned(),
+                None => context.snapshot.load().successor_of(&self.port).cloned(),
             };
             let Some(port) = port else { return Reason::Because("the port is closed") };
             let state = self.profile.as_ref().map(|id| context.gate.profile(resource, id));
@@ -224,7 +224,7 @@ pub(crate) async fn watch(context: &EdgeContext) {
             has_receiver.notified().await;
         }
         sleep(INTERVAL).await;
-        let current = (context.gate.version(), context.snapshot.load().revision, now().0 / RECHECK_MS);
+        let current = (context.gate.version(), context.snapshot.load().number, now().0 / RECHECK_MS);
         if known.replace(current) != Some(current) {
             sender.send_replace(());
         }

@@ -155,9 +155,13 @@ impl Gate for TestGate {
         }
     }
 
+    fn has_deadline(&self, _: ResourceId) -> bool {
+        false
+    }
+
     fn version(&self) -> GateVersion {
         let revision = Revision { lineage: 1, index: self.revision.load(Relaxed) };
-        GateVersion { revision, oldest_key: self.is_key_retired.load(Relaxed).into() }
+        GateVersion { revision, overdue_changes: 0, oldest_key: self.is_key_retired.load(Relaxed).into() }
     }
 
     fn catch_up<'a>(&'a self, _: Option<&'a UserVisit>) -> BoxFuture<'a, ()> {

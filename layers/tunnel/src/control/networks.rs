@@ -59,24 +59,19 @@ impl SiteNetworks {
 pub(super) struct SentNetworks {
     /// From the connector's registration.
     pub(super) is_supported: bool,
-    /// The configuration version that was last compared, and its networks.
-    last: Option<(u64, SiteNetworks)>,
+    /// Compared by content, because a deadline can close a network without a new configuration version.
+    last: Option<SiteNetworks>,
 }
 
 impl SentNetworks {
     /// Returns the networks if they must be sent now. The first message is also sent without networks, because the connector might
     /// still have some from another socket.
     pub(super) fn update(&mut self, site: &SiteTunnel, tunnels: Option<Ipv4Net>) -> Option<SiteNetworks> {
-        let is_current = self
-            .last
-            .as_ref()
-            .is_some_and(|(version, sent)| *version == site.config_version && sent.tunnels == tunnels);
-        if !self.is_supported || is_current {
+        if !self.is_supported {
             return None;
         }
         let current = SiteNetworks::of(site, tunnels);
-        let before = self.last.replace((site.config_version, current.clone()));
-        before.is_none_or(|(_, sent)| sent != current).then_some(current)
+        (self.last.as_ref() != Some(&current)).then(|| self.last.insert(current).clone())
     }
 
     /// Records that the connector might have dropped its networks, as after a `terminate`.
@@ -120,5 +115,7 @@ mod tests {
         assert_eq!(sent.update(&site, None), None);
         sent.forget();
         assert_eq!(sent.update(&site, None), Some(message));
+        site.networks.clear();
+        assert!(sent.update(&site, None).unwrap().networks.is_empty(), "a deadline keeps the version");
     }
 }

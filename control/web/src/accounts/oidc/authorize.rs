@@ -149,7 +149,7 @@ impl AccountPages {
     ) -> Response<String> {
         // The client, its address or the user's access might have been added at another node just now.
         self.cluster.catch_up(self.cluster.state().revision()).await;
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let (Some(issuer), Some(settings)) = (Issuer::of(&state, request), state.settings()) else {
             return no_endpoint();
         };

@@ -51,14 +51,14 @@ fn configuration(issuer: &Issuer) -> Value {
 
 impl AccountPages {
     pub(in crate::accounts) fn oidc_configuration(&self, request: &PageRequest) -> Response<String> {
-        Issuer::of(&self.cluster.state(), request)
+        Issuer::of(&self.cluster.effective_state(), request)
             .map_or_else(no_endpoint, |issuer| public_json(&configuration(&issuer)))
     }
 
     pub(in crate::accounts) async fn oidc_keys(&self) -> Response<String> {
         // An application asks when it sees a token of a new key, which another node might have signed just now.
         self.cluster.catch_up(self.cluster.state().revision()).await;
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let keys = key_set(state.oidc().published_keys(clock::now()));
         if state.oidc().keys.is_empty() { private_json(StatusCode::OK, &keys) } else { public_json(&keys) }
     }

@@ -180,7 +180,7 @@ impl AccountPages {
 
     /// Keeps a user signed in to the applications when a new session replaces another one in the same browser.
     pub(super) async fn keep_oidc_sessions(&self, user: UserId, from: SessionId, to: SessionId) {
-        if self.cluster.state().oidc().sessions_of(user).any(|(_, known)| known.session == from) {
+        if self.cluster.effective_state().oidc().sessions_of(user).any(|(_, known)| known.session == from) {
             // After a failure they end with the earlier session, which is safe.
             let _ = self.change_oidc("signed in again", OidcChange::SessionReplaced { user, from, to }).await;
         }

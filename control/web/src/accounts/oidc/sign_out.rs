@@ -84,7 +84,7 @@ impl AccountPages {
     ) -> Response<String> {
         // Another node might have issued the ID token just now.
         self.cluster.catch_up(self.cluster.state().revision()).await;
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let (Some(issuer), Some(settings)) = (Issuer::of(&state, request), state.settings()) else {
             return no_endpoint();
         };

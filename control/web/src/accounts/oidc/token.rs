@@ -73,7 +73,7 @@ fn check_code(code: &Code, client: &OidcClient<'_>, request: &PageRequest) -> Re
 impl AccountPages {
     /// Responds to a request for tokens.
     pub(in crate::accounts) async fn issue_tokens(&self, request: &PageRequest) -> Response<String> {
-        let Some(issuer) = Issuer::of(&self.cluster.state(), request) else { return no_endpoint() };
+        let Some(issuer) = Issuer::of(&self.cluster.effective_state(), request) else { return no_endpoint() };
         match self.tokens(request, issuer).await {
             Ok(tokens) => private_json(StatusCode::OK, &tokens),
             Err(error) => error.response(),
@@ -88,12 +88,12 @@ impl AccountPages {
             let applied = self.cluster.wait_applied(code.revision, APPLY_TIMEOUT).await;
             applied.map_err(|_| ChangeFailure::Unavailable)?;
         }
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let client = self.authenticate_client(&state, request)?;
         // The key comes first, because a code or token is used up by its commit.
         self.wait_for_first_key().await;
         let stored =
-            self.cluster.state().oidc().signing_key(clock::now()).cloned().ok_or_else(cannot_sign)?;
+            self.cluster.effective_state().oidc().signing_key(clock::now()).cloned().ok_or_else(cannot_sign)?;
         let private = oidc_keys::decrypt(&self.keys.now(), &stored).map_err(|error| {
             warn!(%error, "can't decrypt the key for OpenID Connect; applications get no tokens from this node");
             cannot_sign()
@@ -248,7 +248,7 @@ impl AccountPages {
     pub(in crate::accounts) async fn revoke_token(&self, request: &PageRequest) -> Response<String> {
         let revoke = async {
             self.cluster.catch_up(self.cluster.state().revision()).await;
-            let state = self.cluster.state();
+            let state = self.cluster.effective_state();
             let client = self.authenticate_client(&state, request)?;
             let text = required(request, "token")?;
             let access = AccessToken::read(&self.oidc.keys.now(), text).map(|token| token.key);

@@ -52,7 +52,7 @@ impl AccountPages {
         let unsure =
             || ErrorCode::TemporarilyUnavailable.because("this node can't reach the others: try again");
         self.cluster.wait_applied(token.revision, APPLY_TIMEOUT).await.map_err(|_| unsure())?;
-        let state = self.cluster.state();
+        let state = self.cluster.effective_state();
         let ended = |refusal: TokenRefusal| ErrorCode::InvalidToken.because(refusal);
         let client = state.oidc_client(token.key.resource).ok_or_else(|| ended(TokenRefusal::NoClient))?;
         client.check_session(&token.key, now).map_err(ended)?;
