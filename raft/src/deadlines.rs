@@ -30,7 +30,11 @@ impl Cluster {
     /// the decisions of the leader need the applied state.
     #[must_use]
     pub fn effective_state(&self) -> Arc<ClusterState> {
-        self.without_overdue(self.state())
+        let applied = self.state();
+        if applied.deadlines().pending.is_empty() {
+            return applied;
+        }
+        self.without_overdue(applied, self.corrected_clock())
     }
 
     /// Like [`Self::watch`], for [`Self::effective_state`].
@@ -39,12 +43,12 @@ impl Cluster {
         EffectiveStates { cluster: self.clone(), states: self.watch(), next_deadline: None }
     }
 
-    fn without_overdue(&self, applied: Arc<ClusterState>) -> Arc<ClusterState> {
+    fn without_overdue(&self, applied: Arc<ClusterState>, now: Timestamp) -> Arc<ClusterState> {
         let Some(first) = applied.next_deadline() else { return applied };
-        let now = self.corrected_clock();
         let mut known = self.inner.closed.lock();
         let same = known.as_ref().filter(|known| Arc::ptr_eq(&known.applied, &applied));
-        let at = same.map_or(now, |known| known.at.max(now));
+        let passed = known.as_ref().filter(|known| known.applied.next_deadline() == Some(first));
+        let at = passed.map_or(now, |known| known.at.max(now));
         if first > at {
             *known = None;
             return applied;
@@ -83,17 +87,10 @@ impl EffectiveStates {
     /// Returns the state, and marks it as seen.
     pub fn current(&mut self) -> Arc<ClusterState> {
         let applied = self.states.borrow_and_update().clone();
-        self.next_deadline = applied.next_deadline().and_then(|_| {
-            let now = self.cluster.corrected_clock();
-            applied
-                .deadlines()
-                .pending
-                .values()
-                .map(|deadline| deadline.until)
-                .filter(|until| *until > now)
-                .min()
-        });
-        self.cluster.without_overdue(applied)
+        let now = self.cluster.corrected_clock();
+        let deadlines = applied.deadlines().pending.values().map(|deadline| deadline.until);
+        self.next_deadline = deadlines.filter(|until| *until > now).min();
+        self.cluster.without_overdue(applied, now)
     }
 
     /// Waits until the state might differ from the one that [`Self::current`] has returned.
