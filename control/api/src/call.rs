@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use crate::{
     caller::{self, Caller, Credentials},
+    deadlines::{DeadlineOutcome, prefix::no_deadline},
     failure::ApiFailure,
     judging::SharedFindings,
     node_port::NodePort,
@@ -62,7 +63,14 @@ pub(crate) struct ApiRequest {
     pub(crate) method: Method,
     /// The client has sent the request below [`pangolin_wire::PANGOLIN_BASE_PATH`].
     pub(crate) is_pangolin: bool,
+    /// The time in the prefix of the path, after which the change is reverted.
+    pub(crate) revert_after: Option<Duration>,
+    /// What the handler has done about this time.
+    pub(crate) deadline: OnceLock<DeadlineOutcome>,
+    /// The path of the route.
     pub(crate) path: String,
+    /// The same with the prefix of a deadline, for the history and the journal.
+    pub(crate) full_path: String,
     pub(crate) query: String,
     pub(crate) body: Bytes,
 }
@@ -85,6 +93,7 @@ pub(crate) struct Call {
     pub(crate) app: Arc<App>,
     /// The caller, with the rights that count for this request: for a change, only those to administer.
     pub(crate) principal: Principal,
+    /// For a read, the [effective state](Cluster::effective_state). A change needs the applied one.
     pub(crate) state: Arc<ClusterState>,
     pub(crate) request: Arc<ApiRequest>,
     /// Names and texts of the parameters in the path.
@@ -120,18 +129,22 @@ impl Call {
             Credentials::LocalOperator(_) => {}
         }
         if let Err(stale) = catch_up(&app.cluster, request.freshness).await {
-            credentials.verify(authorization, &app.cluster.state())?;
+            credentials.verify(authorization, &app.cluster.effective_state())?;
             return Err(stale);
         }
-        let mut state = app.cluster.state();
+        // Temporary rights end at their deadline, even if the revert is not committed yet.
+        let mut state = app.cluster.effective_state();
         let principal = match credentials.verify(authorization, &state) {
             // Another node might have created the key or the session a moment ago.
             Err(_) if app.cluster.catch_up(state.revision()).await => {
-                state = app.cluster.state();
+                state = app.cluster.effective_state();
                 credentials.verify(authorization, &state)?
             }
             checked => checked?,
         };
+        if !request.method.is_safe() && state.next_deadline().is_some() {
+            state = app.cluster.state();
+        }
         // A host must be able to leave its cluster without another node.
         let leaves = request.path.ends_with("/cluster/leave");
         if !request.method.is_safe() && !leaves && !app.node.accepts_changes() {
@@ -168,8 +181,10 @@ impl Call {
         self.principal.is_administrator().then_some(()).ok_or_else(needs_cluster)
     }
 
-    /// Rejects a caller whose key, session or rights have ended while the request has waited for this state.
-    pub(crate) fn check_again(&self, state: &ClusterState) -> Result<(), ApiFailure> {
+    /// Rejects a caller whose key, session or rights have ended while the request has waited.
+    pub(crate) fn check_again(&self) -> Result<(), ApiFailure> {
+        let effective = self.app.cluster.effective_state();
+        let state = &*effective;
         let credentials = &self.request.caller.credentials;
         let mut rights = credentials.verify(self.request.authorization.as_ref(), state)?.rights;
         if let Some((_, session)) = credentials.session(state) {
@@ -207,7 +222,7 @@ impl Call {
 
     /// Who sent the request, and what it is.
     pub(crate) fn cause(&self) -> Cause {
-        let ApiRequest { method, path, caller, .. } = &*self.request;
+        let ApiRequest { method, full_path: path, caller, .. } = &*self.request;
         // The text contains the name and the owner of the key, because the key can be deleted later.
         let key = match &self.principal.actor {
             Actor::ApiKey(id) => self.state.api_keys().get(id),
@@ -225,7 +240,7 @@ impl Call {
 
     /// What the node records when the request has a response; none for reads.
     pub(crate) fn audit(&self) -> Option<Audit> {
-        let ApiRequest { method, path, .. } = &*self.request;
+        let ApiRequest { method, full_path: path, .. } = &*self.request;
         if method.is_safe() {
             return None;
         }
@@ -284,6 +299,9 @@ impl Call {
         request: RequestId,
         body: Body,
     ) -> Result<AppliedChange, ApiFailure> {
+        if self.request.revert_after.is_some() {
+            return Err(no_deadline("this change"));
+        }
         if self.app.cluster.state().outcome_of(request).is_none() {
             self.judge_command(&body)?;
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pangolin_core::{Actor, access::principal::Principal, model::Spec};
+use pangolin_core::{Actor, access::principal::Principal, model::Spec, values::feature};
 use pangolin_wire::Code;
 
 use crate::{
@@ -12,7 +12,9 @@ use crate::{
     permission,
     route_table::{CallHandler, Encoded, Handler, Matched, RouteTable},
     routes::pangolin,
-    served, suggestions,
+    served,
+    settings::require_level,
+    suggestions,
     view::View,
 };
 
@@ -40,7 +42,7 @@ pub(crate) async fn dispatch(table: &RouteTable, matched: &Matched, request: Api
         (&mut result, &request.caller.credentials)
         && matches!(failure.code, Code::Conflict | Code::Invalid | Code::Forbidden)
     {
-        let state = app.cluster.state();
+        let state = app.cluster.effective_state();
         let principal = Principal::of(&state, Actor::User(*user));
         failure.message = View { state: &state, principal: &principal }.with_names(&failure.message);
     }
@@ -75,6 +77,10 @@ async fn call_handler(
     }
     permission::check(&mut call, declaration)
         .map_err(|failure| suggestions::for_path(&call, declaration.path, failure))?;
+    let with_deadline = request.revert_after.map(|_| call.clone());
+    if with_deadline.is_some() {
+        require_level(&call.state, feature::SIXTH, "a deadline")?;
+    }
     // The tag is a digest of all settings, with which a viewer could guess confidential ones.
     let shown =
         call.object.as_ref().filter(|object| request.method.is_safe() && call.view().can_change(object));
@@ -91,6 +97,11 @@ async fn call_handler(
         Some(call) => suggestions::for_path(call, declaration.path, failure),
         None => failure,
     })?;
+    if let Some(call) = with_deadline
+        && let Some(deadline) = call.deadline_of_response().await?
+    {
+        response.add_field("deadline", &deadline);
+    }
     if let Some(call) = of_script {
         response.change_data(pangolin::added_fields(call, declaration.name).await);
     }
@@ -102,7 +113,7 @@ async fn call_handler(
             true => served::without_wait(&call),
             false => served::wait(&call, limit).await,
         };
-        response.add_served(&served);
+        response.add_field("served", &served);
     }
     Ok(response.with_tag(tag))
 }

@@ -11,6 +11,9 @@ pub fn bodies(bytes: &[u8]) {
     let _ = body::parse::<wire::UpdateTarget>(bytes).map(wire::Update::into_patch);
     let text = String::from_utf8_lossy(bytes);
     let _ = text.parse::<wire::ObjectName>();
+    if let Ok(mut uri) = format!("{}{}/{text}", wire::BASE_PATH, wire::DEADLINE_PREFIX).parse::<http::Uri>() {
+        let _ = crate::deadlines::prefix::take_prefix(&mut uri);
+    }
     for setting in wire::ObjectName::kinds().flat_map(wire::Setting::all) {
         let _ = setting.parse(&text).map(|value| setting.summary(&value));
     }
@@ -40,6 +43,7 @@ pub fn bodies(bytes: &[u8]) {
         ImportCertificate,
         ImportRecords,
         Leave,
+        MoveDeadline,
         OpenPort,
         PublishService,
         RemoveRecord,

@@ -19,6 +19,7 @@ mod call_to;
 mod caller;
 mod certificates;
 mod confirmation;
+mod deadlines;
 mod dispatch;
 mod events;
 mod failure;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use pangolin_core::{Revision, model::record::Digest, values::shortened};
-use pangolin_wire::{Code, Envelope, Failure, REVISION_HEADER, Served};
+use pangolin_wire::{Code, Envelope, Failure, REVISION_HEADER};
 use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
@@ -122,12 +122,12 @@ impl EncodedResponse {
         self.body = envelope.to_string().into();
     }
 
-    /// Appends the field `served` to the envelope.
-    pub(crate) fn add_served(&mut self, served: &Served) {
-        let (Some(fields), Ok(served)) = (self.body.strip_suffix(b"}"), serde_json::to_vec(served)) else {
+    /// Appends a field to the envelope.
+    pub(crate) fn add_field(&mut self, name: &'static str, value: &impl Serialize) {
+        let (Some(fields), Ok(value)) = (self.body.strip_suffix(b"}"), serde_json::to_vec(value)) else {
             return;
         };
-        self.body = [fields, br#","served":"#, &served, b"}"].concat().into();
+        self.body = [fields, b",\"", name.as_bytes(), b"\":", &value, b"}"].concat().into();
     }
 
     /// Adds the warnings to a failure that replaces this response, although the change is in effect.

@@ -23,6 +23,7 @@ use crate::{
     body::{self, BodyLimits},
     call::{ApiRequest, Freshness},
     caller::{self, Caller, Credentials},
+    deadlines::prefix,
     dispatch::dispatch,
     failure::ApiFailure,
     node_port::NodePort,
@@ -67,7 +68,7 @@ impl Api {
 
     /// Returns what the members of applications can know about their states.
     pub async fn public_states(&self, ids: &[ResourceId]) -> BTreeMap<ResourceId, PublicState> {
-        routes::status_page::public_states(&*self.node, &self.cluster.state(), ids).await
+        routes::status_page::public_states(&*self.node, &self.cluster.effective_state(), ids).await
     }
 
     /// Handles a request.
@@ -98,14 +99,16 @@ impl Api {
             }
             Ok(())
         });
+        let full_path = head.uri.path().to_owned();
+        let checked = checked.and_then(|()| prefix::take_prefix(&mut head.uri));
         let result = async {
-            checked?;
+            let revert_after = checked?;
             let freshness = freshness(&head.headers)?;
             let until_served = served::time_limit(&head.headers)?;
             let matched = self.route_table.find(&head.method, &head.uri).await;
             let options =
                 matched.as_ref().map_or(Options::DEFAULT, |matched| matched.route.declaration.options);
-            let limits = body::limits(options.body_max, &self.cluster.state(), &head.headers, &caller);
+            let limits = body::limits(options.body_max, &self.cluster.effective_state(), &head.headers, &caller);
             let body =
                 receive_body(body, limits, &self.large_bodies[usize::from(limits.is_privileged)]).await?;
             let Some(matched) = matched else {
@@ -116,8 +119,11 @@ impl Api {
             {
                 caller::check_browser(&head, !body.is_empty())?;
             }
-            let id =
-                log_request_id(request_id, &head, &caller, if options.secret_body { &[] } else { &body });
+            if revert_after.is_some() {
+                prefix::check_route(&matched.route.declaration, is_pangolin)?;
+            }
+            let public_body: &[u8] = if options.secret_body { &[] } else { &body };
+            let id = log_request_id(request_id, &head, &full_path, &caller, public_body);
             let request = ApiRequest {
                 caller,
                 authorization: head.headers.get(header::AUTHORIZATION).cloned(),
@@ -129,7 +135,10 @@ impl Api {
                 id,
                 method: head.method.clone(),
                 is_pangolin,
+                revert_after,
+                deadline: OnceLock::new(),
                 path: head.uri.path().to_owned(),
+                full_path: full_path.clone(),
                 query: head.uri.query().unwrap_or_default().to_owned(),
                 body,
             };
@@ -149,7 +158,7 @@ impl Api {
             response.headers_mut().insert(header::ALLOW, allowed);
         }
         tracing::debug!(
-            method = %head.method, path = head.uri.path(), status = response.status().as_u16(), %request_id,
+            method = %head.method, path = full_path.as_str(), status = response.status().as_u16(), %request_id,
             "API request"
         );
         response
@@ -161,12 +170,12 @@ impl Api {
 ///
 /// The state stores this digest, so `body` must not contain a PIN or password, which could be guessed much faster from
 /// it than from their real hash.
-fn log_request_id(id: Uuid, head: &http::request::Parts, caller: &Caller, body: &[u8]) -> RequestId {
+fn log_request_id(id: Uuid, head: &http::request::Parts, path: &str, caller: &Caller, body: &[u8]) -> RequestId {
     let mut content = Sha256::new();
     let key = head.headers.get(header::AUTHORIZATION).map_or(&[][..], HeaderValue::as_bytes);
     let session = caller.credentials.session_key().map(|(user, id)| format!("session {user} {id}"));
     let key = session.as_ref().map_or(key, String::as_bytes);
-    for part in [id.as_bytes(), head.method.as_str().as_bytes(), head.uri.path().as_bytes(), key, body] {
+    for part in [id.as_bytes(), head.method.as_str().as_bytes(), path.as_bytes(), key, body] {
         content.update((part.len() as u64).to_le_bytes());
         content.update(part);
     }

@@ -18,12 +18,13 @@ use uuid::Uuid;
 
 use crate::{
     call::{AppliedChange, Call},
+    deadlines::{DeadlineOutcome, PreparedBatch, named_keys},
     failure::{ApiFailure, CHANGED},
     tags,
 };
 
 /// Most attempts for a change of settings. In each round, at least one of the concurrent requests succeeds.
-const ATTEMPTS_MAX: u64 = 64;
+pub(crate) const ATTEMPTS_MAX: u64 = 64;
 
 /// Number of locks in [`Turns`]. Objects that share one rarely have conflicts at the same time.
 const LOCKS: usize = 256;
@@ -58,16 +59,37 @@ impl Call {
         batch: Batch,
     ) -> Result<AppliedChange, ApiFailure> {
         if self.app.cluster.state().outcome_of(request).is_some() {
-            return self.propose_judged(request, Body::Batch(Box::default())).await;
+            let repeated = self.propose_judged(request, Body::Batch(Box::default())).await;
+            return repeated.inspect(|changed| self.record_deadline(changed));
         }
         let needed = batch.feature_level();
         let committed = state.feature_level();
         if needed > committed && needed > self.latest().await.feature_level() {
             return Err(ProposeError::Level { what: "this change", needed, committed }.into());
         }
-        let (batch, findings) = Box::pin(self.judge_batch(state, batch)).await?;
-        let mut bodies =
-            batch.into_bodies().map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
+        let named = named_keys(&batch);
+        let (batch, mut findings) = Box::pin(self.judge_batch(state.clone(), batch)).await?;
+        let PreparedBatch { bodies, notes } = Box::pin(self.prepare_batch(&state, batch, &named)).await?;
+        let changed = self.propose_bodies(request, bodies).await?;
+        self.record_deadline(&changed);
+        findings.notes.extend(notes);
+        findings.notes.extend(self.pending_warnings(&changed.state, &named));
+        self.findings.add(findings);
+        Ok(changed)
+    }
+
+    fn record_deadline(&self, changed: &AppliedChange) {
+        if self.request.revert_after.is_some() {
+            self.request.deadline.get_or_init(|| DeadlineOutcome::Set(changed.revision));
+        }
+    }
+
+    /// Proposes the commands of a judged batch: its parts, if it is long, and then the one that has the id of the request.
+    pub(crate) async fn propose_bodies(
+        &self,
+        request: RequestId,
+        mut bodies: Vec<Body>,
+    ) -> Result<AppliedChange, ApiFailure> {
         let _room = self.app.cluster.reserve_parts(Some(request), &bodies).await?;
         let last = bodies.pop().ok_or_else(|| ApiFailure::internal("a batch has no command"))?;
         let mut _staging = None;
@@ -84,7 +106,7 @@ impl Call {
                 })?;
             }
         }
-        self.propose_judged(request, last).await.inspect(|_| self.findings.add(findings))
+        self.propose_judged(request, last).await
     }
 
     /// Creates an object. `key` returns its key for a temporary ID.

@@ -70,8 +70,8 @@ use std::net::Ipv4Addr;
 
 pub use access::{ACCESS_KEYS_MAX, RESOURCE_KEYS_MAX};
 pub use accounts::{ACCOUNT_LINKS_MAX, DEVICE_MAX, RECOVERY_CODES_MAX, USER_SESSIONS_MAX};
-pub use changes::settings::edits;
-pub(crate) use changes::{settings::kind_and_name, url};
+pub use changes::settings::{edits, kind_and_name};
+pub(crate) use changes::url;
 pub use decisions::{Decisions, PER_KIND_MAX, PER_TOPIC_MAX, RECENT_MAX};
 pub use identity::PROVIDERS_MAX;
 use imbl::{OrdMap, OrdSet};

@@ -102,6 +102,9 @@ pub struct ClusterStatus {
     /// The databases whose primary the cluster chooses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub databases: Vec<crate::DatabaseStatus>,
+    /// The pending temporary changes that have an effect, as the responding node knows them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deadlines: Vec<crate::DeadlineInfo>,
     /// Why this is only the view of one node; none = the view of the leader.
     #[serde(default)]
     pub partial: Option<String>,
@@ -611,6 +614,7 @@ mod tests {
             remarks: vec![],
             services: Vec::new(),
             databases: Vec::new(),
+            deadlines: Vec::new(),
             partial: None,
         };
         let text = serde_json::to_string(&status).expect("JSON");

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::Served;
+use crate::{DeadlineInfo, Served};
 
 /// Largest page of a list, and its default size.
 pub const PAGE_MAX: usize = 1000;
@@ -116,6 +116,9 @@ pub struct Envelope<T> {
     /// Which nodes and connectors serve the revision. Only with the header `Pangolin-Until-Served`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served: Option<Served>,
+    /// The deadline of the change. Only if the path has the prefix `/revert-after/TIME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<DeadlineInfo>,
 }
 
 impl<T> Envelope<T> {
@@ -135,6 +138,7 @@ impl<T> Envelope<T> {
             hint: None,
             warnings: Vec::new(),
             served: None,
+            deadline: None,
         }
     }
 
@@ -157,6 +161,7 @@ impl<T> Envelope<T> {
             hint,
             warnings,
             served: None,
+            deadline: None,
         }
     }
 }

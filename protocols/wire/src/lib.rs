@@ -23,6 +23,7 @@ mod control_host;
 mod credential;
 mod crowdsec;
 mod databases;
+mod deadlines;
 mod device;
 mod dns;
 mod dns_providers;
@@ -91,6 +92,7 @@ pub use credential::{
 };
 pub use crowdsec::*;
 pub use databases::*;
+pub use deadlines::*;
 pub use device::*;
 pub use dns::*;
 pub use dns_providers::*;

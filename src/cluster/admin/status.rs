@@ -120,6 +120,7 @@ pub(super) fn cluster_status(
         notes: Some(notes),
         services: Vec::new(),
         databases: Vec::new(),
+        deadlines: Vec::new(),
         partial: None,
     })
 }

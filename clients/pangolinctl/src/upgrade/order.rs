@@ -256,6 +256,7 @@ pub(super) mod tests {
             notes: None,
             services: Vec::new(),
             databases: Vec::new(),
+            deadlines: Vec::new(),
             partial: None,
         }
     }

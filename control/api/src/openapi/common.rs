@@ -9,7 +9,11 @@ use super::schemas::{Schemas, visit};
 
 pub(super) const INTRODUCTION: &str = "Every node serves this API on the control host. `PUT` creates, `POST` changes, \
     `GET` reads and `DELETE` removes; `HEAD` works wherever `GET` does. A request body is a JSON object of at most \
-    256 KiB, and unknown fields are rejected. Ignore unknown fields in responses: later versions add some.";
+    256 KiB, and unknown fields are rejected. Ignore unknown fields in responses: later versions add some.\n\n\
+    Operations with `x-deadline` accept the prefix `/revert-after/TIME` between the base path and their own, with a time \
+    from `1s` to `365d` such as `2h`. The cluster then reverts the change after this time, and the response has the field \
+    `deadline`. All other operations refuse the prefix before they have any effect. Nodes of version 0.5 or earlier respond \
+    with 404.";
 
 /// Status and description of each error, with its codes.
 const ERRORS: [(u16, &str); 11] = [
@@ -129,7 +133,7 @@ fn envelopes(schemas: &mut Schemas) -> Value {
         json!({ "description": description, "type": "object", "properties": properties, "required": required })
     };
     json!({
-        "Success": envelope("The envelope of a successful response.", true, &[], &["warnings", "served"]),
+        "Success": envelope("The envelope of a successful response.", true, &[], &["warnings", "served", "deadline"]),
         "Failure": envelope("The envelope of an error.", false, &["code", "requestId"], &["reason", "field", "hint", "warnings"]),
     })
 }

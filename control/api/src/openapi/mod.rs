@@ -4,7 +4,7 @@ mod common;
 mod schemas;
 
 use pangolin_wire::{
-    BASE_PATH, REQUEST_BODY_MAX,
+    BASE_PATH, DEADLINE_PREFIX, REQUEST_BODY_MAX,
     endpoints::{Declaration, Endpoint, ParameterInfo, Permission, Query},
 };
 use schemars::{Schema, SchemaGenerator};
@@ -70,6 +70,9 @@ fn operation(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) ->
     if options.recent_sign_in {
         description.push("With the login cookie, this needs a recent sign-in.".to_owned());
     }
+    if options.has_deadline {
+        description.push(format!("The prefix `{DEADLINE_PREFIX}/TIME` before the path sets a deadline."));
+    }
     description.retain(|text| !text.is_empty());
     let mut operation = json!({
         "operationId": name,
@@ -83,6 +86,9 @@ fn operation(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) ->
     if declaration.has_body {
         let content = common::content((shape.body)(&mut schemas.requests));
         operation["requestBody"] = json!({ "required": !options.optional_body, "content": content });
+    }
+    if options.has_deadline {
+        operation["x-deadline"] = true.into();
     }
     if *permission == Permission::Public {
         operation["security"] = json!([]);
@@ -137,10 +143,15 @@ fn parameters(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) -
 
 fn responses(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) -> Map<String, Value> {
     let data = (shape.response)(&mut schemas.responses);
-    let schema = match declaration.options.bare_response {
+    let mut schema = match declaration.options.bare_response {
         true => json!({ "type": "object" }),
         false => common::success(schemas, data.to_value()),
     };
+    if !declaration.options.has_deadline
+        && let Some(fields) = schema.get_mut("properties").and_then(Value::as_object_mut)
+    {
+        fields.remove("deadline");
+    }
     let has_tag = tags::is_supported(declaration.path);
     let mut headers = vec!["Pangolin-Request-Id", "Pangolin-Revision"];
     headers.extend((has_tag && declaration.method.is_safe()).then_some("ETag"));

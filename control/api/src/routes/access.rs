@@ -86,6 +86,7 @@ async fn preview(call: CallTo<PostAccessPreview>) -> Reply<PostAccessPreview> {
     let mut spec = state.resource_spec(id).ok_or_else(|| ApiFailure::missing(&key))?.clone();
     spec.access = apply_changes(&wanted, &find_users(&call, id, &wanted.sign_in)?, spec.access);
     let mut batch = batch_for(state, &key, Some(spec.into())).map_err(|failure| failure.inside("access"))?;
+    call.preview_deadline(&call.state, &batch).await?;
     record_changes(state, &mut batch)?;
     let after = state.preview_settings(&batch, call.actor())?;
     let found = previews(&call, [state, &after], &[call.view().resource(id)?]).await.pop();

@@ -49,7 +49,8 @@ fn health(app: &App) -> Reply<GetHealth> {
 }
 
 async fn status(call: CallTo<GetStatus>) -> Reply<GetStatus> {
-    let status = call.app.node.status().await?;
+    let mut status = call.app.node.status().await?;
+    status.deadlines = super::deadlines::with_effect(&call).await?;
     Ok(ApiResponse::new(call.state.revision(), status.quorum.summary.clone(), status))
 }
 

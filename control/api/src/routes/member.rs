@@ -23,6 +23,7 @@ use super::{account, identity, now, user::remaining_access};
 use crate::{
     call::{AppliedChange, Call},
     call_to::{CallTo, Reply},
+    deadlines::prefix::no_deadline,
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
@@ -131,6 +132,11 @@ async fn add(call: CallTo<PutMember>) -> Reply<PutMember> {
     require_switch(&call)?;
     let PutMember(org) = call.path();
     let AddMember { email, name, role_ids, mail, no_link } = call.body()?;
+    // A deadline can revert neither a mail nor a link.
+    let is_temporary = call.request.revert_after.is_some();
+    if mail && is_temporary {
+        return Err(no_deadline("an invitation").field("mail"));
+    }
     if mail {
         admit_mail(&call, &org).await?;
     }
@@ -155,7 +161,7 @@ async fn add(call: CallTo<PutMember>) -> Reply<PutMember> {
     };
     let user = changed.state.users().get(&user_id).ok_or_else(|| ApiFailure::missing(&Key::User(user_id)))?;
     let without_link = AddedMember { user_id, link: None, pending: false };
-    if no_link || changed.state.inviting_org(user_id) != Some(&org) {
+    if no_link || is_temporary || changed.state.inviting_org(user_id) != Some(&org) {
         let message = format!("{} is a member of {org}, and gets no new link", user.email);
         return Ok(ApiResponse::new(changed.revision, message, without_link));
     }

@@ -20,6 +20,7 @@ mod control_host;
 mod credentials;
 mod crowdsec;
 mod databases;
+mod deadlines;
 mod device;
 mod dns;
 mod dns_providers;
@@ -158,6 +159,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         identity::routes,
         import::routes,
         manifest::routes,
+        deadlines::routes,
         services::routes,
         databases::routes,
         settings::routes,

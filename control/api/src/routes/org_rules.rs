@@ -43,6 +43,7 @@ async fn preview(call: CallTo<PostOrgRulesPreview>) -> Reply<PostOrgRulesPreview
     require_level(state, feature::SIXTH, "a rule of an organisation")?;
     let batch = batch_for(state, &key, Some(spec.into()))?;
     let after = state.preview_settings(&batch, call.actor())?;
+    call.preview_deadline(&call.state, &batch).await?;
     let found = org_preview(&call, [state, &after], &org).await;
     let warnings = [call.org_rule_warnings(state, &after), changed_dead_rules(state, &after)].concat();
     let message = "nothing was changed, because this is a preview";

@@ -105,7 +105,7 @@ async fn follow(
     let end = Instant::now() + wait;
     loop {
         let page = newer(call, filter, limit, &mut positions).await;
-        call.check_again(&call.app.cluster.state())?;
+        call.check_again()?;
         let is_ready = !page.requests.is_empty() || page.missed > 0 || Instant::now() + POLL_INTERVAL > end;
         // If this node stops, clients continue on another one.
         if is_ready || timeout(POLL_INTERVAL, call.app.node.stopping()).await.is_ok() {

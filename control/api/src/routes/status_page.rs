@@ -53,7 +53,7 @@ pub(crate) async fn public_states(
 }
 
 async fn show(app: &App, org: &str) -> Reply<GetStatusPage> {
-    let state = app.cluster.state();
+    let state = app.cluster.effective_state();
     let org: Slug = Parameter::parse("orgId", org)?;
     let revision = state.revision();
     let missing = || ApiFailure::new(Code::NotFound, "there is no such status page");

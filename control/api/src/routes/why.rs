@@ -357,7 +357,7 @@ async fn wait_for_events(
     tokio::pin!(stopping);
     loop {
         let state = states.borrow_and_update().clone();
-        call.check_again(&state)?;
+        call.check_again()?;
         let page = History::new(call, &state).page(&request).await;
         if !page.events.is_empty() || page.missing_up_to.is_some() || Instant::now() >= end {
             return Ok((state, page));

@@ -9,6 +9,7 @@ mod callers;
 mod catalog;
 mod certificates;
 mod cluster;
+mod deadlines;
 mod domains;
 mod edits;
 mod fields;

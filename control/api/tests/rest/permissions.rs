@@ -21,9 +21,12 @@ const CASES: &[([u16; 8], &str)] = &[
         [OK, OK, OK, OK, OK, OK, 403, 401],
         "GetBranding GetInternalIssuer GetWhy GetProblems GetEvents GetOrgs GetApiKeys GetZones GetDnsAnswer GetCertificates
         GetResourceSummaries GetUserSummaries GetRoleSummaries
-        GetRequests GetUsage GetUptime GetVisits GetSiteSummaries GetDomainStatus GetRecordSearch",
+        GetRequests GetUsage GetUptime GetVisits GetSiteSummaries GetDomainStatus GetRecordSearch GetDeadlines",
     ),
-    ([OK, 403, OK, 403, OK, 403, 403, 401], "PutApiKey PutRecord PostRecord PostRecordRemove PutCertificate"),
+    (
+        [OK, 403, OK, 403, OK, 403, 403, 401],
+        "PutApiKey PutRecord PostRecord PostRecordRemove PutCertificate PostDeadline PostDeadlineKeep PostDeadlineRevert",
+    ),
     // Objects of other organisations are hidden.
     (
         [OK, OK, OK, OK, 404, 404, 404, 401],

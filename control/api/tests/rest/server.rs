@@ -320,6 +320,7 @@ impl NodePort for OneNode {
                 notes: None,
                 services: Vec::new(),
                 databases: Vec::new(),
+                deadlines: Vec::new(),
                 partial: None,
             })
         })

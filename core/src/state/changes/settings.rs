@@ -282,7 +282,8 @@ fn texts(before: Value, after: Value) -> (String, String) {
 }
 
 /// Returns the kind and the name of an object in one of two states.
-pub(crate) fn kind_and_name(key: &Key, one: &ClusterState, other: &ClusterState) -> String {
+#[must_use]
+pub fn kind_and_name(key: &Key, one: &ClusterState, other: &ClusterState) -> String {
     let state = if one.spec(key).is_some() { one } else { other };
     let name = match key {
         Key::Resource(id) => state.resources().get(id).map(|resource| resource.host.to_string()),

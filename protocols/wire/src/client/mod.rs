@@ -11,6 +11,7 @@ mod visit;
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -24,8 +25,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{
-    BASE_PATH, Envelope, Failure, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER,
-    REVISION_HEADER, Served, UNTIL_SERVED_HEADER, UNTIL_SERVED_MAX,
+    BASE_PATH, DeadlineInfo, Envelope, Failure, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER,
+    REVISION_HEADER, Served, UNTIL_SERVED_HEADER, UNTIL_SERVED_MAX, with_deadline_prefix,
 };
 use connect::Tls;
 
@@ -136,6 +137,8 @@ pub struct ClientResponse {
     pub data: Value,
     /// The revision of the data.
     pub revision: Option<Revision>,
+    /// The deadline of the change, see [`Client::reverting_after`].
+    pub deadline: Option<DeadlineInfo>,
 }
 
 impl ClientResponse {
@@ -170,8 +173,9 @@ pub struct Client {
     prefers_latest: bool,
     if_match: Option<String>,
     until_served: Option<Duration>,
-    served: std::sync::Mutex<ServedReport>,
-    last_revision: std::sync::Mutex<Option<Revision>>,
+    revert_after: Option<Duration>,
+    served: Arc<std::sync::Mutex<ServedReport>>,
+    last_revision: Arc<std::sync::Mutex<Option<Revision>>>,
 }
 
 impl Client {
@@ -206,8 +210,9 @@ impl Client {
             prefers_latest: false,
             if_match: None,
             until_served: None,
-            served: std::sync::Mutex::default(),
-            last_revision: std::sync::Mutex::default(),
+            revert_after: None,
+            served: Arc::default(),
+            last_revision: Arc::default(),
         })
     }
 
@@ -224,8 +229,9 @@ impl Client {
             prefers_latest: false,
             if_match: None,
             until_served: None,
-            served: std::sync::Mutex::default(),
-            last_revision: std::sync::Mutex::default(),
+            revert_after: None,
+            served: Arc::default(),
+            last_revision: Arc::default(),
         }
     }
 
@@ -273,6 +279,22 @@ impl Client {
     pub fn until_served(mut self, limit: Option<Duration>) -> Self {
         self.until_served = limit.map(|limit| limit.min(UNTIL_SERVED_MAX));
         self
+    }
+
+    /// Returns a client whose changes are reverted after this time. All its requests except `GET` and `HEAD` have the prefix, so
+    /// endpoints without the option `has_deadline` refuse them. Both clients share their revision and [`Self::served`].
+    #[must_use]
+    pub fn reverting_after(&self, after: Duration) -> Self {
+        Self {
+            transport: self.transport.clone(),
+            authority: self.authority.clone(),
+            endpoint: self.endpoint.clone(),
+            if_match: self.if_match.clone(),
+            revert_after: Some(after),
+            served: self.served.clone(),
+            last_revision: self.last_revision.clone(),
+            ..*self
+        }
     }
 
     /// Returns where the changes since the last call are served.
@@ -444,6 +466,10 @@ impl Client {
         body: Bytes,
         request: Uuid,
     ) -> Result<Request<Bytes>, ClientError> {
+        let path = match self.revert_after.filter(|_| !method.is_safe()) {
+            Some(after) => with_deadline_prefix(path, after),
+            None => path.to_owned(),
+        };
         let mut builder = Request::builder()
             .method(method)
             .uri(format!("{BASE_PATH}{path}"))
@@ -507,12 +533,12 @@ impl Client {
             let mut last = self.last_revision.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             *last = (*last).max(Some(revision));
         }
-        let Envelope { data, success, message, code, reason, field, request_id, hint, warnings, .. } =
+        let Envelope { data, success, message, code, reason, field, request_id, hint, warnings, deadline, .. } =
             envelope;
         let status = status.as_u16();
         if success && status < 400 {
             let data = data.unwrap_or(Value::Null);
-            return Ok(ClientResponse { status, message, warnings, data, revision });
+            return Ok(ClientResponse { status, message, warnings, data, revision, deadline });
         }
         let code = code.unwrap_or(crate::Code::Unknown);
         Err(Failure { status, code, reason, field, message, hint, request_id }.into())

@@ -16,23 +16,31 @@ endpoints! {
         { permission: Owner, response: 200 ResourceAccess }
     /// Replace all access settings of a resource.
     /// Its client of OpenID Connect stays. If it becomes public without `signIn`, so do the users who get tokens.
-    PutAccess(resource: ResourceId) = PUT "/resource/{resourceId}/access"
-        { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true, recent_sign_in: true }
+    PutAccess(resource: ResourceId) = PUT "/resource/{resourceId}/access" {
+        permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true,
+        recent_sign_in: true, has_deadline: true
+    }
     /// Change only the given access settings of a resource.
     /// `signIn` without `secondFactor` keeps that requirement.
-    PostAccess(resource: ResourceId) = POST "/resource/{resourceId}/access"
-        { permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true, recent_sign_in: true }
+    PostAccess(resource: ResourceId) = POST "/resource/{resourceId}/access" {
+        permission: Owner, body: SetAccess, response: 200 ResourceAccess, secret_body: true,
+        recent_sign_in: true, has_deadline: true
+    }
     /// Get whom a change of access settings would have refused or admitted in the last day. It changes nothing.
-    PostAccessPreview(resource: ResourceId) = POST "/resource/{resourceId}/access/preview"
-        { permission: Owner, body: SetAccess, response: 200 AccessPreview, secret_body: true, waits_for_postgres: false }
+    PostAccessPreview(resource: ResourceId) = POST "/resource/{resourceId}/access/preview" {
+        permission: Owner, body: SetAccess, response: 200 AccessPreview, secret_body: true,
+        waits_for_postgres: false, has_deadline: true
+    }
     /// Get whom other rules of an organisation would have refused or admitted in the last day. It changes nothing.
     /// The result covers all resources that are not exempt, and has the `resourceId` 0.
-    PostOrgRulesPreview(org: Slug) = POST "/org/{orgId}/rules/preview"
-        { permission: Owner, body: PreviewOrgRules, response: 200 AccessPreview, waits_for_postgres: false }
+    PostOrgRulesPreview(org: Slug) = POST "/org/{orgId}/rules/preview" {
+        permission: Owner, body: PreviewOrgRules, response: 200 AccessPreview, waits_for_postgres: false,
+        has_deadline: true
+    }
     /// Delete the access settings of a resource, which becomes public.
     /// Its client of OpenID Connect stays, with the users who get tokens.
     DeleteAccess(resource: ResourceId) = DELETE "/resource/{resourceId}/access"
-        { permission: Owner, response: 200 ResourceAccess, recent_sign_in: true }
+        { permission: Owner, response: 200 ResourceAccess, recent_sign_in: true, has_deadline: true }
     /// List the networks that people have admitted to a resource.
     GetAdmissions(resource: ResourceId) = GET "/resource/{resourceId}/admissions"
         { permission: Owner, query: PageQuery, response: 200 AdmissionList }

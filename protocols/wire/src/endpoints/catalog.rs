@@ -21,14 +21,15 @@ endpoints! {
     /// Get an organisation.
     GetOrg(org: Slug) = GET "/org/{orgId}" { permission: Owner, response: 200 Org }
     /// Rename an organisation.
-    PostOrg(org: Slug) = POST "/org/{orgId}" { permission: Administrator, body: UpdateOrg, response: 200 Org }
+    PostOrg(org: Slug) = POST "/org/{orgId}"
+        { permission: Administrator, body: UpdateOrg, response: 200 Org, has_deadline: true }
     /// Delete an organisation.
     DeleteOrg(org: Slug) = DELETE "/org/{orgId}" { permission: Administrator, response: 200 () }
     /// Get the limits of an organisation, and its usage.
     GetOrgLimits(org: Slug) = GET "/org/{orgId}/limits" { permission: Owner, response: 200 OrgLimits }
     /// Change limits of an organisation.
     PostOrgLimits(org: Slug) = POST "/org/{orgId}/limits"
-        { permission: Administrator, body: SetOrgLimits, response: 200 OrgLimits }
+        { permission: Administrator, body: SetOrgLimits, response: 200 OrgLimits, has_deadline: true }
     /// Create a site.
     PutSite(org: Slug) = PUT "/org/{orgId}/site"
         { permission: Owner, body: CreateSite, response: 201 CreatedSite, recent_sign_in: true }
@@ -39,7 +40,8 @@ endpoints! {
     /// Get a site.
     GetSite(site: SiteId) = GET "/site/{siteId}" { permission: Owner, response: 200 Site }
     /// Change a site.
-    PostSite(site: SiteId) = POST "/site/{siteId}" { permission: Owner, body: UpdateSite, response: 200 Site }
+    PostSite(site: SiteId) = POST "/site/{siteId}"
+        { permission: Owner, body: UpdateSite, response: 200 Site, has_deadline: true }
     /// Delete a site. Below `/v1`, this deletes its targets, and with `?deleteResources=true` their resources.
     DeleteSite(site: SiteId) = DELETE "/site/{siteId}" { permission: Owner, response: 200 () }
     /// Replace the secret of a site's connector.
@@ -49,10 +51,10 @@ endpoints! {
     }
     /// Set or remove the region of a site.
     PostSiteRegion(site: SiteId) = POST "/site/{siteId}/region"
-        { permission: Owner, body: SetSiteRegion, response: 200 Site }
+        { permission: Owner, body: SetSiteRegion, response: 200 Site, has_deadline: true }
     /// Choose the nodes that reach the targets of a site without a connector.
     PostSiteLocal(site: SiteId) = POST "/site/{siteId}/local"
-        { permission: AdministratorAfterLookup, body: SetLocal, response: 200 Site }
+        { permission: AdministratorAfterLookup, body: SetLocal, response: 200 Site, has_deadline: true }
     /// Create an invitation with which a connector connects a site.
     /// Each request creates another invitation. The eight newest of a site are valid.
     PutInvitation(site: SiteId) = PUT "/site/{siteId}/invitation" {
@@ -89,7 +91,7 @@ endpoints! {
     DeleteDomain(domain: DomainId) = DELETE "/domain/{domainId}" { permission: Owner, response: 200 () }
     /// Create a resource.
     PutResource(org: Slug) = PUT "/org/{orgId}/resource"
-        { permission: Owner, body: CreateResource, response: 201 Resource }
+        { permission: Owner, body: CreateResource, response: 201 Resource, has_deadline: true }
     /// List the resources of an organisation.
     GetResources(org: Slug) = GET "/org/{orgId}/resources"
         { permission: Owner, query: PageQuery, response: 200 ResourceList }
@@ -97,27 +99,27 @@ endpoints! {
     GetResource(resource: ResourceId) = GET "/resource/{resourceId}" { permission: Owner, response: 200 Resource }
     /// Change a resource.
     PostResource(resource: ResourceId) = POST "/resource/{resourceId}"
-        { permission: Owner, body: UpdateResource, response: 200 Resource }
+        { permission: Owner, body: UpdateResource, response: 200 Resource, has_deadline: true }
     /// Delete a resource.
     DeleteResource(resource: ResourceId) = DELETE "/resource/{resourceId}" { permission: Owner, response: 200 () }
     /// Choose which nodes the DNS answers for a resource contain.
     PostAnswers(resource: ResourceId) = POST "/resource/{resourceId}/answers"
-        { permission: Owner, body: SetAnswers, response: 200 () }
+        { permission: Owner, body: SetAnswers, response: 200 (), has_deadline: true }
     /// Choose how requests are distributed among the targets of a resource.
     PostBalancing(resource: ResourceId) = POST "/resource/{resourceId}/balancing"
-        { permission: Owner, body: SetBalancing, response: 200 Resource }
+        { permission: Owner, body: SetBalancing, response: 200 Resource, has_deadline: true }
     /// Set the header fields that a resource adds to requests or responses.
     PostHeaders(resource: ResourceId) = POST "/resource/{resourceId}/headers"
-        { permission: Owner, body: SetHeaders, response: 200 Resource }
+        { permission: Owner, body: SetHeaders, response: 200 Resource, has_deadline: true }
     /// Add or replace a redirect of a resource.
     PostRedirect(resource: ResourceId) = POST "/resource/{resourceId}/redirect"
-        { permission: Owner, body: SetRedirect, response: 200 Resource }
+        { permission: Owner, body: SetRedirect, response: 200 Resource, has_deadline: true }
     /// Delete a redirect of a resource.
     PostRedirectRemove(resource: ResourceId) = POST "/resource/{resourceId}/redirect/remove"
-        { permission: Owner, body: RemoveRedirect, response: 200 Resource }
+        { permission: Owner, body: RemoveRedirect, response: 200 Resource, has_deadline: true }
     /// Add a target to a resource.
     PutTarget(resource: ResourceId) = PUT "/resource/{resourceId}/target"
-        { permission: Owner, body: CreateTarget, response: 201 Target }
+        { permission: Owner, body: CreateTarget, response: 201 Target, has_deadline: true }
     /// List the targets of a resource.
     GetTargets(resource: ResourceId) = GET "/resource/{resourceId}/targets"
         { permission: Owner, query: PageQuery, response: 200 TargetList }
@@ -125,21 +127,22 @@ endpoints! {
     GetTarget(target: TargetId) = GET "/target/{targetId}" { permission: Owner, response: 200 Target }
     /// Change a target.
     PostTarget(target: TargetId) = POST "/target/{targetId}"
-        { permission: Owner, body: UpdateTarget, response: 200 Target }
+        { permission: Owner, body: UpdateTarget, response: 200 Target, has_deadline: true }
     /// Delete a target.
-    DeleteTarget(target: TargetId) = DELETE "/target/{targetId}" { permission: Owner, response: 200 () }
+    DeleteTarget(target: TargetId) = DELETE "/target/{targetId}"
+        { permission: Owner, response: 200 (), has_deadline: true }
     /// Change the weight or the priority of a target.
     PostTargetShare(target: TargetId) = POST "/target/{targetId}/share"
-        { permission: Owner, body: SetShare, response: 200 Target }
+        { permission: Owner, body: SetShare, response: 200 Target, has_deadline: true }
     /// List the open ports of an organisation.
     GetPorts(org: Slug) = GET "/org/{orgId}/ports" { permission: Owner, query: PageQuery, response: 200 PortList }
     /// Open a port, or replace all its rules.
     PutPort(resource: ResourceId) = PUT "/resource/{resourceId}/port"
-        { permission: Owner, body: OpenPort, response: 201 Port }
+        { permission: Owner, body: OpenPort, response: 201 Port, has_deadline: true }
     /// Change only the given rules of a port.
     PostPort(resource: ResourceId) = POST "/resource/{resourceId}/port"
-        { permission: Owner, body: UpdatePort, response: 200 Port }
+        { permission: Owner, body: UpdatePort, response: 200 Port, has_deadline: true }
     /// Close a port.
     PostPortClose(resource: ResourceId) = POST "/resource/{resourceId}/port/close"
-        { permission: Owner, body: ClosePort, response: 200 () }
+        { permission: Owner, body: ClosePort, response: 200 (), has_deadline: true }
 }

@@ -28,7 +28,7 @@ endpoints! {
     GetAutopilot = GET "/cluster/autopilot" { permission: Administrator, response: 200 Autopilot }
     /// Change settings of the autopilot.
     PostAutopilot = POST "/cluster/autopilot"
-        { permission: Administrator, body: UpdateAutopilot, response: 200 Autopilot }
+        { permission: Administrator, body: UpdateAutopilot, response: 200 Autopilot, has_deadline: true }
     /// Remove this node or another node from the cluster.
     PostLeave = POST "/cluster/leave"
         { permission: Administrator, body: Leave, response: 200 (), waits_for_postgres: false }
@@ -77,11 +77,13 @@ endpoints! {
     /// List the networks of trusted proxies.
     GetProxies = GET "/cluster/proxies" { permission: Administrator, response: 200 ProxyList }
     /// Trust the proxies in a network to send the address of the client.
-    PostProxy = POST "/cluster/proxy"
-        { permission: Administrator, body: TrustProxy, response: 200 ProxyList, recent_sign_in: true }
+    PostProxy = POST "/cluster/proxy" {
+        permission: Administrator, body: TrustProxy, response: 200 ProxyList, recent_sign_in: true,
+        has_deadline: true
+    }
     /// Stop trusting the proxies in a network.
     PostProxyRemove = POST "/cluster/proxy/remove"
-        { permission: Administrator, body: RemoveProxy, response: 200 ProxyList }
+        { permission: Administrator, body: RemoveProxy, response: 200 ProxyList, has_deadline: true }
     /// List the nodes.
     GetNodes = GET "/nodes" { permission: Administrator, query: PageQuery, response: 200 NodeList }
     /// List the nodes with their roles, reports and sites, without waiting for a leader.
@@ -107,7 +109,7 @@ endpoints! {
     }
     /// Change the weight or the capacity of a node.
     PostNodeCapacity(node: NodeId) = POST "/node/{nodeId}/capacity"
-        { permission: Administrator, body: SetCapacity, response: 200 Node }
+        { permission: Administrator, body: SetCapacity, response: 200 Node, has_deadline: true }
     /// Read the journal of the node that responds.
     GetJournal = GET "/node/journal" { permission: Administrator, query: JournalQuery, response: 200 JournalPage }
     /// Read the journal of any node.

@@ -50,6 +50,9 @@ pub struct Options {
     pub recent_sign_in: bool,
     /// The response can contain confidential values, so the right to read is not enough.
     pub confidential_response: bool,
+    /// A request can have the prefix [`crate::DEADLINE_PREFIX`]. Only for previews, and for endpoints that then propose exactly one
+    /// batch and have no other effect.
+    pub has_deadline: bool,
 }
 
 impl Options {
@@ -62,6 +65,7 @@ impl Options {
         waits_for_postgres: true,
         recent_sign_in: false,
         confidential_response: false,
+        has_deadline: false,
     };
 }
 

@@ -59,11 +59,14 @@ endpoints! {
     DeleteDnsProvider(zone: HostName) = DELETE "/dns/zone/{zone}/provider"
         { permission: Administrator, response: 200 () }
     /// Add a record.
-    PutRecord = PUT "/dns/record" { permission: AnyKey, body: AddRecord, response: 201 Option<RecordSet> }
+    PutRecord = PUT "/dns/record"
+        { permission: AnyKey, body: AddRecord, response: 201 Option<RecordSet>, has_deadline: true }
     /// Replace all records of a name and type at once.
-    PostRecord = POST "/dns/record" { permission: AnyKey, body: ReplaceRecords, response: 200 () }
+    PostRecord = POST "/dns/record"
+        { permission: AnyKey, body: ReplaceRecords, response: 200 (), has_deadline: true }
     /// Delete a record, or all records of a name and type.
-    PostRecordRemove = POST "/dns/record/remove" { permission: AnyKey, body: RemoveRecord, response: 200 () }
+    PostRecordRemove = POST "/dns/record/remove"
+        { permission: AnyKey, body: RemoveRecord, response: 200 (), has_deadline: true }
     /// List the zones.
     GetZones = GET "/dns/zones" { permission: AnyKey, query: OffsetQuery, response: 200 ZoneList }
     /// List the domains and the zone of the cluster, with their delegations.
@@ -101,11 +104,13 @@ endpoints! {
     /// List the regions of client networks.
     GetRegions = GET "/dns/regions" { permission: Administrator, query: OffsetQuery, response: 200 RegionRuleList }
     /// Set or remove the region of a client network.
-    PostRegion = POST "/dns/region" { permission: Administrator, body: SetRegion, response: 200 () }
+    PostRegion = POST "/dns/region"
+        { permission: Administrator, body: SetRegion, response: 200 (), has_deadline: true }
     /// Get whether visitors reach the nearest node.
     GetNearestNode = GET "/dns/nearest" { permission: Administrator, response: 200 NearestNode }
     /// Set whether visitors reach the nearest node.
-    PostNearestNode = POST "/dns/nearest" { permission: Administrator, body: SetNearestNode, response: 200 NearestNode }
+    PostNearestNode = POST "/dns/nearest"
+        { permission: Administrator, body: SetNearestNode, response: 200 NearestNode, has_deadline: true }
     /// List the keys for zone transfers.
     GetTransferKeys = GET "/dns/transfer-keys"
         { permission: Administrator, query: OffsetQuery, response: 200 TransferKeyList }

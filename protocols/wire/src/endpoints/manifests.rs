@@ -52,7 +52,7 @@ endpoints! {
     /// For administrators of the cluster, this also creates the organisation.
     PutManifest(org: Slug, manifest: Slug) = PUT "/org/{orgId}/manifest/{manifest}" {
         permission: AnyKey, query: ApplyQuery, body: ManifestDocument, response: 200 AppliedManifest,
-        body_max: MANIFEST_MAX, secret_body: true, recent_sign_in: true
+        body_max: MANIFEST_MAX, secret_body: true, recent_sign_in: true, has_deadline: true
     }
     /// Delete a manifest with its objects.
     DeleteManifest(org: Slug, manifest: Slug) = DELETE "/org/{orgId}/manifest/{manifest}"

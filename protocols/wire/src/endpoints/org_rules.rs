@@ -9,6 +9,8 @@ endpoints! {
     /// Get the rules that apply to all resources of an organisation, and the resources that are exempt.
     GetOrgRules(org: Slug) = GET "/org/{orgId}/rules" { permission: Owner, response: 200 OrgRuleList }
     /// Add, replace or remove single rules of an organisation.
-    PostOrgRules(org: Slug) = POST "/org/{orgId}/rules"
-        { permission: Owner, body: SetOrgRules, response: 200 OrgRuleList, recent_sign_in: true }
+    PostOrgRules(org: Slug) = POST "/org/{orgId}/rules" {
+        permission: Owner, body: SetOrgRules, response: 200 OrgRuleList, recent_sign_in: true,
+        has_deadline: true
+    }
 }

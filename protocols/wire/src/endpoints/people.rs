@@ -10,10 +10,10 @@ endpoints! {
     /// All sessions, open connections, personal tokens and API keys of the user end, and so do the links and keys that the
     /// user has created. No credential works until the user is resumed.
     PostUserSuspend(user: UserId) = POST "/user/{userId}/suspend"
-        { permission: Administrator, response: 200 User }
+        { permission: Administrator, response: 200 User, has_deadline: true }
     /// Let a suspended user sign in again.
     PostUserResume(user: UserId) = POST "/user/{userId}/resume"
-        { permission: Administrator, response: 200 User, recent_sign_in: true }
+        { permission: Administrator, response: 200 User, recent_sign_in: true, has_deadline: true }
     /// Remove a credential of a user.
     /// If people can sign in with it, all sessions of the user end.
     DeleteUserCredential(user: UserId, credential: String) = DELETE "/user/{userId}/credential/{credentialId}"

@@ -47,7 +47,7 @@ endpoints! {
         { permission: Owner, body: RenameResource, response: 200 Resource, recent_sign_in: true }
     /// Add and remove aliases: further host names with the same targets and access settings.
     PostResourceAliases(resource: ResourceId) = POST "/resource/{resourceId}/aliases"
-        { permission: Owner, body: UpdateAliases, response: 200 Resource }
+        { permission: Owner, body: UpdateAliases, response: 200 Resource, has_deadline: true }
     /// Show the network of a resource, and whether the connector of its site carries it.
     /// A resource without a network gets 404.
     GetResourceNetwork(resource: ResourceId) = GET "/resource/{resourceId}/network"
@@ -55,8 +55,10 @@ endpoints! {
     /// Change the network of a resource.
     /// A resource without one needs `siteId` and `addresses`.
     PostResourceNetwork(resource: ResourceId) = POST "/resource/{resourceId}/network"
-        { permission: Owner, body: SetNetwork, response: 200 NetworkInfo, recent_sign_in: true }
+        { permission: Owner, body: SetNetwork, response: 200 NetworkInfo, recent_sign_in: true, has_deadline: true }
     /// Publish a name as one change: its resource, access, targets and ports, and a missing organisation, domain or site.
-    PutApplication(org: Slug) = PUT "/org/{orgId}/application"
-        { permission: Owner, body: CreateApplication, response: 201 Resource, secret_body: true, recent_sign_in: true }
+    PutApplication(org: Slug) = PUT "/org/{orgId}/application" {
+        permission: Owner, body: CreateApplication, response: 201 Resource, secret_body: true,
+        recent_sign_in: true, has_deadline: true
+    }
 }

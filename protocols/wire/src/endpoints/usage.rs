@@ -103,8 +103,10 @@ endpoints! {
     /// Get how long Postgres keeps requests.
     GetRequestRetention = GET "/requests/retention" { permission: Administrator, response: 200 RequestRetention }
     /// Change how long Postgres keeps requests.
-    PostRequestRetention = POST "/requests/retention"
-        { permission: Administrator, body: UpdateRequestRetention, response: 200 RequestRetention }
+    PostRequestRetention = POST "/requests/retention" {
+        permission: Administrator, body: UpdateRequestRetention, response: 200 RequestRetention,
+        has_deadline: true
+    }
     /// Get requests, bytes, errors and latency.
     /// Callers get the usage of the resources of their organisations.
     GetUsage = GET "/usage" { permission: AnyKey, query: UsageQuery, response: 200 Usage }

@@ -19,8 +19,10 @@ endpoints! {
     /// Get a user.
     GetUser(user: UserId) = GET "/user/{userId}" { permission: Administrator, response: 200 User }
     /// Change a user.
-    PostUser(user: UserId) = POST "/user/{userId}"
-        { permission: Administrator, body: UpdateUser, response: 200 User, recent_sign_in: true }
+    PostUser(user: UserId) = POST "/user/{userId}" {
+        permission: Administrator, body: UpdateUser, response: 200 User, recent_sign_in: true,
+        has_deadline: true
+    }
     /// Delete a user.
     DeleteUser(user: UserId) = DELETE "/user/{userId}" { permission: Administrator, response: 200 () }
     /// Create a one-time link with which a user chooses a password.
@@ -43,16 +45,18 @@ endpoints! {
     /// List the members of an organisation.
     GetOrgUsers(org: Slug) = GET "/org/{orgId}/users" { permission: Owner, query: PageQuery, response: 200 UserList }
     /// Add a user to an organisation, or replace the user's roles there.
-    PostOrgUser(org: Slug, user: UserId) = POST "/org/{orgId}/user/{userId}"
-        { permission: Administrator, body: SetMembership, response: 200 User, recent_sign_in: true }
+    PostOrgUser(org: Slug, user: UserId) = POST "/org/{orgId}/user/{userId}" {
+        permission: Administrator, body: SetMembership, response: 200 User, recent_sign_in: true,
+        has_deadline: true
+    }
     /// Remove a user from an organisation.
     DeleteOrgUser(org: Slug, user: UserId) = DELETE "/org/{orgId}/user/{userId}"
-        { permission: Administrator, response: 200 () }
+        { permission: Administrator, response: 200 (), has_deadline: true }
     /// Add a member, or change a member's roles. A new account gets a link, and counts only in this organisation.
     /// An existing account must accept first, unless the caller administers the cluster.
     /// This needs the setting `orgInvitations` of the cluster.
     PutMember(org: Slug) = PUT "/org/{orgId}/member"
-        { permission: Owner, body: AddMember, response: 200 AddedMember, recent_sign_in: true }
+        { permission: Owner, body: AddMember, response: 200 AddedMember, recent_sign_in: true, has_deadline: true }
     /// List the people who have not yet accepted the invitation of an organisation.
     GetPendingMembers(org: Slug) = GET "/org/{orgId}/pending-members"
         { permission: Owner, query: PageQuery, response: 200 PendingMemberList }
@@ -63,7 +67,7 @@ endpoints! {
     GetOrgSignIn(org: Slug) = GET "/org/{orgId}/sign-in" { permission: Owner, response: 200 OrgSignIn }
     /// Change sign-in requirements of an organisation.
     PostOrgSignIn(org: Slug) = POST "/org/{orgId}/sign-in"
-        { permission: Owner, body: SetOrgSignIn, response: 200 OrgSignIn, recent_sign_in: true }
+        { permission: Owner, body: SetOrgSignIn, response: 200 OrgSignIn, recent_sign_in: true, has_deadline: true }
     /// Create a role.
     PutRole(org: Slug) = PUT "/org/{orgId}/role"
         { permission: Owner, body: CreateRole, response: 201 Role, recent_sign_in: true }
@@ -73,7 +77,7 @@ endpoints! {
     GetRole(role: RoleId) = GET "/role/{roleId}" { permission: Owner, response: 200 crate::RoleDetails }
     /// Change a role.
     PostRole(role: RoleId) = POST "/role/{roleId}"
-        { permission: Owner, body: crate::UpdateRole, response: 200 Role, recent_sign_in: true }
+        { permission: Owner, body: crate::UpdateRole, response: 200 Role, recent_sign_in: true, has_deadline: true }
     /// Delete a role.
     DeleteRole(role: RoleId) = DELETE "/role/{roleId}" { permission: Owner, response: 200 () }
     /// Create an API key.

@@ -12,9 +12,10 @@ use pangolin_core::{
         manifest::{self, ErrorKind, Manifest, ManifestError, ManifestPlan, PlanOptions, PlannedChange},
         openings::{Opening, OpeningKind, judge},
         restriction::site_warnings,
+        revert::deadline::permanent,
     },
     explain::why::Actors,
-    model::{Batch, Kind, record::Digest},
+    model::{Batch, Kind, deadline::Deadline, record::Digest},
     values::shortened,
 };
 use pangolin_wire::{
@@ -29,6 +30,7 @@ use serde_json::Value;
 use crate::{
     call::{Call, Freshness, catch_up},
     call_to::{CallTo, Reply},
+    deadlines::info::{can_change, keep_advice},
     failure::{ApiFailure, CHANGED},
     judging,
     response::ApiResponse,
@@ -65,21 +67,46 @@ fn not_found(org: &Slug, name: &Slug) -> ApiFailure {
     ApiFailure::new(Code::NotFound, format!("org {org} has no manifest {name}"))
 }
 
+/// Returns the warnings for an export that differs from the current settings of an organisation.
+fn omitted_changes(call: &Call, state: &ClusterState, org: &Slug) -> Vec<String> {
+    let concerns = |deadline: &&Deadline| {
+        deadline.objects.iter().any(|object| object.owner.as_ref().is_some_and(|(owner, _)| owner == org))
+    };
+    let text = |deadline: &Deadline| {
+        let advice = keep_advice(deadline.id, can_change(&call.principal, deadline));
+        format!(
+            "the export omits the temporary change {}, which is reverted at {}. {advice}",
+            deadline.id, deadline.until
+        )
+    };
+    shortened(state.deadlines().pending.values().filter(concerns).map(text).collect())
+}
+
+/// Exports the permanent settings, because a document that is applied later would make temporary ones permanent. `applied` is
+/// the applied state, in which overdue changes can still be reverted exactly.
 fn document(
     call: &Call,
+    applied: &ClusterState,
     org: &Slug,
     name: Option<&Slug>,
 ) -> Result<ApiResponse<ManifestDocument>, ApiFailure> {
-    let Some(Value::Object(document)) = manifest::export(&call.state, org, name) else {
-        return Err(not_found(org, name.unwrap_or(org)));
+    let state = permanent(applied);
+    let exported = manifest::export(&state, org, name);
+    let mut omissions = omitted_changes(call, applied, org);
+    if !omissions.is_empty() && exported == manifest::export(applied, org, name) {
+        omissions.clear();
+    }
+    let Some(Value::Object(document)) = exported else {
+        let hint = omissions.into_iter().next();
+        return Err(ApiFailure { hint, ..not_found(org, name.unwrap_or(org)) });
     };
-    let omissions = manifest::omissions(&call.state, org, name, &call.principal);
-    Ok(ApiResponse::new(call.state.revision(), format!("objects of org {org}"), ManifestDocument(document))
+    omissions.extend(manifest::omissions(&state, org, name, &call.principal));
+    Ok(ApiResponse::new(applied.revision(), format!("objects of org {org}"), ManifestDocument(document))
         .with_more_warnings(omissions))
 }
 
 async fn export_org(call: CallTo<GetExport>) -> Reply<GetExport> {
-    document(&call, &call.path().0, None)
+    document(&call, &call.app.cluster.state(), &call.path().0, None)
 }
 
 async fn export_object(call: CallTo<GetObjectExport>) -> Reply<GetObjectExport> {
@@ -90,17 +117,24 @@ async fn export_object(call: CallTo<GetObjectExport>) -> Reply<GetObjectExport> 
         ApiFailure::invalid(format!("invalid kind {kind:?}: use domain, record set, site or resource"))
             .field("kind")
     })?;
-    let Some((Value::Object(document), managed)) = manifest::export_object(&call.state, &org, known, &name)
-    else {
+    let applied = call.app.cluster.state();
+    let exported = manifest::export_object(&permanent(&applied), &org, known, &name);
+    let mut omissions = omitted_changes(&call, &applied, &org);
+    if !omissions.is_empty() && exported == manifest::export_object(&applied, &org, known, &name) {
+        omissions.clear();
+    }
+    let Some((Value::Object(document), managed)) = exported else {
         return Err(ApiFailure::internal(format!("failed to export the {kind}")));
     };
     let export = ObjectExport { document: ManifestDocument(document), managed };
-    Ok(ApiResponse::new(call.state.revision(), format!("manifest for a {kind} of org {org}"), export))
+    Ok(ApiResponse::new(applied.revision(), format!("manifest for a {kind} of org {org}"), export)
+        .with_more_warnings(omissions))
 }
 
 async fn export(call: CallTo<GetManifest>) -> Reply<GetManifest> {
     let GetManifest(org, name) = call.path();
-    Ok(document(&call, &org, Some(&name))?.with_tag(manifest::tag(&call.state, &org, &name)))
+    let applied = call.app.cluster.state();
+    Ok(document(&call, &applied, &org, Some(&name))?.with_tag(manifest::tag(&applied, &org, &name)))
 }
 
 async fn apply(call: CallTo<PutManifest>) -> Reply<PutManifest> {
@@ -188,7 +222,7 @@ impl Request<'_> {
 
     async fn finish(
         &self,
-        state: &ClusterState,
+        state: &Arc<ClusterState>,
         plan: ManifestPlan,
     ) -> Result<ApiResponse<AppliedManifest>, ApiFailure> {
         let ManifestPlan { batch, after, changes, warnings, tag } = plan;
@@ -197,6 +231,7 @@ impl Request<'_> {
             return Err(self.changed());
         }
         if changes.is_empty() {
+            self.call.accept_without_change(state, &batch);
             let message = format!("manifest {}: no changes", self.name);
             return Ok(
                 ApiResponse::new(state.revision(), message, applied(false, tag, Vec::new())).with_tag(tag)
@@ -214,10 +249,11 @@ impl Request<'_> {
             return Ok(response
                 .with_more_warnings([self.call.take_warnings(is_named), shortened(warnings)].concat()));
         }
+        self.call.preview_deadline(state, &batch).await?;
         let mut unchecked = self.call.check_new_ports(state, &after, true).await?;
         unchecked.extend(self.call.org_rule_warnings(state, &after));
         let mut affected = state.resources_of(&self.org).filter(|resource| {
-            let [old, new] = preview::change([state, &after], resource).settings;
+            let [old, new] = preview::change([&**state, &after], resource).settings;
             old != new && after.resources().contains_key(&resource.id)
         });
         let compared: Vec<_> = affected.by_ref().take(RESOURCES_MAX).collect();
@@ -225,7 +261,7 @@ impl Request<'_> {
             format!("only the first {RESOURCES_MAX} changes of access are compared with the request log")
         }));
         drop(affected);
-        let previews = preview::previews(self.call, [state, &after], &compared).await;
+        let previews = preview::previews(self.call, [&**state, &after], &compared).await;
         let before = state.clone();
         let opened = without_blocking(move || {
             Ok([

@@ -177,6 +177,9 @@ pub(super) const CREDENTIALS: &str = "
     PutNodeReplacement PutTransferKey PostSecondary PostRecoveryKey PostKeyringEscrow DeleteRestrictions PostTimeReset PutMember PutVpn PutVpnProfile
     PostOidcKeyRotation PostVpnProfileCompletion";
 
+/// These routes only decide when a change ends whose revert was judged with it. `deadlines.rs` tests their sign-in.
+pub(super) const DEADLINES: &str = "PostDeadline PostDeadlineKeep PostDeadlineRevert";
+
 /// These routes can't give a visitor access to a name or a port.
 pub(super) const OPEN_NOTHING: &str = "
     DeleteVpn DeleteMember DeleteConnector DeleteInvitation PutOrg PostOrg DeleteOrg PostOrgLimits PutDomain DeleteDomain PostSiteRegion PostControlAliases PostBranding

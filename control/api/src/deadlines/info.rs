@@ -1,0 +1,182 @@
+//! Describes temporary changes for a caller. The texts are those of the history, so they contain no secrets or confidential values.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use pangolin_core::{
+    Cause, ClusterState, DeadlineId, Timestamp,
+    access::principal::Principal,
+    edit::{
+        openings::{Opening, OpeningKind},
+        revert::deadline::revert,
+    },
+    explain::why::Actors,
+    model::{
+        Key, Kind,
+        deadline::{Deadline, EndedDeadline},
+    },
+    state::{kind_and_name, rights::Right},
+    values::shortened,
+};
+use pangolin_wire::DeadlineInfo;
+
+use crate::call::Call;
+
+/// Returns whether a caller can see a temporary change.
+pub(crate) fn can_read(principal: &Principal, deadline: &Deadline) -> bool {
+    principal.rights.within(deadline.org.as_ref()).is_some()
+}
+
+/// Returns whether a caller can keep it, revert it, and move its deadline.
+pub(crate) fn can_change(principal: &Principal, deadline: &Deadline) -> bool {
+    principal.rights.within(deadline.administering_org()) == Some(Right::Administer)
+}
+
+/// Returns the sentence that says how a change becomes permanent.
+pub(crate) fn keep_advice(id: DeadlineId, can_change: bool) -> String {
+    match can_change {
+        true => format!("To make it permanent, run `pangolinctl pending keep {id}`"),
+        false => "An administrator of the cluster can make it permanent".to_owned(),
+    }
+}
+
+/// Returns the text for access that a revert will give.
+pub(super) fn later_text(opening: &Opening) -> String {
+    match (&opening.host, &opening.kind) {
+        (Some(host), OpeningKind::Public) => format!("{host} will be public again"),
+        (Some(host), OpeningKind::Published { is_public }) => {
+            format!("{host} will be published again, {} a sign-in", if *is_public { "without" } else { "with" })
+        }
+        (Some(host), OpeningKind::Target(address)) => format!("{host} will lead to {address} again"),
+        (Some(host), OpeningKind::Rule(rule)) => format!("{host} will no longer have the rule \"{rule}\""),
+        (_, OpeningKind::OrgRule(org, rule)) => format!("org {org} will no longer have the rule \"{rule}\""),
+        _ => format!("the revert will have this effect: {opening}"),
+    }
+}
+
+fn texts(all: impl Iterator<Item = String>) -> Vec<String> {
+    let mut all: Vec<String> = all.collect();
+    all.dedup();
+    shortened(all)
+}
+
+/// Returns the resources that a change concerns. `other` is a state that contains the objects that it has deleted.
+fn resource_ids(deadline: &Deadline, state: &ClusterState, other: &ClusterState) -> Vec<u64> {
+    let ids = deadline.objects.iter().filter_map(|object| match &object.key {
+        Key::Resource(id) => Some(id.0),
+        Key::Target(id) => {
+            state.targets().get(id).or_else(|| other.targets().get(id)).map(|target| target.resource.0)
+        }
+        Key::Restriction(org, host) => {
+            state.resource_at(host).filter(|resource| resource.org == *org).map(|resource| resource.id.0)
+        }
+        _ => None,
+    });
+    ids.collect::<BTreeSet<u64>>().into_iter().collect()
+}
+
+/// Returns the kinds and names of the objects of a change. Restrictions that only accompany other objects are omitted.
+fn objects(deadline: &Deadline, state: &ClusterState, other: &ClusterState) -> Vec<String> {
+    let keys = || deadline.objects.iter().map(|object| &object.key);
+    let has_others = keys().any(|key| key.kind() != Kind::Restriction);
+    let shown = keys().filter(|key| !has_others || key.kind() != Kind::Restriction);
+    texts(shown.map(|key| kind_and_name(key, state, other)))
+}
+
+/// What the description of a change depends on. It is slow for large changes, so it can move to another thread.
+pub(crate) struct Describer {
+    /// The applied state, because overdue changes have lost their effect in the effective one.
+    pub(crate) state: Arc<ClusterState>,
+    /// The state at the start of the request. It has the names of objects that the request has deleted.
+    earlier: Arc<ClusterState>,
+    principal: Principal,
+    now: Timestamp,
+}
+
+impl Describer {
+    pub(crate) fn new(call: &Call) -> Self {
+        Self {
+            state: call.app.cluster.state(),
+            earlier: call.state.clone(),
+            principal: call.principal.clone(),
+            now: call.app.cluster.corrected_clock(),
+        }
+    }
+
+    /// Returns the pending changes that the caller can read, the next deadline first.
+    pub(crate) fn pending(&self) -> Vec<DeadlineId> {
+        let all = self.state.deadlines().pending.values();
+        let mut visible: Vec<&Deadline> = all.filter(|deadline| can_read(&self.principal, deadline)).collect();
+        visible.sort_by_key(|deadline| deadline.until);
+        visible.into_iter().map(|deadline| deadline.id).collect()
+    }
+
+    /// Returns the ended changes that the caller can read, the latest first.
+    pub(crate) fn ended(&self) -> Vec<DeadlineId> {
+        let all = self.state.deadlines().ended.values();
+        let mut visible: Vec<&EndedDeadline> =
+            all.filter(|ended| can_read(&self.principal, &ended.deadline)).collect();
+        visible.sort_by_key(|ended| std::cmp::Reverse(ended.revision));
+        visible.into_iter().map(|ended| ended.deadline.id).collect()
+    }
+
+    /// Describes these changes. It omits those that the state no longer has.
+    pub(crate) fn describe(&self, ids: impl IntoIterator<Item = DeadlineId>) -> Vec<DeadlineInfo> {
+        let actors = Actors::of(&self.state);
+        let all = self.state.deadlines();
+        let describe = |id: DeadlineId| match all.pending.get(&id) {
+            Some(deadline) => Some(self.describe_pending(deadline, &actors)),
+            None => all.ended.get(&id).map(|ended| self.describe_ended(ended, &actors)),
+        };
+        ids.into_iter().filter_map(describe).collect()
+    }
+
+    fn describe_pending(&self, deadline: &Deadline, actors: &Actors<'_>) -> DeadlineInfo {
+        // A ban might have expired since the last entry of the log.
+        let current = self.state.at(self.now);
+        let ending = revert(&current, deadline);
+        let state = if deadline.until <= self.now { DeadlineInfo::OVERDUE } else { DeadlineInfo::PENDING };
+        DeadlineInfo {
+            changes: shortened(ending.changes(&current)),
+            opens: texts(ending.closings(&current).iter().map(ToString::to_string)),
+            reopens: texts(ending.openings(&current).iter().map(later_text)),
+            conflicts: ending.conflicts.iter().map(ToString::to_string).collect(),
+            can_change: can_change(&self.principal, deadline),
+            ..self.without_effects(deadline, state, &ending.after, actors)
+        }
+    }
+
+    fn describe_ended(&self, ended: &EndedDeadline, actors: &Actors<'_>) -> DeadlineInfo {
+        let state = if ended.is_kept { DeadlineInfo::KEPT } else { DeadlineInfo::REVERTED };
+        DeadlineInfo {
+            conflicts: ended.conflicts.iter().map(ToString::to_string).collect(),
+            ended: Some(ended.at.into()),
+            ..self.without_effects(&ended.deadline, state, &self.earlier, actors)
+        }
+    }
+
+    fn without_effects(
+        &self,
+        deadline: &Deadline,
+        state: &str,
+        other: &ClusterState,
+        actors: &Actors<'_>,
+    ) -> DeadlineInfo {
+        DeadlineInfo {
+            deadline_id: deadline.id.0,
+            until: deadline.until.into(),
+            since: deadline.since.into(),
+            revision: deadline.revision,
+            author: actors.text(&Cause::new(deadline.author.clone(), "")),
+            org_id: deadline.org.clone(),
+            state: state.to_owned(),
+            objects: objects(deadline, &self.state, other),
+            resource_ids: resource_ids(deadline, &self.state, other),
+            changes: Vec::new(),
+            opens: Vec::new(),
+            reopens: Vec::new(),
+            conflicts: Vec::new(),
+            can_change: false,
+            ended: None,
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Requests whose change has a deadline.
+//!
+//! The service removes the [`prefix`] from the path, so handlers need no code for it. [`Call::propose_batch_as`] wraps the only batch
+//! of the request, and records the result in the request. Afterwards, [`Call::deadline_of_response`] refuses a response for which
+//! nothing was recorded. So no request succeeds with a permanent change instead of a temporary one.
+
+pub(crate) mod info;
+pub(crate) mod prefix;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use pangolin_core::{
+    Body, ClusterState, DeadlineId, Revision, Timestamp,
+    edit::{
+        restriction::record_changes,
+        revert::deadline::{DeadlineError, TemporaryChange, with_deadline},
+    },
+    model::{Batch, Key},
+    state::kind_and_name,
+    values::shortened,
+};
+use pangolin_wire::{Code, DeadlineInfo};
+
+use self::info::{Describer, can_change, can_read, keep_advice, later_text};
+use crate::{call::Call, failure::ApiFailure, judging::Findings, permission, settings::without_blocking};
+
+/// What a request with a deadline has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeadlineOutcome {
+    /// This revision has made the change, and has set its deadline.
+    Set(Revision),
+    /// It is a preview, or applies a manifest without changes.
+    NoChange,
+}
+
+/// A batch that is ready to be proposed.
+pub(crate) struct PreparedBatch {
+    pub(crate) bodies: Vec<Body>,
+    /// Warnings about its deadline.
+    pub(crate) notes: Vec<String>,
+}
+
+/// Returns the objects that a batch names, also those that it does not change.
+pub(crate) fn named_keys(batch: &Batch) -> Vec<Key> {
+    batch.operations.iter().map(|operation| operation.key.clone()).collect()
+}
+
+/// Returns the refusal of a deadline for a request without an effect. `pending` are warnings about its objects.
+fn unchanged(pending: Vec<String>) -> ApiFailure {
+    let failure = ApiFailure::new(Code::Conflict, DeadlineError::Unchanged.to_string());
+    let hint = if pending.is_empty() {
+        "The settings are already as requested, and they are permanent.".to_owned()
+    } else {
+        format!("{}. To move a deadline, run `pangolinctl pending extend NUMBER TIME`.", pending.join(". "))
+    };
+    ApiFailure { reason: Some("unchanged"), ..failure.hint(hint) }
+}
+
+/// Returns the warnings about what happens at a deadline. `when` names its time.
+fn notes(change: &TemporaryChange, when: &str) -> Vec<String> {
+    let later = change.later_openings.iter().map(|opening| format!("at {when}, {}", later_text(opening)));
+    let staying = change.staying.iter().map(|object| format!("the new {object} stays after the deadline"));
+    let mut later: Vec<String> = later.collect();
+    later.dedup();
+    [shortened(later), shortened(staying.collect())].concat()
+}
+
+impl Call {
+    /// Returns the commands for a judged batch, with the deadline of the request if it has one. `named` are the objects in the
+    /// request.
+    pub(crate) async fn prepare_batch(
+        &self,
+        state: &Arc<ClusterState>,
+        batch: Batch,
+        named: &[Key],
+    ) -> Result<PreparedBatch, ApiFailure> {
+        let Some(after) = self.request.revert_after else {
+            let bodies =
+                batch.into_bodies().map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
+            return Ok(PreparedBatch { bodies, notes: Vec::new() });
+        };
+        if self.request.deadline.get().is_some() {
+            return Err(ApiFailure::internal("a request with a deadline can make only one change"));
+        }
+        let until = self.deadline_after(after);
+        let change = self.temporary_change(state, batch, until, named).await?;
+        if !change.later_openings.is_empty() && !permission::is_recent(self) {
+            return Err(permission::needs_recent_sign_in("the revert of this change gives access, so it"));
+        }
+        Ok(PreparedBatch { notes: notes(&change, &until.to_string()), bodies: change.bodies })
+    }
+
+    /// Checks in a preview that the batch can have the deadline of the request, and adds the warnings about deadlines.
+    pub(crate) async fn preview_deadline(
+        &self,
+        state: &Arc<ClusterState>,
+        batch: &Batch,
+    ) -> Result<(), ApiFailure> {
+        let named = named_keys(batch);
+        let mut found = self.pending_warnings(state, &named);
+        if let Some(after) = self.request.revert_after {
+            let mut batch = batch.clone();
+            record_changes(state, &mut batch)?;
+            let change = self.temporary_change(state, batch, self.deadline_after(after), &named).await?;
+            found.extend(notes(&change, "the deadline"));
+            self.request.deadline.get_or_init(|| DeadlineOutcome::NoChange);
+        }
+        self.findings.add(Findings { openings: Vec::new(), notes: found });
+        Ok(())
+    }
+
+    /// Lets a request succeed although its batch changes nothing, and adds the warnings about deadlines.
+    pub(crate) fn accept_without_change(&self, state: &ClusterState, batch: &Batch) {
+        let mut found = self.pending_warnings(state, &named_keys(batch));
+        if self.request.revert_after.is_some() {
+            found.push("no deadline was set, because nothing has changed".to_owned());
+            self.request.deadline.get_or_init(|| DeadlineOutcome::NoChange);
+        }
+        self.findings.add(Findings { openings: Vec::new(), notes: found });
+    }
+
+    /// Returns the point in time that is `after` from now, by the clock of the cluster.
+    pub(crate) fn deadline_after(&self, after: Duration) -> Timestamp {
+        self.app.cluster.corrected_clock() + after
+    }
+
+    async fn temporary_change(
+        &self,
+        state: &Arc<ClusterState>,
+        batch: Batch,
+        until: Timestamp,
+        named: &[Key],
+    ) -> Result<TemporaryChange, ApiFailure> {
+        let before = state.clone();
+        let author = self.actor();
+        let change = without_blocking(move || Ok(with_deadline(&before, batch, &author, until))).await?;
+        change.map_err(|error| {
+            let message = error.to_string();
+            match error {
+                DeadlineError::Unchanged => unchanged(self.pending_warnings(state, named)),
+                DeadlineError::Irreversible(..) | DeadlineError::Incomplete(_) => {
+                    ApiFailure { reason: Some("irreversible"), ..ApiFailure::new(Code::Conflict, message) }
+                }
+                DeadlineError::Forbidden(_) => ApiFailure::new(Code::Forbidden, message),
+                DeadlineError::Refused(refusal) => refusal.into(),
+                DeadlineError::TooLarge(_) => ApiFailure::new(Code::TooLarge, message),
+            }
+        })
+    }
+
+    /// Returns one warning for each pending change of these objects, except for that of this request.
+    pub(crate) fn pending_warnings(&self, state: &ClusterState, keys: &[Key]) -> Vec<String> {
+        let own = self.request.deadline.get().copied();
+        let mut texts: BTreeMap<DeadlineId, String> = BTreeMap::new();
+        for key in keys {
+            for deadline in state.deadlines_with(key) {
+                // An organisation learns when a change of the cluster ends at one of its objects, and nothing else about it.
+                let is_visible = can_read(&self.principal, deadline)
+                    || state.owner(key).is_some_and(|org| self.principal.can_read(org));
+                if !is_visible || state.spec(key).is_none() || own == Some(DeadlineOutcome::Set(deadline.revision))
+                {
+                    continue;
+                }
+                texts.entry(deadline.id).or_insert_with(|| {
+                    format!(
+                        "{} has the temporary change {}, which is still reverted at {}. {}",
+                        kind_and_name(key, state, state),
+                        deadline.id,
+                        deadline.until,
+                        keep_advice(deadline.id, can_change(&self.principal, deadline))
+                    )
+                });
+            }
+        }
+        shortened(texts.into_values().collect())
+    }
+
+    /// Returns the deadline for the successful response to a request with the prefix.
+    pub(crate) async fn deadline_of_response(&self) -> Result<Option<DeadlineInfo>, ApiFailure> {
+        let revision = match self.request.deadline.get().copied() {
+            Some(DeadlineOutcome::Set(revision)) => revision,
+            Some(DeadlineOutcome::NoChange) => return Ok(None),
+            None => return Err(unchanged(self.pending_warnings(&self.state, self.object.as_slice()))),
+        };
+        let describer = Describer::new(self);
+        let describe = move || {
+            let id = describer.state.deadline_of(revision).map(|deadline| deadline.id);
+            Ok(describer.describe(id).pop())
+        };
+        let ended = || {
+            let message = format!("the change was made at revision {revision}, and its deadline has ended");
+            ApiFailure::new(Code::Conflict, message)
+        };
+        without_blocking(describe).await?.ok_or_else(ended).map(Some)
+    }
+}

@@ -1,0 +1,336 @@
+//! Temporary changes. This cluster runs no tasks of a leader, so a change stays overdue, as it does without a quorum.
+
+use std::time::Duration;
+
+use http::Method;
+use pangolin_core::{model::deadline::DEADLINES_MAX, values::feature};
+use pangolin_wire::{Code, REQUEST_ID_HEADER, REVISION_HEADER};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::{Server, callers::TestCaller, catalog::create_objects, server::TestResponse};
+
+/// A cluster with the public resource `app.lab.example.org`.
+struct Lab {
+    server: Server,
+    /// The path of the resource.
+    resource: String,
+    /// The parameters of paths, and their values.
+    ids: Vec<(&'static str, String)>,
+}
+
+impl Lab {
+    async fn start() -> Self {
+        let server = Server::start().await;
+        let objects = create_objects(&server, "lab").await;
+        let ids = vec![
+            ("{orgId}", "lab".to_owned()),
+            ("{siteId}", objects.site.site.site_id.to_string()),
+            ("{resourceId}", objects.resource.resource_id.to_string()),
+            ("{targetId}", objects.target.target_id.to_string()),
+            ("{userId}", server.user("ada", json!({})).await.to_string()),
+        ];
+        Self { server, resource: format!("/resource/{}", objects.resource.resource_id), ids }
+    }
+
+    fn fill(&self, text: &str) -> String {
+        self.ids.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value))
+    }
+
+    async fn call(&self, line: &str, body: Value) -> TestResponse {
+        TestCaller::operator().call(&self.server, &self.fill(line), body).await
+    }
+
+    /// Sends a request such as `PUT /ban` with a deadline in an hour.
+    async fn for_an_hour(&self, caller: &TestCaller, line: &str, body: Value) -> TestResponse {
+        caller.call(&self.server, &self.fill(line).replacen(' ', " /revert-after/1h", 1), body).await
+    }
+
+    /// Makes a temporary change, and returns the path of its deadline.
+    async fn change(&self, caller: &TestCaller, line: &str, body: Value) -> String {
+        let response = self.for_an_hour(caller, line, body).await;
+        assert_eq!(response.body["deadline"]["state"], "pending", "{line}: {}", response.body);
+        format!("/deadline/{}", response.body["deadline"]["deadlineId"])
+    }
+
+    async fn protect(&self) {
+        let members = json!({ "signIn": { "members": true } });
+        self.server.ok(&format!("POST {}/access", self.resource), members).await;
+    }
+
+    async fn open(&self, caller: &TestCaller) -> String {
+        self.change(caller, "POST /resource/{resourceId}/access", json!({ "access": "public" })).await
+    }
+
+    async fn pending(&self, caller: &TestCaller) -> Vec<Value> {
+        let list = caller.ok(&self.server, "GET /deadlines", Value::Null).await;
+        list["deadlines"].as_array().expect("a list").clone()
+    }
+}
+
+#[track_caller]
+fn assert_warns(response: &TestResponse, text: &str) {
+    assert!(response.body["warnings"].to_string().contains(text), "no {text:?} in {}", response.body);
+}
+
+#[tokio::test]
+async fn every_route_sets_the_deadline_or_changes_nothing() {
+    let lab = Lab::start().await;
+    let operator = TestCaller::operator();
+    lab.protect().await;
+    for route in lab.server.api.routes() {
+        let path = lab.fill(route.path);
+        let path: Vec<&str> = path.split('/').map(|part| if part.starts_with('{') { "1" } else { part }).collect();
+        let line = format!("{} {}", route.method, path.join("/"));
+        let before = lab.server.cluster.state();
+        let response = lab.for_an_hour(&operator, &line, Value::Null).await;
+        assert!(!route.options.has_deadline || !route.method.is_safe(), "{line} only reads");
+        assert_eq!(response.body["reason"] == "no_deadline", !route.options.has_deadline, "{line}");
+        if response.status.is_success() {
+            let id = response.body["deadline"]["deadlineId"].as_u64().expect("a deadline");
+            lab.server.ok(&format!("POST /deadline/{id}/revert"), Value::Null).await;
+        } else {
+            assert_eq!(lab.server.cluster.state().revision(), before.revision(), "{line}");
+        }
+    }
+    let refused = lab.call("POST /v1/revert-after/1h/resource/{resourceId}", json!({ "enabled": false })).await;
+    refused.assert_error(Code::Invalid, "Pangolin's API can't have a deadline");
+}
+
+/// Each request changes something in [`Lab`].
+const CHANGES: &str = r#"
+    POST /resource/{resourceId}/access {"pin": "123456", "rules": {"10": "deny net 192.0.2.0/24"}}
+    POST /resource/{resourceId}/pincode {"pincode": "123456"}
+    POST /resource/{resourceId} {"enabled": false}
+    POST /resource/{resourceId}/balancing {"balancing": "cookie"}
+    POST /resource/{resourceId}/headers {"requestHeaders": [{"name": "X-One", "value": "1"}]}
+    POST /resource/{resourceId}/redirect {"path": "/old", "to": "/new"}
+    PUT /resource/{resourceId}/port {"port": "2053/udp"}
+    PUT /resource/{resourceId}/target {"siteId": {siteId}, "ip": "10.0.0.6", "port": 80}
+    POST /target/{targetId} {"enabled": false}
+    POST /settings/site:{siteId} {"region": "eu"}
+    PUT /org/lab/application {"fullDomain": "b.lab.example.org", "public": true, "target": {"siteId": {siteId}, "ip": "10.0.0.6", "port": 80}}
+    POST /org/lab/rules {"rules": {"10": "deny net 192.0.2.0/24"}}
+    PUT /org/lab/ban {"network": "198.51.100.0/24"}
+    PUT /ban {"network": "198.51.100.0/24"}
+    POST /org/lab/user/{userId} {"roleIds": []}
+    POST /user/{userId} {"administrator": true}"#;
+
+#[tokio::test]
+async fn a_change_and_its_deadline_are_one_commit_that_can_be_reverted() {
+    let lab = Lab::start().await;
+    let before = lab.server.cluster.state();
+    for request in CHANGES.trim().lines().map(|request| lab.fill(request.trim())) {
+        let start = request.find(" {").expect("a body");
+        let body = serde_json::from_str(&request[start..]).expect("JSON");
+        let response = lab.for_an_hour(&TestCaller::operator(), &request[..start], body).await;
+        let deadline = &response.body["deadline"];
+        assert_eq!(deadline["state"], "pending", "{request}: {}", response.body);
+        assert_eq!(deadline["revision"], response.headers[REVISION_HEADER].to_str().expect("text"));
+        assert_ne!(deadline["changes"], json!([]), "{request}");
+        let line = format!("POST /deadline/{}/revert", deadline["deadlineId"]);
+        assert_eq!(lab.server.ok(&line, Value::Null).await["state"], "reverted");
+        assert_eq!(lab.server.cluster.state().specs(), before.specs(), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_request_returns_its_deadline_and_other_writes_name_it() {
+    let lab = Lab::start().await;
+    lab.protect().await;
+    let id = Uuid::new_v4().to_string();
+    let send = async |path: &str, body: &str| {
+        lab.server.send_with(&[(REQUEST_ID_HEADER, id.as_str())], Method::POST, path, body).await
+    };
+    let access = format!("{}/access", lab.resource);
+    let temporary = format!("/revert-after/2h{access}");
+    let public = r#"{"access": "public"}"#;
+    let first = send(&temporary, public).await;
+    let deadline = &first.body["deadline"];
+    assert_eq!(deadline["objects"], json!(["resource app.lab.example.org"]), "{}", first.body);
+    assert_eq!(deadline["resourceIds"].to_string(), lab.fill("[{resourceId}]"));
+    assert!(deadline["opens"].to_string().contains("is now public"), "{deadline}");
+    assert_eq!(send(&temporary, public).await.body["deadline"], *deadline);
+    let recorded = lab.server.writes.lock().expect("no panic").last().expect("a write").path.clone();
+    assert_eq!(recorded, format!("/api/v1{temporary}"));
+    assert_eq!(lab.server.ok("GET /cluster/status", Value::Null).await["deadlines"][0], *deadline);
+
+    assert_warns(&send(&access, public).await, "pangolinctl pending keep 1");
+    let again = lab.server.send(Method::POST, &temporary, public).await;
+    again.assert_error(Code::Conflict, "changes nothing");
+    assert!(again.body["hint"].to_string().contains("temporary change 1"), "{}", again.body);
+
+    for _ in 0..2 {
+        assert_eq!(send("/deadline/1/keep", "").await.body["data"]["state"], "kept");
+    }
+    lab.call("POST /deadline/1/revert", Value::Null).await.assert_error(Code::Conflict, "already kept");
+    assert!(lab.pending(&TestCaller::operator()).await.is_empty());
+    assert_eq!(lab.server.ok("GET /deadlines?ended=true", Value::Null).await["deadlines"][0]["state"], "kept");
+}
+
+#[tokio::test]
+async fn organisations_see_only_their_own_changes() {
+    let lab = Lab::start().await;
+    let server = &lab.server;
+    server.ok("PUT /org", json!({ "orgId": "other" })).await;
+    let own = server.key(json!({ "scope": { "org": "lab" } })).await;
+    let viewer = server.key(json!({ "scope": { "org": "lab" }, "readOnly": true })).await;
+    let other = server.key(json!({ "scope": { "org": "other" } })).await;
+    let headers = json!({ "requestHeaders": [{ "name": "X-Key", "value": "key-of-the-target" }] });
+    let of_org = lab.change(&own, "POST /resource/{resourceId}/headers", headers).await;
+    let operator = TestCaller::operator();
+    let in_org = lab.change(&operator, "POST /org/lab/limits", json!({ "ports": 5 })).await;
+    let of_cluster = lab.change(&operator, "PUT /ban", json!({ "network": "198.51.100.0/24" })).await;
+
+    for (caller, expected) in
+        [(&operator, vec![true; 3]), (&own, vec![true, false]), (&viewer, vec![false; 2]), (&other, vec![])]
+    {
+        let list = lab.pending(caller).await;
+        let can_change: Vec<bool> = list.iter().map(|change| change["canChange"] == true).collect();
+        assert_eq!(can_change, expected, "{list:?}");
+        assert!(!json!(list).to_string().contains("key-of-the-target"), "{list:?}");
+    }
+    for (caller, path, code) in [
+        (&other, &of_org, Code::NotFound),
+        (&viewer, &of_org, Code::Forbidden),
+        (&own, &in_org, Code::Forbidden),
+        (&own, &of_cluster, Code::NotFound),
+    ] {
+        for action in ["/keep", "/revert", ""] {
+            let body = if action.is_empty() { json!({ "revertAfter": "2h" }) } else { Value::Null };
+            caller.call(server, &format!("POST {path}{action}"), body).await.assert_error(code, "");
+        }
+    }
+    own.ok(server, &format!("POST {of_org}"), json!({ "revertAfter": "2h" })).await;
+    own.ok(server, &format!("POST {of_org}/revert"), Value::Null).await;
+}
+
+#[tokio::test]
+async fn access_that_lasts_longer_or_returns_needs_a_recent_sign_in() {
+    let lab = Lab::start().await;
+    let server = &lab.server;
+    let root = server.user("root", json!({ "administrator": true })).await;
+    let old = server.sign_in(root, 2, 16).await;
+    let refused = async |line: String, body: Value| {
+        let response = old.call(server, &line, body).await;
+        assert_eq!(response.body["reason"], "needs_sign_in", "{line}: {}", response.body);
+    };
+    let disable = json!({ "enabled": false });
+    refused(format!("POST /revert-after/1h{}", lab.resource), disable.clone()).await;
+    let closed = lab.for_an_hour(&TestCaller::operator(), "POST /resource/{resourceId}", disable).await;
+    assert_warns(&closed, &format!("at {}, ", closed.body["deadline"]["until"].as_str().expect("a time")));
+    refused("POST /deadline/1/revert".to_owned(), Value::Null).await;
+    refused("POST /deadline/1".to_owned(), json!({ "revertAfter": "5m" })).await;
+    old.ok(server, "POST /deadline/1", json!({ "revertAfter": "2h" })).await;
+    server.ok("POST /deadline/1/revert", Value::Null).await;
+
+    lab.protect().await;
+    let opened = lab.open(&TestCaller::operator()).await;
+    refused(format!("POST {opened}/keep"), Value::Null).await;
+    refused(format!("POST {opened}"), json!({ "revertAfter": "2h" })).await;
+    old.ok(server, &format!("POST {opened}"), json!({ "revertAfter": "5m" })).await;
+}
+
+#[tokio::test]
+async fn rights_and_access_end_before_the_revert_is_committed() {
+    let lab = Lab::start().await;
+    let server = &lab.server;
+    let operator = TestCaller::operator();
+    lab.protect().await;
+    let user = server.user("bob", json!({})).await;
+    let rights = lab.change(&operator, &format!("POST /user/{user}"), json!({ "administrator": true })).await;
+    let opened = lab.open(&operator).await;
+    let session = server.sign_in(user, 2, 0).await;
+    session.ok(server, "GET /users", Value::Null).await;
+    for path in [&rights, &opened] {
+        server.ok(&format!("POST {path}"), json!({ "revertAfter": "1s" })).await;
+    }
+    server.cluster.wait_until(server.cluster.corrected_clock() + Duration::from_secs(1)).await;
+
+    for line in ["GET /users", "PUT /org"] {
+        assert_eq!(session.call(server, line, Value::Null).await.status, 403, "{line}");
+    }
+    assert_eq!(server.ok(&format!("GET {}/access", lab.resource), Value::Null).await["access"], "protected");
+    let overdue = lab.pending(&operator).await;
+    assert_eq!(overdue.len(), 2);
+    assert!(overdue.iter().all(|one| one["state"] == "overdue" && one["changes"] != json!([])), "{overdue:?}");
+    lab.call(&format!("POST {opened}/keep"), Value::Null).await.assert_error(Code::Conflict, "has passed");
+    let later = json!({ "revertAfter": "1h" });
+    lab.call(&format!("POST {opened}"), later).await.assert_error(Code::Conflict, "has passed");
+}
+
+#[tokio::test]
+async fn export_and_apply_leave_a_change_temporary() {
+    let lab = Lab::start().await;
+    let server = &lab.server;
+    let operator = TestCaller::operator();
+    let apply = "PUT /org/lab/manifest/shop";
+    let plan = "PUT /org/lab/manifest/shop?dryRun=true";
+    let document = |access: Value| {
+        json!({ "version": 1, "manifest": "shop", "org": "lab",
+            "resources": { "shop": { "host": "shop.lab.example.org", "access": access } } })
+    };
+    let public = document(json!("public"));
+    server.ok(apply, document(json!({ "sign_in": { "members": true } }))).await;
+    let permanent = server.ok("GET /org/lab/manifest/shop", Value::Null).await;
+
+    let planned = lab.for_an_hour(&operator, plan, public.clone()).await;
+    assert!(planned.status.is_success() && planned.body["deadline"].is_null(), "{}", planned.body);
+    let opened = lab.change(&operator, apply, public.clone()).await;
+    let exported = lab.call("GET /org/lab/manifest/shop", Value::Null).await;
+    assert_eq!(exported.body["data"], permanent);
+    assert_warns(&exported, "omits the temporary change 1");
+    assert_warns(&lab.call(plan, permanent.clone()).await, "has the temporary change 1");
+    assert_warns(&lab.call(apply, public.clone()).await, "has the temporary change 1");
+    assert_warns(&lab.for_an_hour(&operator, apply, public).await, "no deadline was set");
+
+    assert_eq!(lab.pending(&operator).await.len(), 1);
+    server.ok(&format!("POST {opened}/revert"), Value::Null).await;
+    assert_eq!(server.ok(apply, permanent).await["changed"], false);
+
+    // The manifest would lose its resource, and the credentials of that can't return.
+    let empty = json!({ "version": 1, "manifest": "shop", "org": "lab" });
+    for line in [plan, apply] {
+        let refused = lab.for_an_hour(&operator, line, empty.clone()).await;
+        refused.assert_error(Code::Conflict, "can't revert the deletion");
+    }
+}
+
+#[tokio::test]
+async fn an_organisation_gives_roles_for_a_time_but_invites_nobody() {
+    let lab = Lab::start().await;
+    let server = &lab.server;
+    server.ok("POST /settings/cluster", json!({ "orgInvitations": true })).await;
+    server.user("bob", json!({ "memberships": { "lab": [] } })).await;
+    let role = server.ok("PUT /org/lab/role", json!({ "name": "staff" })).await["roleId"].take();
+    let own = server.key(json!({ "scope": { "org": "lab" } })).await;
+    let revision = server.cluster.state().revision();
+    for body in [json!({ "email": "new@example.com" }), json!({ "email": "bob@example.com", "mail": true })] {
+        let refused = lab.for_an_hour(&own, "PUT /org/lab/member", body).await;
+        assert!(refused.status.is_client_error(), "{}", refused.body);
+        assert_eq!(server.cluster.state().revision(), revision);
+    }
+    lab.change(&own, "PUT /org/lab/member", json!({ "email": "bob@example.com", "roleIds": [role] })).await;
+    assert!(server.cluster.state().accounts().links.is_empty());
+}
+
+#[tokio::test]
+async fn refusals_name_the_limits_and_the_feature_level() {
+    let lab = Lab::start().await;
+    let ban = |number: usize| json!({ "network": format!("198.51.100.{number}") });
+    for (time, advice) in [("5", "add a unit"), ("500ms", "1s to 365d"), ("2y", "1s to 365d"), ("soon", "1h30m")] {
+        lab.call(&format!("PUT /revert-after/{time}/ban"), ban(0)).await.assert_error(Code::Invalid, advice);
+    }
+    let operator = TestCaller::operator();
+    for number in 0..DEADLINES_MAX {
+        lab.change(&operator, "PUT /ban", ban(number)).await;
+    }
+    let full = lab.for_an_hour(&operator, "PUT /ban", ban(DEADLINES_MAX)).await;
+    full.assert_error(Code::Conflict, &DEADLINES_MAX.to_string());
+
+    let earlier = Server::at_level(feature::FIFTH).await;
+    let id = create_objects(&earlier, "lab").await.resource.resource_id;
+    let line = format!("POST /revert-after/1h/resource/{id}");
+    let refused = operator.call(&earlier, &line, json!({ "enabled": false })).await;
+    assert_eq!(refused.body["reason"], "upgrade_unfinished", "{}", refused.body);
+}
