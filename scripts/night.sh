@@ -85,7 +85,9 @@ long_tests() {
     PANGOLIN_TEST_ALL_CASES=1 "$isolated" cargo test --locked --workspace --test rest whatever_a_change_opens || return
     "$isolated" cargo test --locked --workspace --test providers -- --ignored || return
     PANGOLIN_RELEASE="$fifth" "$isolated" cargo test --locked --workspace --test black_box --test serving -- \
-        --ignored --test-threads 8 --skip for_100000_requests --skip vpn:: --skip comparison:: || return
+        --ignored --test-threads 8 --skip for_100000_requests --skip within_a_second_of --skip vpn:: --skip comparison:: || return
+    # Alone, because it measures time.
+    "$isolated" cargo test --locked --workspace --test black_box -- --ignored within_a_second_of || return
     # Without optimisation, the preview reaches its time limit.
     "$isolated" cargo test --locked --release --workspace --test black_box -- --ignored for_100000_requests || return
     for release in "$fourth" "$third"; do

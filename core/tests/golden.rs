@@ -10,8 +10,9 @@ use std::{
 
 use pangolin_core::model::problems::{Advice, RemedyAction, TargetCorrection};
 use pangolin_core::{
-    Actor, Body, Cause, CertificateId, ClusterState, Command, DeadlineId, DomainId, Epoch, FeatureLevel, Fence, NodeId,
-    Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId, UserId,
+    Actor, Body, Cause, CertificateId, ClusterState, Command, DeadlineId, DomainId, Epoch, FeatureLevel,
+    Fence, NodeId, Object, RequestId, ResourceId, Revision, RoleId, SiteId, TargetId, Timestamp, TokenId,
+    UserId,
     model::{
         Batch, Key, Limits, LineageBegun, UpgradeChange,
         access::{

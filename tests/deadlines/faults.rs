@@ -86,7 +86,8 @@ async fn role(lab: &mut Lab, site: &Site) -> Opening {
     lab.set_password("correct-horse").await;
     lab.browser.expect(&format!("{}/", lab.service), |page| page.status == 200).await;
     let host = lab.resource.full_domain.as_str();
-    let fields = format!("cookie: __Host-pangolin_visit={}\r\n", lab.browser.cookies[host]["__Host-pangolin_visit"]);
+    let fields =
+        format!("cookie: __Host-pangolin_visit={}\r\n", lab.browser.cookies[host]["__Host-pangolin_visit"]);
 
     let client = &lab.client;
     let resource = format!("/resource/{}", lab.resource.resource_id);
@@ -107,7 +108,11 @@ impl Trial {
     }
 
     /// Makes the changes, connects at `survivors`, and kills the other nodes before the deadlines.
-    async fn open_and_kill<'a>(&mut self, openings: &'a [Opening], survivors: &[usize]) -> Vec<OpenConnections<'a>> {
+    async fn open_and_kill<'a>(
+        &mut self,
+        openings: &'a [Opening],
+        survivors: &[usize],
+    ) -> Vec<OpenConnections<'a>> {
         let client = self.client(survivors[0]);
         let mut all = Vec::new();
         for Opening { change, entrance } in openings {
@@ -152,7 +157,8 @@ impl Trial {
             }
             for connection in connections {
                 let end = timeout(self.delay_max, connection.end).await;
-                let end = end.unwrap_or_else(|_| panic!("{entrance:?} keeps its connection")).expect("no panic");
+                let end =
+                    end.unwrap_or_else(|_| panic!("{entrance:?} keeps its connection")).expect("no panic");
                 assert!(until.since(end) < CLOCK_ERROR, "{entrance:?} ended {:?} early", until.since(end));
                 assert!(end.since(until) < self.delay_max, "{entrance:?} ended {:?} late", end.since(until));
             }

@@ -24,13 +24,15 @@ async fn a_restore_does_not_reopen_a_name_after_its_deadline() {
     let public = Change::post(format!("{resource}/access"), json!({ "access": "public" }));
 
     let deadline = public.send(&client, HOUR).await;
-    let response = wait_for("a response", || async { entrance.connect(&https, &cluster.nodes[0]).await?.status });
+    let response =
+        wait_for("a response", || async { entrance.connect(&https, &cluster.nodes[0]).await?.status });
     assert!(response.await >= 500, "the name is public, and has no target");
     let backup = back_up(&client).await;
     move_deadline(&client, &deadline, "1s").await;
     wait_for_revert(&client, &deadline).await;
     create_org(&client, "later").await;
-    let restored = pangolinctl(&cluster, 0, &["backup", "restore", "--at", &backup.revision.to_string(), "--yes"]);
+    let restored =
+        pangolinctl(&cluster, 0, &["backup", "restore", "--at", &backup.revision.to_string(), "--yes"]);
     assert!(restored.success && !has_org(&client, "later").await, "{restored:?}");
     assert!(entrance.is_closed(&https, &cluster.nodes[0]).await, "{restored:?}");
 
@@ -43,7 +45,8 @@ async fn a_restore_does_not_reopen_a_name_after_its_deadline() {
     sleep(deadline.until.0.since(now())).await;
     let (is_restored, output) = restore_on_second_host(&mut cluster, &saved, &key).await;
     assert!(is_restored, "{output}");
-    let first = wait_for("a response", || async { entrance.connect(&https, &cluster.nodes[1]).await?.status });
+    let first =
+        wait_for("a response", || async { entrance.connect(&https, &cluster.nodes[1]).await?.status });
     let status = first.await;
     assert!((300..500).contains(&status), "the first response has the status {status}");
     wait_for_revert(&cluster.nodes[1].client().with_deadline(TIMEOUT), &deadline).await;

@@ -55,6 +55,7 @@ pub(crate) enum Verb {
         port_range: Option<(u16, u16)>,
     },
     /// Show or change what the organisation requires of users who sign in to its applications
+    #[command(arg = crate::pending::option())]
     SignIn {
         /// Short name
         #[arg(value_parser = short_name)]
@@ -124,6 +125,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::SignIn { id, options } => {
             let answer = if options.is_empty() {
+                session.refuse_deadline()?;
                 session.call(GetOrgSignIn(id)).await?
             } else {
                 session.send(PostOrgSignIn(id), &options.body(session).await?).await?

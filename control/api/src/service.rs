@@ -108,7 +108,8 @@ impl Api {
             let matched = self.route_table.find(&head.method, &head.uri).await;
             let options =
                 matched.as_ref().map_or(Options::DEFAULT, |matched| matched.route.declaration.options);
-            let limits = body::limits(options.body_max, &self.cluster.effective_state(), &head.headers, &caller);
+            let limits =
+                body::limits(options.body_max, &self.cluster.effective_state(), &head.headers, &caller);
             let body =
                 receive_body(body, limits, &self.large_bodies[usize::from(limits.is_privileged)]).await?;
             let Some(matched) = matched else {
@@ -170,7 +171,13 @@ impl Api {
 ///
 /// The state stores this digest, so `body` must not contain a PIN or password, which could be guessed much faster from
 /// it than from their real hash.
-fn log_request_id(id: Uuid, head: &http::request::Parts, path: &str, caller: &Caller, body: &[u8]) -> RequestId {
+fn log_request_id(
+    id: Uuid,
+    head: &http::request::Parts,
+    path: &str,
+    caller: &Caller,
+    body: &[u8],
+) -> RequestId {
     let mut content = Sha256::new();
     let key = head.headers.get(header::AUTHORIZATION).map_or(&[][..], HeaderValue::as_bytes);
     let session = caller.credentials.session_key().map(|(user, id)| format!("session {user} {id}"));

@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, header};
 use pangolin_core::Revision;
 use pangolin_wire::{
-    BASE_PATH, Code, DeadlineInfo, Envelope, Failure, REQUEST_ID_HEADER, REVISION_HEADER, UNTIL_SERVED_HEADER,
-    endpoints::Endpoint,
+    BASE_PATH, Code, DeadlineInfo, Envelope, Failure, REQUEST_ID_HEADER, REVISION_HEADER,
+    UNTIL_SERVED_HEADER, endpoints::Endpoint,
 };
 use serde::de::DeserializeOwned;
 use uuid::Uuid;

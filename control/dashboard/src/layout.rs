@@ -89,7 +89,11 @@ const MENU: [MenuEntry; 7] = [
     },
     MenuEntry {
         icon: "M4 17v-5M10 17V3M16 17V8",
-        ..entry("Activity", &["/activity", "/requests", "/bans", "/usage", "/events", "/temporary-changes"], &[])
+        ..entry(
+            "Activity",
+            &["/activity", "/requests", "/bans", "/usage", "/events", "/temporary-changes"],
+            &[],
+        )
     },
     MenuEntry { needs_cluster: true, ..entry("VPN", &["/vpn"], &["vpn"]) },
     MenuEntry {

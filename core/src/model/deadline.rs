@@ -85,7 +85,9 @@ pub(crate) fn changed_parts(old: &Spec, new: &Spec) -> BTreeSet<String> {
         match (&change.before, &change.after) {
             (Some(Value::Array(old)), Some(Value::Array(new))) => {
                 let kept: BTreeSet<String> = new.iter().map(|item| item_name(&path, item)).collect();
-                parts.extend(old.iter().map(|item| item_name(&path, item)).filter(|name| !kept.contains(name)));
+                parts.extend(
+                    old.iter().map(|item| item_name(&path, item)).filter(|name| !kept.contains(name)),
+                );
             }
             (_, value) => drop(parts.insert(item_name(&path, value.as_ref().unwrap_or(&Value::Null)))),
         }

@@ -233,7 +233,9 @@ impl ClusterState {
             return;
         }
         let after = self.clone();
-        for change in before.spec_changes(&after).filter(|change| after.deadlines_with(change.key).next().is_some()) {
+        for change in
+            before.spec_changes(&after).filter(|change| after.deadlines_with(change.key).next().is_some())
+        {
             if let Some((old, new)) = change.before.zip(change.after) {
                 self.record_repetition(change.key, old, new);
             }
@@ -244,7 +246,8 @@ impl ClusterState {
         let parts = changed_parts(old, new);
         self.change_pending_deadlines(|deadline| {
             for object in deadline.objects.iter_mut().filter(|object| object.key == *key) {
-                let versions = object.read(object.before.as_deref()).zip(object.read(object.after.as_deref()));
+                let versions =
+                    object.read(object.before.as_deref()).zip(object.read(object.after.as_deref()));
                 let own = versions.map(|(before, after)| changed_parts(&before, &after)).unwrap_or_default();
                 object.repeated.extend(own.intersection(&parts).cloned());
             }

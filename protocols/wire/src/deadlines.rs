@@ -132,9 +132,13 @@ mod tests {
             assert_eq!(with_deadline_prefix("/ban", after), format!("/revert-after/{expected}/ban"));
             assert_eq!(revert_after(expected).expect(expected), after);
         }
-        for (text, advice) in
-            [("5", "add a unit"), ("0", "1s to 365d"), ("999ms", "1s to 365d"), ("366d", "1s to 365d"), ("", "10s")]
-        {
+        for (text, advice) in [
+            ("5", "add a unit"),
+            ("0", "1s to 365d"),
+            ("999ms", "1s to 365d"),
+            ("366d", "1s to 365d"),
+            ("", "10s"),
+        ] {
             let error = revert_after(text).expect_err(text).to_string();
             assert!(error.contains(advice), "{text}: {error}");
         }

@@ -93,7 +93,8 @@ impl ConnectorBackend {
 
 impl SiteControl for ConnectorBackend {
     fn sign_in(&self, connector_id: &str, secret: &str) -> Option<SignedInConnector> {
-        let site = principal::site_of_credentials(&self.ctx.cluster.effective_state(), connector_id, secret)?.id;
+        let site =
+            principal::site_of_credentials(&self.ctx.cluster.effective_state(), connector_id, secret)?.id;
         Some(SignedInConnector { site, secret: principal::digest(secret) })
     }
 

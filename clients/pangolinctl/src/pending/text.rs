@@ -34,7 +34,9 @@ pub(super) fn headline(change: &DeadlineInfo, zone: &LocalZone) -> String {
     let until = local(change.until, zone);
     match change.ended {
         Some(at) => format!("change {number} was {} at {}", change.state, local(at, zone)),
-        None if change.state == DeadlineInfo::OVERDUE => format!("change {number} is overdue: its deadline was {until}"),
+        None if change.state == DeadlineInfo::OVERDUE => {
+            format!("change {number} is overdue: its deadline was {until}")
+        }
         None => format!("change {number} will be reverted at {until}"),
     }
 }
@@ -68,7 +70,8 @@ pub(super) fn details(change: &DeadlineInfo, zone: &LocalZone) -> String {
 
 /// Returns what a command prints after it has made a temporary change.
 pub(super) fn announcement(change: &DeadlineInfo, zone: &LocalZone) -> String {
-    let commands = [("  to keep it:", command("keep", change)), ("  to revert it now:", command("revert", change))];
+    let commands =
+        [("  to keep it:", command("keep", change)), ("  to revert it now:", command("revert", change))];
     format!("{}\n{}", escape::line(&headline(change, zone)), print::pairs(commands))
 }
 

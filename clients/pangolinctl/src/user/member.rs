@@ -19,6 +19,7 @@ use crate::{
 pub(crate) enum Verb {
     /// Add a member, or change a member's roles. For a new account, print the link that sets its password. An existing
     /// account must accept first, unless you administer the cluster
+    #[command(arg = crate::pending::option())]
     Add {
         /// E-mail address
         email: String,

@@ -44,7 +44,10 @@ pub(super) fn later_text(opening: &Opening) -> String {
     match (&opening.host, &opening.kind) {
         (Some(host), OpeningKind::Public) => format!("{host} will be public again"),
         (Some(host), OpeningKind::Published { is_public }) => {
-            format!("{host} will be published again, {} a sign-in", if *is_public { "without" } else { "with" })
+            format!(
+                "{host} will be published again, {} a sign-in",
+                if *is_public { "without" } else { "with" }
+            )
         }
         (Some(host), OpeningKind::Target(address)) => format!("{host} will lead to {address} again"),
         (Some(host), OpeningKind::Rule(rule)) => format!("{host} will no longer have the rule \"{rule}\""),
@@ -105,7 +108,8 @@ impl Describer {
     /// Returns the pending changes that the caller can read, the next deadline first.
     pub(crate) fn pending(&self) -> Vec<DeadlineId> {
         let all = self.state.deadlines().pending.values();
-        let mut visible: Vec<&Deadline> = all.filter(|deadline| can_read(&self.principal, deadline)).collect();
+        let mut visible: Vec<&Deadline> =
+            all.filter(|deadline| can_read(&self.principal, deadline)).collect();
         visible.sort_by_key(|deadline| deadline.until);
         visible.into_iter().map(|deadline| deadline.id).collect()
     }

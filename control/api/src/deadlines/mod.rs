@@ -157,7 +157,9 @@ impl Call {
                 // An organisation learns when a change of the cluster ends at one of its objects, and nothing else about it.
                 let is_visible = can_read(&self.principal, deadline)
                     || state.owner(key).is_some_and(|org| self.principal.can_read(org));
-                if !is_visible || state.spec(key).is_none() || own == Some(DeadlineOutcome::Set(deadline.revision))
+                if !is_visible
+                    || state.spec(key).is_none()
+                    || own == Some(DeadlineOutcome::Set(deadline.revision))
                 {
                     continue;
                 }

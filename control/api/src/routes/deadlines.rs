@@ -125,7 +125,11 @@ async fn revert_now(call: CallTo<PostDeadlineRevert>) -> Reply<PostDeadlineRever
 }
 
 /// Proposes the revert for the latest state. A repeated request gets the outcome of its first attempt instead.
-async fn propose_revert(call: &Call, request: RequestId, id: DeadlineId) -> Result<AppliedChange, ApiFailure> {
+async fn propose_revert(
+    call: &Call,
+    request: RequestId,
+    id: DeadlineId,
+) -> Result<AppliedChange, ApiFailure> {
     let state = call.latest().await;
     if state.outcome_of(request).is_some() {
         return call.propose_judged(request, Body::Batch(Box::default())).await;
@@ -165,13 +169,16 @@ fn find<'a>(call: &Call, state: &'a ClusterState, id: DeadlineId) -> Result<&'a 
     let all = state.deadlines();
     if let Some(ended) = all.ended.get(&id).filter(|ended| can_read(&call.principal, &ended.deadline)) {
         let done = if ended.is_kept { "kept" } else { "reverted" };
-        let failure = ApiFailure::new(Code::Conflict, format!("change {id} was already {done} at {}", ended.at));
+        let failure =
+            ApiFailure::new(Code::Conflict, format!("change {id} was already {done} at {}", ended.at));
         return Err(ApiFailure { reason: Some("ended"), ..failure });
     }
     let deadline = all.pending.get(&id).filter(|deadline| can_read(&call.principal, deadline));
     let deadline = deadline.ok_or_else(|| unknown(id))?;
     if !can_change(&call.principal, deadline) {
-        let message = format!("an administrator of the cluster has made change {id}, and only those can end or move it");
+        let message = format!(
+            "an administrator of the cluster has made change {id}, and only those can end or move it"
+        );
         return Err(ApiFailure::new(Code::Forbidden, message));
     }
     Ok(deadline)

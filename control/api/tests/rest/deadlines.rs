@@ -80,7 +80,8 @@ async fn every_route_sets_the_deadline_or_changes_nothing() {
     lab.protect().await;
     for route in lab.server.api.routes() {
         let path = lab.fill(route.path);
-        let path: Vec<&str> = path.split('/').map(|part| if part.starts_with('{') { "1" } else { part }).collect();
+        let path: Vec<&str> =
+            path.split('/').map(|part| if part.starts_with('{') { "1" } else { part }).collect();
         let line = format!("{} {}", route.method, path.join("/"));
         let before = lab.server.cluster.state();
         let response = lab.for_an_hour(&operator, &line, Value::Null).await;
@@ -93,7 +94,8 @@ async fn every_route_sets_the_deadline_or_changes_nothing() {
             assert_eq!(lab.server.cluster.state().revision(), before.revision(), "{line}");
         }
     }
-    let refused = lab.call("POST /v1/revert-after/1h/resource/{resourceId}", json!({ "enabled": false })).await;
+    let refused =
+        lab.call("POST /v1/revert-after/1h/resource/{resourceId}", json!({ "enabled": false })).await;
     refused.assert_error(Code::Invalid, "Pangolin's API can't have a deadline");
 }
 
@@ -165,7 +167,10 @@ async fn a_repeated_request_returns_its_deadline_and_other_writes_name_it() {
     }
     lab.call("POST /deadline/1/revert", Value::Null).await.assert_error(Code::Conflict, "already kept");
     assert!(lab.pending(&TestCaller::operator()).await.is_empty());
-    assert_eq!(lab.server.ok("GET /deadlines?ended=true", Value::Null).await["deadlines"][0]["state"], "kept");
+    assert_eq!(
+        lab.server.ok("GET /deadlines?ended=true", Value::Null).await["deadlines"][0]["state"],
+        "kept"
+    );
 }
 
 #[tokio::test]
@@ -253,7 +258,10 @@ async fn rights_and_access_end_before_the_revert_is_committed() {
     assert_eq!(server.ok(&format!("GET {}/access", lab.resource), Value::Null).await["access"], "protected");
     let overdue = lab.pending(&operator).await;
     assert_eq!(overdue.len(), 2);
-    assert!(overdue.iter().all(|one| one["state"] == "overdue" && one["changes"] != json!([])), "{overdue:?}");
+    assert!(
+        overdue.iter().all(|one| one["state"] == "overdue" && one["changes"] != json!([])),
+        "{overdue:?}"
+    );
     lab.call(&format!("POST {opened}/keep"), Value::Null).await.assert_error(Code::Conflict, "has passed");
     let later = json!({ "revertAfter": "1h" });
     lab.call(&format!("POST {opened}"), later).await.assert_error(Code::Conflict, "has passed");
@@ -318,7 +326,9 @@ async fn an_organisation_gives_roles_for_a_time_but_invites_nobody() {
 async fn refusals_name_the_limits_and_the_feature_level() {
     let lab = Lab::start().await;
     let ban = |number: usize| json!({ "network": format!("198.51.100.{number}") });
-    for (time, advice) in [("5", "add a unit"), ("500ms", "1s to 365d"), ("2y", "1s to 365d"), ("soon", "1h30m")] {
+    for (time, advice) in
+        [("5", "add a unit"), ("500ms", "1s to 365d"), ("2y", "1s to 365d"), ("soon", "1h30m")]
+    {
         lab.call(&format!("PUT /revert-after/{time}/ban"), ban(0)).await.assert_error(Code::Invalid, advice);
     }
     let operator = TestCaller::operator();

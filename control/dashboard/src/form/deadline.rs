@@ -51,9 +51,13 @@ impl DeadlineChoices {
             label: format!("Today, until midnight ({})", local_time::zone()),
             revert_after: Some(rest_of_day.max(DEADLINE_MIN)),
         };
-        let permanently = Choice { value: String::new(), label: "Permanently".to_owned(), revert_after: None };
+        let permanently =
+            Choice { value: String::new(), label: "Permanently".to_owned(), revert_after: None };
         let trial = (self == Self::WithTrial).then(|| fixed(TRIAL, "For 5 minutes, unless I keep it"));
-        trial.into_iter().chain([fixed(HOUR, "For an hour"), today, fixed(WEEK, "For a week"), permanently]).collect()
+        trial
+            .into_iter()
+            .chain([fixed(HOUR, "For an hour"), today, fixed(WEEK, "For a week"), permanently])
+            .collect()
     }
 }
 
@@ -86,14 +90,22 @@ impl ChangeForm {
     pub(super) fn deadline_field(&self, ctx: &PageContext) -> Option<Field> {
         let choices = self.deadline_choices(ctx);
         (!choices.is_empty()).then(|| {
-            Field::select(NAME, "For how long", choices.into_iter().map(|choice| (choice.value, choice.label)))
-                .value("")
-                .hint("After this time, the cluster reverts the change.")
+            Field::select(
+                NAME,
+                "For how long",
+                choices.into_iter().map(|choice| (choice.value, choice.label)),
+            )
+            .value("")
+            .hint("After this time, the cluster reverts the change.")
         })
     }
 
     /// Returns the time after which the change is reverted. None: it is permanent.
-    pub(super) fn revert_after(&self, ctx: &PageContext, values: &Values) -> Result<Option<Duration>, Failure> {
+    pub(super) fn revert_after(
+        &self,
+        ctx: &PageContext,
+        values: &Values,
+    ) -> Result<Option<Duration>, Failure> {
         find_chosen(&self.deadline_choices(ctx), &values.text(NAME))
     }
 }

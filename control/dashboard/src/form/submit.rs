@@ -10,8 +10,8 @@ use pangolin_core::values::shell_word;
 use pangolin_edge::RequestBody;
 use pangolin_web::gate::response::see_other;
 use pangolin_wire::{
-    AccessPreview, BASE_PATH, Code, DeadlineInfo, Failure, endpoints::Endpoint, revert_after_text, set_value, value_at,
-    with_deadline_prefix,
+    AccessPreview, BASE_PATH, Code, DeadlineInfo, Failure, endpoints::Endpoint, revert_after_text, set_value,
+    value_at, with_deadline_prefix,
 };
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
@@ -335,7 +335,13 @@ impl ChangeForm {
         )
     }
 
-    async fn equivalents(&self, ctx: &PageContext, values: &Values, mut body: Value, revert_after: Option<Duration>) -> Equivalents {
+    async fn equivalents(
+        &self,
+        ctx: &PageContext,
+        values: &Values,
+        mut body: Value,
+        revert_after: Option<Duration>,
+    ) -> Equivalents {
         let time = revert_after.map(revert_after_text);
         let changed = self.fields.iter().filter(|field| field.differs(values));
         for field in self
@@ -360,18 +366,15 @@ impl ChangeForm {
             Some(write) => Some(write(ctx.clone(), body).await),
             None => None,
         };
-        let comment = time.map(|time| format!("# Apply it with --revert-after {time}, or the change is permanent.\n"));
+        let comment =
+            time.map(|time| format!("# Apply it with --revert-after {time}, or the change is permanent.\n"));
         let file = file.map(|file| file.map(|text| format!("{}{text}", comment.unwrap_or_default())));
         Equivalents { command, file }
     }
 
     fn curl(&self, ctx: &PageContext, body: &Value, revert_after: Option<Duration>) -> String {
         let uri = revert_after.map_or_else(|| self.uri.clone(), |time| with_deadline_prefix(&self.uri, time));
-        let url = shell_word(format!(
-            "https://{}{}{BASE_PATH}{uri}",
-            ctx.dashboard.control_host(),
-            ctx.port
-        ));
+        let url = shell_word(format!("https://{}{}{BASE_PATH}{uri}", ctx.dashboard.control_host(), ctx.port));
         let body =
             if self.declaration.has_body { format!(" --json {}", shell_word(body)) } else { String::new() };
         format!("curl --request {} --header @authorization.txt {url}{body}", self.declaration.method)
@@ -392,7 +395,8 @@ impl ChangeForm {
             Done::Show(content) => return Ok(Content { main: html! { (content.main) (notes) }, ..content }),
         };
         if warnings.is_empty() {
-            let text = announcement.map_or_else(|| self.notice.clone(), |end| format!("{}. {end}", self.notice));
+            let text =
+                announcement.map_or_else(|| self.notice.clone(), |end| format!("{}. {end}", self.notice));
             let notice = Notice::new(&text, before, &revisions).with_deadline(deadline_id);
             let redirect = see_other(&next, Some(&notice.cookie()));
             return Err(PageError::Response(Box::new(redirect.map(Bytes::from))));

@@ -30,7 +30,8 @@ pub(super) async fn form(ctx: PageContext) -> Prepared {
         Key::Cluster => ("Cluster", "/settings/cluster".to_owned()),
         _ => ("Settings", "/settings".to_owned()),
     };
-    let affects_access = matches!(key, Key::Cluster | Key::Org(_) | Key::User(_) | Key::Site(_) | Key::Resource(_));
+    let affects_access =
+        matches!(key, Key::Cluster | Key::Org(_) | Key::User(_) | Key::Site(_) | Key::Resource(_));
     let manifest = stored.values["manifest"].as_str();
     let note = html! { @if let Some(name) = manifest { p.note.warn { "The next apply of the manifest " b { (name) } " can revert this change." } } };
     Ok(ChangeForm::new(

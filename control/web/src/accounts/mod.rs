@@ -202,7 +202,10 @@ impl AccountPages {
         let request = match PageRequest::read(request, peer, &self.cluster).await {
             Ok(request) => request,
             Err((status, text)) => {
-                return finish(message(status, "This request is not possible", text), &self.cluster.effective_state());
+                return finish(
+                    message(status, "This request is not possible", text),
+                    &self.cluster.effective_state(),
+                );
             }
         };
         if let (Some(login), Some(settings)) = (&request.login, self.cluster.effective_state().settings()) {

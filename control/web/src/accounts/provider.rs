@@ -102,13 +102,14 @@ impl AccountPages {
                 "Sign in with another one.",
             );
         };
-        let client = match self.providers.client(&self.cluster.effective_state(), &self.keys.now(), &id, &provider) {
-            Ok(client) => client,
-            Err(error) => {
-                self.providers.warn(&id, "an identity provider can't be used", &error.to_string());
-                return unavailable();
-            }
-        };
+        let client =
+            match self.providers.client(&self.cluster.effective_state(), &self.keys.now(), &id, &provider) {
+                Ok(client) => client,
+                Err(error) => {
+                    self.providers.warn(&id, "an identity provider can't be used", &error.to_string());
+                    return unavailable();
+                }
+            };
         match start {
             Some(_) => self.go_to_provider(request, &id, &provider, &client).await,
             None => self.return_from_provider(request, &id, &provider, &client).await,

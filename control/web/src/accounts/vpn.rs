@@ -75,9 +75,12 @@ impl AccountPages {
         let result = match request.form.get("action") {
             "add" => self.add_profile(request, login).await,
             "complete" => self.complete_profile(request, login).await,
-            "settings" => {
-                vpn_networks::show_settings(&self.cluster.effective_state(), &login.user, request.form.get("id"), false)
-            }
+            "settings" => vpn_networks::show_settings(
+                &self.cluster.effective_state(),
+                &login.user,
+                request.form.get("id"),
+                false,
+            ),
             "unlock" => self.unlock_profile(request, login).await.map(show),
             "admit" => self.admit_network(request, login).await.map(show),
             "remove" => self.remove_credential(request, login).await.map(show),
@@ -122,7 +125,8 @@ impl AccountPages {
             session: Some(login.id),
         };
         let names_only = request.form.get("reach") == "names";
-        let change = vpn_networks::addition(&self.cluster.effective_state(), &login.user, profile, names_only);
+        let change =
+            vpn_networks::addition(&self.cluster.effective_state(), &login.user, profile, names_only);
         self.change_own(request, login, "added a VPN profile", Body::Vpn(change.into())).await?;
         let state = self.cluster.effective_state();
         let id = profile_id(public_key);

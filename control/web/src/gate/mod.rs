@@ -248,8 +248,10 @@ impl Gate for NodeGate {
         let state = self.cluster.effective_state();
         let key = Key::Resource(resource);
         let ended = state.deadlines().ended.values();
-        let mut recent = ended.filter(|ended| !ended.is_kept && state.time().since(ended.at) < PLAN_DELAY_MAX);
-        state.deadlines_with(&key).next().is_some() || recent.any(|ended| ended.deadline.object(&key).is_some())
+        let mut recent =
+            ended.filter(|ended| !ended.is_kept && state.time().since(ended.at) < PLAN_DELAY_MAX);
+        state.deadlines_with(&key).next().is_some()
+            || recent.any(|ended| ended.deadline.object(&key).is_some())
     }
 
     fn version(&self) -> GateVersion {

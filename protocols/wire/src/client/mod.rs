@@ -25,8 +25,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{
-    BASE_PATH, DeadlineInfo, Envelope, Failure, LATEST, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER,
-    REVISION_HEADER, Served, UNTIL_SERVED_HEADER, UNTIL_SERVED_MAX, with_deadline_prefix,
+    BASE_PATH, DeadlineInfo, Envelope, Failure, LATEST, MIN_REVISION_HEADER, PREFER_LATEST,
+    REQUEST_ID_HEADER, REVISION_HEADER, Served, UNTIL_SERVED_HEADER, UNTIL_SERVED_MAX, with_deadline_prefix,
 };
 use connect::Tls;
 
@@ -533,8 +533,19 @@ impl Client {
             let mut last = self.last_revision.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             *last = (*last).max(Some(revision));
         }
-        let Envelope { data, success, message, code, reason, field, request_id, hint, warnings, deadline, .. } =
-            envelope;
+        let Envelope {
+            data,
+            success,
+            message,
+            code,
+            reason,
+            field,
+            request_id,
+            hint,
+            warnings,
+            deadline,
+            ..
+        } = envelope;
         let status = status.as_u16();
         if success && status < 400 {
             let data = data.unwrap_or(Value::Null);

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use self::{
     model::{DOMAIN, Reached, Visit, reached},
-    requests::{CREDENTIALS, Named, OPEN_NOTHING, REQUESTS},
+    requests::{CREDENTIALS, DEADLINES, Named, OPEN_NOTHING, REQUESTS},
 };
 use crate::{Server, callers::TestCaller, catalog::create_objects};
 
@@ -340,10 +340,12 @@ async fn whatever_a_change_opens_is_named_or_has_a_warning() {
 async fn every_write_route_is_covered_or_opens_nothing() {
     let covered: BTreeSet<&str> = REQUESTS.iter().filter_map(|(route, ..)| route.split(' ').next()).collect();
     for route in Server::start().await.api.routes().filter(|route| !route.method.is_safe()) {
-        let [is_credential, opens_nothing] =
-            [CREDENTIALS, OPEN_NOTHING].map(|list| list.split_whitespace().any(|name| name == route.name));
-        let count =
-            [covered.contains(route.name), is_credential, opens_nothing].into_iter().filter(|is| *is).count();
+        let [is_credential, is_deadline, opens_nothing] = [CREDENTIALS, DEADLINES, OPEN_NOTHING]
+            .map(|list| list.split_whitespace().any(|name| name == route.name));
+        let count = [covered.contains(route.name), is_credential, is_deadline, opens_nothing]
+            .into_iter()
+            .filter(|is| *is)
+            .count();
         assert_eq!(count, 1, "add {} to exactly one list in requests.rs", route.name);
         assert!(!is_credential || route.options.recent_sign_in, "{} must need a recent sign-in", route.name);
     }

@@ -42,7 +42,9 @@ fn form_for(change: &DeadlineInfo, verb: &str, endpoint: &impl Endpoint<Query = 
 
 /// Warns of the access that a form gives, which also needs a recent sign-in.
 fn with_access(form: ChangeForm, label: &str, openings: &[String]) -> ChangeForm {
-    openings.iter().fold(form, |form, opening| form.giving_access().warning(html! { (label) ": " (with_code(opening)) }))
+    openings
+        .iter()
+        .fold(form, |form, opening| form.giving_access().warning(html! { (label) ": " (with_code(opening)) }))
 }
 
 fn with_consequences(form: ChangeForm, label: &str, texts: &[String]) -> ChangeForm {

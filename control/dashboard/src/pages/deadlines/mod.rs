@@ -98,7 +98,8 @@ fn pending_table(changes: &[&DeadlineInfo], is_complete: bool) -> Markup {
             actions(change),
         ]
     });
-    let empty = "No change is pending. To make a temporary one, use “For how long” in a form that changes access.";
+    let empty =
+        "No change is pending. To make a temporary one, use “For how long” in a form that changes access.";
     table("pending-changes", ["Change", "Until", "At the deadline|wide", "Actions|actions"], rows, empty)
 }
 
@@ -125,7 +126,8 @@ async fn show(ctx: PageContext) -> Shown {
 /// The section of the overview. It is empty unless a change is pending.
 pub(super) fn summary(pending: &[DeadlineInfo]) -> Markup {
     let first: Vec<&DeadlineInfo> = pending.iter().take(SHOWN).collect();
-    let link = html! { a href=(PATH) { @if pending.len() > SHOWN { "All " (pending.len()) } @else { "Details" } } };
+    let link =
+        html! { a href=(PATH) { @if pending.len() > SHOWN { "All " (pending.len()) } @else { "Details" } } };
     html! { #live-temporary { @if !first.is_empty() { (section(TITLE, link, pending_table(&first, false))) } } }
 }
 

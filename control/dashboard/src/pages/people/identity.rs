@@ -90,8 +90,12 @@ async fn edit(ctx: PageContext) -> Prepared {
     if ctx.caller.orgs.contains_key(&org) {
         form = form.consequence("The limit also applies to your own session in the dashboard.");
     }
-    Ok(form.deadlines(DeadlineChoices::WithTrial).button("Save the requirements").notice("Requirements saved").command(move |command| {
-        let command = command.run("org sign-in").word(&org).option("--second-factor", "secondFactor");
-        lifetime::option(command, "--session-limit", "sessionLimitSeconds")
-    }))
+    Ok(form
+        .deadlines(DeadlineChoices::WithTrial)
+        .button("Save the requirements")
+        .notice("Requirements saved")
+        .command(move |command| {
+            let command = command.run("org sign-in").word(&org).option("--second-factor", "secondFactor");
+            lifetime::option(command, "--session-limit", "sessionLimitSeconds")
+        }))
 }

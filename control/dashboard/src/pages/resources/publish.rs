@@ -119,7 +119,11 @@ pub(crate) async fn publish_form(ctx: PageContext) -> Prepared {
         true => form.consequence(html! { "\"Only in the VPN\" works after you " a href="/vpn/enable" target="_blank" { "enable the VPN" } "." }),
         false => form,
     };
-    Ok(if is_setup { form } else { form.below("Applications", "/resources").deadlines(DeadlineChoices::Usual) })
+    Ok(if is_setup {
+        form
+    } else {
+        form.below("Applications", "/resources").deadlines(DeadlineChoices::Usual)
+    })
 }
 
 async fn publish(submission: Arc<Submission>, is_setup: bool) -> Result<Done, Failure> {

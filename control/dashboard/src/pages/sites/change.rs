@@ -13,7 +13,9 @@ use crate::{
     api::invalid,
     content::PageError,
     context::PageContext,
-    form::{ChangeForm, CommandLine, DeadlineChoices, Done, Field, Prepared, Stored, file::{self, Object},
+    form::{
+        ChangeForm, CommandLine, DeadlineChoices, Done, Field, Prepared, Stored,
+        file::{self, Object},
     },
     routes::Routes,
     text,

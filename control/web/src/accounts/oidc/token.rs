@@ -92,8 +92,13 @@ impl AccountPages {
         let client = self.authenticate_client(&state, request)?;
         // The key comes first, because a code or token is used up by its commit.
         self.wait_for_first_key().await;
-        let stored =
-            self.cluster.effective_state().oidc().signing_key(clock::now()).cloned().ok_or_else(cannot_sign)?;
+        let stored = self
+            .cluster
+            .effective_state()
+            .oidc()
+            .signing_key(clock::now())
+            .cloned()
+            .ok_or_else(cannot_sign)?;
         let private = oidc_keys::decrypt(&self.keys.now(), &stored).map_err(|error| {
             warn!(%error, "can't decrypt the key for OpenID Connect; applications get no tokens from this node");
             cannot_sign()

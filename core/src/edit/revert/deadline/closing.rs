@@ -21,7 +21,8 @@ pub(super) fn strictest(wanted: &Spec, current: &Spec, state: &ClusterState) -> 
         (Spec::Resource(resource), Spec::Resource(limit)) => {
             let resource = Arc::make_mut(resource);
             limit_resource(resource, limit);
-            let with_network = ResourceSpec { network: resource.network.clone(), ..ResourceSpec::clone(limit) }.into();
+            let with_network =
+                ResourceSpec { network: resource.network.clone(), ..ResourceSpec::clone(limit) }.into();
             resource.enabled &= without_new_access(&with_network, wanted, state) == with_network;
         }
         _ => {}
@@ -46,6 +47,7 @@ fn limit_resource(resource: &mut ResourceSpec, limit: &ResourceSpec) {
 
 fn is_within(port: &PortSpec, limit: Option<&PortSpec>) -> bool {
     limit.is_none_or(|limit| {
-        !limit.is_limited() || port.allow.iter().all(|network| limit.allow.iter().any(|outer| outer.contains(network)))
+        !limit.is_limited()
+            || port.allow.iter().all(|network| limit.allow.iter().any(|outer| outer.contains(network)))
     })
 }

@@ -1,7 +1,10 @@
 //! Derives the batch that ends a change. If the earlier settings of an object no longer fit the state, for example because another
 //! resource has its port, this object gets the next [`Step`], until the batch is accepted.
 
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{
     Revert,
@@ -259,7 +262,9 @@ impl<'a> Ending<'a> {
     /// operators have changed it again.
     fn restriction(&self, key: &Key) -> Option<Spec> {
         let Key::Restriction(org, host) = key else { return None };
-        let Change { before: Some(before), after: Some(after), .. } = self.changes.get(key)? else { return None };
+        let Change { before: Some(before), after: Some(after), .. } = self.changes.get(key)? else {
+            return None;
+        };
         let current = of_operators(self.now.spec(key));
         let served = self.now.site_resource(org, host).map(|(id, _)| Key::Resource(id));
         let change = served.and_then(|resource| self.changes.get(&resource));

@@ -42,7 +42,8 @@ pub(super) fn merge(versions: Versions<&Spec>, repeated: &BTreeSet<String>, stat
     let json = current.to_json();
     let values = Versions { before: Some(&before), after: Some(&after), current: Some(&json) };
     let [earlier, later] = [true, false].map(|prefers_earlier| {
-        let mut merger = Merger { prefers_earlier, repeated, conflicts: &mut conflicts, emptied: &mut emptied };
+        let mut merger =
+            Merger { prefers_earlier, repeated, conflicts: &mut conflicts, emptied: &mut emptied };
         let merged = merger.value(current.kind().shape(), "", values).unwrap_or_default();
         Spec::from_json(current.kind(), &merged).unwrap_or_else(|_| versions.before.clone())
     });
@@ -156,9 +157,11 @@ impl Merger<'_> {
         if before == after || current == before {
             return current.cloned();
         }
-        let has_parts = |value: Option<&Value>| value.is_some_and(|value| value.is_object() || value.is_array());
+        let has_parts =
+            |value: Option<&Value>| value.is_some_and(|value| value.is_object() || value.is_array());
         let is_compound = has_parts(before) && has_parts(after);
-        let is_repeated = !is_compound && self.repeated.contains(&item_name(path, after.unwrap_or(&Value::Null)));
+        let is_repeated =
+            !is_compound && self.repeated.contains(&item_name(path, after.unwrap_or(&Value::Null)));
         if current == after && is_repeated && !is_internal(path) {
             return self.conflict(path, before.cloned(), current.cloned());
         }
@@ -223,7 +226,8 @@ impl Merger<'_> {
 
     fn items(&mut self, path: &str, lists: Versions<&[Value]>) -> Vec<Value> {
         let Versions { before, after, current } = lists;
-        let is_removed = |item: &Value| self.repeated.contains(&item_name(path, item)) && !current.contains(item);
+        let is_removed =
+            |item: &Value| self.repeated.contains(&item_name(path, item)) && !current.contains(item);
         let rest: Vec<Value> = before.iter().filter(|item| !is_removed(item)).cloned().collect();
         let before = if rest.len() < before.len() { self.conflict(path, before, &rest[..]) } else { before };
         if ["rules", "access.rules"].contains(&path) {

@@ -88,7 +88,11 @@ pub fn with_deadline(
     if rights.cluster.is_none() && !is_own_loss {
         after.preview_settings(&revert.batch, author.clone()).map_err(DeadlineError::Forbidden)?;
     }
-    Ok(TemporaryChange { later_openings: later_openings(&after, &revert), staying, bodies: wrap(batch, set)? })
+    Ok(TemporaryChange {
+        later_openings: later_openings(&after, &revert),
+        staying,
+        bodies: wrap(batch, set)?,
+    })
 }
 
 /// Returns the access that a revert can give. The judge omits settings without an effect, such as the PIN of a public resource, but
