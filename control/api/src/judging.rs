@@ -110,6 +110,7 @@ impl Call {
             if is_long { without_blocking(preview).await? } else { preview()? };
         self.check_sign_in(&judgement)?;
         notes.extend(self.org_rule_warnings(&state, &after));
+        notes.extend(self.recreated_target_warnings(&state, &after));
         notes.extend(self.check_new_ports(&state, &after, false).await?);
         Ok((batch, Findings { openings: judgement.openings, notes }))
     }

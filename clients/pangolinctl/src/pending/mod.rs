@@ -20,7 +20,7 @@ pub(crate) use self::{
     option::{TemporaryChange, chosen, option},
     text::section,
 };
-use crate::{failure::Failure, legacy, session::Session};
+use crate::{failure::Failure, legacy, print, session::Session};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -89,16 +89,29 @@ async fn list(session: &Session, with_ended: bool) -> Result<(), Failure> {
     })
 }
 
-/// Returns a row of `show` for each pending change of a resource. Nodes of earlier versions have none.
+/// Returns the pending changes of a resource that still have an effect. Nodes of earlier versions have none.
+async fn of_resource(session: &Session, resource: ResourceId) -> Vec<DeadlineInfo> {
+    let list = session.call(GetDeadlines).await.and_then(|answer| session.parse::<DeadlineList>(&answer));
+    let mut all = list.map(|list| list.deadlines).unwrap_or_default();
+    all.retain(|change| change.resource_ids.contains(&resource.0) && !change.changes.is_empty());
+    all
+}
+
+/// Warns of the pending changes of a resource, for a command that sends no request because nothing differs.
+pub(crate) async fn warn_about(session: &Session, resource: ResourceId) {
+    for change in of_resource(session, resource).await {
+        print::warning(&text::reminder(&change, &text::zone()), session.is_json());
+    }
+}
+
+/// Returns a row of `show` for each pending change of a resource.
 pub(crate) async fn rows(session: &Session, resource: ResourceId) -> Vec<(&'static str, String)> {
     if session.is_json() {
         return Vec::new();
     }
-    let list = session.call(GetDeadlines).await.and_then(|answer| session.parse::<DeadlineList>(&answer));
+    let all = of_resource(session, resource).await;
     let zone = text::zone();
-    let all = list.map(|list| list.deadlines).unwrap_or_default();
     all.iter()
-        .filter(|change| change.resource_ids.contains(&resource.0) && !change.changes.is_empty())
         .map(|change| ("temporary", format!("{}: {}", text::headline(change, &zone), text::effect(change))))
         .collect()
 }

@@ -41,6 +41,15 @@ pub(super) fn headline(change: &DeadlineInfo, zone: &LocalZone) -> String {
     }
 }
 
+/// Returns the warning that a change is still temporary.
+pub(super) fn reminder(change: &DeadlineInfo, zone: &LocalZone) -> String {
+    let advice = match change.can_change {
+        true => format!("To make it permanent, run `{}`", command("keep", change)),
+        false => "An administrator of the cluster can make it permanent".to_owned(),
+    };
+    format!("{} ({}). {advice}", headline(change, zone), effect(change))
+}
+
 /// Returns the access that a change gives, or else the objects that it concerns, as one line.
 pub(super) fn effect(change: &DeadlineInfo) -> String {
     let all = if change.opens.is_empty() { &change.objects } else { &change.opens };
@@ -75,7 +84,7 @@ pub(super) fn announcement(change: &DeadlineInfo, zone: &LocalZone) -> String {
     format!("{}\n{}", escape::line(&headline(change, zone)), print::pairs(commands))
 }
 
-/// Returns the same for programs.
+/// Returns the deadline for programs.
 pub(super) fn as_json(change: &DeadlineInfo, zone: &LocalZone) -> Value {
     let mut value = json!(change);
     value["untilLocal"] = local(change.until, zone).into();

@@ -58,6 +58,7 @@ pub(super) async fn publish(
         }
         Some(resource) if !has_changes(&request) => {
             allow_here(session, wanted, request.site_id.unwrap_or_default()).await?;
+            crate::pending::warn_about(session, resource.resource_id).await;
             resource.clone()
         }
         _ => {

@@ -100,6 +100,17 @@ async fn a_pending_change_is_shown_until_it_is_kept() {
 }
 
 #[tokio::test]
+async fn publishing_again_warns_that_the_name_stays_temporary() {
+    let server = with_wiki().await;
+    let publish = "publish demo.lab.example.com --to 10.0.0.6:80 --public --no-wait";
+    output(&server, &format!("{publish} --revert-after 1h")).await;
+    let repeated = run(&server, &words(publish)).await;
+    let remarks = text(&repeated.stderr);
+    assert!(remarks.contains("warning: change 1 will be reverted at "), "{remarks}");
+    assert!(remarks.contains("pangolinctl pending keep 1"), "{remarks}");
+}
+
+#[tokio::test]
 async fn a_deadline_that_can_have_no_effect_is_refused() {
     let server = with_wiki().await;
     let before = output(&server, "export").await;

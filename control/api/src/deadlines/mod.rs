@@ -15,7 +15,7 @@ use pangolin_core::{
         restriction::record_changes,
         revert::deadline::{DeadlineError, TemporaryChange, with_deadline},
     },
-    model::{Batch, Key},
+    model::{Batch, Key, Kind, Spec, deadline::ChangedObject},
     state::kind_and_name,
     values::shortened,
 };
@@ -63,6 +63,22 @@ fn notes(change: &TemporaryChange, when: &str) -> Vec<String> {
     let mut later: Vec<String> = later.collect();
     later.dedup();
     [shortened(later), shortened(staying.collect())].concat()
+}
+
+/// Returns whether a temporary change has deleted a target that has the resource and the address of `new`.
+fn has_deleted_same_target(object: &ChangedObject, new: &Spec) -> bool {
+    let is_deleted_target = object.key.kind() == Kind::Target && object.after.is_none();
+    let Some(stored) = object.before.as_deref().filter(|_| is_deleted_target) else { return false };
+    let json = serde_json::from_str::<serde_json::Value>(stored).unwrap_or_default();
+    match (Spec::from_json(Kind::Target, &json), new) {
+        (Ok(Spec::Target(old)), Spec::Target(new)) => {
+            old.resource_id == new.resource_id
+                && old.site_id == new.site_id
+                && old.ip == new.ip
+                && old.port == new.port
+        }
+        _ => false,
+    }
 }
 
 impl Call {
@@ -175,6 +191,38 @@ impl Call {
             }
         }
         shortened(texts.into_values().collect())
+    }
+
+    /// Returns one warning for each new target that a pending change has deleted. It has a new ID, so its key does not show that.
+    pub(crate) fn recreated_target_warnings(
+        &self,
+        before: &ClusterState,
+        after: &ClusterState,
+    ) -> Vec<String> {
+        let mut texts = Vec::new();
+        for change in before.spec_changes(after).filter(|change| change.before.is_none()) {
+            let Some(new @ Spec::Target(_)) = change.after else { continue };
+            let Some(org) = after.owner(change.key) else { continue };
+            let found = before.deadlines().pending.values().find(|deadline| {
+                deadline.objects.iter().any(|object| {
+                    object.owner.as_ref().is_some_and(|(owner, _)| owner == org)
+                        && has_deleted_same_target(object, new)
+                })
+            });
+            let Some(deadline) = found else { continue };
+            let id = deadline.id;
+            let advice = match can_change(&self.principal, deadline) {
+                true => format!("To keep only the new one, run `pangolinctl pending keep {id}`"),
+                false => "An administrator of the cluster can prevent that".to_owned(),
+            };
+            texts.push(format!(
+                "{} is created again, although the temporary change {id} has deleted it. At {}, the earlier target \
+                 also returns. {advice}",
+                kind_and_name(change.key, after, after),
+                deadline.until
+            ));
+        }
+        shortened(texts)
     }
 
     /// Returns the deadline for the successful response to a request with the prefix.

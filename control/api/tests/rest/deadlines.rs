@@ -305,6 +305,22 @@ async fn export_and_apply_leave_a_change_temporary() {
 }
 
 #[tokio::test]
+async fn creating_a_temporarily_deleted_target_again_has_a_warning() {
+    let lab = Lab::start().await;
+    let apply = "PUT /org/lab/manifest/shop";
+    let document = |targets: Value| {
+        json!({ "version": 1, "manifest": "shop", "org": "lab", "sites": { "shed": {} },
+            "resources": { "shop": { "host": "shop.lab.example.org", "access": "public", "targets": targets } } })
+    };
+    let with_target = document(json!([{ "site": "shed", "url": "http://10.0.0.7:80" }]));
+    lab.server.ok(apply, with_target.clone()).await;
+    lab.change(&TestCaller::operator(), apply, document(json!([]))).await;
+    for line in ["PUT /org/lab/manifest/shop?dryRun=true", apply] {
+        assert_warns(&lab.call(line, with_target.clone()).await, "the temporary change 1 has deleted it");
+    }
+}
+
+#[tokio::test]
 async fn an_organisation_gives_roles_for_a_time_but_invites_nobody() {
     let lab = Lab::start().await;
     let server = &lab.server;

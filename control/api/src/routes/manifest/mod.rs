@@ -252,6 +252,7 @@ impl Request<'_> {
         self.call.preview_deadline(state, &batch).await?;
         let mut unchecked = self.call.check_new_ports(state, &after, true).await?;
         unchecked.extend(self.call.org_rule_warnings(state, &after));
+        unchecked.extend(self.call.recreated_target_warnings(state, &after));
         let mut affected = state.resources_of(&self.org).filter(|resource| {
             let [old, new] = preview::change([&**state, &after], resource).settings;
             old != new && after.resources().contains_key(&resource.id)
