@@ -26,6 +26,7 @@ use crate::facts::{
 
 mod connectors;
 mod creators;
+mod deadlines;
 mod memberships;
 mod networks;
 pub(crate) mod vpn;

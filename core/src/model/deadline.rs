@@ -60,6 +60,8 @@ pub struct Deadline {
     pub objects: Vec<ChangedObject>,
     /// The memberships that have ended since. The deadline gives these people nothing back.
     pub departures: BTreeSet<(Slug, UserId)>,
+    /// The highest ID of an object at that time. The change can't name later users, so their departures are not stored.
+    pub(crate) last_object_id: u64,
 }
 
 /// One object of a [`Deadline`].

@@ -14,7 +14,7 @@ use crate::{
             DeadlineConflict, ENDED_DEADLINES_MAX, EndedDeadline, KEPT_CHANGES_MAX, changed_parts,
         },
     },
-    values::{DeadlineId, Revision, Slug, Timestamp},
+    values::{DeadlineId, Revision, RoleId, Slug, Timestamp, UserId},
 };
 
 fn stored_bytes(deadline: &Deadline) -> usize {
@@ -113,11 +113,44 @@ impl ClusterState {
             org,
             objects,
             departures: BTreeSet::new(),
+            last_object_id: self.sequence,
         };
         self.check_room_for(&deadline)?;
+        for object in &deadline.objects {
+            if let Key::User(user) = object.key {
+                self.keep_provider_memberships(before, user);
+            }
+        }
         self.deadlines.last_id = deadline.id;
         self.deadlines.pending.insert(deadline.id, deadline);
         Ok(())
+    }
+
+    /// An edit of roles separates a membership from the identity provider that has caused it. A temporary edit must not, because the
+    /// person would stay a member permanently.
+    fn keep_provider_memberships(&mut self, before: &Self, user: UserId) {
+        let Some((record, known)) = before.people.accounts.get(&user).zip(self.users.get(&user)) else {
+            return;
+        };
+        let orgs = record.provider_memberships.iter().filter(|org| known.memberships.contains_key(*org));
+        let orgs: Vec<Slug> = orgs.cloned().collect();
+        if let Some(record) = self.people.accounts.get_mut(&user) {
+            record.provider_memberships.extend(orgs);
+        }
+    }
+
+    /// Remembers that an identity provider has withdrawn roles. The settings don't show this for one that is removed temporarily.
+    pub(super) fn record_withdrawn_roles(&mut self, user: UserId, roles: &BTreeSet<RoleId>) {
+        let key = Key::User(user);
+        let has_deadline = self.deadlines_with(&key).next().is_some();
+        let Some(current) = self.user_spec(user).filter(|_| has_deadline).cloned() else { return };
+        let mut with_roles = current.clone();
+        for role in roles.iter().filter_map(|id| self.roles.get(id)) {
+            if let Some(held) = with_roles.memberships.get_mut(&role.org) {
+                held.insert(role.id);
+            }
+        }
+        self.record_repetition(&key, &with_roles.into(), &current.into());
     }
 
     fn check_room_for(&self, new: &Deadline) -> Result<(), Refusal> {
@@ -207,7 +240,9 @@ impl ClusterState {
                         was.filter(|org| is.is_none_or(|is| !is.contains_key(*org))).collect();
                     for org in left {
                         self.change_pending_deadlines(|deadline| {
-                            if deadline.org.as_ref().is_none_or(|own| own == org) {
+                            if id.0 <= deadline.last_object_id
+                                && deadline.org.as_ref().is_none_or(|own| own == org)
+                            {
                                 deadline.departures.insert((org.clone(), *id));
                             }
                         });

@@ -90,7 +90,8 @@ impl ClusterState {
                 (Key::User(id), Some(Spec::User(old)), Some(Spec::User(new))) => {
                     gone.extend(Some(id).filter(|_| new.suspended && !old.suspended));
                     demoted.extend(Some(*id).filter(|_| old.administrator && !new.administrator));
-                    if named.contains(change.key) {
+                    // A revert must leave the memberships to their providers.
+                    if named.contains(change.key) && before.deadlines_with(change.key).next().is_none() {
                         self.take_over_memberships(*id, old, new);
                     }
                     self.end_provider_memberships(*id);

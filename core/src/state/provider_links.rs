@@ -206,6 +206,7 @@ impl ClusterState {
         let orgs = roles.iter().filter_map(|role| Some(self.roles.get(role)?.org.clone()));
         let joined: Vec<Slug> = orgs.filter(is_new).collect();
         self.account_record(user).provider_memberships.extend(joined);
+        self.record_withdrawn_roles(user, &(&before - roles));
         let roles = self.replace_roles(user, &before, roles);
         self.identity.subjects.insert(key.clone(), Subject { user, roles });
         self.end_provider_memberships(user);
