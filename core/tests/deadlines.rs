@@ -320,6 +320,34 @@ fn an_organisation_changes_only_the_deadlines_that_it_has_set() {
 }
 
 #[test]
+fn a_revert_gives_an_organisation_no_port_beyond_its_limits() {
+    let org = Key::Org(slug("acme"));
+    for (limits, expected) in [
+        (json!({ "ports": 50 }), USUAL),
+        (json!({ "ports": 0 }), "alice pin1"),
+        (json!({ "firstPort": 2002 }), "alice pin1"),
+    ] {
+        let mut lab = Lab::new();
+        lab.commit(lab.update(&org, &json!({ "limits": { "firstPort": 2000, "lastPort": 3000 } })));
+        let own = add_key(&mut lab.state, "ACMEACMEACMEKEY", &json!({ "orgId": "acme" }));
+        let changes = json!({ "ports": { PORT: null }, "access": { "guests": ["guest@example.org"] } });
+        lab.try_temporarily(lab.resource_update("wiki", &changes), &own, 1).expect("accepted");
+        lab.commit(lab.update(&org, &json!({ "limits": limits })));
+        assert_eq!(lab.end(lab.latest()).is_empty(), expected == USUAL, "{limits}");
+        assert_eq!(visitors_of(&lab.state, "wiki"), expected, "{limits}");
+    }
+}
+
+#[test]
+fn a_deadline_stores_no_departure_of_a_later_user() {
+    let mut lab = lab_after(&[Step::Temporary(On(Guest))]);
+    let dave = json!({ "email": email("dave"), "name": "Dave", "memberships": { "acme": [] } });
+    lab.commit(lab.creation(Kind::User, &dave));
+    lab.commit(lab.deletion(lab.user("dave")));
+    assert!(lab.state.deadlines().pending[&lab.latest()].departures.is_empty());
+}
+
+#[test]
 fn a_prepared_revert_is_refused_after_its_change_was_kept_moved_or_edited() {
     let lab = lab_after(&[Step::Temporary(On(Guest))]);
     let id = lab.latest();

@@ -17,7 +17,7 @@ pub use self::{
 };
 use crate::{
     model::{
-        Actor, BatchRefusal, Body, Command, Fault, Key, Limits, Refusal,
+        Actor, Batch, BatchRefusal, Body, Command, Fault, Key, Limits, Refusal,
         certificates::CertificatesChange,
         cluster::tunnels::TunnelsChange,
         dns::DnsChange,
@@ -98,16 +98,35 @@ fn check_counting(
             before.check_first_rights(after, &org)?;
         }
     }
+    check_limits(before, after, &org, &command.body, with_sizes)
+}
+
+/// Returns whether an organisation can still have the names, ports and number of objects that a revert returns to it.
+pub(crate) fn allows_revert(before: &ClusterState, after: &ClusterState, org: &Slug, batch: &Batch) -> bool {
+    // Administrators get their own rights back, although they can't request that in the meantime.
+    let keys = batch.changes().map(|operation| &operation.key).filter(|key| !matches!(key, Key::User(_)));
+    self::claims::check(before, after, org, keys).is_ok()
+        && check_limits(before, after, org, &Body::Batch(Box::default()), true).is_ok()
+}
+
+/// Checks that a command takes an organisation no further above its limits. `body` selects the form of the refusal.
+fn check_limits(
+    before: &ClusterState,
+    after: &ClusterState,
+    org: &Slug,
+    body: &Body,
+    with_sizes: bool,
+) -> Result<(), Refusal> {
     if !(counting::might_grow(before, after) || (with_sizes && sizes::might_grow(before, after))) {
         return Ok(());
     }
     // Returns the usage, and the number of objects without their sizes.
     let count = |state| {
-        let counted = counting::usage(state, &org);
-        let sizes = if with_sizes { sizes::of_org(state, &org) } else { 0 };
+        let counted = counting::usage(state, org);
+        let sizes = if with_sizes { sizes::of_org(state, org) } else { 0 };
         (Usage { objects: counted.objects + sizes, ..counted }, counted.objects)
     };
-    let limits = before.limits_of(&org);
+    let limits = before.limits_of(org);
     let (now, parts) = count(after);
     let exceeded = |now: u64, limit: u32| now > u64::from(limit);
     if !exceeded(now.objects, limits.objects)
@@ -138,9 +157,10 @@ fn check_counting(
         // An organisation above its limits can still change and delete objects.
         if exceeded(now, limit) && now > was {
             let limit = u64::from(limit);
-            return Err(match command.body {
+            return Err(match body {
                 Body::Batch(_) => {
-                    Refusal::Batch(BatchRefusal::new(&Key::Org(org.clone()), field, Fault::Quota(org, limit)))
+                    let fault = Fault::Quota(org.clone(), limit);
+                    Refusal::Batch(BatchRefusal::new(&Key::Org(org.clone()), field, fault))
                 }
                 _ => Refusal::Limit { what: format!("{what} of org {org}"), limit },
             });

@@ -19,7 +19,7 @@ use crate::{
         Spec, TargetSpec,
         deadline::{ChangedObject, Deadline, DeadlineConflict, Resolution},
     },
-    state::{ClusterState, kind_and_name, without_new_access},
+    state::{ClusterState, kind_and_name, tenancy, without_new_access},
     values::{ResourceId, UserId},
 };
 
@@ -93,6 +93,10 @@ impl<'a> Ending<'a> {
             let Attempt { wanted, conflicts } = self.attempt();
             let batch = self.batch(&wanted);
             let refused = match self.now.preview_settings(&batch, UNLIMITED) {
+                Ok(after) if self.exceeds_rights_of_org(&batch, &after) => {
+                    self.steps.values_mut().for_each(|step| *step = (*step).max(Step::Closing));
+                    continue;
+                }
                 Ok(after) => return self.finish(batch, after, conflicts),
                 Err(_) if self.steps.values().all(|step| *step == Step::Unchanged) => {
                     return self.finish(Batch::default(), self.now.clone(), conflicts);
@@ -106,6 +110,18 @@ impl<'a> Ending<'a> {
                 None => self.steps.values_mut().for_each(|step| *step = step.next()),
             }
         }
+    }
+
+    /// The leader has no limits. Without this check, an organisation could close its ports temporarily, open others, and then have both.
+    /// Closing is always allowed.
+    fn exceeds_rights_of_org(&self, batch: &Batch, after: &ClusterState) -> bool {
+        // For a new change, `with_deadline` checks the rights of its author, and names the reason.
+        self.now.revision() != self.deadline.revision
+            && self.steps.values().any(|step| *step == Step::Earlier)
+            && self
+                .deadline
+                .administering_org()
+                .is_some_and(|org| !tenancy::allows_revert(self.now, after, org, batch))
     }
 
     fn finish(&self, batch: Batch, mut after: ClusterState, conflicts: Vec<DeadlineConflict>) -> Revert {
