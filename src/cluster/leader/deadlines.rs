@@ -1,9 +1,9 @@
 //! Reverts changes whose deadlines have passed.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use pangolin_core::{
-    Actor, Cause, ClusterState, Fence,
+    Actor, Cause, ClusterState, DeadlineId, Fence, Timestamp,
     edit::revert::deadline::{overdue, revert},
     model::deadline::Deadline,
 };
@@ -13,22 +13,41 @@ use super::LeaderTasks;
 
 /// Pause after a revert was refused, for example because of a concurrent change.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause doubles up to this time, because each refused revert is an entry of the log.
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+/// The next attempt to revert a change. It is ignored if the clock has gone back.
+struct Retry {
+    at: Timestamp,
+    pause: Duration,
+}
 
 impl LeaderTasks {
     pub(super) async fn deadlines_loop(&self) {
         let cluster = &self.ctx.cluster;
         let mut states = cluster.watch();
+        // A change whose revert fails must not delay the others.
+        let mut retries: BTreeMap<DeadlineId, Retry> = BTreeMap::new();
         loop {
             let state = states.borrow_and_update().clone();
-            let due = overdue(&state, cluster.corrected_clock()).first().map(|deadline| (*deadline).clone());
+            let now = cluster.corrected_clock();
+            retries.retain(|id, _| state.deadlines().pending.contains_key(id));
+            let ready_at = |deadline: &Deadline| {
+                let retry = retries.get(&deadline.id).filter(|retry| retry.at.since(now) <= retry.pause);
+                retry.map_or(deadline.until, |retry| retry.at.max(deadline.until))
+            };
+            let due = overdue(&state, now).into_iter().find(|deadline| ready_at(deadline) <= now).cloned();
+            let next = state.deadlines().pending.values().map(ready_at).min();
             if let Some(deadline) = due {
                 if let Err(reason) = self.revert_change(state, &deadline).await {
                     debug!(change = %deadline.id, reason, "failed to revert a change, trying again");
-                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
+                // Also after a success, so that the loop waits for the state that contains it.
+                let pause = retries.get(&deadline.id).map_or(RETRY_INTERVAL, |retry| retry.pause * 2);
+                let pause = pause.min(RETRY_INTERVAL_MAX);
+                retries.insert(deadline.id, Retry { at: cluster.corrected_clock() + pause, pause });
                 continue;
             }
-            let next = state.next_deadline();
             drop(state);
             tokio::select! {
                 Ok(()) = states.changed() => {}
