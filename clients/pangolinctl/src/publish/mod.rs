@@ -316,7 +316,7 @@ async fn until_it_answers(
         }
         Ok((found, warnings))
     };
-    interruptible(check.session, working).await
+    interruptible(check.session, Box::pin(working)).await
 }
 
 /// Prints the deadline before the command starts to wait. JSON has it in the result.
