@@ -9,7 +9,7 @@ const HOUR_MS = 3_600_000;
 async function withApplication(name, access, run) {
   const { resourceId, niceId } = await api('PUT', '/org/lab/resource', { name, fullDomain: `${name}.lab.test`, access });
   const endpoint = `/resource/${resourceId}`;
-  const pending = async () => (await api('GET', '/deadlines')).find(change => change.resourceIds.includes(resourceId));
+  const pending = async () => (await api('GET', '/deadlines')).deadlines.find(change => change.resourceIds.includes(resourceId));
   try {
     await run({ address: `/resources/lab/${niceId}`, pending, read: () => api('GET', `${endpoint}/access`) });
   } finally {
