@@ -135,6 +135,12 @@ fn without_a_quorum_openings_end_and_restrictions_stay() {
 }
 
 #[test]
+fn without_a_quorum_a_temporary_pin_ends_behind_a_temporary_opening() {
+    let lab = lab_after(&[Step::Temporary(On(Pin("2"))), Step::Temporary(On(Public("wiki")))]);
+    assert_eq!(visitors_of(&closed_at(&lab.state, Timestamp(100 * HOUR)), "wiki"), "alice 192.0.2.1");
+}
+
+#[test]
 fn an_earlier_pin_does_not_return_to_a_resource_that_has_other_methods_now() {
     let mut lab = Lab::new();
     let public = json!({ "access": { "public": true, "pin": null, "signIn": null } });

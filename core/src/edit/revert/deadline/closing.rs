@@ -33,7 +33,8 @@ pub(super) fn strictest(wanted: &Spec, current: &Spec, state: &ClusterState) -> 
 fn limit_resource(resource: &mut ResourceSpec, limit: &ResourceSpec) {
     let access = &mut resource.access;
     access.rules = with_denials(&access.rules, &limit.access.rules);
-    if !limit.access.public {
+    // The PIN of a public resource works again when another deadline protects it.
+    if access.public || !limit.access.public {
         access.pin.take_if(|pin| limit.access.pin.as_ref() != Some(pin));
         access.password.take_if(|hash| limit.access.password.as_ref() != Some(hash));
         access.basic.retain(|user, hash| limit.access.basic.get(user) == Some(hash));
