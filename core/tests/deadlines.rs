@@ -141,6 +141,24 @@ fn without_a_quorum_a_temporary_pin_ends_behind_a_temporary_opening() {
 }
 
 #[test]
+fn a_conflict_names_the_later_rule_that_it_removes() {
+    let mut lab = Lab::new();
+    let rule = |text: &str| json!({ "access": { "rules": [text] } });
+    let first = lab.temporarily(lab.resource_update("wiki", &rule("10 allow path /a")));
+    lab.temporarily(lab.resource_update("wiki", &rule("10 allow path /b")));
+    let conflicts = revert(&lab.state, &lab.state.deadlines().pending[&first]).conflicts;
+    assert!(conflicts.iter().any(|one| one.to_string().contains("allow path /b")), "{conflicts:?}");
+}
+
+#[test]
+fn the_return_of_a_pin_to_a_public_resource_is_no_opening() {
+    let mut lab = Lab::new();
+    let public = json!({ "access": { "public": true, "pin": null, "signIn": null } });
+    let change = lab.try_temporarily(lab.resource_update("wiki", &public), &root(), 1).expect("accepted");
+    assert_eq!(change.later_openings, []);
+}
+
+#[test]
 fn an_earlier_pin_does_not_return_to_a_resource_that_has_other_methods_now() {
     let mut lab = Lab::new();
     let public = json!({ "access": { "public": true, "pin": null, "signIn": null } });

@@ -339,6 +339,7 @@ fn deadlines() -> [DeadlineChange; 4] {
         object: "resource hello.demo.test".to_owned(),
         field: "name".to_owned(),
         resolution,
+        edits: String::new(),
     };
     let conflicts = [Resolution::Stricter, Resolution::Disabled, Resolution::Unchanged].map(conflict).into();
     [

@@ -69,6 +69,8 @@ pub struct Deadline {
 pub struct ChangedObject {
     /// The object.
     pub key: Key,
+    /// Its kind and name at that time.
+    pub name: String,
     /// Its organisation with the time of its creation, because a new one can get the name.
     pub owner: Option<(Slug, Timestamp)>,
     /// Its settings before the change, as in a batch. `None`: it did not exist, or its deadline has ended.
@@ -139,6 +141,8 @@ pub struct DeadlineConflict {
     pub field: String,
     /// What the revert does instead.
     pub resolution: Resolution,
+    /// What the revert changes in the later value, if that is [stricter](Resolution::Stricter). It contains no secrets.
+    pub edits: String,
 }
 
 /// The result of a [`DeadlineConflict`].
@@ -154,12 +158,16 @@ pub enum Resolution {
 
 impl fmt::Display for DeadlineConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { object, field, resolution, .. } = self;
+        let Self { object, field, resolution, edits, .. } = self;
         let place = if field.is_empty() { object.clone() } else { format!("{field} of {object}") };
         match resolution {
+            Resolution::Stricter if edits.is_empty() => {
+                write!(f, "{place} conflicts with a later change: the later value stays")
+            }
             Resolution::Stricter => write!(
                 f,
-                "{place} conflicts with a later change: the later value stays, without the temporary access"
+                "{place} conflicts with a later change, which might continue the temporary access. So the revert changes \
+                 it, too: {edits}"
             ),
             Resolution::Disabled => {
                 write!(f, "{place} conflicts with a later change: it is disabled instead")

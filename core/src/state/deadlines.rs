@@ -96,6 +96,7 @@ impl ClusterState {
         let json = |spec: &Spec| spec.without_defaults().to_string();
         let objects = before.spec_changes(self).map(|change| ChangedObject {
             key: change.key.clone(),
+            name: super::kind_and_name(change.key, self, before),
             owner: before.dated_owner(change.key).or_else(|| self.dated_owner(change.key)),
             before: change.before.map(json),
             after: change.after.map(json),

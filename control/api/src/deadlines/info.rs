@@ -78,11 +78,14 @@ fn resource_ids(deadline: &Deadline, state: &ClusterState, other: &ClusterState)
 }
 
 /// Returns the kinds and names of the objects of a change. Restrictions that only accompany other objects are omitted.
-fn objects(deadline: &Deadline, state: &ClusterState, other: &ClusterState) -> Vec<String> {
-    let keys = || deadline.objects.iter().map(|object| &object.key);
-    let has_others = keys().any(|key| key.kind() != Kind::Restriction);
-    let shown = keys().filter(|key| !has_others || key.kind() != Kind::Restriction);
-    texts(shown.map(|key| kind_and_name(key, state, other)))
+fn objects(deadline: &Deadline, state: &ClusterState) -> Vec<String> {
+    let has_others = deadline.objects.iter().any(|object| object.key.kind() != Kind::Restriction);
+    let shown =
+        deadline.objects.iter().filter(|object| !has_others || object.key.kind() != Kind::Restriction);
+    texts(shown.map(|object| match state.spec(&object.key) {
+        Some(_) => kind_and_name(&object.key, state, state),
+        None => object.name.clone(),
+    }))
 }
 
 /// What the description of a change depends on. It is slow for large changes, so it can move to another thread.
@@ -173,7 +176,7 @@ impl Describer {
             author: actors.text(&Cause::new(deadline.author.clone(), "")),
             org_id: deadline.org.clone(),
             state: state.to_owned(),
-            objects: objects(deadline, &self.state, other),
+            objects: objects(deadline, &self.state),
             resource_ids: resource_ids(deadline, &self.state, other),
             changes: Vec::new(),
             opens: Vec::new(),

@@ -160,7 +160,12 @@ async fn prepare_undo(
     if !prepared.reversal.changes.is_empty() {
         return Ok(prepared);
     }
+    let ended = &call.state.deadlines().ended;
+    let is_end_of_deadline = ended.values().any(|one| !one.is_kept && one.revision == prepared.revision);
     let reason = match shortened(prepared.reversal.withheld).join("; ") {
+        none if none.is_empty() && is_end_of_deadline => {
+            "it has ended a temporary change, which an undo would make permanent: make that change again instead".to_owned()
+        }
         none if none.is_empty() => {
             "it has changed no settings, or they have their earlier values again".to_owned()
         }

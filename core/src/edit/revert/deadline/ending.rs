@@ -19,12 +19,15 @@ use crate::{
         Spec, TargetSpec,
         deadline::{ChangedObject, Deadline, DeadlineConflict, Resolution},
     },
-    state::{ClusterState, kind_and_name, tenancy, without_new_access},
-    values::{ResourceId, UserId},
+    state::{ClusterState, SpecChange, edits, kind_and_name, tenancy, without_new_access},
+    values::{ResourceId, UserId, cut, join},
 };
 
 /// Number of refusals after which all objects get the next step together. This limits the time for a large change.
 const SINGLE_STEPS_MAX: usize = 16;
+
+/// Longest description of what a revert changes in a conflict, in bytes.
+const EDITS_MAX: usize = 1000;
 
 /// How much of the earlier settings an object gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,8 +127,11 @@ impl<'a> Ending<'a> {
                 .is_some_and(|org| !tenancy::allows_revert(self.now, after, org, batch))
     }
 
-    fn finish(&self, batch: Batch, mut after: ClusterState, conflicts: Vec<DeadlineConflict>) -> Revert {
+    fn finish(&self, batch: Batch, mut after: ClusterState, mut conflicts: Vec<DeadlineConflict>) -> Revert {
         let Deadline { id, until, .. } = *self.deadline;
+        for conflict in conflicts.iter_mut().filter(|conflict| conflict.resolution == Resolution::Stricter) {
+            conflict.edits = edits_of(conflict, self.now, &after);
+        }
         after.end_deadline(id, &UNLIMITED, Some(&conflicts));
         Revert { id, until, batch, after, conflicts }
     }
@@ -168,6 +174,7 @@ impl<'a> Ending<'a> {
                 object,
                 field: field.to_owned(),
                 resolution,
+                edits: String::new(),
             });
         };
         let wanted = match (before, after, current) {
@@ -333,6 +340,15 @@ impl<'a> Ending<'a> {
             _ => {}
         }
     }
+}
+
+/// Describes what a revert changes in the field of a conflict.
+fn edits_of(conflict: &DeadlineConflict, now: &ClusterState, after: &ClusterState) -> String {
+    let DeadlineConflict { key, field, .. } = conflict;
+    let Some(reverted) = after.spec(key) else { return "it is deleted".to_owned() };
+    let mut all = edits(SpecChange { key, before: now.spec(key), after: Some(reverted) }, now, after);
+    all.retain(|edit| edit.field.starts_with(field) || field.starts_with(&edit.field));
+    cut(&join(&all), EDITS_MAX)
 }
 
 /// Returns false if the organisation of an object was deleted, or another one has its name or its domain.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::rules;
 use crate::{
-    model::{AccessSpec, Form, Shape, Spec, deadline::item_name},
+    model::{AccessSpec, Form, ResourceSpec, Shape, Spec, deadline::item_name},
     state::{ClusterState, without_new_access},
 };
 
@@ -77,6 +77,15 @@ pub(super) fn merge(versions: Versions<&Spec>, repeated: &BTreeSet<String>, stat
 /// Returns whether the settings `to` give access that `from` does not.
 pub(super) fn widens(from: &Spec, to: &Spec, state: &ClusterState) -> bool {
     without_new_access(to, from, state) != *to
+}
+
+/// Like [`widens`], but the methods that protect a public resource again give no access.
+pub(super) fn widens_resource(from: &ResourceSpec, to: &ResourceSpec, state: &ClusterState) -> bool {
+    let mut compared = to.clone();
+    if from.access.public && !to.access.public {
+        compared.access = with_methods(&to.access, &from.access);
+    }
+    widens(&from.clone().into(), &compared.into(), state)
 }
 
 /// Returns the settings before and after the change. If it has made a resource public or protected, and somebody has chosen other methods

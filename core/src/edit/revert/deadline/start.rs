@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Revert, ending::leads_elsewhere, merge::widens, revert, wrap};
+use super::{Revert, ending::leads_elsewhere, merge::widens_resource, revert, wrap};
 use crate::{
     edit::openings::{Opening, OpeningKind},
     model::{
@@ -101,8 +101,9 @@ fn later_openings(after: &ClusterState, revert: &Revert) -> Vec<Opening> {
     let mut openings = revert.openings(after);
     let judged: BTreeSet<Key> = openings.iter().map(|opening| opening.key.clone()).collect();
     for change in after.spec_changes(&revert.after).filter(|change| !judged.contains(change.key)) {
-        if let (Some(old @ Spec::Resource(_)), Some(new)) = (change.before, change.after)
-            && (widens(old, new, after) || leads_elsewhere(old, new))
+        if let (Some(old @ Spec::Resource(from)), Some(new @ Spec::Resource(to))) =
+            (change.before, change.after)
+            && (widens_resource(from, to, after) || leads_elsewhere(old, new))
         {
             let name = kind_and_name(change.key, after, after);
             let kind = OpeningKind::Settings(name, edits(change, after, &revert.after));
