@@ -21,6 +21,7 @@ mod dns_providers;
 mod floating;
 mod hosts;
 mod http3;
+mod idle;
 mod import;
 mod isolation;
 mod issuance;

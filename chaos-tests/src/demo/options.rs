@@ -16,6 +16,9 @@ pub struct DemoOptions {
     /// Start only one site: without the link to the dashboard, sample data and sample requests
     #[arg(long)]
     pub no_dashboard: bool,
+    /// Open a tunnel to every node, as connectors do by default. Otherwise, one node uses a relay
+    #[arg(long, conflicts_with = "check")]
+    pub all_tunnels: bool,
     /// Log filter of the nodes, as for tracing [default: messages for operators]
     #[arg(long)]
     pub log: Option<String>,

@@ -70,6 +70,7 @@ impl DemoCluster {
         let is_used = |kind: &ServiceKind| !options.no_services && Server::program(*kind).is_some();
         let services: Vec<ServiceKind> = ServiceKind::ALL.into_iter().filter(is_used).collect();
         let has_dashboard = !options.check && !options.no_dashboard;
+        let connector = Connector::Pangolin((!options.all_tunnels).then_some(TUNNELS));
         let mut steps = Steps::new(6 + services.len() + usize::from(has_dashboard));
         let options = Options {
             addresses,
@@ -105,9 +106,7 @@ impl DemoCluster {
 
         steps.begin("creating a site with a connector and a backend through the API");
         Site::create_org(&cluster).await?;
-        let mut site =
-            Site::publish_on(&cluster, "lab", "hello", &Connector::Pangolin(Some(TUNNELS)), Host::default())
-                .await?;
+        let mut site = Site::publish_on(&cluster, "lab", "hello", &connector, Host::default()).await?;
         site.wait_for_tunnels(&cluster, START_TIMEOUT).await?;
 
         steps.begin(&format!("waiting until every node serves {}", site.host));

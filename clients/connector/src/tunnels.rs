@@ -94,6 +94,8 @@ impl Tunnels {
             let key = self.key.borrow().clone();
             let (tunnels, task) = SiteTunnels::open(key, address, self.mtu, &self.backend).await?;
             let task = if self.plain { task.without_probes() } else { task };
+            // Visitors wait until a single tunnel has been replaced, so its failure must be detected before they arrive.
+            let task = if self.max_tunnels == 1 { task.without_pauses() } else { task };
             tracing::info!(%address, backend = %tunnels.backend(), "tunnels opened");
             let stop = shutdown.child_token();
             let mut task = pin!(task.run(stop.clone()));
@@ -136,6 +138,7 @@ impl Tunnels {
         };
         let mut transports = Transports::new(Arc::clone(&self.access), public_key);
         let mut learned = self.access.learned.subscribe();
+        let mut status = self.status.subscribe();
         let mut current: Vec<SiteNode> = Vec::new();
         let mut without_tunnel_since = Instant::now();
         let mut tick = interval(TICK);
@@ -143,6 +146,9 @@ impl Tunnels {
         loop {
             // Before the state, which then contains all messages before the request.
             let request = *self.requests.borrow_and_update();
+            if needs_frequent_probes(&status.borrow_and_update()) {
+                tunnels.wake();
+            }
             let is_requested = request != *self.applied.borrow();
             {
                 let desired = self.desired.borrow_and_update().clone();
@@ -239,6 +245,7 @@ impl Tunnels {
                 }
                 () = endpoints.names.resolved() => {}
                 Ok(()) = learned.changed() => {}
+                Ok(()) = status.changed() => {}
                 _ = tick.tick() => flows.release_memory(),
             }
         }
@@ -294,6 +301,12 @@ impl Tunnels {
             tracing::warn!(path = %path.display(), %error, "failed to update the health file");
         }
     }
+}
+
+/// Whether idle tunnels must not pause. Without a control socket, its node might be restarting, and then needs a new
+/// handshake. A spare connector takes over only after the nodes have detected the loss of these tunnels.
+fn needs_frequent_probes(status: &Status) -> bool {
+    status.control.server.is_none() || !status.connectors.is_empty()
 }
 
 /// Returns the nodes with a live tunnel and their keys. A node with the same ID and another key is another tunnel.

@@ -5,6 +5,9 @@
 //! would add to its load. A full line can lose several probes in a row, so received data extends this time, up to
 //! [`WITHOUT_PROBES_MAX`].
 //!
+//! Both sides can agree to pause the probes of an idle tunnel ([`Liveness::pause`]). Its lifetime then starts at the end of the
+//! pause. A new flow ends the pause ([`Liveness::wake`]), so it waits no longer for a dead tunnel than with frequent probes.
+//!
 //! The firewall of a node's host can accept probes and drop other packets. So the node tries to connect through each new
 //! tunnel, and again after a connection has timed out ([`Liveness::peers_to_prove`]). While these tests fail, the tunnel is dead.
 //!
@@ -15,12 +18,13 @@
 
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use pangolin_core::{Timestamp, model::observation::Reachability};
 
-use crate::probe::{PROBE_INTERVAL, PROBE_LIFETIME};
+use crate::probe::{Activity, IDLE_PAUSE, PROBE_INTERVAL, PROBE_LIFETIME};
 
 /// How long received data shows that a tunnel without probes is alive: Newt's ping interval of 15 s, plus time for one
 /// late ping and for [`COUNTER_INTERVAL`].
@@ -35,7 +39,9 @@ const RESPONDING_LIFETIME: Duration = Duration::from_secs(5);
 /// How long data alone keeps a tunnel with probes alive. The kernel of a node that has ended can still send some.
 const WITHOUT_PROBES_MAX: Duration = Duration::from_secs(5);
 /// After this time without a probe, the counters are needed.
-const PROBE_LATE: Duration = PROBE_INTERVAL.saturating_mul(2);
+pub(crate) const PROBE_LATE: Duration = PROBE_INTERVAL.saturating_mul(2);
+/// When a pause is ended, the last probe counts as this old: the average age of the last one without pauses.
+const AGE_AT_WAKE: Duration = Duration::from_millis(125);
 /// Length of a handshake initiation (WireGuard whitepaper §5.4.2). WireGuard counts it as received data, although it does not
 /// show that the peer has a session.
 pub(crate) const INITIATION_LENGTH: u64 = 148;
@@ -56,9 +62,32 @@ const TRANSIT_TIME: Duration = Duration::from_secs(2);
 /// For 5,000 peers, this takes about 20 ms.
 pub(crate) const COUNTER_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Whether the probes of a tunnel are paused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pace {
+    Frequent,
+    Paused,
+    /// The pause was ended, and no probe has arrived since then.
+    Waking,
+}
+
+/// Each open flow holds a clone, which prevents pauses of its tunnel.
+#[derive(Clone, Default)]
+pub(crate) struct FlowGuard(Arc<()>);
+
+impl FlowGuard {
+    fn has_clones(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
 struct Entry {
-    /// Time of the last probe or response; none if the peer does not probe.
+    /// Time of the last probe or response, or the end of the pause after it; none if the peer does not probe.
     last_probe: Option<Instant>,
+    pace: Pace,
+    /// Whether the tunnel has ever had a pause.
+    has_paused: bool,
+    flows: FlowGuard,
     /// Average interval between probes, at most [`PROBE_LIFETIME`].
     probe_interval: Duration,
     /// Received bytes at the last reading of the counter.
@@ -93,7 +122,8 @@ impl Entry {
     fn record_probe(&mut self, now: Instant) {
         self.reading = None;
         self.data_after = None;
-        if let Some(before) = self.last_probe.replace(now) {
+        let pace = std::mem::replace(&mut self.pace, Pace::Frequent);
+        if let Some(before) = self.last_probe.replace(now).filter(|_| pace == Pace::Frequent) {
             let gap = now.saturating_duration_since(before).min(PROBE_LIFETIME);
             self.probe_interval = (self.probe_interval * (AVERAGE_PARTS - 1) + gap) / AVERAGE_PARTS;
         }
@@ -134,6 +164,9 @@ impl<K: Ord + Copy> Liveness<K> {
         let seen = Reachability { alive: false, since: wall };
         let entry = Entry {
             last_probe: None,
+            pace: Pace::Frequent,
+            has_paused: false,
+            flows: FlowGuard::default(),
             probe_interval: PROBE_INTERVAL,
             received_bytes: 0,
             last_data: None,
@@ -164,6 +197,53 @@ impl<K: Ord + Copy> Liveness<K> {
             entry.seen = Reachability { alive: true, since: wall };
         }
         changed
+    }
+
+    /// Begins a pause after the probe that was just recorded.
+    pub(crate) fn pause(&mut self, id: K, now: Instant) {
+        if let Some(entry) = self.0.get_mut(&id) {
+            entry.last_probe = Some(now + IDLE_PAUSE);
+            entry.pace = Pace::Paused;
+            entry.has_paused = true;
+        }
+    }
+
+    /// Returns the activity for the response to the probe that was just recorded, and begins the pause if it grants one.
+    pub(crate) fn negotiate_pause(&mut self, id: K, requested: Activity, now: Instant) -> Activity {
+        match self.0.get(&id) {
+            Some(entry) if entry.flows.has_clones() => Activity::InUse,
+            Some(entry) if requested == Activity::Idle && entry.seen.alive && entry.failed_tests == 0 => {
+                self.pause(id, now);
+                Activity::Idle
+            }
+            _ => Activity::Unknown,
+        }
+    }
+
+    /// Ends the pause of a tunnel, if it has one. It is dead unless a probe arrives soon.
+    pub(crate) fn wake(&mut self, id: K, now: Instant) {
+        if let Some(entry) = self.0.get_mut(&id).filter(|entry| entry.pace == Pace::Paused) {
+            entry.last_probe = entry.last_probe.min(Some(now.checked_sub(AGE_AT_WAKE).unwrap_or(now)));
+            entry.pace = Pace::Waking;
+        }
+    }
+
+    /// Whether the probes of this tunnel are paused.
+    pub(crate) fn pace(&self, id: K) -> Pace {
+        self.0.get(&id).map_or(Pace::Frequent, |entry| entry.pace)
+    }
+
+    /// Returns the guard for a new flow; none if the tunnel is dead.
+    pub(crate) fn flow_guard(&self, id: K) -> Option<FlowGuard> {
+        self.0.get(&id).filter(|entry| entry.seen.alive).map(|entry| entry.flows.clone())
+    }
+
+    /// Returns the peers whose probes are late, and that might have missed the end of a pause. The caller must wake them again.
+    pub(crate) fn peers_to_wake(&self, now: Instant) -> Vec<K> {
+        let late = self.0.iter().filter(|(_, entry)| {
+            entry.has_paused && entry.seen.alive && entry.last_probe.is_some_and(|at| now >= at + PROBE_LATE)
+        });
+        late.map(|(id, _)| *id).collect()
     }
 
     /// Records the total number of bytes that WireGuard has received from a peer.
@@ -376,8 +456,13 @@ mod tests {
         Test(u64, bool),
         Respond(u64),
         Tick(u64),
+        /// A probe that asks for a pause.
+        Idle(u64),
+        Wake(u64),
+        /// Whether the peer must be woken again.
+        Late(u64, bool),
     }
-    use Step::{Ask, Between, Count, Fail, Leave, Probe, Respond, Test, Tick};
+    use Step::{Ask, Between, Count, Fail, Idle, Late, Leave, Probe, Respond, Test, Tick, Wake};
 
     fn after(steps: &[Step]) -> bool {
         let start = Instant::now();
@@ -389,6 +474,12 @@ mod tests {
                 Probe(ms) => {
                     liveness.record_probe(1, at(ms).0, at(ms).1);
                 }
+                Idle(ms) => {
+                    liveness.record_probe(1, at(ms).0, at(ms).1);
+                    liveness.negotiate_pause(1, Activity::Idle, at(ms).0);
+                }
+                Wake(ms) => liveness.wake(1, at(ms).0),
+                Late(ms, due) => assert_eq!(liveness.peers_to_wake(at(ms).0) == [1], due, "at {ms}"),
                 Leave(ms) => {
                     liveness.record_move(1, at(ms).0, at(ms).1);
                 }
@@ -442,6 +533,46 @@ mod tests {
         for (name, steps, alive) in cases {
             assert_eq!(after(steps), *alive, "{name}");
         }
+    }
+
+    #[test]
+    fn a_pause_delays_the_expiry_until_a_flow_ends_it() {
+        let cases: &[(&str, &[Step], bool)] = &[
+            ("a pause and a lifetime", &[Idle(0), Late(2999, false), Tick(3500)], true),
+            ("no probe after the pause", &[Idle(0), Tick(3501)], false),
+            (
+                "pauses are not slow probes",
+                &[Idle(0), Idle(2750), Idle(5500), Probe(8250), Tick(9251)],
+                false,
+            ),
+            ("a flow", &[Idle(0), Wake(1000), Late(1374, false), Late(1375, true), Tick(1875)], true),
+            ("no probe after a flow", &[Idle(0), Wake(1000), Tick(1876)], false),
+            ("a probe after a flow", &[Idle(0), Wake(1000), Probe(1100), Tick(2100)], true),
+            ("more flows add no time", &[Idle(0), Wake(1000), Wake(1800), Tick(1876)], false),
+            ("a flow after the pause adds no time", &[Idle(0), Wake(3400), Tick(3501)], false),
+            ("a flow without a pause", &[Probe(0), Wake(10), Late(900, false), Tick(1000)], true),
+            ("a probe ends the pause", &[Idle(0), Probe(250), Tick(1251)], false),
+            ("no pause while connections fail", &[Probe(0), Fail, Idle(250), Tick(1251)], false),
+        ];
+        for (what, steps, alive) in cases {
+            assert_eq!(after(steps), *alive, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_pause_needs_a_request_and_no_open_flow() {
+        let now = Instant::now();
+        let mut liveness = Liveness::new();
+        liveness.add(1, Timestamp(0));
+        assert!(liveness.flow_guard(1).is_none());
+        liveness.record_probe(1, now, Timestamp(0));
+        assert_eq!(liveness.negotiate_pause(1, Activity::Unknown, now), Activity::Unknown);
+        let flow = liveness.flow_guard(1);
+        assert_eq!(liveness.negotiate_pause(1, Activity::Idle, now), Activity::InUse);
+        assert_eq!(liveness.pace(1), Pace::Frequent);
+        drop(flow);
+        assert_eq!(liveness.negotiate_pause(1, Activity::Idle, now), Activity::Idle);
+        assert_eq!(liveness.pace(1), Pace::Paused);
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Format of probes: small UDP datagrams inside the tunnel from a site to each node, and the responses.
 //!
 //! A probe has at least twelve bytes: `PGP`, a version, the type (1 for a request, 2 for a response), the shortage of
-//! the connector (0 for none, 1 for open files, 2 for connections), two zero bytes, and the sequence number (32 bits,
-//! big-endian). The shortage is here because a connector without descriptors can't open a control socket. Versions before 0.6
-//! ignore it.
+//! the connector (0 for none, 1 for open files, 2 for connections), the [`Activity`], a zero byte, and the sequence number
+//! (32 bits, big-endian). The shortage is here because a connector without descriptors can't open a control socket. Versions
+//! before 0.6 send zero for the shortage and the activity, and ignore both.
 //!
 //! Longer probes test whether packets of that size arrive. A response is
 //! as long as its request, so it can't be used for amplification.
@@ -19,14 +19,54 @@ pub const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Minimum time for which a probe shows that a tunnel is alive. It is longer if probes arrive slowly.
 pub const PROBE_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Payload that keeps a tunnel open, triggers a handshake, or opens the flow of probes in a firewall. It is not a probe
-/// and gets no response.
+/// How long a site can pause its probes while a tunnel is idle. A failure is detected later by at most this time, unless a flow
+/// ends the pause. It is far below the 30 seconds after which many routers forget a UDP mapping.
+pub(crate) const IDLE_PAUSE: Duration = Duration::from_millis(2500);
+
+/// Payload that keeps a tunnel open, triggers a handshake, opens the flow of probes in a firewall, or ends a pause. It is not a
+/// probe and gets no response.
 pub(crate) const KEEPALIVE: &[u8] = b"PGK";
 
-const LEN: usize = 12;
+/// Length of an ordinary probe.
+pub(crate) const LEN: usize = 12;
 /// Offset of the shortage.
 const SHORTAGE: usize = 5;
+/// Offset of the activity.
+const ACTIVITY: usize = 6;
 const MAGIC: [u8; 4] = *b"PGP\x01";
+
+/// How both sides agree on a pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// Probes continue.
+    Unknown,
+    /// A request asks for a pause of [`IDLE_PAUSE`], and a response grants it.
+    Idle,
+    /// The node has open flows in the tunnel.
+    InUse,
+}
+
+impl Activity {
+    /// Returns the activity in an encoded probe.
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        match bytes.get(ACTIVITY) {
+            Some(1) => Self::Idle,
+            Some(2) => Self::InUse,
+            _ => Self::Unknown,
+        }
+    }
+
+    /// Writes the activity into an encoded probe.
+    pub(crate) fn write_to(self, bytes: &mut [u8]) {
+        if let Some(byte) = bytes.get_mut(ACTIVITY) {
+            *byte = match self {
+                Self::Unknown => 0,
+                Self::Idle => 1,
+                Self::InUse => 2,
+            };
+        }
+    }
+}
 
 /// A datagram on [`PROBE_PORT`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +141,12 @@ mod tests {
             for shortage in [None, Some(Shortage::OpenFiles), Some(Shortage::Connections)] {
                 let bytes = probe.encode_with(shortage);
                 assert_eq!((Probe::decode(&bytes), Probe::shortage_in(&bytes)), (Some(probe), shortage));
+            }
+            assert_eq!(Activity::of(&probe.encode()), Activity::Unknown);
+            for activity in [Activity::Unknown, Activity::Idle, Activity::InUse] {
+                let mut bytes = probe.encode();
+                activity.write_to(&mut bytes);
+                assert_eq!((Probe::decode(&bytes), Activity::of(&bytes)), (Some(probe), activity));
             }
         }
     }

@@ -17,6 +17,7 @@ use tokio::{
 
 use crate::{
     datagram,
+    liveness::FlowGuard,
     site::PortDatagrams,
     stack::{FlowStream, UdpFlow},
     wireguard::OpenPort,
@@ -51,7 +52,7 @@ pub(crate) fn prefer_bbr(socket: &impl std::os::fd::AsFd) {
 /// A TCP connection through a tunnel.
 ///
 /// Dropping it delivers all written data and then closes it. If there is unread data, the connection is reset.
-pub struct TunnelStream(Backend);
+pub struct TunnelStream(Backend, Option<FlowGuard>);
 
 enum Backend {
     Kernel(KernelStream),
@@ -60,11 +61,17 @@ enum Backend {
 
 impl TunnelStream {
     pub(crate) fn kernel(stream: KernelStream) -> Self {
-        Self(Backend::Kernel(stream))
+        Self(Backend::Kernel(stream), None)
     }
 
     pub(crate) fn stack(stream: FlowStream) -> Self {
-        Self(Backend::Stack(stream))
+        Self(Backend::Stack(stream), None)
+    }
+
+    /// Keeps the probes of the tunnel frequent until the stream is dropped.
+    pub(crate) fn with_guard(mut self, guard: FlowGuard) -> Self {
+        self.1.replace(guard);
+        self
     }
 }
 
@@ -127,7 +134,7 @@ impl AsyncWrite for TunnelStream {
 }
 
 /// A UDP session through a tunnel. Dropping it ends the session.
-pub struct TunnelDatagrams(DatagramBackend);
+pub struct TunnelDatagrams(DatagramBackend, Option<FlowGuard>);
 
 enum DatagramBackend {
     /// `_open` is dropped first, so that the filter closes the port before the socket does.
@@ -142,15 +149,21 @@ enum DatagramBackend {
 impl TunnelDatagrams {
     /// A session over a kernel socket. `open` is its port in the packet filter, if there is one.
     pub(crate) fn kernel(socket: UdpSocket, open: Option<OpenPort>) -> Self {
-        Self(DatagramBackend::Kernel { _open: open, socket })
+        Self(DatagramBackend::Kernel { _open: open, socket }, None)
     }
 
     pub(crate) fn stack(flow: UdpFlow) -> Self {
-        Self(DatagramBackend::Stack(flow))
+        Self(DatagramBackend::Stack(flow), None)
     }
 
     pub(crate) fn port(datagrams: PortDatagrams) -> Self {
-        Self(DatagramBackend::Port(datagrams))
+        Self(DatagramBackend::Port(datagrams), None)
+    }
+
+    /// Keeps the probes of the tunnel frequent until the session is dropped.
+    pub(crate) fn with_guard(mut self, guard: FlowGuard) -> Self {
+        self.1.replace(guard);
+        self
     }
 
     /// Sends a datagram, in IP fragments if it exceeds the MTU. It might be lost, as on any network.

@@ -2,10 +2,14 @@
 //!
 //! There is never more than one relay: the other node uses its own tunnel or refuses.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
-use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{
+    StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 use pangolin_core::{
     NodeId, SiteId,
     plan::{EdgePlan, RouteTarget},
@@ -29,6 +33,8 @@ use crate::node::NodeContext;
 
 /// A working path responds within a few round trips. If it does not, the next one is tried at the same time.
 const NEXT_ATTEMPT_AFTER: Duration = Duration::from_millis(300);
+/// If an idle tunnel does not respond within this time, the other nodes test theirs too.
+const WAKE_OTHERS_AFTER: Duration = Duration::from_millis(100);
 /// How long a request waits until a connector with only one tunnel has opened the next one, after its node has failed.
 const MOVE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How often it checks for this tunnel.
@@ -144,7 +150,27 @@ impl NodeDialer {
             None if self.is_moving(site, &used[excluded..]) => Next::Later,
             None => Next::None,
         };
-        connect_first(next).await.map_err(|failure| failure.unwrap_or_else(|| no_tunnel(site)))
+        let is_idle = self.direct.tunnel.is_idle(site);
+        let wake_others = async {
+            if is_idle {
+                Box::pin(self.wake_other_tunnels(site)).await;
+            }
+            pending().await
+        };
+        let connected = tokio::select! {
+            connected = connect_first(next) => connected,
+            never = wake_others => never,
+        };
+        connected.map_err(|failure| failure.unwrap_or_else(|| no_tunnel(site)))
+    }
+
+    /// Ends the pauses of the other tunnels to a site. If its connector has failed, all nodes then detect this at the same time,
+    /// instead of one after the other. The connector itself accepts these connections, so no target sees them.
+    async fn wake_other_tunnels(&self, site: SiteId) {
+        sleep(WAKE_OTHERS_AFTER).await;
+        let header = RelayHeader { site, port: REASON_PORT };
+        let others = self.dial_order(site, &[self.ctx.node]);
+        join_all(others.into_iter().map(|node| self.open(node, Service::Relay, &header))).await;
     }
 
     fn dial_order(&self, site: SiteId, exclude: &[NodeId]) -> Vec<NodeId> {

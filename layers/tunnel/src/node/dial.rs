@@ -4,7 +4,7 @@ use std::{
     io,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use pangolin_core::SiteId;
@@ -15,6 +15,7 @@ use tokio::net::{TcpSocket, UdpSocket};
 use super::TunnelLayer;
 use crate::{
     error::DialError,
+    liveness::{FlowGuard, Pace},
     packet::UDP_OVERHEAD,
     stack::Stack,
     stream::{TunnelDatagrams, TunnelStream, prefer_bbr, with_timers},
@@ -33,6 +34,14 @@ pub(super) enum NodeNetwork {
     Stack(Stack),
 }
 
+/// A flow that is about to be opened through a live tunnel.
+struct NewFlow {
+    address: Ipv4Addr,
+    guard: FlowGuard,
+    /// Whether no probe has arrived since a pause, so that the tunnel might have failed during it.
+    was_idle: bool,
+}
+
 impl TunnelLayer {
     /// Connects to a port on the site's tunnel address, where its connector listens for a target.
     ///
@@ -45,13 +54,24 @@ impl TunnelLayer {
         port: u16,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
-        let result = self.connect_tcp(site, self.live_address(site)?, port, timeout).await;
+        let NewFlow { address, guard, was_idle } = self.begin_flow(site)?;
+        let result = tokio::select! {
+            result = self.connect_tcp(site, address, port, timeout) => result,
+            () = self.wait_until_dead(site), if was_idle => Err(DialError::NotConnected(site)),
+        };
         match &result {
             Ok(_) => self.0.state.lock().liveness.record_connection(site),
             Err(DialError::TimedOut { .. }) => self.0.state.lock().liveness.record_timeout(site),
             Err(_) => {}
         }
-        result
+        result.map(|stream| stream.with_guard(guard))
+    }
+
+    /// Whether the probes of a site are paused, because its tunnel is idle. It might have failed in the last few seconds.
+    #[must_use]
+    pub fn is_idle(&self, site: SiteId) -> bool {
+        let state = self.0.state.lock();
+        state.liveness.is_alive(site) && state.liveness.pace(site) == Pace::Paused
     }
 
     /// Connects to the address of a site, even if its tunnel counts as dead.
@@ -81,7 +101,8 @@ impl TunnelLayer {
     /// The site has no live tunnel to this node, or there are too many sessions.
     #[expect(clippy::unused_async, reason = "the same interface as dial_tcp, which waits")]
     pub async fn dial_udp(&self, site: SiteId, port: u16) -> Result<TunnelDatagrams, DialError> {
-        let remote = SocketAddrV4::new(self.live_address(site)?, port);
+        let NewFlow { address, guard, .. } = self.begin_flow(site)?;
+        let remote = SocketAddrV4::new(address, port);
         let opened = match &self.0.node_network {
             NodeNetwork::Interface { name, filter } => connect_udp(name, remote).and_then(|socket| {
                 let port = socket.local_addr()?.port();
@@ -90,7 +111,7 @@ impl TunnelLayer {
             }),
             NodeNetwork::Stack(stack) => stack.connect_udp(remote).map(TunnelDatagrams::stack),
         };
-        opened.map_err(|error| dial_error(site, port, error))
+        opened.map(|datagrams| datagrams.with_guard(guard)).map_err(|error| dial_error(site, port, error))
     }
 
     /// Maximum length of a datagram that needs no fragments, in bytes.
@@ -111,10 +132,27 @@ impl TunnelLayer {
         }
     }
 
-    fn live_address(&self, site: SiteId) -> Result<Ipv4Addr, DialError> {
-        let state = self.0.state.lock();
-        let peer = state.sites.get(&site).ok_or(DialError::UnknownSite(site))?;
-        if state.liveness.is_alive(site) { Ok(peer.address) } else { Err(DialError::NotConnected(site)) }
+    /// Ends the pause of a live tunnel on both sides.
+    fn begin_flow(&self, site: SiteId) -> Result<NewFlow, DialError> {
+        let mut state = self.0.state.lock();
+        let address = state.sites.get(&site).ok_or(DialError::UnknownSite(site))?.address;
+        let guard = state.liveness.flow_guard(site).ok_or(DialError::NotConnected(site))?;
+        let pace = state.liveness.pace(site);
+        if pace == Pace::Paused {
+            state.liveness.wake(site, Instant::now());
+            drop(state);
+            // The node's loop repeats it while the probe is late.
+            if let Err(error) = self.send_keepalive(address) {
+                tracing::debug!(%site, %error, "failed to wake an idle tunnel");
+            }
+        }
+        Ok(NewFlow { address, guard, was_idle: pace != Pace::Frequent })
+    }
+
+    async fn wait_until_dead(&self, site: SiteId) {
+        let mut seen = self.seen();
+        // This layer owns the sender, so the channel stays open.
+        let _ = seen.wait_for(|seen| !seen.get(&site).is_some_and(|seen| seen.alive)).await;
     }
 }
 

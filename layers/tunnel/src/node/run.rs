@@ -21,8 +21,8 @@ use super::{
 };
 use crate::{
     error::TunnelError,
-    liveness::COUNTER_INTERVAL,
-    probe::{KEEPALIVE, PROBE_PORT, Probe, probe_rule},
+    liveness::{COUNTER_INTERVAL, PROBE_LATE, Pace},
+    probe::{self, Activity, KEEPALIVE, PROBE_PORT, Probe, probe_rule},
     stack::Stack,
     wireguard::{PeerState, is_interface_gone},
 };
@@ -57,11 +57,18 @@ struct Received {
     length: usize,
     probe: Option<Probe>,
     shortage: Option<Shortage>,
+    activity: Activity,
 }
 
 impl Received {
     fn new(from: SocketAddrV4, bytes: &[u8]) -> Self {
-        Self { from, length: bytes.len(), probe: Probe::decode(bytes), shortage: Probe::shortage_in(bytes) }
+        Self {
+            from,
+            length: bytes.len(),
+            probe: Probe::decode(bytes),
+            shortage: Probe::shortage_in(bytes),
+            activity: Activity::of(bytes),
+        }
     }
 }
 
@@ -147,12 +154,15 @@ impl TunnelLayer {
     async fn respond_to_probes(&self, probes: &mut ProbePort) {
         loop {
             match probes.next().await {
-                Ok(Received { from, length, probe: Some(Probe::Request(sequence)), shortage }) => {
-                    if self.record_probe(*from.ip(), shortage) {
-                        probes.respond(from, &Probe::Response(sequence).padded(length));
+                Ok(received) => {
+                    if let Some(Probe::Request(sequence)) = received.probe
+                        && let Some(activity) = self.record_probe(&received)
+                    {
+                        let mut response = Probe::Response(sequence).padded(received.length);
+                        activity.write_to(&mut response);
+                        probes.respond(received.from, &response);
                     }
                 }
-                Ok(_) => {}
                 Err(error) => {
                     tracing::warn!(%error, "cannot receive tunnel probes, trying again");
                     tokio::time::sleep(ERROR_PAUSE).await;
@@ -161,16 +171,21 @@ impl TunnelLayer {
         }
     }
 
-    /// Records a probe. Returns false if no site has this address.
-    fn record_probe(&self, from: Ipv4Addr, shortage: Option<Shortage>) -> bool {
+    /// Records a probe. Returns the activity for its response; none if no site has this address.
+    fn record_probe(&self, received: &Received) -> Option<Activity> {
         let mut state = self.0.state.lock();
-        let Some(site) = state.by_address.get(&from).copied() else { return false };
-        state.shortages.extend(shortage.map(|shortage| (site, (shortage, Instant::now()))));
-        if state.liveness.record_probe(site, Instant::now(), clock::now()) {
+        let site = *state.by_address.get(received.from.ip())?;
+        // Tests of the packet size don't end a pause.
+        if received.length > probe::LEN && state.liveness.pace(site) == Pace::Paused {
+            return Some(Activity::Unknown);
+        }
+        let now = Instant::now();
+        state.shortages.extend(received.shortage.map(|shortage| (site, (shortage, now))));
+        if state.liveness.record_probe(site, now, clock::now()) {
             tracing::info!(%site, "tunnel is alive");
             self.0.seen.send_replace(state.liveness.seen());
         }
-        true
+        Some(state.liveness.negotiate_pause(site, received.activity, now))
     }
 
     /// `socket` is the probe socket, if probes pass the firewall of the host.
@@ -189,7 +204,9 @@ impl TunnelLayer {
                     let needed = self.read_counters(socket, &mut tests).await?;
                     let now = Instant::now();
                     let earliest = now + counter_pause(now - started);
-                    let late = self.0.state.lock().liveness.first_late_probe().unwrap_or(now + COUNTER_INTERVAL);
+                    let late = self.0.state.lock().liveness.first_late_probe();
+                    // A flow can end a pause at any time.
+                    let late = late.map_or(now + COUNTER_INTERVAL, |late| late.min(now + PROBE_LATE));
                     next_reading = if needed { earliest } else { late.max(earliest) };
                     self.update_liveness();
                 }
@@ -255,7 +272,8 @@ impl TunnelLayer {
         let are_dropped = state.missing_probes.are_dropped();
         let is_blocked = state.liveness.are_all_blocked(now) || are_dropped && state.is_network_dropped;
         self.start_connection_tests(&mut state, tests, now);
-        let silent = state.liveness.silent_peers(now);
+        let mut silent = state.liveness.silent_peers(now);
+        silent.extend(state.liveness.peers_to_wake(now));
         let silent = state.addresses(&silent);
         if let Some(endpoints) = state.endpoints.take_changes(now) {
             self.0.endpoints.send_replace(endpoints);
@@ -271,7 +289,7 @@ impl TunnelLayer {
             self.report_dropped_connections(name, is_blocked);
         }
         for address in silent {
-            // Newt does not listen on this port, and its error response shows that it is alive.
+            // Newt does not listen on this port, and its error response shows that it is alive. A connector ends its pause.
             if let Err(error) = self.send_keepalive(address) {
                 tracing::debug!(%address, %error, "failed to send a tunnel probe to a site");
             }

@@ -8,6 +8,8 @@ const MARK: u32 = 1 << 31;
 /// Interval between two rounds, and the shorter one after a lost full-size probe.
 const INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of an idle tunnel is longer by this time. A round costs as much as 13 ordinary probes.
+const IDLE_DELAY: Duration = Duration::from_secs(270);
 /// After this number of consecutive rounds in which only the small probe got a response, the size is the cause.
 const LOST_ROUNDS: u32 = 3;
 /// The same after a full-size probe has arrived. A full line also loses large packets first, but not every time.
@@ -41,6 +43,11 @@ impl FullSize {
         (self.small, self.full) = (false, false);
         self.round = self.round.wrapping_add(2) & !MARK;
         Some((MARK | self.round, MARK | self.round | 1))
+    }
+
+    /// Whether an idle tunnel can delay the next round, because the last one has succeeded.
+    pub(super) fn can_wait(&self, now: Instant) -> bool {
+        self.full && self.lost_rounds == 0 && self.next.is_some_and(|next| now < next + IDLE_DELAY)
     }
 
     /// Records a response. Returns false if it belongs to an ordinary probe.
@@ -83,6 +90,17 @@ mod tests {
             now += Duration::from_secs(1);
         }
         (probes.is_lost(), (now - start).as_secs())
+    }
+
+    #[test]
+    fn an_idle_tunnel_delays_only_rounds_after_a_success() {
+        let start = Instant::now();
+        let mut probes = FullSize::default();
+        let (_, full) = probes.next(start).unwrap();
+        assert!(!probes.can_wait(start + INTERVAL));
+        probes.record_response(full);
+        assert!(probes.can_wait(start + INTERVAL));
+        assert!(!probes.can_wait(start + INTERVAL + IDLE_DELAY));
     }
 
     #[test]

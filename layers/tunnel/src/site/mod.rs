@@ -8,8 +8,12 @@
 //! forces a new handshake every second, so that the tunnel works again about a second after the node is reachable. If a
 //! node responds to handshakes too late, it is overloaded and gets more time with each attempt. If it sends a cookie
 //! reply, the site waits until WireGuard has repeated the handshake with the cookie.
+//!
+//! While no visitor uses any tunnel, the site pauses between its probes (`idle`). A new flow ends the pause of its tunnel. If it
+//! stays open, it also ends those of the others, so that they are ready to replace that tunnel.
 
 mod full_size;
+mod idle;
 mod interface;
 mod network;
 mod paths;
@@ -31,7 +35,7 @@ use pangolin_core::{
         record::TunnelKey,
     },
 };
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 
 pub(crate) use self::interface::PortDatagrams;
 pub use self::{
@@ -41,6 +45,7 @@ pub use self::{
 use self::{
     network::{Flows, SiteNetwork},
     round_trips::RoundTrips,
+    run::Wake,
 };
 use crate::{
     error::TunnelError,
@@ -105,6 +110,7 @@ pub struct SiteTunnels {
     handshake_replies: wireguard::HandshakeReplies,
     full_size_lost: watch::Receiver<bool>,
     last_shortage: LastShortage,
+    wakes: mpsc::Sender<Wake>,
 }
 
 /// Why and when the connector has last refused a flow.
@@ -157,6 +163,7 @@ impl SiteTunnels {
             handshake_replies,
             full_size_lost,
             last_shortage,
+            wakes: task.wake_sender.clone(),
         };
         Ok((tunnels, task))
     }
@@ -164,6 +171,11 @@ impl SiteTunnels {
     /// Reports to the nodes that a flow was refused at a limit. Their `status` shows it for a while.
     pub fn report_shortage(&self, shortage: Shortage) {
         *self.last_shortage.lock() = Some((shortage, Instant::now()));
+    }
+
+    /// Probes all nodes frequently for a while, also if their tunnels are idle. Call it if a node might have failed.
+    pub fn wake(&self) {
+        let _ = self.wakes.try_send(Wake::All);
     }
 
     /// The backend in use.
@@ -190,10 +202,13 @@ impl SiteTunnels {
 
     /// Waits for the next flow; none after the task has ended.
     pub async fn accept(&self) -> Option<SiteFlow> {
-        tokio::select! {
-            flow = async { self.accepted.lock().await.next().await } => flow,
-            () = self.network.closed() => None,
-        }
+        let flow = tokio::select! {
+            flow = async { self.accepted.lock().await.next().await } => flow?,
+            () = self.network.closed() => return None,
+        };
+        // The node's own request to end the pause might be lost.
+        let _ = self.wakes.try_send(Wake::Flow(flow.from.ip()));
+        Some(flow)
     }
 
     /// Which nodes have a live tunnel to this site, according to their responses to probes.

@@ -36,13 +36,14 @@ impl RoundTrips {
         self.first.wrapping_add(last)
     }
 
-    /// Records a response. Ignores it if its probe is unknown or already has a response.
-    pub(super) fn record_response(&mut self, node: NodeId, sequence: u32, now: Instant) {
+    /// Records a response and returns its round trip. Ignores it if its probe is unknown or already has a response.
+    pub(super) fn record_response(&mut self, node: NodeId, sequence: u32, now: Instant) -> Option<Duration> {
         let at = usize::try_from(sequence.wrapping_sub(self.first)).unwrap_or(usize::MAX);
-        let Some(sent_at) = self.sent.get_mut(at).and_then(Option::take) else { return };
+        let sent_at = self.sent.get_mut(at)?.take()?;
         let round_trip = now.saturating_duration_since(sent_at);
         let known = self.measured.entry(node).or_insert(round_trip);
         *known = round_trip.min(*known + round_trip.saturating_sub(*known) / INCREASE_PARTS);
+        Some(round_trip)
     }
 
     /// Removes a node.

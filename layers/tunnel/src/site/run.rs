@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    net::SocketAddrV4,
+    net::{IpAddr, SocketAddrV4},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     LastShortage, SiteNode,
     full_size::FullSize,
+    idle::Pauses,
     network::SiteNetwork,
     paths::{change, distinct, handshake_timeout, late_handshakes},
     round_trips::RoundTrips,
@@ -27,7 +28,7 @@ use super::{
 use crate::{
     error::TunnelError,
     liveness::Liveness,
-    probe::{KEEPALIVE, PROBE_INTERVAL, PROBE_PORT, Probe},
+    probe::{Activity, KEEPALIVE, PROBE_INTERVAL, PROBE_PORT, Probe},
     wireguard::{Device, HandshakeReplies, Peer, PeerChange},
 };
 
@@ -48,6 +49,18 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(240);
 /// would wait for a response until their next keepalive.
 const CLOSE_DELAY: Duration = Duration::from_millis(100);
 
+/// Capacity of the queue of [`Wake`]. If it is full, the task is about to end these pauses anyway.
+const WAKES_MAX: usize = 64;
+
+/// A reason to end pauses of probes.
+#[derive(Clone, Copy)]
+pub(super) enum Wake {
+    /// The node with this tunnel address has opened a flow.
+    Flow(IpAddr),
+    /// Any node might have failed.
+    All,
+}
+
 /// A node and the state of its tunnel.
 struct Path {
     node: SiteNode,
@@ -57,11 +70,19 @@ struct Path {
     late_handshakes: u32,
     /// Random value from 0 to 1 that delays the next forced handshake.
     jitter: f64,
+    pauses: Pauses,
 }
 
 impl Path {
     fn new(node: SiteNode) -> Self {
-        Self { node, last_response: Instant::now(), late_handshakes: 0, jitter: rand::random() }
+        let now = Instant::now();
+        Self {
+            node,
+            last_response: now,
+            late_handshakes: 0,
+            jitter: rand::random(),
+            pauses: Pauses::new(now),
+        }
     }
 }
 
@@ -87,7 +108,11 @@ pub struct SiteTask {
     full_size_lost: watch::Sender<bool>,
     round_trips: Arc<Mutex<RoundTrips>>,
     pub(super) last_shortage: LastShortage,
+    pub(super) wake_sender: mpsc::Sender<Wake>,
+    wakes: mpsc::Receiver<Wake>,
     probing: bool,
+    /// Whether idle tunnels pause their probes.
+    has_pauses: bool,
     /// Time of the next probes.
     probe_at: Instant,
 }
@@ -102,6 +127,7 @@ impl SiteTask {
         wanted: watch::Receiver<Vec<SiteNode>>,
         Measurements { seen, full_size_lost, round_trips }: Measurements,
     ) -> Self {
+        let (wake_sender, wakes) = mpsc::channel(WAKES_MAX);
         Self {
             network,
             mtu,
@@ -116,7 +142,10 @@ impl SiteTask {
             full_size_lost,
             round_trips,
             last_shortage: LastShortage::default(),
+            wake_sender,
+            wakes,
             probing: true,
+            has_pauses: true,
             probe_at: Instant::now(),
         }
     }
@@ -125,6 +154,13 @@ impl SiteTask {
     #[must_use]
     pub fn without_probes(mut self) -> Self {
         self.probing = false;
+        self
+    }
+
+    /// Keeps the probes of idle tunnels frequent.
+    #[must_use]
+    pub fn without_pauses(mut self) -> Self {
+        self.has_pauses = false;
         self
     }
 
@@ -139,6 +175,8 @@ impl SiteTask {
             ended = network.run(&shutdown) => ended,
             ended = self.run_loop() => ended,
         };
+        // Otherwise, the nodes would use the tunnels until the end of their pauses.
+        self.wake_all();
         network.close().await;
         sleep(CLOSE_DELAY).await;
         self.device.close().await;
@@ -162,6 +200,10 @@ impl SiteTask {
                     let Some((from, payload)) = probe else { return Ok(()) };
                     self.handle_datagram(from, &payload);
                 }
+                Some(wake) = self.wakes.recv() => match wake {
+                    Wake::Flow(from) => self.wake_where(|node| IpAddr::V4(node.address) == from),
+                    Wake::All => self.wake_all(),
+                },
                 _ = check.tick() => self.check_paths().await?,
             }
         }
@@ -172,6 +214,7 @@ impl SiteTask {
         let wanted = distinct(&self.wanted.borrow_and_update());
         let now = self.paths.iter().map(|(id, path)| (*id, path.node)).collect();
         let change = change(&now, &wanted);
+        self.wake_all();
         let peers = PeerChange {
             remove: change.remove.iter().map(|node| node.key).collect(),
             add: change.add.iter().map(peer).collect(),
@@ -206,14 +249,54 @@ impl SiteTask {
 
     /// Handles a datagram on the probe port.
     fn handle_datagram(&mut self, from: SocketAddrV4, payload: &[u8]) {
+        if payload == KEEPALIVE {
+            return self.wake_where(|node| node.address == *from.ip());
+        }
         let path = self.paths.values_mut().find(|path| path.node.address == *from.ip());
         let (Some(path), Some(Probe::Response(sequence))) = (path, Probe::decode(payload)) else { return };
-        (path.last_response, path.late_handshakes) = (Instant::now(), 0);
+        let now = Instant::now();
+        (path.last_response, path.late_handshakes) = (now, 0);
         let node = path.node.node;
-        if !self.full_size.entry(node).or_default().record_response(sequence) {
-            self.round_trips.lock().record_response(node, sequence, path.last_response);
-        }
+        let is_size_test = self.full_size.entry(node).or_default().record_response(sequence);
+        let round_trip =
+            if is_size_test { None } else { self.round_trips.lock().record_response(node, sequence, now) };
+        let begins_pause = match round_trip {
+            Some(round_trip) => path.pauses.record_response(Activity::of(payload), round_trip, now),
+            None if path.pauses.is_paused(now) => return,
+            None => false,
+        };
+        let is_busy = path.pauses.is_busy(now);
         self.mark_alive(node);
+        if begins_pause {
+            self.liveness.pause(node, now);
+        }
+        if is_busy {
+            self.wake_all();
+        }
+    }
+
+    /// Ends the pauses of some tunnels, and probes them immediately.
+    fn wake_where(&mut self, is_selected: impl Fn(&SiteNode) -> bool) {
+        let now = Instant::now();
+        let mut woken = Vec::new();
+        for path in self.paths.values_mut() {
+            if is_selected(&path.node) && path.pauses.end(now) {
+                self.liveness.wake(path.node.node, now);
+                woken.push(path.node);
+            }
+        }
+        for node in &woken {
+            self.probe(node);
+        }
+    }
+
+    /// Ends all pauses, and prevents new ones for a while.
+    fn wake_all(&mut self) {
+        let now = Instant::now();
+        for path in self.paths.values_mut() {
+            path.pauses.stay_awake(now);
+        }
+        self.wake_where(|_| true);
     }
 
     fn mark_alive(&mut self, node: NodeId) {
@@ -259,6 +342,7 @@ impl SiteTask {
                 self.paths.keys().filter(|node| !self.liveness.is_alive(**node)).map(|node| node.0).collect();
             tracing::info!(?dead, "tunnels not responding");
             self.seen.send_replace(self.liveness.seen());
+            self.wake_all();
         }
         let mut not_responding = Vec::new();
         for path in self.paths.values_mut().filter(|_| self.probing) {
@@ -286,7 +370,7 @@ impl SiteTask {
             self.probe_at = now + if self.probing { PROBE_INTERVAL } else { KEEPALIVE_INTERVAL };
         }
         for path in self.paths.values() {
-            if probes_due || not_responding.contains(&path.node) {
+            if probes_due && !path.pauses.is_paused(now) || not_responding.contains(&path.node) {
                 self.probe(&path.node);
             }
         }
@@ -300,6 +384,9 @@ impl SiteTask {
     fn send_full_size_probes(&mut self, now: Instant) {
         for path in self.paths.values().filter(|path| self.liveness.is_alive(path.node.node)) {
             let full_size = self.full_size.entry(path.node.node).or_default();
+            if path.pauses.is_idle() && full_size.can_wait(now) {
+                continue;
+            }
             let Some((small, full)) = full_size.next(now) else { continue };
             if full_size.is_lost() {
                 // The result is known. The kernel might send the next packets together with this one, and lose them as well.
@@ -325,10 +412,14 @@ impl SiteTask {
         if !self.probing {
             return self.network.send_probe(to, KEEPALIVE);
         }
-        let sequence = self.round_trips.lock().record_probe(Instant::now());
+        let now = Instant::now();
+        let sequence = self.round_trips.lock().record_probe(now);
         let shortage = self.last_shortage.lock().filter(|(_, at)| at.elapsed() < SHORTAGE_LIFETIME);
-        self.network
-            .send_probe(to, &Probe::Request(sequence).encode_with(shortage.map(|(shortage, _)| shortage)));
+        let mut request = Probe::Request(sequence).encode_with(shortage.map(|(shortage, _)| shortage));
+        if self.has_pauses && self.paths.get(&node.node).is_some_and(|path| path.pauses.can_pause(now)) {
+            Activity::Idle.write_to(&mut request);
+        }
+        self.network.send_probe(to, &request);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Connectors with the key of the one that has the tunnels: after a restart, or on a cloned host. Pure.
 //!
-//! Only the existing tunnels tell them apart. Their probes end within a second after a connector has ended. If they
-//! continue, the copy gets another key, and then waits like every second connector.
+//! Only the existing tunnels tell them apart. They are dead a second after a connector has ended, or after their pause. If they
+//! stay alive, the copy gets another key, and then waits like every second connector.
 
 use pangolin_core::plan::SiteTunnel;
 
