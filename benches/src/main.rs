@@ -62,7 +62,7 @@ enum Command {
     Bans(edge::bans::Options),
     /// Compare the throughput and CPU time of tunnels with wireguard-go; needs root
     Tunnel(tunnel::Options),
-    /// Compare requests through a node and a tunnel with nginx in front of wireguard-go; needs root
+    /// Compare requests through a node and a tunnel with nginx in front of wireguard-go, rathole and ssh; needs root
     Visitor(tunnel::visitor::Options),
     /// Compare downloads, uploads and waiting times on slow and lossy lines with Newt and wireguard-go; needs root
     Line(tunnel::line::Options),
@@ -137,7 +137,7 @@ fn run(command: Command) -> Result<bool> {
             Command::Dns(options) => dns::run(&options),
             Command::Edge(options) => edge::run(&options).await,
             Command::Bans(options) => edge::bans::run(&options).await,
-            Command::Visitor(options) => tunnel::visitor::run(&options).await.map(|()| true),
+            Command::Visitor(options) => tunnel::visitor::run(&options).await,
             Command::Vpn => tunnel::vpn::run().await,
             Command::Line(options) => tunnel::line::run(&options).await,
             Command::Reconnect(options) => reconnect::run(&options).await,

@@ -1,5 +1,7 @@
 //! Memory and CPU time of processes.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result};
 
 /// Returns the `VmRSS` of a process in MB of 1024 KiB.
@@ -32,4 +34,46 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
         }
     }
     Ok(ticks / TICKS_PER_SECOND)
+}
+
+/// Returns these processes, their children, and so on.
+///
+/// # Errors
+/// The list of processes can't be read.
+pub(crate) fn with_descendants(pids: &[u32]) -> Result<Vec<u32>> {
+    let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+    for entry in std::fs::read_dir("/proc")? {
+        if let Ok(pid) = entry?.file_name().to_string_lossy().parse::<u32>()
+            && let Some(parent) = parent_of(pid)
+        {
+            children.entry(parent).or_default().push(pid);
+        }
+    }
+    let mut found = Vec::new();
+    let mut waiting = pids.to_vec();
+    while let Some(pid) = waiting.pop() {
+        found.push(pid);
+        waiting.extend(children.remove(&pid).unwrap_or_default());
+    }
+    Ok(found)
+}
+
+/// Returns the parent of a process; none if the process has ended.
+fn parent_of(pid: u32) -> Option<u32> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descendants_include_children_but_not_parents() {
+        let own = std::process::id();
+        let parent = std::os::unix::process::parent_id();
+        let of_parent = with_descendants(&[parent]).unwrap();
+        assert!(of_parent.contains(&parent) && of_parent.contains(&own));
+        assert!(!with_descendants(&[own]).unwrap().contains(&parent));
+    }
 }

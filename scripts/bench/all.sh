@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the benchmarks for the figures in docs/development/benchmarks.md, and continues after a failure.
-# Needs root and a machine without other load. This takes about 50 minutes on two cores. The runs are shorter than the defaults
+# Needs root and a machine without other load. This takes about 55 minutes on two cores. The runs are shorter than the defaults
 # of each script.
 #
 #     all.sh [--programs DIR] [--only PART,PART...] [--out DIR]
@@ -83,7 +83,7 @@ for part in "${parts[@]}"; do
     case "$part" in
         edge) start edge 680 edge.sh --rounds 7 --seconds 2 ;;
         bans) start bans 170 bans.sh ;;
-        visitor) NEWT_BIN="$newt" start visitor 170 visitor.sh --rounds 3 --seconds 2 ;;
+        visitor) NEWT_BIN="$newt" start visitor 420 visitor.sh --rounds 3 --seconds 2 ;;
         vpn) start vpn 240 visitor.sh vpn ;;
         line) NEWT_BIN="$newt" start line 560 visitor.sh line --seconds 2 ;;
         hardware) start hardware 180 hardware.sh --seconds 10 ;;

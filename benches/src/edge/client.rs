@@ -40,6 +40,10 @@ pub(crate) const HTTP2: Load =
     Load { name: "HTTP/2, 1 KiB", source: Source::Program(&["h2load", "-t1", "-c32", "-m8"], "small") };
 pub(crate) const LARGE: Load =
     Load { name: "HTTP/1.1, 1 MiB", source: Source::Program(&["wrk", "-t1", "-c16"], "large") };
+pub(crate) const LARGE_SINGLE: Load = Load {
+    name: "HTTP/1.1, 1 MiB, one connection",
+    source: Source::Program(&["wrk", "-t1", "-c1"], "large"),
+};
 pub(super) const NEW_CONNECTIONS: Load = Load {
     name: "a new connection for each request",
     source: Source::Program(&["wrk", "-t1", "-c16", "-H", "Connection: close"], "small"),
@@ -50,7 +54,7 @@ pub(super) const HTTP3: Load = Load {
 };
 pub(super) const HTTP3_LARGE: Load =
     Load { name: "HTTP/3, 1 MiB", source: Source::Http3(Streams { connections: 4, each: 1, path: "large" }) };
-const SEQUENTIAL: Load = Load {
+pub(crate) const SEQUENTIAL: Load = Load {
     name: "one request at a time",
     source: Source::Program(&["h2load", "-t1", "-c1", "-m1"], "small"),
 };

@@ -6,6 +6,7 @@ pub(crate) mod bans;
 pub(crate) mod client;
 pub(crate) mod http3;
 mod memory;
+pub(crate) mod oauth2_proxy;
 pub(crate) mod resource;
 pub(crate) mod servers;
 

@@ -3,6 +3,7 @@
 use std::{
     fs,
     net::SocketAddr,
+    path::PathBuf,
     process::Command,
     time::{Duration, Instant},
 };
@@ -62,7 +63,7 @@ pub(crate) async fn publish(cluster: &Cluster, host: Host, settings: Settings) -
         let _: Value = api.post(&format!("/resource/{id}"), &json!({ "requestLog": false })).await?;
     }
     cluster.authority().await?;
-    let browser = Browser { cluster, host, jar: tempfile::NamedTempFile::new()? };
+    let browser = Browser::new(cluster, host)?;
     let service = format!("https://{HOST}:{}", node.https().port());
     let page = format!("{service}/small");
     let access = format!("/resource/{id}/access");
@@ -78,35 +79,61 @@ pub(crate) async fn publish(cluster: &Cluster, host: Host, settings: Settings) -
         Access::Account => {
             let _: Value = api.post(&access, &json!({ "signIn": { "members": true } })).await?;
             browser.wait_for(&page, is_refused).await?;
-            let user: User = api.put("/user", &json!({ "email": "ada@example.com", "name": "Ada" })).await?;
-            let user = user.user_id;
-            let _: Value = api.post(&format!("/org/{ORG}/user/{user}"), &json!({ "roleIds": [] })).await?;
-            let link: CreatedAccountLink = api.put(&format!("/user/{user}/link"), &json!({})).await?;
-            // A new password opens a session at the control host, which then sends the visitor back to the service.
-            browser.open(&link.url, Some(("password", &random_secret())))?;
+            browser.sign_in_as_new_member(cluster).await?;
+            // The control host sends the visitor back to the service.
             browser.open(&page, None)?;
         }
     }
     browser.wait_for(&page, |status| status == "200").await.context("the visitor has no access")?;
-    let cookie = service_cookies(&fs::read_to_string(browser.jar.path())?);
+    let cookie = browser.cookie()?;
     Ok(Client { host: browser.host, proxy: node.https(), cookie })
 }
 
-/// `curl` with cookies. It connects to the first node for all names.
-struct Browser<'a> {
-    cluster: &'a Cluster,
+/// `curl` with cookies.
+pub(super) struct Browser {
     host: Host,
+    /// Values of `--connect-to`. The first one that matches applies.
+    routes: Vec<String>,
+    /// File with the trusted certificates.
+    authorities: PathBuf,
     jar: tempfile::NamedTempFile,
 }
 
-impl Browser<'_> {
+impl Browser {
+    /// Creates a browser that connects to the first node for all names. It needs the file of [`Cluster::authority`].
+    pub(super) fn new(cluster: &Cluster, host: Host) -> Result<Self> {
+        let routes = vec![format!("::{}", cluster.nodes[0].https())];
+        Ok(Self { host, routes, authorities: cluster.ca_file(), jar: tempfile::NamedTempFile::new()? })
+    }
+
+    /// Connects to another proxy for the name of the service, and trusts the certificates in this file.
+    pub(super) fn use_proxy(&mut self, proxy: SocketAddr, authorities: PathBuf) {
+        self.routes.insert(0, format!("{HOST}:{}:{proxy}", proxy.port()));
+        self.authorities = authorities;
+    }
+
+    /// Creates a member of the organisation [`ORG`] and sets its password, which opens a session at the control host.
+    pub(super) async fn sign_in_as_new_member(&self, cluster: &Cluster) -> Result<()> {
+        let api = cluster.nodes[0].client().with_deadline(COMMAND_TIMEOUT);
+        let user: User = api.put("/user", &json!({ "email": "ada@example.com", "name": "Ada" })).await?;
+        let user = user.user_id;
+        let _: Value = api.post(&format!("/org/{ORG}/user/{user}"), &json!({ "roleIds": [] })).await?;
+        let link: CreatedAccountLink = api.put(&format!("/user/{user}/link"), &json!({})).await?;
+        self.open(&link.url, Some(("password", &random_secret())))
+    }
+
+    /// Returns the cookies of the service, as the value of the header field.
+    pub(super) fn cookie(&self) -> Result<Option<String>> {
+        Ok(service_cookies(&fs::read_to_string(self.jar.path())?))
+    }
+
     /// Returns the status of the last response.
     fn request(&self, url: &str, options: &[&str]) -> Result<String> {
         let mut command = Command::new("curl");
         command.args(["--disable", "--silent", "--show-error", "--http1.1", "--noproxy", "*"]);
         command.args(["--output", "/dev/null", "--write-out", "%{http_code}"]);
-        command.args(["--connect-to", &format!("::{}", self.cluster.nodes[0].https())]);
-        command.arg("--cacert").arg(self.cluster.ca_file());
+        command.args(self.routes.iter().flat_map(|route| ["--connect-to", route.as_str()]));
+        command.arg("--cacert").arg(&self.authorities);
         command.arg("--cookie").arg(self.jar.path()).arg("--cookie-jar").arg(self.jar.path());
         command.args(options).arg(url);
         self.host.configure(&mut command);
@@ -114,7 +141,7 @@ impl Browser<'_> {
     }
 
     /// Opens a page or sends a form with one field, and follows redirects.
-    fn open(&self, url: &str, field: Option<(&str, &str)>) -> Result<()> {
+    pub(super) fn open(&self, url: &str, field: Option<(&str, &str)>) -> Result<()> {
         let address: http::Uri = url.parse()?;
         let authority = address.authority().context("the address has no host")?.as_str();
         let origin = format!("Origin: https://{}", authority.trim_end_matches(":443"));
@@ -129,7 +156,7 @@ impl Browser<'_> {
     }
 
     /// Waits until a request like those of the load gets an expected status.
-    async fn wait_for(&self, url: &str, is_expected: fn(&str) -> bool) -> Result<()> {
+    pub(super) async fn wait_for(&self, url: &str, is_expected: fn(&str) -> bool) -> Result<()> {
         let until = Instant::now() + APPLY_TIMEOUT;
         loop {
             match self.request(url, &[]) {

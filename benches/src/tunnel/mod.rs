@@ -1,7 +1,9 @@
 //! Compares the throughput and CPU time of tunnels with wireguard-go of Debian, and with no tunnel. Both ends run in network
 //! namespaces, and the runs of the systems alternate.
 
+mod comparison;
 pub(crate) mod end;
+mod forwarding;
 mod hosts;
 pub(crate) mod line;
 mod load;

@@ -13,6 +13,7 @@ use pangolin_chaos::{
 use serde::Serialize;
 
 use super::{
+    forwarding::{FORWARDED, Forwarder, RATHOLE_VARIABLE},
     hosts::Hosts,
     load,
     system::{self, RunningSystem},
@@ -20,6 +21,7 @@ use super::{
 use crate::{
     edge::{
         client::Client,
+        oauth2_proxy,
         resource::{self, Access, Settings},
         servers::{self, Server},
     },
@@ -29,6 +31,8 @@ use crate::{
 
 /// Port of the application. Each site has its own network namespace.
 pub(super) const APPLICATION_PORT: u16 = 8080;
+/// Environment variable with the path of oauth2-proxy.
+const OAUTH2_PROXY_VARIABLE: &str = "OAUTH2_PROXY_BIN";
 
 /// The programs between the visitor and the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
@@ -46,12 +50,35 @@ pub(super) enum System {
     WireguardGo,
     /// nginx without a tunnel
     Plain,
+    /// A node and pangolin-connector, with a public resource
+    Public,
+    /// nginx, and the rathole in $RATHOLE_BIN with Noise
+    Rathole,
+    /// nginx, and ssh -R with AES-GCM
+    Ssh,
+    /// Like rathole; the visitor has signed in at the oauth2-proxy in $OAUTH2_PROXY_BIN
+    Oauth2Rathole,
+    /// Like ssh; the visitor has signed in at the oauth2-proxy in $OAUTH2_PROXY_BIN
+    Oauth2Ssh,
+}
+
+impl System {
+    /// Returns an environment variable that is not set, although it must name a program of this system.
+    fn missing_variable(self) -> Option<&'static str> {
+        let needed: &[&'static str] = match self {
+            Self::Rathole => &[RATHOLE_VARIABLE],
+            Self::Oauth2Rathole => &[RATHOLE_VARIABLE, OAUTH2_PROXY_VARIABLE],
+            Self::Oauth2Ssh => &[OAUTH2_PROXY_VARIABLE],
+            _ => &[],
+        };
+        needed.iter().copied().find(|variable| std::env::var_os(variable).is_none())
+    }
 }
 
 /// A running system. Fields are dropped in order, so programs end before their network.
 pub(super) struct Setup {
     pub(super) client: Client,
-    /// Processes on the node: `pangolind`, or nginx and its end of the tunnel.
+    /// Processes on the node: `pangolind`, or nginx, oauth2-proxy and the end of the tunnel. They might have children.
     pub(super) node: Vec<u32>,
     /// Processes at the site, without the application.
     pub(super) site: Vec<u32>,
@@ -63,6 +90,14 @@ pub(super) struct Setup {
 enum Owner {
     Lab(Box<Lab>),
     Tunnel { _programs: RunningSystem, hosts: Hosts },
+    Forwarding(Hosts),
+}
+
+/// Whether nginx requires a session of oauth2-proxy.
+#[derive(Clone, Copy)]
+enum Visitor {
+    Anonymous,
+    SignedIn,
 }
 
 /// Starts the application at a site. Returns its process, unless it runs in this one.
@@ -76,21 +111,26 @@ pub(super) async fn start(
     if let Some(missing) = missing() {
         bail!("can't run this measurement: {missing}");
     }
+    let connector = Connector::Pangolin(None);
+    let restricted = Connector::Restricted;
     let newt = Connector::newt_or_plain()?;
     let has_newt = matches!(newt, Connector::Newt(_));
     let mut setups = Vec::new();
     for system in systems.unwrap_or(System::value_variants()) {
+        if systems.is_none()
+            && let Some(variable) = system.missing_variable()
+        {
+            print_line(&format!("note: {system:?} is not measured, because {variable} is not set"));
+            continue;
+        }
+        let node = |connector, backend, access| Box::pin(start_node(connector, backend, access, application));
+        let forwarding = |forwarder, visitor| Box::pin(start_forwarding(forwarder, visitor, application));
         let setup = match system {
-            System::Connector => {
-                Box::pin(start_node(&Connector::Pangolin(None), Backend::Auto, application)).await
-            }
-            System::Container => {
-                Box::pin(start_node(&Connector::Restricted, Backend::Auto, application)).await
-            }
-            System::InProcess => {
-                Box::pin(start_node(&Connector::Restricted, Backend::InProcess, application)).await
-            }
-            System::Newt if has_newt => Box::pin(start_node(&newt, Backend::Auto, application)).await,
+            System::Connector => node(&connector, Backend::Auto, Access::Account).await,
+            System::Public => node(&connector, Backend::Auto, Access::Public).await,
+            System::Container => node(&restricted, Backend::Auto, Access::Account).await,
+            System::InProcess => node(&restricted, Backend::InProcess, Access::Account).await,
+            System::Newt if has_newt => node(&newt, Backend::Auto, Access::Account).await,
             System::Newt if systems.is_some() => bail!("set NEWT_BIN to the path of a Newt"),
             System::Newt => {
                 print_line("note: Newt is not measured, because NEWT_BIN is not set");
@@ -98,15 +138,27 @@ pub(super) async fn start(
             }
             System::WireguardGo => start_nginx(system::System::WireguardGo, application),
             System::Plain => start_nginx(system::System::Plain, application),
+            System::Rathole => forwarding(Forwarder::Rathole, Visitor::Anonymous).await,
+            System::Ssh => forwarding(Forwarder::Ssh, Visitor::Anonymous).await,
+            System::Oauth2Rathole => forwarding(Forwarder::Rathole, Visitor::SignedIn).await,
+            System::Oauth2Ssh => forwarding(Forwarder::Ssh, Visitor::SignedIn).await,
         };
         setups.push((*system, setup.with_context(|| format!("{system:?}"))?));
     }
-    // nginx gets requests of the same size.
-    let cookie = setups.iter().find_map(|(_, setup)| setup.client.cookie.clone());
-    for (_, setup) in setups.iter_mut().filter(|(_, setup)| setup.client.cookie.is_none()) {
+    // The systems that are compared with a signed-in visitor, but check no access, get requests of the same size.
+    let mut nodes = setups.iter().filter(|(_, setup)| matches!(setup.hosts, Owner::Lab(_)));
+    let cookie = nodes.find_map(|(_, setup)| setup.client.cookie.clone());
+    for (_, setup) in setups.iter_mut().filter(|(_, setup)| matches!(setup.hosts, Owner::Tunnel { .. })) {
         setup.client.cookie.clone_from(&cookie);
     }
     Ok(setups)
+}
+
+/// Returns the path of a program from an environment variable.
+pub(super) fn program_in(variable: &str) -> Result<String> {
+    std::env::var(variable).with_context(|| {
+        format!("set {variable} to the path of the program, or use scripts/bench/visitor.sh")
+    })
 }
 
 pub(super) fn host_in(network: &Network) -> Host {
@@ -117,12 +169,13 @@ pub(super) fn host_in(network: &Network) -> Host {
 async fn start_node(
     connector: &Connector,
     backend: Backend,
+    access: Access,
     start_application: StartApplication<'_>,
 ) -> Result<Setup> {
     let mut lab = Box::new(Lab::start_with(1, connector, backend).await?);
     let application = start_application(&lab.site_network()?)?;
     let service = (Ipv4Addr::LOCALHOST, APPLICATION_PORT).into();
-    let settings = Settings { site: "--site=lab", service, access: Access::Account, is_logged: true };
+    let settings = Settings { site: "--site=lab", service, access, is_logged: true };
     let published = resource::publish(&lab.cluster, host_in(&lab.visitor_network()?), settings).await;
     let client = published.with_context(|| lab.log_tails())?;
     let node = vec![lab.cluster.nodes[0].process().context("the node has ended")?.pid()];
@@ -150,12 +203,41 @@ fn start_nginx(system: system::System, start_application: StartApplication<'_>) 
     })
 }
 
+/// Starts nginx with its best usual settings, which reaches the application through a forwarded port.
+async fn start_forwarding(
+    forwarder: Forwarder,
+    visitor: Visitor,
+    start_application: StartApplication<'_>,
+) -> Result<Setup> {
+    let hosts = Hosts::new()?;
+    let application = start_application(&hosts.site().network)?;
+    let ends = forwarder.start(&hosts)?;
+    let host = host_in(&hosts.node().network);
+    let proxy = SocketAddr::new(hosts.node().address, 443);
+    let mut client = Client { host: host_in(&hosts.visitor().network), proxy, cookie: None };
+    let mut running = match visitor {
+        Visitor::Anonymous => vec![servers::start_tuned_nginx(&host, proxy, FORWARDED, None)?],
+        Visitor::SignedIn => {
+            let program = program_in(OAUTH2_PROXY_VARIABLE)?;
+            let protected = Box::pin(oauth2_proxy::start(&program, &host, proxy, FORWARDED)).await?;
+            client.cookie = Some(protected.cookie);
+            protected.servers
+        }
+    };
+    running.push(ends.node);
+    let node = running.iter().map(|server| server.process.pid()).collect();
+    let site = vec![ends.site.process.pid()];
+    running.push(ends.site);
+    running.extend(application);
+    Ok(Setup { client, node, site, _servers: running, hosts: Owner::Forwarding(hosts) })
+}
+
 impl Setup {
     /// Returns the hosts of the node, the site and the visitor.
     pub(super) fn hosts(&self) -> &VirtualNetwork {
         match &self.hosts {
             Owner::Lab(lab) => &lab.virtual_network,
-            Owner::Tunnel { hosts, .. } => &hosts.virtual_network,
+            Owner::Tunnel { hosts, .. } | Owner::Forwarding(hosts) => &hosts.virtual_network,
         }
     }
 }

@@ -1,27 +1,29 @@
 //! Measures the whole path of a request: visitor, node, tunnel and application. Compares it with nginx in front of wireguard-go,
-//! and with nginx without a tunnel, in alternating rounds.
+//! rathole and `ssh -R`, with nginx and oauth2-proxy, and with nginx without a tunnel, in alternating rounds.
 //!
 //! Visitor, node and site have separate network namespaces, and share all processors.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use anyhow::{Context as _, Result};
-use clap::Args;
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, ValueEnum as _};
 use pangolin_chaos::host::Network;
 use serde_json::json;
 
-use super::setup::{self, APPLICATION_PORT, Setup, System, host_in};
+use super::{
+    comparison::{self, Case, Comparison},
+    setup::{self, APPLICATION_PORT, Setup, System, host_in},
+};
 use crate::{
-    edge::{
-        client::{self, Load},
-        servers::{self, Server},
-    },
+    check::Check,
+    edge::servers::{self, Server},
     print_line,
-    processes::cpu_seconds,
+    processes::{cpu_seconds, with_descendants},
     sample::{median, round},
 };
 
-const LOADS: [Load; 3] = [client::HTTP1, client::HTTP2, client::LARGE];
+/// Name of the figure with the requests per second.
+const RATE: &str = "per_second";
 /// Size of a large response.
 const LARGE_MBIT: f64 = 1024.0 * 1024.0 * 8.0 / 1e6;
 
@@ -33,67 +35,104 @@ pub(crate) struct Options {
     /// Duration of each run in seconds
     #[arg(long, default_value_t = 4)]
     seconds: u32,
-    /// Measure only these systems [default: all; newt only if $NEWT_BIN is set]
+    /// Measure only these systems [default: all whose environment variables are set]
     #[arg(long, value_delimiter = ',', value_enum)]
     systems: Option<Vec<System>>,
+    /// Send only these loads [default: all]
+    #[arg(long, value_delimiter = ',', value_enum)]
+    loads: Option<Vec<Case>>,
+    /// Print the process IDs of one system, and keep it under one load for this time, for a profiler such as perf
+    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["rounds", "seconds"])]
+    hold: Option<u32>,
 }
 
 /// The value of each round, by load and figure, and then by system.
-type Samples = BTreeMap<(&'static str, &'static str), BTreeMap<System, Vec<f64>>>;
+type Samples = BTreeMap<(Case, &'static str), BTreeMap<System, Vec<f64>>>;
 
-/// Measures and prints the results. They have no limits.
+/// Measures, prints the results, and returns whether they are within the limits.
 ///
 /// # Errors
 /// This host lacks a requirement, or a system does not serve the application.
-pub(crate) async fn run(options: &Options) -> Result<()> {
+pub(crate) async fn run(options: &Options) -> Result<bool> {
+    let cases = options.loads.as_deref().unwrap_or(Case::value_variants());
+    if let Some(seconds) = options.hold {
+        let systems = options.systems.as_deref().unwrap_or_default();
+        if systems.len() != 1 || cases.len() != 1 {
+            bail!("--hold needs one system and one load, for example --systems public --loads large");
+        }
+        return hold(systems[0], cases[0], seconds).await.map(|()| true);
+    }
     let setups = setup::start(options.systems.as_deref(), &start_application).await?;
     let mut samples = Samples::new();
     for number in 0..options.rounds {
-        for load in [None].into_iter().chain(LOADS.map(Some)) {
-            let name = load.map_or("one request at a time", |load| load.name);
+        for case in cases {
             for (system, setup) in &setups {
-                let figures = setup.measure(load, options.seconds).with_context(|| format!("{system:?}"))?;
-                print_line(&format!("round {number}, {name}, {system:?}: {figures:?}"));
+                let figures = setup.measure(*case, options.seconds).with_context(|| format!("{system:?}"))?;
+                print_line(&format!("round {number}, {}, {system:?}: {figures:?}", case.load().name));
                 for (figure, value) in figures {
-                    samples.entry((name, figure)).or_default().entry(*system).or_default().push(value);
+                    samples.entry((*case, figure)).or_default().entry(*system).or_default().push(value);
                 }
             }
         }
     }
-    report(samples);
+    Ok(report(samples))
+}
+
+/// Prints the processes of a system, and then sends one load.
+async fn hold(system: System, case: Case, seconds: u32) -> Result<()> {
+    for (_, setup) in setup::start(Some(&[system]), &start_application).await? {
+        // A short run shows that the system works, and opens its connections to the application.
+        setup.measure(case, 1)?;
+        let node = with_descendants(&setup.node)?;
+        let site = with_descendants(&setup.site)?;
+        let list = |pids: &[u32]| pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+        print_line(&format!("node processes: {}\nsite processes: {}", list(&node), list(&site)));
+        let figures = BTreeMap::from_iter(setup.measure(case, seconds)?);
+        let load = case.load().name;
+        let result =
+            json!({ "bench": "visitor", "system": system, "load": load, "figures": figures, "ok": true });
+        print_line(&result.to_string());
+    }
     Ok(())
 }
 
 fn start_application(site: &Network) -> Result<Option<Server>> {
-    servers::start_service(&host_in(site), (Ipv4Addr::UNSPECIFIED, APPLICATION_PORT).into()).map(Some)
+    let address = (Ipv4Addr::UNSPECIFIED, APPLICATION_PORT).into();
+    // As in Debian's nginx.conf, the header and a small body share a packet. Otherwise, the body would wait 40 ms behind
+    // rathole, which does not set TCP_NODELAY on its connections from nginx.
+    servers::start_service_with(&host_in(site), address, "tcp_nopush on;").map(Some)
 }
 
 impl Setup {
-    /// Returns the figures of one run. Without a load, it measures the latency.
-    fn measure(&self, load: Option<Load>, seconds: u32) -> Result<Vec<(&'static str, f64)>> {
-        let Some(load) = load else {
+    /// Returns the figures of one run.
+    fn measure(&self, case: Case, seconds: u32) -> Result<Vec<(&'static str, f64)>> {
+        if case == Case::Latency {
             let figures = self.client.measure_latency(seconds)?.figures();
             return Ok(vec![("p50_ms", figures.p50_ms), ("p99_ms", figures.p99_ms)]);
-        };
-        let before = (cpu_seconds(&self.node)?, cpu_seconds(&self.site)?);
-        let sent = self.client.send(load, seconds)?;
+        }
+        let node = with_descendants(&self.node)?;
+        let site = with_descendants(&self.site)?;
+        let node_before = cpu_seconds(&node)?;
+        let site_before = cpu_seconds(&site)?;
+        let sent = self.client.send(case.load(), seconds)?;
         let per_request = |cpu: f64| round(cpu * 1e6 / sent.requests as f64);
-        let rate = match load.name == client::LARGE.name {
-            true => ("mbit", (sent.per_second * LARGE_MBIT).round()),
-            false => ("per_second", sent.per_second.round()),
+        let mut figures = match case.is_large() {
+            true => vec![(RATE, round(sent.per_second)), ("mbit", (sent.per_second * LARGE_MBIT).round())],
+            false => vec![(RATE, sent.per_second.round())],
         };
-        Ok(vec![
-            rate,
-            ("node_cpu_us", per_request(cpu_seconds(&self.node)? - before.0)),
-            ("site_cpu_us", per_request(cpu_seconds(&self.site)? - before.1)),
-        ])
+        figures.push(("node_cpu_us", per_request(cpu_seconds(&node)? - node_before)));
+        figures.push(("site_cpu_us", per_request(cpu_seconds(&site)? - site_before)));
+        Ok(figures)
     }
 }
 
-/// Prints the median of each figure, and its ratio to that of nginx with wireguard-go.
-fn report(samples: Samples) {
+/// Prints the median of each figure with its ratio to that of nginx with wireguard-go, and then the ratios to the best peers.
+/// Returns whether these are within the limits.
+fn report(samples: Samples) -> bool {
     let mut results = Vec::new();
-    for ((load, figure), systems) in samples {
+    let mut comparisons = Vec::new();
+    for ((case, figure), systems) in samples {
+        let load = case.load().name;
         let medians: BTreeMap<System, f64> =
             systems.into_iter().filter_map(|(system, values)| Some((system, median(values)?))).collect();
         let peer = medians.get(&System::WireguardGo);
@@ -103,6 +142,16 @@ fn report(samples: Samples) {
         results.push(
             json!({ "load": load, "figure": figure, "medians": medians, "compared_with_wireguard_go": ratios }),
         );
+        if figure == RATE {
+            comparisons.extend(comparison::compare(case, &medians));
+        }
     }
-    print_line(&json!({ "bench": "visitor", "results": results, "ok": true }).to_string());
+    comparisons.iter().for_each(|comparison| print_line(&comparison.line()));
+    let checks: Vec<Check> = comparisons.iter().filter_map(Comparison::check).collect();
+    let ok = checks.iter().all(|check| check.ok);
+    let result = json!({
+        "bench": "visitor", "results": results, "compared_with_best_peer": comparisons, "checks": checks, "ok": ok,
+    });
+    print_line(&result.to_string());
+    ok
 }
