@@ -12,10 +12,7 @@ use arc_swap::ArcSwap;
 use http::HeaderValue;
 use pangolin_core::{
     NodeId, Revision, SiteId, TargetId,
-    model::{
-        observation::{LastSuccess, TargetHealth},
-        traffic::PortKind,
-    },
+    model::{observation::TargetHealth, traffic::PortKind},
     plan::{EdgePlan, Verification},
 };
 use pangolin_host::{clock::next_beat, connections::ConnectionLimiter, stalls::StallLimiter};
@@ -62,6 +59,7 @@ use crate::{
     request_log::RequestQueue,
     resolver::Resolver,
     snapshot::Snapshot,
+    target_activity::TargetActivity,
     target_pools::Pools,
     tickets::Tickets,
     traefik::{Traefik, TraefikLink},
@@ -361,16 +359,11 @@ impl Edge {
         })
     }
 
-    /// Returns the targets for which the last request, connection or probe has failed, each with the time.
+    /// Returns the targets with failures, and those with visitors within this time.
     #[must_use]
-    pub fn failed_targets(&self) -> BTreeMap<TargetId, Instant> {
-        self.0
-            .pools
-            .lock()
-            .used(None)
-            .iter()
-            .filter_map(|pool| Some((pool.target.id, pool.failed_at()?)))
-            .collect()
+    pub fn target_activity(&self, within: Duration) -> TargetActivity {
+        let pools = self.0.pools.lock().used(None);
+        TargetActivity::of(&pools, within)
     }
 
     /// Tests whether a target responds to a request with this `Host` and path. If the target hangs, this does not end.
@@ -403,24 +396,6 @@ impl Edge {
         }
     }
 
-    /// Returns the targets for whose response a visitor has waited for [`SLOW_AFTER`](crate::SLOW_AFTER), within this time.
-    #[must_use]
-    pub fn slow_targets(&self, within: Duration) -> Vec<TargetId> {
-        let pools = self.0.pools.lock().used(None);
-        let slow = pools.iter().filter(|pool| pool.responses().slow.is_some_and(|at| at.elapsed() < within));
-        slow.map(|pool| pool.target.id).collect()
-    }
-
-    /// Returns the targets that serve visitors without errors, although their health checks fail.
-    #[must_use]
-    pub fn unhealthy_but_serving(&self) -> BTreeMap<TargetId, LastSuccess> {
-        let pools = self.0.pools.lock().used(None);
-        let now = Instant::now();
-        let unhealthy = pools.iter().filter(|pool| pool.health() == TargetHealth::Unhealthy);
-        let working = unhealthy.filter(|pool| pool.problem().is_none());
-        working.filter_map(|pool| Some((pool.target.id, pool.responses().last_success(now)?))).collect()
-    }
-
     /// Forgets the failed requests and probes of a target.
     pub fn forget_failures(&self, target: TargetId) {
         self.0.pools.lock().get(target).into_iter().for_each(|pool| pool.forget_problem(Instant::now()));
@@ -430,16 +405,6 @@ impl Edge {
     #[must_use]
     pub fn failed_at(&self, target: TargetId) -> Option<Instant> {
         self.0.pools.lock().get(target)?.failed_at()
-    }
-
-    /// Returns the targets that have served a visitor within this time, and have not failed since.
-    #[must_use]
-    pub fn served_targets(&self, within: Duration) -> Vec<(TargetId, Instant)> {
-        let pools = self.0.pools.lock().used(None);
-        let working = pools.iter().filter(|pool| pool.failed_at().is_none());
-        working
-            .filter_map(|pool| Some((pool.target.id, pool.served_at().filter(|at| at.elapsed() < within)?)))
-            .collect()
     }
 
     /// Returns when a target has last served a visitor of this edge.
@@ -493,14 +458,14 @@ impl Edge {
     /// Stops using a relay node that is suspect. Closes idle connections through it, and sends requests that still
     /// wait for a response through another path if that is safe. Others continue until their stream ends.
     pub fn forget_via(&self, node: NodeId) {
-        for pool in self.0.pools.lock().used(None) {
+        for pool in self.0.pools.lock().dialed(None) {
             pool.drop_path(Via::Relay(node));
         }
     }
 
     /// The same as [`Edge::forget_via`] for this node's own tunnel to a site, after it has failed.
     pub fn forget_local(&self, site: SiteId) {
-        for pool in self.0.pools.lock().used(Some(site)) {
+        for pool in self.0.pools.lock().dialed(Some(site)) {
             pool.drop_path(Via::Local);
         }
     }

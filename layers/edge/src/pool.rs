@@ -13,7 +13,7 @@ use std::{
     future::poll_fn,
     net::IpAddr,
     sync::{
-        Arc, OnceLock, Weak,
+        Arc, Once, OnceLock, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -147,6 +147,8 @@ pub(crate) struct TargetPool {
     /// so it is created on first use.
     lost: OnceLock<watch::Sender<Via>>,
     used: UsedTargets,
+    /// Completed when the target is in `used`.
+    is_used: Once,
 }
 
 /// Why the last request or connection to a target failed.
@@ -199,16 +201,16 @@ impl TargetPool {
             outage: Mutex::default(),
             lost: OnceLock::new(),
             used,
+            is_used: Once::new(),
         }
     }
 
-    /// Returns the sender of lost paths. Must be called before the pool gets a connection or a problem: the edge sweeps and
-    /// notifies only the pools that are marked as used.
-    fn mark_used(&self) -> &watch::Sender<Via> {
-        self.lost.get_or_init(|| {
+    /// Must be called before the pool gets a connection or a problem: the edge sweeps and reads only the pools that are marked
+    /// as used.
+    fn mark_used(&self) {
+        self.is_used.call_once(|| {
             self.used.lock().insert(self.target.id);
-            watch::Sender::new(Via::Local)
-        })
+        });
     }
 
     /// Returns the current state of the target.
@@ -330,7 +332,18 @@ impl TargetPool {
 
     /// Returns a channel with lost paths, for connections that can use another one.
     pub(crate) fn lost(&self) -> watch::Receiver<Via> {
-        self.mark_used().subscribe()
+        self.mark_used();
+        self.lost_during_probe()
+    }
+
+    /// The same for a probe. It leaves no connection in the pool, so the edge does not have to read the pool every second.
+    pub(crate) fn lost_during_probe(&self) -> watch::Receiver<Via> {
+        self.lost.get_or_init(|| watch::Sender::new(Via::Local)).subscribe()
+    }
+
+    /// Returns whether a request or a probe has ever tried to connect.
+    pub(crate) fn was_dialed(&self) -> bool {
+        self.lost.get().is_some()
     }
 
     /// Returns the number of active requests and connections.
@@ -563,7 +576,9 @@ impl TargetPool {
     /// Stops using connections over `via`. Requests that wait for a response use another path if possible.
     pub(crate) fn drop_path(&self, via: Via) {
         // Must be first. Then a connection that is opened now is either notified or already in the list.
-        self.mark_used().send_replace(via);
+        if let Some(lost) = self.lost.get() {
+            lost.send_replace(via);
+        }
         self.idle.lock().retain(|idle| idle.upstream.via != via);
         self.shared.lock().retain(|shared| shared.upstream.via != via);
         for upstream in

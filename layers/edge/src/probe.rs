@@ -122,7 +122,7 @@ pub(crate) async fn probe_pool(
     ProbeHistory { has_failed, serves_elsewhere }: ProbeHistory,
 ) -> ProbeResult {
     let began = Instant::now();
-    let mut lost_paths = pool.lost();
+    let mut lost_paths = pool.lost_during_probe();
     let mut found = loop {
         // A connection on a lost path would wait in vain.
         tokio::select! {

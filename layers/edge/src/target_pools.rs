@@ -110,6 +110,12 @@ impl Pools {
         self.by_id.values().map(|planned| &planned.pool)
     }
 
+    /// Returns the pools that a lost path can affect: those of one site, or with `None` those of all sites.
+    pub(crate) fn dialed(&self, site: Option<SiteId>) -> Vec<Arc<TargetPool>> {
+        let wanted = self.by_id.values().filter(|planned| site.is_none_or(|site| site == planned.site));
+        wanted.map(|planned| &planned.pool).filter(|pool| pool.was_dialed()).cloned().collect()
+    }
+
     /// Returns the pools that can have connections or problems: those of one site, or with `None` those of all sites.
     pub(crate) fn used(&self, site: Option<SiteId>) -> Vec<Arc<TargetPool>> {
         let mut pools = Vec::new();

@@ -1,6 +1,9 @@
 //! Runs one probe, and writes its result into the table of checks and into the findings of this node.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use pangolin_core::{
     ClusterState, NodeId, TargetId, Timestamp,
@@ -28,7 +31,7 @@ const REASON_MAX: usize = 200;
 
 /// A probe of one target.
 pub(super) struct Probe {
-    pub(super) ctx: NodeContext,
+    pub(super) ctx: Arc<NodeContext>,
     pub(super) edge: Edge,
     pub(super) id: TargetId,
     /// Whether it has no other reason than its interval.

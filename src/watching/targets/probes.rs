@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::future::{join, join_all};
@@ -14,7 +14,7 @@ use pangolin_core::{
     NodeId, Object, Report, ResourceId, TargetId, Timestamp,
     model::{Watch, problems::ProblemKind},
 };
-use pangolin_edge::{Edge, TargetCondition};
+use pangolin_edge::{Edge, TargetActivity, TargetCondition};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -66,7 +66,8 @@ pub struct Tried {
 
 /// Probes targets from this node.
 pub struct TargetProbes {
-    ctx: NodeContext,
+    /// Shared with the probes: a clone of the context itself changes dozens of counters.
+    ctx: Arc<NodeContext>,
     edge: Edge,
     /// The probes for a reason, and the regular ones.
     tasks: [Mutex<JoinSet<()>>; 2],
@@ -76,7 +77,7 @@ impl TargetProbes {
     /// Probes nothing yet.
     #[must_use]
     pub fn new(ctx: NodeContext, edge: Edge) -> Arc<Self> {
-        Arc::new(Self { ctx, edge, tasks: Default::default() })
+        Arc::new(Self { ctx: Arc::new(ctx), edge, tasks: Default::default() })
     }
 
     /// Runs until shutdown.
@@ -86,9 +87,13 @@ impl TargetProbes {
     pub async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         let (mut reporters, mut watched) = Default::default();
         while shutdown.run_until_cancelled(join(sleep(INTERVAL), self.watch())).await.is_some() {
-            self.forget_unwatched_targets(&mut watched);
-            self.probe_failed_targets();
-            self.renew_checks();
+            let TargetActivity { mut failed, served, slow, serving_unhealthy } =
+                self.edge.target_activity(PROBE_GAP);
+            self.forget_unwatched_targets(&mut failed, &mut watched);
+            self.probe_failed_targets(failed);
+            self.renew_checks(&served);
+            self.ctx.target_checks.note_slow_visitors(&self.ctx.cluster.state(), slow);
+            self.ctx.findings.serving_unhealthy.send_replace(serving_unhealthy);
             self.report_served_targets();
             self.confirm_recorded_problems(&mut reporters);
         }
@@ -96,8 +101,13 @@ impl TargetProbes {
         Ok(())
     }
 
-    /// Ends the probes of a failing target when the operator stops watching it. `watched` has the settings of the last call.
-    fn forget_unwatched_targets(&self, watched: &mut BTreeMap<TargetId, Probing>) {
+    /// Ends the probes of a failing target when the operator stops watching it, and removes it from `failed`. `watched` has the
+    /// settings of the last call.
+    fn forget_unwatched_targets(
+        &self,
+        failed: &mut BTreeMap<TargetId, Instant>,
+        watched: &mut BTreeMap<TargetId, Probing>,
+    ) {
         let state = self.ctx.cluster.state();
         let is_on = state.cluster_spec().is_some_and(|spec| spec.watch_targets);
         let settings = |id| {
@@ -108,17 +118,17 @@ impl TargetProbes {
             };
             Some((id, probing))
         };
-        let current: BTreeMap<_, _> = self.edge.failed_targets().into_keys().filter_map(settings).collect();
+        let current: BTreeMap<_, _> = failed.keys().copied().filter_map(settings).collect();
         for (id, before) in std::mem::replace(watched, current) {
             if watched.get(&id).is_some_and(|now| *now < before) {
                 self.edge.forget_failures(id);
+                failed.remove(&id);
             }
         }
     }
 
     /// Counts served visitors and passed health checks as checks.
-    fn renew_checks(&self) {
-        let served: BTreeMap<_, _> = self.edge.served_targets(PROBE_GAP).into_iter().collect();
+    fn renew_checks(&self, served: &BTreeMap<TargetId, Instant>) {
         self.ctx.target_checks.renew(|id, spec| {
             let is_healthy =
                 || self.edge.target_state(id).is_some_and(|seen| seen.condition == TargetCondition::Healthy);
@@ -126,9 +136,6 @@ impl TargetProbes {
                 .then_some(Duration::ZERO)
                 .or_else(|| served.get(&id).map(|at| at.elapsed()))
         });
-        self.ctx
-            .target_checks
-            .note_slow_visitors(&self.ctx.cluster.state(), self.edge.slow_targets(PROBE_GAP));
     }
 
     /// Starts the regular probes of one interval, spread over it.
@@ -150,8 +157,7 @@ impl TargetProbes {
         }
     }
 
-    fn probe_failed_targets(&self) {
-        let failed = self.edge.failed_targets();
+    fn probe_failed_targets(&self, failed: BTreeMap<TargetId, Instant>) {
         // A request has succeeded since, or the target was changed.
         self.ctx.findings.failing_targets.send_if_modified(|failing| {
             let before = failing.len();
@@ -168,9 +174,8 @@ impl TargetProbes {
         }
     }
 
-    /// Reports the targets that serve visitors here, although a probe of another node or their health check has failed.
+    /// Reports the targets that serve visitors here, although a probe of another node has failed.
     fn report_served_targets(&self) {
-        self.ctx.findings.serving_unhealthy.send_replace(self.edge.unhealthy_but_serving());
         let mut served = BTreeSet::new();
         for node in self.ctx.cluster.state().nodes().keys().filter(|node| **node != self.ctx.node) {
             let ages = |report: &Report| -> Vec<_> {
@@ -246,7 +251,7 @@ impl TargetProbes {
         while tasks.try_join_next().is_some() {}
         let has_room = tasks.len() < if is_regular { WATCHING_MAX } else { RUNNING_MAX };
         let start = |started| {
-            let probe = Probe { ctx: self.ctx.clone(), edge: self.edge.clone(), id, is_regular };
+            let probe = Probe { ctx: Arc::clone(&self.ctx), edge: self.edge.clone(), id, is_regular };
             tasks.spawn(probe.run(started));
         };
         self.ctx.target_checks.begin_probe(&self.ctx.cluster.state(), id, has_room.then_some(start))

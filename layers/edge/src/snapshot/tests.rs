@@ -119,6 +119,19 @@ fn only_pools_with_connections_or_problems_count_as_used() {
     assert_eq!(used(&pools, None), [1]);
 }
 
+#[test]
+fn a_probe_learns_of_a_lost_path_although_its_pool_is_not_used() {
+    let mut pools = Pools::default();
+    pools.update(&plan(&[("a.example", 1), ("b.example", 2)]), &Arc::default());
+    let lost = pools.get(TargetId(2)).unwrap().lost_during_probe();
+    assert!(pools.dialed(Some(SiteId(2))).is_empty());
+    let dialed = pools.dialed(Some(SiteId(1)));
+    assert_eq!(dialed.len(), 1);
+    dialed[0].drop_path(crate::Via::Local);
+    assert!(lost.has_changed().unwrap());
+    assert!(pools.used(None).is_empty());
+}
+
 const HOSTS: &[&str] = &["a.example", "*.a.example", "x.a.example", "b.example"];
 
 /// Returns a plan with a route for each resource that has a host. Of two resources with the same host, the later one gets it.

@@ -69,10 +69,10 @@ async fn only_an_unprocessed_request_is_repeated_and_a_reset_is_a_failure_of_a_t
     let mut client = lab.http2(HOST).await;
     let reset = client.ask(client.request("POST", "/reset", full("order"))).await;
     assert_eq!((reset.status.as_u16(), reset.header("x-pangolin-via")), (502, "local"));
-    assert_eq!((lab.edge.counters().retries, lab.edge.failed_targets().len()), (0, 0));
+    assert_eq!((lab.edge.counters().retries, lab.edge.target_activity(Duration::ZERO).failed.len()), (0, 0));
     assert_eq!(client.ask(client.request("POST", "/refuse", full("order"))).await.text(), "order");
     assert_eq!(client.ask(client.request("POST", "/reset", full("order"))).await.status, 502);
-    assert_eq!((lab.edge.counters().retries, lab.edge.failed_targets().len()), (1, 1));
+    assert_eq!((lab.edge.counters().retries, lab.edge.target_activity(Duration::ZERO).failed.len()), (1, 1));
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! Probes of targets that serve no page.
 
+use std::time::Duration;
+
 use pangolin_core::{TargetId, model::record::Method};
 use pangolin_edge::{ProbeHistory, ProbeRequest, ProbeResult, Via};
 
@@ -33,7 +35,7 @@ async fn works(lab: &Lab, serves_elsewhere: bool) -> bool {
 async fn a_websocket_server_without_pages_works() {
     let lab = lab("Sec-WebSocket-Key", 101).await;
     assert_eq!(lab.get(HOST, "/").await.header("x-pangolin-via"), "");
-    assert!(works(&lab, false).await && lab.edge.failed_targets().is_empty());
+    assert!(works(&lab, false).await && lab.edge.target_activity(Duration::ZERO).failed.is_empty());
     assert!(lab.get(HOST, "/").await.text().starts_with("The service has sent no page"));
 }
 

@@ -134,7 +134,11 @@ async fn an_untidy_response_ends_its_connection_and_is_no_failure_of_the_target(
         for _ in 0..4 {
             assert_eq!(lab.get(HOST, &format!("/{number}/page")).await.header(field), value);
         }
-        assert_eq!((lab.dialer.dials.swap(0, Relaxed), lab.edge.failed_targets().len()), (4, 0), "{part}");
+        assert_eq!(
+            (lab.dialer.dials.swap(0, Relaxed), lab.edge.target_activity(Duration::ZERO).failed.len()),
+            (4, 0),
+            "{part}"
+        );
     }
 }
 
