@@ -148,22 +148,26 @@ impl Entry {
         self.rests_until = now;
     }
 
-    /// Returns whether a regular probe is due.
-    pub(super) fn is_due(&self, now: Timestamp, Watching { is_on, is_watcher }: Watching) -> bool {
+    /// Returns whether the settings let this node probe the target regularly.
+    fn is_wanted(&self, Watching { is_on, is_watcher }: Watching, suspects_slowness: bool) -> bool {
         let TargetSpec { method, health_check, watch, .. } = &*self.spec;
-        let measured_within = |time| self.measurement.is_some_and(|measured| now.since(measured.at) < time);
-        let suspects_slowness = self.has_slow_visitor && !measured_within(MEASUREMENT_LIFETIME);
         // Some servers ban clients that only connect, so TCP is tried once.
         let is_web = *method != Method::Tcp;
         let is_untried = self.result.is_none();
-        let is_wanted = match watch {
+        match watch {
             _ if health_check.is_some() || *method == Method::Udp => false,
             Watch::Never => false,
             Watch::Always => is_watcher || suspects_slowness,
             Watch::Auto if is_on && is_web => is_watcher || suspects_slowness,
             Watch::Auto if self.is_requested => is_web || is_untried,
             Watch::Auto => is_on && is_watcher && self.is_new && is_untried,
-        };
+        }
+    }
+
+    /// Returns whether a regular probe is due.
+    pub(super) fn is_due(&self, now: Timestamp, watching: Watching) -> bool {
+        let measured_within = |time| self.measurement.is_some_and(|measured| now.since(measured.at) < time);
+        let suspects_slowness = self.has_slow_visitor && !measured_within(MEASUREMENT_LIFETIME);
         // Visitors show that a target works, but only a probe shows whether it is slow.
         let needs_measurement = suspects_slowness
             || (self.measurement.is_some_and(|measured| measured.slow.is_some())
@@ -172,7 +176,10 @@ impl Entry {
             true => now.since(at) >= INTERVAL || needs_measurement,
             false => now.since(at) >= RETRY,
         };
-        let is_time = is_wanted && now >= self.not_before && self.result.is_none_or(has_waited);
+        // The settings come last: this runs for all targets every second, and reading them misses the processor's cache.
+        let is_time = now >= self.not_before
+            && self.result.is_none_or(has_waited)
+            && self.is_wanted(watching, suspects_slowness);
         (is_time || self.needs_confirmation) && self.running().is_none()
     }
 

@@ -143,6 +143,23 @@ fn last_check(entry: &Entry, now: Timestamp) -> LastCheck {
     }
 }
 
+/// Combines the checks of a resource's targets.
+fn resource_check<'a>(
+    state: &ClusterState,
+    resource: ResourceId,
+    entries: impl Iterator<Item = &'a Entry>,
+    now: Timestamp,
+) -> LastCheck {
+    let combine = |first: LastCheck, second: LastCheck| {
+        let best = std::cmp::max_by_key(first, second, |check| (check.is_recent, check.at));
+        LastCheck { slow: first.slow.max(second.slow), ..best }
+    };
+    entries.map(|entry| last_check(entry, now)).reduce(combine).unwrap_or_else(|| LastCheck {
+        is_recent: !state.targets_of(resource).any(|target| target.enabled),
+        ..LastCheck::default()
+    })
+}
+
 /// The checks of all targets. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct TargetChecks(Arc<Mutex<Table>>);
@@ -161,13 +178,23 @@ impl TargetChecks {
     #[must_use]
     pub fn of_resource(&self, state: &ClusterState, resource: ResourceId) -> LastCheck {
         let table = self.table(state);
+        let entries = table.entries.range(targets_of(resource)).map(|(_, entry)| entry);
+        resource_check(state, resource, entries, clock::steady())
+    }
+
+    /// The same for all resources, sorted by ID. It reads the table once, without a search for each resource.
+    pub(crate) fn of_all_resources(&self, state: &ClusterState) -> Vec<LastCheck> {
+        let table = self.table(state);
         let now = clock::steady();
-        let checks = table.entries.range(targets_of(resource)).map(|(_, entry)| last_check(entry, now));
-        let slow = checks.clone().filter_map(|check| check.slow).max();
-        let best = checks.map(|check| (check.is_recent, check.at)).max();
-        let (is_recent, at) =
-            best.unwrap_or_else(|| (!state.targets_of(resource).any(|target| target.enabled), None));
-        LastCheck { at, is_recent, slow }
+        let mut entries = table.entries.iter().peekable();
+        let mut checks = Vec::with_capacity(state.resources().len());
+        for id in state.resources().keys().copied() {
+            // The table can still have the targets of deleted resources.
+            while entries.next_if(|(key, _)| key.0 < id).is_some() {}
+            let own = std::iter::from_fn(|| entries.next_if(|(key, _)| key.0 == id));
+            checks.push(resource_check(state, id, own.map(|(_, entry)| entry), now));
+        }
+        checks
     }
 
     /// Returns a target's last check, if it has passed and still counts.

@@ -16,6 +16,7 @@ pub use downtimes::DowntimeWatch;
 pub use exchange::Exchange;
 #[cfg(any(test, fuzzing))]
 pub(crate) use exchange::fuzz;
+use pangolin_api::LastCheck;
 use pangolin_core::{
     Timestamp,
     explain::problems::{
@@ -67,8 +68,7 @@ impl Uptime {
         let state = &situation.state;
         let now = situation.clock;
         let effects = Effects::of(problems).with_maintenance(state.in_maintenance(now));
-        let observe = |resource: &Resource| {
-            let check = checks.of_resource(state, resource.id);
+        let observe = |resource: &Resource, check: LastCheck| {
             let (effect, causes) = effects.on(resource);
             let condition = match effect {
                 ApplicationState::Fails => Condition::Down(causes[0].kind),
@@ -84,7 +84,8 @@ impl Uptime {
             };
             (resource.id, condition, since)
         };
-        let all: Vec<_> = state.resources().values().map(observe).collect();
+        let checked = state.resources().values().zip(checks.of_all_resources(state));
+        let all: Vec<_> = checked.map(|(resource, check)| observe(resource, check)).collect();
         let mut recorder = self.recorder.lock();
         let recording = recorder.observe(now, &all);
         let is_current = |known: &Arc<Recording>| {
