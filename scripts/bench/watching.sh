@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Measures the CPU time of three nodes in percent of a core, with and without watching targets. The last line is JSON.
+# Measures the CPU time of idle nodes in percent of a core, with and without watching targets. The last line is JSON.
 #
-#     watching.sh [--programs DIR] [--resources 20000]
+#     watching.sh [--programs DIR] [--nodes 3] [--sites 20] [--resources 20000]
 set -euo pipefail
 root="$(cd "$(dirname "$0")/../.." && pwd)"
 # shellcheck source=scripts/ci/browser-tools.sh
