@@ -178,7 +178,7 @@ fn control_service(
     tunnel: &TunnelLayer,
     plan: watch::Receiver<Arc<TunnelPlan>>,
 ) -> Arc<ControlService> {
-    let connectors = ConnectorBackend { ctx: core.ctx.clone(), plan, wireguard: tunnel.listen_address() };
+    let connectors = ConnectorBackend { ctx: core.ctx.clone(), plan, tunnel: tunnel.clone() };
     // `LiveUpdates` replaces this key later.
     let token_key = keyring.now().derive_one(SESSION_TOKENS);
     let control = Arc::new(ControlService::new(Arc::new(connectors), *token_key, clock::now));

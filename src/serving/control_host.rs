@@ -11,9 +11,12 @@ use http_body_util::{BodyExt as _, Full};
 use pangolin_api::{Api, Caller, Credentials};
 use pangolin_core::HostName;
 use pangolin_dashboard::{CallApi, Dashboard};
-use pangolin_edge::{EdgeBody, LocalService, RequestBody};
+use pangolin_edge::{EdgeBody, LocalService, RequestBody, bulk_connection};
 use pangolin_raft::Cluster;
-use pangolin_tunnel::control::{ControlService, RemoteAddress};
+use pangolin_tunnel::{
+    control::{BulkUpgrade, ControlService, RemoteAddress},
+    streams::prepare_socket,
+};
 use pangolin_web::{
     accounts::{AccountPages, ReadStates, RecordVisit},
     gate::NodeGate,
@@ -161,6 +164,9 @@ impl LocalService for ControlHost {
         Box::pin(async move {
             if ControlService::serves(request.uri().path()) {
                 request.extensions_mut().insert(RemoteAddress(peer));
+                request
+                    .extensions_mut()
+                    .insert(BulkUpgrade(|upgraded| bulk_connection(upgraded, prepare_socket)));
                 return host.control.handle(request).await.map(EdgeBody::new);
             }
             let mut response = host.respond(request, peer).await;

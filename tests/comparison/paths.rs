@@ -36,7 +36,7 @@ pub(super) const NO_INTERFACE: &str = "no interface";
 /// The route to the same connector through the node with an interface.
 pub(super) const INTERFACE_AT_NODE: &str = "an interface at the node";
 /// The route to a site whose network blocks UDP.
-pub(super) const OVER_TLS: &str = "WireGuard over TLS";
+pub(super) const OVER_TLS: &str = "streams over TLS";
 /// The route on which the first node connects to the target itself.
 pub(super) const LOCAL_SITE: &str = "a local site";
 /// The route to an unpublished host, on which both the node and the connector have their own TCP.
@@ -208,6 +208,12 @@ impl Paths {
         for site in &mut sites {
             site.wait_for_tunnels(&lab.cluster, TIMEOUT).await.expect("tunnels");
         }
+        let office_log = sites[1].connector_log();
+        wait_for("stream connections to all nodes", || {
+            let log = std::fs::read_to_string(office_log).expect("read");
+            std::future::ready((log.matches("stream connections opened").count() >= 3).then_some(()))
+        })
+        .await;
         let newt_node = final_home(&lab.cluster, &sites[2]).await;
         let branch_node = final_home(&lab.cluster, &sites[3]).await;
 

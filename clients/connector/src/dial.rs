@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use pangolin_core::values::pem;
 use pangolin_http::{
-    BoxConnection,
+    BoxConnection, Connection,
     tls::{self, SYSTEM_CA_FILES, Verifier},
 };
 use pangolin_tunnel::connect;
@@ -100,7 +100,7 @@ impl Tls {
     ///
     /// # Errors
     /// The TLS handshake fails.
-    pub async fn verified(&self, stream: TcpStream, name: &str) -> io::Result<BoxConnection> {
+    pub async fn verified(&self, stream: impl Connection + 'static, name: &str) -> io::Result<BoxConnection> {
         let secured = self.verified.connect(server_name(name)?, stream).await;
         Ok(Box::new(
             secured.map_err(|error| if is_unknown_issuer(&error) { with_advice(&error) } else { error })?,

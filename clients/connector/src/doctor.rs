@@ -216,6 +216,7 @@ mod tests {
             endpoint: "192.0.2.1:51820".into(),
             control: control.into(),
             over_tls,
+            stream_connections: 0,
             alive,
             since: Timestamp(1),
         };

@@ -5,14 +5,17 @@ use std::{io, net::IpAddr, time::Duration};
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use pangolin_core::InvitationText;
-use pangolin_http::{BoxConnection, ExchangeError};
-use pangolin_tunnel::control::{
-    DATAGRAM_MAX, DATAGRAMS_PATH, PROVISION_PATH, SOCKET_PATH, SendQueue, TOKEN_PATH, WRITE_BUFFER,
-    messages::NODE_MESSAGE_MAX,
+use pangolin_http::{BoxConnection, Connection, ExchangeError};
+use pangolin_tunnel::{
+    control::{
+        DATAGRAM_MAX, DATAGRAMS_PATH, PROVISION_PATH, SOCKET_PATH, SendQueue, TOKEN_PATH, WRITE_BUFFER,
+        messages::NODE_MESSAGE_MAX,
+    },
+    streams,
 };
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, de::DeserializeOwned};
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{io::BufReader, time::timeout};
 use tokio_tungstenite::{
     WebSocketStream, client_async_with_config,
     tungstenite::{Error as WsError, protocol::WebSocketConfig},
@@ -30,6 +33,8 @@ use crate::{
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a response, in bytes.
 const RESPONSE_MAX: usize = 64 << 10;
+/// Most bytes of one read of a stream connection. rustls requests a few kilobytes, and each read is a system call.
+const READ_AHEAD: usize = 64 << 10;
 
 /// An open WebSocket to a node.
 pub(crate) type Socket = WebSocketStream<BoxConnection>;
@@ -134,22 +139,40 @@ impl SignedIn {
         self.open(tls, DATAGRAMS_PATH, DATAGRAM_MAX).await
     }
 
+    /// Opens the WebSocket of a stream connection.
+    pub(crate) async fn open_streams(&self, tls: &Tls) -> Result<Socket, SignInError> {
+        let stream = dial::server(&self.server).await.map_err(SignInError::Unreachable)?;
+        streams::prepare_socket(&stream);
+        let connection = secure(BufReader::with_capacity(READ_AHEAD, stream), &self.server, tls).await?;
+        self.upgrade(connection, DATAGRAMS_PATH, streams::CLIENT_TYPE, streams::websocket_limits()).await
+    }
+
     async fn open(&self, tls: &Tls, path: &str, max_message: usize) -> Result<Socket, SignInError> {
+        let config = WebSocketConfig::default()
+            .write_buffer_size(WRITE_BUFFER)
+            .max_message_size(Some(max_message))
+            .max_frame_size(Some(max_message));
+        let stream = dial::server(&self.server).await.map_err(SignInError::Unreachable)?;
+        SendQueue::prepare(&stream);
+        self.upgrade(secure(stream, &self.server, tls).await?, path, "newt", config).await
+    }
+
+    async fn upgrade(
+        &self,
+        connection: BoxConnection,
+        path: &str,
+        client_type: &str,
+        config: WebSocketConfig,
+    ) -> Result<Socket, SignInError> {
         let Self { server, token, .. } = self;
         let scheme = if server.endpoint.tls { "wss" } else { "ws" };
         // A node behind a router can't see that its public address has changed.
         let reached_at = self.reached_at.map(|address| format!("&reachedAt={address}")).unwrap_or_default();
         let url = format!(
-            "{scheme}://{}{path}?clientType=newt&token={token}{reached_at}",
+            "{scheme}://{}{path}?clientType={client_type}&token={token}{reached_at}",
             server.endpoint.authority()
         );
-        let config = WebSocketConfig::default()
-            .write_buffer_size(WRITE_BUFFER)
-            .max_message_size(Some(max_message))
-            .max_frame_size(Some(max_message));
-        let stream = dial::server(server).await.map_err(SignInError::Unreachable)?;
-        SendQueue::prepare(&stream);
-        let opened = client_async_with_config(url, secure(stream, server, tls).await?, Some(config));
+        let opened = client_async_with_config(url, connection, Some(config));
         let (socket, _) =
             with_timeout("socket", opened).await?.map_err(|error| SignInError::Socket(Box::new(error)))?;
         Ok(socket)
@@ -200,7 +223,11 @@ async fn connect(server: &ControlServer, tls: &Tls) -> Result<BoxConnection, Sig
     secure(dial::server(server).await.map_err(SignInError::Unreachable)?, server, tls).await
 }
 
-async fn secure(stream: TcpStream, server: &ControlServer, tls: &Tls) -> Result<BoxConnection, SignInError> {
+async fn secure(
+    stream: impl Connection + 'static,
+    server: &ControlServer,
+    tls: &Tls,
+) -> Result<BoxConnection, SignInError> {
     if !server.endpoint.tls {
         return Ok(Box::new(stream));
     }

@@ -168,6 +168,9 @@ pub struct TunnelStatus {
     pub control: String,
     /// Whether the datagrams go over TLS, because UDP did not work.
     pub over_tls: bool,
+    /// Number of open stream connections. Without one, TCP flows use WireGuard.
+    #[serde(default)]
+    pub stream_connections: usize,
     /// Whether the node responds to probes inside the tunnel.
     pub alive: bool,
     /// Time of the last change; 0 if there was no attempt yet.
@@ -319,7 +322,11 @@ pub fn lines(status: &Status) -> Vec<String> {
             (false, Timestamp(0)) => "not tried yet".to_owned(),
             (false, since) => format!("no answer for {}", ago(since)),
         };
-        lines.push(format!("tunnel: {} at {} over {transport}: {state}", tunnel.node, tunnel.endpoint));
+        let streams = if tunnel.stream_connections > 0 { ", with streams" } else { "" };
+        lines.push(format!(
+            "tunnel: {} at {} over {transport}: {state}{streams}",
+            tunnel.node, tunnel.endpoint
+        ));
     }
     lines.extend(status.allowed_networks_line());
     lines.extend(status.closed_network_lines());
@@ -336,6 +343,7 @@ mod tests {
             endpoint: "192.0.2.1:51820".into(),
             control: "192.0.2.1:443".into(),
             over_tls: false,
+            stream_connections: 0,
             alive: true,
             since: Timestamp(7_000),
         };

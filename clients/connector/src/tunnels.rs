@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     pin::pin,
     sync::Arc,
@@ -36,6 +36,7 @@ use crate::{
     now,
     over_tls::{Transport, Transports},
     status::{Status, TunnelStatus},
+    stream_links::StreamLinks,
     udp_endpoints::EndpointNames,
 };
 
@@ -137,6 +138,7 @@ impl Tunnels {
             ..Endpoints::default()
         };
         let mut transports = Transports::new(Arc::clone(&self.access), public_key);
+        let mut streams = StreamLinks::new(Arc::clone(&self.access), tunnels.clone());
         let mut learned = self.access.learned.subscribe();
         let mut status = self.status.subscribe();
         let mut current: Vec<SiteNode> = Vec::new();
@@ -203,8 +205,9 @@ impl Tunnels {
                             now,
                         )
                         .await;
+                    streams.update(&nodes, |node| edge_for_streams(node, &desired, &seen, &transports));
                 }
-                self.update_status(&desired, &nodes, &seen, &transports);
+                self.update_status(&desired, &nodes, &seen, &transports, &streams);
                 self.distances.send_replace(tunnels.round_trips());
                 if nodes != current {
                     let ids: Vec<u64> = nodes.iter().map(|node| node.node.0).collect();
@@ -263,6 +266,7 @@ impl Tunnels {
         nodes: &[SiteNode],
         seen: &BTreeMap<NodeId, Reachability>,
         transports: &Transports,
+        streams: &StreamLinks,
     ) {
         let statuses = nodes.iter().filter_map(|node| {
             let known = desired.nodes.iter().find(|known| known.id == node.node)?;
@@ -273,6 +277,7 @@ impl Tunnels {
                 endpoint: alternative.map_or_else(|| known.endpoint.clone(), |address| address.to_string()),
                 control: known.control.clone(),
                 over_tls: transport == Transport::Tls,
+                stream_connections: streams.connections(node.node),
                 alive: path.is_some_and(|seen| seen.alive),
                 since: path.map_or(Timestamp(0), |seen| seen.since),
             })
@@ -301,6 +306,18 @@ impl Tunnels {
             tracing::warn!(path = %path.display(), %error, "failed to update the health file");
         }
     }
+}
+
+/// Returns the address of a node's edge if its tunnel should use streams: it is alive, and its datagrams go over TLS anyway.
+fn edge_for_streams(
+    node: NodeId,
+    desired: &DesiredState,
+    seen: &BTreeMap<NodeId, Reachability>,
+    transports: &Transports,
+) -> Option<SocketAddr> {
+    let offered = desired.nodes.iter().find(|offered| offered.id == node)?;
+    let is_wanted = matches!(transports.selected(node), Some((Transport::Tls, _)));
+    if is_wanted && seen.get(&node)?.alive { offered.control.parse().ok() } else { None }
 }
 
 /// Whether idle tunnels must not pause. Without a control socket, its node might be restarting, and then needs a new

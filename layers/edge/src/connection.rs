@@ -243,6 +243,10 @@ impl<T> ClientStream<T> {
         self
     }
 
+    pub(crate) fn io_mut(&mut self) -> &mut T {
+        &mut self.io
+    }
+
     /// Without a length, the end of the connection is the end of an HTTP/1.0 response. Thus a crash must not cause one.
     fn protect_http10(&self) {
         if self.activity.has_http10.load(Relaxed) {

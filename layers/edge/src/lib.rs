@@ -112,3 +112,4 @@ pub use recent::RecentMap;
 pub use request_body::{BodyError, RequestBody};
 pub use request_log::{FinishedRequest, RequestQueue};
 pub use target_activity::TargetActivity;
+pub use upgrade::bulk_connection;

@@ -8,10 +8,17 @@ use pangolin_host::{
     connections::Permit,
     stream::{ByteStream as _, CarryLimits, End, carry},
 };
+use pangolin_http::BoxConnection;
+use tokio::net::TcpStream;
 
 use crate::{
-    access::open::OpenRequest, connection::ClientStream, context::EdgeContext, pool::Lease,
-    ports::PrefixedStream, request_log::CountedStream, transport::ClientTls,
+    access::open::OpenRequest,
+    connection::ClientStream,
+    context::EdgeContext,
+    pool::Lease,
+    ports::PrefixedStream,
+    request_log::CountedStream,
+    transport::{ClientTls, Transport},
 };
 
 /// Connects both sides after the upgrade. The client's permit and the target's connection stay in use until the end.
@@ -43,6 +50,23 @@ pub(crate) fn join(
             () = open.withdrawn() => {}
         }
     });
+}
+
+/// Returns an upgraded connection of the control host that carries much traffic. It reads in large pieces, and `prepare` sets
+/// the options of its socket.
+#[must_use]
+pub fn bulk_connection(upgraded: Upgraded, prepare: fn(&TcpStream)) -> BoxConnection {
+    let parts = match upgraded.downcast::<TokioIo<ClientStream<Box<ClientTls>>>>() {
+        Ok(parts) => parts,
+        Err(other) => return Box::new(TokioIo::new(other)),
+    };
+    let mut stream = parts.io.into_inner().upgraded();
+    let transport = stream.io_mut().get_mut().0;
+    transport.read_ahead();
+    if let Transport::Tcp(tcp) = transport.inner() {
+        prepare(tcp.socket());
+    }
+    Box::new(PrefixedStream::new(parts.read_buf.to_vec().into(), stream))
 }
 
 /// Returns the stream of the client. Only HTTP/1.1 over TLS has upgrades.

@@ -46,7 +46,7 @@ pub fn control_messages(bytes: &[u8]) {
     }
 }
 
-/// Packets from a tunnel, and probes in them.
+/// Packets from a tunnel, probes in them, and the frames of a stream connection.
 pub fn packets(bytes: &[u8]) {
     let _ = classify(Ipv4Addr::new(100, 89, 0, 1), bytes);
     // The same packet, with its own destination as the local address.
@@ -57,6 +57,7 @@ pub fn packets(bytes: &[u8]) {
     let _ = Probe::decode(bytes);
     let _ = parse_tcp(bytes);
     network_streams(bytes);
+    crate::streams::fuzz(bytes);
     crate::tcp::fuzz::run(bytes);
     // The same bytes as several packets for an interface.
     let packets: Vec<&[u8]> = bytes.chunks(64).collect();

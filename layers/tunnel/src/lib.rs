@@ -3,7 +3,7 @@
 //! [`TunnelLayer`] is the node's side. It keeps the WireGuard peers as the plan says, opens connections to sites and
 //! reports which tunnels are alive. [`site::SiteTunnels`] is the site's side, used by the connector, with one tunnel to
 //! each node. Neither side needs privileges. A node with privileges uses a network interface and the kernel's TCP
-//! instead of the in-process stack.
+//! instead of the in-process stack. If the connector opens connections for [`streams`], TCP flows need no packets.
 //!
 //! Probes inside the tunnel ([`PROBE_INTERVAL`], [`PROBE_LIFETIME`]) show whether it is alive. WireGuard's own timers
 //! need at least 90 seconds to detect that the other side has restarted, and sometimes never do.
@@ -28,6 +28,7 @@ pub mod reason;
 pub mod site;
 mod stack;
 mod stream;
+pub mod streams;
 mod tcp;
 mod wireguard;
 

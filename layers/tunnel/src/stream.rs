@@ -1,4 +1,4 @@
-//! TCP streams and UDP datagrams through a tunnel, with the kernel's network stack or the in-process one.
+//! TCP streams and UDP datagrams through a tunnel, with the kernel's network stack, the in-process one, or a stream connection.
 
 use std::{
     io,
@@ -20,6 +20,7 @@ use crate::{
     liveness::FlowGuard,
     site::PortDatagrams,
     stack::{FlowStream, UdpFlow},
+    streams::Stream,
     wireguard::OpenPort,
 };
 
@@ -57,6 +58,7 @@ pub struct TunnelStream(Backend, Option<FlowGuard>);
 enum Backend {
     Kernel(KernelStream),
     Stack(FlowStream),
+    Stream(Stream),
 }
 
 impl TunnelStream {
@@ -66,6 +68,10 @@ impl TunnelStream {
 
     pub(crate) fn stack(stream: FlowStream) -> Self {
         Self(Backend::Stack(stream), None)
+    }
+
+    pub(crate) fn stream(stream: Stream) -> Self {
+        Self(Backend::Stream(stream), None)
     }
 
     /// Keeps the probes of the tunnel frequent until the stream is dropped.
@@ -80,6 +86,7 @@ impl ByteStream for TunnelStream {
         match &self.0 {
             Backend::Kernel(stream) => stream.reset(),
             Backend::Stack(stream) => stream.reset(),
+            Backend::Stream(stream) => stream.reset(),
         }
     }
 
@@ -93,6 +100,7 @@ impl ByteStream for TunnelStream {
         match &self.0 {
             Backend::Kernel(stream) => stream.undelivered(),
             Backend::Stack(stream) => stream.undelivered(),
+            Backend::Stream(stream) => stream.undelivered(),
         }
     }
 }
@@ -106,6 +114,7 @@ impl AsyncRead for TunnelStream {
         match &mut self.get_mut().0 {
             Backend::Kernel(stream) => Pin::new(stream).poll_read(context, buffer),
             Backend::Stack(stream) => Pin::new(stream).poll_read(context, buffer),
+            Backend::Stream(stream) => Pin::new(stream).poll_read(context, buffer),
         }
     }
 }
@@ -115,6 +124,7 @@ impl AsyncWrite for TunnelStream {
         match &mut self.get_mut().0 {
             Backend::Kernel(stream) => Pin::new(stream).poll_write(context, bytes),
             Backend::Stack(stream) => Pin::new(stream).poll_write(context, bytes),
+            Backend::Stream(stream) => Pin::new(stream).poll_write(context, bytes),
         }
     }
 
@@ -122,6 +132,7 @@ impl AsyncWrite for TunnelStream {
         match &mut self.get_mut().0 {
             Backend::Kernel(stream) => Pin::new(stream).poll_flush(context),
             Backend::Stack(stream) => Pin::new(stream).poll_flush(context),
+            Backend::Stream(stream) => Pin::new(stream).poll_flush(context),
         }
     }
 
@@ -129,6 +140,7 @@ impl AsyncWrite for TunnelStream {
         match &mut self.get_mut().0 {
             Backend::Kernel(stream) => Pin::new(stream).poll_shutdown(context),
             Backend::Stack(stream) => Pin::new(stream).poll_shutdown(context),
+            Backend::Stream(stream) => Pin::new(stream).poll_shutdown(context),
         }
     }
 }

@@ -19,9 +19,12 @@ use pangolin_core::{
     values::{BoxError, feature},
 };
 use pangolin_raft::Proposal;
-use pangolin_tunnel::control::{
-    ClusterAddresses, Declared, ProvisionError, Provisioned, RegisterError, SignedInConnector, SiteControl,
-    messages::BlueprintResult,
+use pangolin_tunnel::{
+    TunnelLayer,
+    control::{
+        ClusterAddresses, Declared, ProvisionError, Provisioned, RegisterError, SignedInConnector,
+        SiteControl, messages::BlueprintResult,
+    },
 };
 use pangolin_wire::{Issuer, check_secret, random_id, random_secret};
 use tokio::sync::{mpsc, watch};
@@ -44,8 +47,8 @@ pub struct ConnectorBackend {
     pub ctx: NodeContext,
     /// The current tunnel plan.
     pub plan: watch::Receiver<Arc<TunnelPlan>>,
-    /// The address on which WireGuard listens.
-    pub wireguard: SocketAddr,
+    /// The tunnels of this node.
+    pub tunnel: TunnelLayer,
 }
 
 impl ConnectorBackend {
@@ -260,7 +263,11 @@ impl SiteControl for ConnectorBackend {
     }
 
     fn wireguard(&self) -> Option<SocketAddr> {
-        Some(self.wireguard)
+        Some(self.tunnel.listen_address())
+    }
+
+    fn tunnels(&self) -> Option<&TunnelLayer> {
+        Some(&self.tunnel)
     }
 
     fn addresses(&self) -> Option<ClusterAddresses> {

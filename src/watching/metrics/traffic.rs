@@ -235,6 +235,12 @@ fn tunnels(
         &["site"],
         stats().map(|(site, stats)| (vec![&**site], stats.sent)).collect(),
     )?;
+    page.counters(
+        "pangolin_tunnel_streams_total",
+        "TCP connections to a site that have used a stream instead of WireGuard.",
+        &["site"],
+        stats().map(|(site, stats)| (vec![&**site], stats.streams)).collect(),
+    )?;
     let age = stats().filter_map(|(site, stats)| Some((vec![&**site], stats.last_handshake?.as_secs_f64())));
     page.gauges(
         "pangolin_tunnel_handshake_age_seconds",

@@ -484,6 +484,19 @@ async fn tunnels_use_tls_if_udp_is_blocked() {
         current_status.tunnels.iter().map(|tunnel| (tunnel.node.as_str(), tunnel.over_tls)).collect();
     assert_eq!(over_tls, [("n1", true), ("n2", false)]);
     assert!(current_status.control.server.is_some(), "{current_status:?}");
+
+    nodes[0].wait_for_stream_connections(pangolin_tunnel::streams::CONNECTIONS).await;
+    for node in &nodes {
+        wait_for_response(node, 40_001, true).await;
+        let streams = node.layer.stats().await.unwrap()[&SITE].streams;
+        assert_eq!(streams > 0, node.id == NodeId(1), "only the tunnel over TLS uses streams");
+    }
+    let closed_port = nodes[0].layer.dial_tcp(SITE, 40_002, TIMEOUT).await;
+    assert!(matches!(closed_port, Err(pangolin_tunnel::DialError::Refused { .. })));
+    let mut open = nodes[0].layer.dial_tcp(SITE, 40_001, TIMEOUT).await.unwrap();
+    shared.change_site(|site| site.key = Some(pangolin_tunnel::SecretKey::generate().public()));
+    let ended = timeout(Duration::from_secs(5), open.read(&mut [0])).await.expect("it ends with the key");
+    assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     connector.stop().await;
 }
 

@@ -179,6 +179,10 @@ impl SiteControl for NodeControl {
         Some(self.layer.listen_address())
     }
 
+    fn tunnels(&self) -> Option<&TunnelLayer> {
+        Some(&self.layer)
+    }
+
     fn addresses(&self) -> Option<ClusterAddresses> {
         self.shared.addresses.lock().get(&self.id).cloned()
     }
@@ -296,6 +300,16 @@ impl Node {
         let wireguard = self.layer.listen_address();
         self.tasks.shutdown().await;
         KilledNode { id: self.id, key: self.key, https, wireguard, shared: self.shared }
+    }
+
+    /// Waits until the site has this number of stream connections to this node.
+    pub(crate) async fn wait_for_stream_connections(&self, count: usize) {
+        let wait = async {
+            while self.layer.stats().await.unwrap()[&SITE].stream_connections != count {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(TIMEOUT, wait).await.expect("another number of stream connections");
     }
 
     /// Waits until the site's tunnel to this node is alive.

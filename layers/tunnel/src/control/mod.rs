@@ -47,6 +47,8 @@ use pangolin_core::{
 use tokio::sync::{mpsc, watch};
 use zeroize::Zeroizing;
 
+use crate::TunnelLayer;
+
 pub use addresses::{ClusterAddresses, NodeAddresses};
 pub use attached::STOPPED_LIFETIME;
 pub use blueprints::Declared;
@@ -55,8 +57,8 @@ pub use networks::{PublishedNetwork, SiteNetworks};
 pub use over_tls::DATAGRAM_MAX;
 pub use send_queue::{SendError, SendQueue, WRITE_BUFFER};
 pub use service::{
-    ControlService, DATAGRAMS_PATH, PROVISION_PATH, RemoteAddress, ResponseBody, SOCKET_PATH, TOKEN_PATH,
-    VERSION_PATH,
+    BulkUpgrade, ControlService, DATAGRAMS_PATH, PROVISION_PATH, RemoteAddress, ResponseBody, SOCKET_PATH,
+    TOKEN_PATH, VERSION_PATH,
 };
 
 /// Returns the current time.
@@ -194,6 +196,11 @@ pub trait SiteControl: Send + Sync + 'static {
 
     /// Address of this node's WireGuard socket; none if the node has no tunnels.
     fn wireguard(&self) -> Option<SocketAddr>;
+
+    /// The tunnels that accept stream connections; none if flows use only WireGuard.
+    fn tunnels(&self) -> Option<&TunnelLayer> {
+        None
+    }
 
     /// The name and all addresses of the cluster.
     fn addresses(&self) -> Option<ClusterAddresses> {

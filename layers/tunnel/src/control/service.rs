@@ -24,6 +24,7 @@ use pangolin_core::{
         record::Digest,
     },
 };
+use pangolin_http::BoxConnection;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{sync::watch, time::timeout};
@@ -47,6 +48,7 @@ use super::{
     socket::{Socket, limits},
     token::{TokenError, Tokens},
 };
+use crate::streams::CLIENT_TYPE;
 
 /// Returns a session token.
 pub const TOKEN_PATH: &str = "/api/v1/auth/newt/get-token";
@@ -56,7 +58,8 @@ pub const PROVISION_PATH: &str = "/api/v1/auth/newt/register";
 pub const VERSION_PATH: &str = "/api/v1/auth/newt/version";
 /// Opens the control socket.
 pub const SOCKET_PATH: &str = "/api/v1/ws";
-/// Opens a WebSocket for WireGuard datagrams. `pangolin-connector` uses it if its network blocks UDP.
+/// Opens a WebSocket for WireGuard datagrams. `pangolin-connector` uses it if its network blocks UDP. With
+/// [`CLIENT_TYPE`], it opens a stream connection.
 pub const DATAGRAMS_PATH: &str = "/api/v1/tunnel/datagrams";
 
 /// Maximum length of a request body, in bytes. Its fields have at most 63 characters each.
@@ -73,6 +76,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Request extension with the address of the client.
 #[derive(Clone, Copy, Debug)]
 pub struct RemoteAddress(pub SocketAddr);
+
+/// Request extension with the server's function that prepares an upgraded connection for much traffic.
+#[derive(Clone, Copy, Debug)]
+pub struct BulkUpgrade(pub fn(Upgraded) -> BoxConnection);
 
 /// Body of a response.
 pub type ResponseBody = BoxBody<Bytes, Infallible>;
@@ -227,6 +234,7 @@ impl ControlService {
         }
         let mut response = match (request.method(), request.uri().path()) {
             (&Method::GET, SOCKET_PATH) => return self.open_socket(request),
+            (&Method::GET, DATAGRAMS_PATH) if is_for_streams(&request) => return self.open_streams(request),
             (&Method::GET, DATAGRAMS_PATH) => return self.open_datagrams(request),
             (&Method::POST, TOKEN_PATH) => match read_body(request).await {
                 Ok(body) => self.token(&body).await,
@@ -480,6 +488,33 @@ impl ControlService {
         switching_protocols(&accept)
     }
 
+    fn open_streams<B: Send + 'static>(&self, request: Request<B>) -> Response<ResponseBody> {
+        let WebSocketRequest { accept, signed_in: SignedInConnector { site, .. } } =
+            match self.check_websocket_request(&request) {
+                Ok(valid) => valid,
+                Err(response) => return *response,
+            };
+        let Some(slot) = self.site_control.tunnels().and_then(|tunnels| tunnels.admit_streams(site)) else {
+            return error_response(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this node has no tunnel to the site, or has reached its limit of stream connections",
+            );
+        };
+        let bulk = request.extensions().get::<BulkUpgrade>().copied();
+        // It ends with its tunnel, so that open flows continue while the node drains.
+        tokio::spawn(async move {
+            let Some(upgraded) = upgraded(request).await else { return };
+            let io: BoxConnection = match bulk {
+                Some(BulkUpgrade(prepare)) => prepare(upgraded.into_inner()),
+                None => Box::new(upgraded),
+            };
+            if let Err(error) = slot.serve(io).await {
+                tracing::debug!(%site, %error, "stream connection closed");
+            }
+        });
+        switching_protocols(&accept)
+    }
+
     /// Checks whether a request can open a WebSocket. Otherwise returns the error response.
     fn check_websocket_request<B>(
         &self,
@@ -490,7 +525,8 @@ impl ControlService {
             Err(message) => return Err(Box::new(error_response(StatusCode::BAD_REQUEST, message))),
         };
         let query = request.uri().query().unwrap_or_default();
-        if query_parameter(query, "clientType").is_some_and(|kind| kind != "newt") {
+        if query_parameter(query, "clientType").is_some_and(|kind| kind != "newt") && !is_for_streams(request)
+        {
             return Err(Box::new(error_response(StatusCode::BAD_REQUEST, "invalid clientType: use newt")));
         }
         let signed_in = self
@@ -524,6 +560,11 @@ where
         Err(_) => (StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time".to_owned()),
     };
     Err(Box::new(error_response(status, &message)))
+}
+
+fn is_for_streams<B>(request: &Request<B>) -> bool {
+    let client_type = query_parameter(request.uri().query().unwrap_or_default(), "clientType");
+    request.uri().path() == DATAGRAMS_PATH && client_type == Some(CLIENT_TYPE)
 }
 
 /// A valid request for a WebSocket.

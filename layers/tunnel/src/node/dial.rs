@@ -56,7 +56,7 @@ impl TunnelLayer {
     ) -> Result<TunnelStream, DialError> {
         let NewFlow { address, guard, was_idle } = self.begin_flow(site)?;
         let result = tokio::select! {
-            result = self.connect_tcp(site, address, port, timeout) => result,
+            result = self.connect_flow(site, address, port, timeout) => result,
             () = self.wait_until_dead(site), if was_idle => Err(DialError::NotConnected(site)),
         };
         match &result {
@@ -72,6 +72,24 @@ impl TunnelLayer {
     pub fn is_idle(&self, site: SiteId) -> bool {
         let state = self.0.state.lock();
         state.liveness.is_alive(site) && state.liveness.pace(site) == Pace::Paused
+    }
+
+    /// Opens a stream if the site has a connection that is ready for it. Otherwise it connects through WireGuard.
+    async fn connect_flow(
+        &self,
+        site: SiteId,
+        address: Ipv4Addr,
+        port: u16,
+        timeout: Duration,
+    ) -> Result<TunnelStream, DialError> {
+        let started = Instant::now();
+        if let Some(connection) = self.stream_connection(site) {
+            let opened = tokio::time::timeout(timeout, connection.open(port)).await;
+            if let Some(opened) = opened.map_err(|_| DialError::TimedOut { site, port })? {
+                return opened.map(TunnelStream::stream).map_err(|error| dial_error(site, port, error));
+            }
+        }
+        self.connect_tcp(site, address, port, timeout.saturating_sub(started.elapsed())).await
     }
 
     /// Connects to the address of a site, even if its tunnel counts as dead.

@@ -2,7 +2,7 @@
 //!
 //! `backend` opens one WireGuard device, and `peers` adapts it to each plan. The loop in `run` decides which tunnels
 //! are alive: from the probes of connectors, or with `connection_tests` for those that send none. `dial` opens
-//! connections only through live tunnels. `endpoints` and `handshakes` bring Newts back after a restart, and
+//! connections only through live tunnels. It prefers the connections in `streams`. `endpoints` and `handshakes` bring Newts back after a restart, and
 //! `missing_probes` and `network_test` detect a firewall on this host.
 
 mod backend;
@@ -14,6 +14,7 @@ mod missing_probes;
 mod network_test;
 mod peers;
 mod run;
+mod streams;
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -34,7 +35,7 @@ use pangolin_core::{
 };
 use pangolin_host::clock;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
@@ -42,7 +43,13 @@ pub use self::{
     endpoints::SiteEndpoints,
     run::TunnelTask,
 };
-use self::{dial::NodeNetwork, endpoints::Endpoints, missing_probes::MissingProbes, peers::SitePeer};
+use self::{
+    dial::NodeNetwork,
+    endpoints::Endpoints,
+    missing_probes::MissingProbes,
+    peers::SitePeer,
+    streams::{NODE_CONNECTIONS_MAX, SiteStreams},
+};
 use crate::{
     error::TunnelError,
     key::SecretKey,
@@ -81,6 +88,10 @@ pub struct SiteStats {
     pub sent: u64,
     /// The address from which its last packet came.
     pub endpoint: Option<SocketAddr>,
+    /// Number of its open stream connections.
+    pub stream_connections: usize,
+    /// Number of flows that have used them.
+    pub streams: u64,
 }
 
 /// The host has begun to drop the packets of the tunnel network. After a restart, the node selects a backend that works.
@@ -99,6 +110,8 @@ struct Inner {
     /// Address of the WireGuard socket.
     listen: SocketAddr,
     key: TunnelKey,
+    /// For the handshakes of stream connections.
+    secret: SecretKey,
     mtu: u16,
     backend: Backend,
     /// Whether the node has selected the backend itself.
@@ -119,6 +132,9 @@ struct Inner {
     needs_other_backend: CancellationToken,
     /// Notified when sites were added to [`State::handshake_queue`].
     handshakes_queued: Notify,
+    stream_slots: Arc<Semaphore>,
+    /// Cancelled when the task has ended.
+    closed: CancellationToken,
 }
 
 struct State {
@@ -136,6 +152,7 @@ struct State {
     endpoints: Endpoints,
     /// Tunnel addresses of the sites with which this node starts a handshake.
     handshake_queue: VecDeque<Ipv4Addr>,
+    streams: BTreeMap<SiteId, SiteStreams>,
 }
 
 impl TunnelLayer {
@@ -170,6 +187,7 @@ impl TunnelLayer {
             address,
             listen: opened.listen,
             key: config.key.public(),
+            secret: config.key.clone(),
             mtu: config.mtu,
             backend: opened.backend,
             is_automatic: config.backend == BackendChoice::Auto,
@@ -188,6 +206,7 @@ impl TunnelLayer {
                 shortages: BTreeMap::new(),
                 endpoints: Endpoints::default(),
                 handshake_queue: VecDeque::new(),
+                streams: BTreeMap::new(),
             }),
             seen: watch::Sender::new(BTreeMap::new()),
             endpoints: watch::Sender::new(SiteEndpoints::new()),
@@ -196,6 +215,8 @@ impl TunnelLayer {
             full_connectors: watch::Sender::default(),
             needs_other_backend: CancellationToken::new(),
             handshakes_queued: Notify::new(),
+            stream_slots: Arc::new(Semaphore::new(NODE_CONNECTIONS_MAX)),
+            closed: CancellationToken::new(),
         });
         let layer = Self(inner);
         let task = TunnelTask { layer: layer.clone(), probes: opened.probes };
@@ -335,17 +356,22 @@ impl TunnelLayer {
     /// The device fails or has been shut down.
     pub async fn stats(&self) -> Result<BTreeMap<SiteId, SiteStats>, TunnelError> {
         let readings = self.0.device.read().await?;
-        let by_key = self.0.state.lock().sites_by_key();
+        let state = self.0.state.lock();
+        let by_key = state.sites_by_key();
         Ok(readings
             .into_iter()
             .filter_map(|reading| {
+                let site = *by_key.get(&reading.key)?;
+                let streams = state.streams.get(&site);
                 let stats = SiteStats {
                     last_handshake: reading.last_handshake,
-                    received: reading.received,
-                    sent: reading.sent,
+                    received: reading.received + state.stream_bytes_from(site),
+                    sent: reading.sent + streams.map_or(0, |streams| streams.counters.sent()),
                     endpoint: reading.endpoint,
+                    stream_connections: streams.map_or(0, SiteStreams::connections),
+                    streams: streams.map_or(0, |streams| streams.counters.accepted()),
                 };
-                Some((*by_key.get(&reading.key)?, stats))
+                Some((site, stats))
             })
             .collect())
     }
@@ -357,6 +383,7 @@ impl State {
         for (site, peer) in &self.sites {
             if wanted.get(site) != Some(peer) {
                 self.liveness.remove(*site);
+                self.streams.remove(site);
             }
         }
         for (site, peer) in &wanted {
@@ -366,6 +393,11 @@ impl State {
         }
         self.by_address = wanted.iter().map(|(site, peer)| (peer.address, *site)).collect();
         self.sites = wanted;
+    }
+
+    /// Returns the bytes that have arrived in the stream connections of a site, which WireGuard does not count.
+    fn stream_bytes_from(&self, site: SiteId) -> u64 {
+        self.streams.get(&site).map_or(0, |streams| streams.counters.received())
     }
 
     fn sites_by_key(&self) -> HashMap<TunnelKey, SiteId> {

@@ -124,6 +124,7 @@ impl TunnelTask {
     /// Another program deleted the interface, or its firewall rules can't be restored.
     pub async fn run(mut self, shutdown: CancellationToken) -> Result<(), TunnelError> {
         let layer = self.layer.clone();
+        let _ends_streams = layer.0.closed.clone().drop_guard();
         let sessions = async {
             match &layer.0.node_network {
                 NodeNetwork::Stack(stack) => stack.run(&shutdown).await,
@@ -213,6 +214,7 @@ impl TunnelLayer {
                 _ = check.tick() => {
                     self.check_interface()?;
                     self.report_shortages();
+                    self.end_dead_streams();
                 }
             }
         }
@@ -347,7 +349,8 @@ impl State {
             }
             // Without responses to its probes, such a connector does not use the tunnel. So data alone proves nothing.
             if sends_probes {
-                self.liveness.record_data_between_probes(site, reading.received, now);
+                let received = reading.received + self.stream_bytes_from(site);
+                self.liveness.record_data_between_probes(site, received, now);
                 continue;
             }
             self.liveness.record_data(site, reading.received, now);

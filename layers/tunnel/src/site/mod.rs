@@ -19,6 +19,7 @@ mod network;
 mod paths;
 mod round_trips;
 mod run;
+mod streams;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,6 +47,7 @@ use self::{
     network::{Flows, SiteNetwork},
     round_trips::RoundTrips,
     run::Wake,
+    streams::StreamListener,
 };
 use crate::{
     error::TunnelError,
@@ -111,6 +113,7 @@ pub struct SiteTunnels {
     full_size_lost: watch::Receiver<bool>,
     last_shortage: LastShortage,
     wakes: mpsc::Sender<Wake>,
+    streams: Arc<StreamListener>,
 }
 
 /// Why and when the connector has last refused a flow.
@@ -164,6 +167,7 @@ impl SiteTunnels {
             full_size_lost,
             last_shortage,
             wakes: task.wake_sender.clone(),
+            streams: Arc::new(StreamListener::new(key, Arc::clone(&task.stream_counters))),
         };
         Ok((tunnels, task))
     }
@@ -192,6 +196,7 @@ impl SiteTunnels {
 
     /// Sets the ports on which flows are accepted. Existing flows are not affected.
     pub fn listen(&self, tcp: BTreeSet<u16>, udp: BTreeSet<u16>) {
+        self.streams.ports.lock().clone_from(&tcp);
         self.network.listen(tcp, udp);
     }
 
@@ -204,6 +209,7 @@ impl SiteTunnels {
     pub async fn accept(&self) -> Option<SiteFlow> {
         let flow = tokio::select! {
             flow = async { self.accepted.lock().await.next().await } => flow?,
+            flow = self.streams.next() => flow?,
             () = self.network.closed() => return None,
         };
         // The node's own request to end the pause might be lost.

@@ -24,6 +24,7 @@ use super::{
     network::SiteNetwork,
     paths::{change, distinct, handshake_timeout, late_handshakes},
     round_trips::RoundTrips,
+    streams::CountersByNode,
 };
 use crate::{
     error::TunnelError,
@@ -108,6 +109,7 @@ pub struct SiteTask {
     full_size_lost: watch::Sender<bool>,
     round_trips: Arc<Mutex<RoundTrips>>,
     pub(super) last_shortage: LastShortage,
+    pub(super) stream_counters: CountersByNode,
     pub(super) wake_sender: mpsc::Sender<Wake>,
     wakes: mpsc::Receiver<Wake>,
     probing: bool,
@@ -142,6 +144,7 @@ impl SiteTask {
             full_size_lost,
             round_trips,
             last_shortage: LastShortage::default(),
+            stream_counters: CountersByNode::default(),
             wake_sender,
             wakes,
             probing: true,
@@ -225,6 +228,7 @@ impl SiteTask {
             self.liveness.remove(node.node);
             self.full_size.remove(&node.node);
             self.round_trips.lock().remove(node.node);
+            self.stream_counters.lock().remove(&node.node);
         }
         for node in change.add {
             self.paths.insert(node.node, Path::new(node));
@@ -323,7 +327,10 @@ impl SiteTask {
     async fn read_counters(&mut self) -> Result<(), TunnelError> {
         for reading in self.device.read().await? {
             if let Some(path) = self.paths.values().find(|path| path.node.key == reading.key) {
-                self.liveness.record_data_between_probes(path.node.node, reading.received, Instant::now());
+                let node = path.node.node;
+                let in_streams =
+                    self.stream_counters.lock().get(&node).map_or(0, |streams| streams.received());
+                self.liveness.record_data_between_probes(node, reading.received + in_streams, Instant::now());
             }
         }
         Ok(())

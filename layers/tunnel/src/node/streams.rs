@@ -1,0 +1,139 @@
+//! The stream connections of the sites. They end with the tunnel whose keys they have proved.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::BoxFuture;
+use pangolin_core::{SiteId, model::record::TunnelKey};
+use pangolin_http::BoxConnection;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_tungstenite::{WebSocketStream, tungstenite::protocol};
+use tokio_util::sync::CancellationToken;
+
+use super::{State, TunnelLayer};
+use crate::streams::{
+    self, CONNECTIONS, Connection, DEAD_TUNNEL_GRACE, Role, StreamCounters, StreamError, WebSocketBytes,
+    websocket_limits,
+};
+
+/// Most stream connections of one site, including those that are starting, retired, or broken without notice.
+const SITE_CONNECTIONS_MAX: usize = 4 * CONNECTIONS;
+/// Most stream connections of all sites. Each needs a socket, and about 300 kB after a long transfer.
+pub(super) const NODE_CONNECTIONS_MAX: usize = 4096;
+
+/// The stream connections of one site. Dropping it ends them.
+pub(super) struct SiteStreams {
+    /// Those that have completed their handshake, oldest first.
+    ready: Vec<Connection>,
+    slots: Arc<Semaphore>,
+    pub(super) counters: Arc<StreamCounters>,
+    ended: CancellationToken,
+    dead_since: Option<Instant>,
+}
+
+impl SiteStreams {
+    pub(super) fn connections(&self) -> usize {
+        self.ready.len()
+    }
+
+    fn dead_for(&mut self, is_alive: bool, now: Instant) -> Duration {
+        self.dead_since = (!is_alive).then(|| self.dead_since.unwrap_or(now));
+        self.dead_since.map_or(Duration::ZERO, |since| now - since)
+    }
+}
+
+impl Drop for SiteStreams {
+    fn drop(&mut self) {
+        self.ended.cancel();
+    }
+}
+
+/// The permission for one stream connection.
+pub(crate) struct StreamSlot {
+    layer: TunnelLayer,
+    site: SiteId,
+    key: TunnelKey,
+    counters: Arc<StreamCounters>,
+    ended: CancellationToken,
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+impl TunnelLayer {
+    /// Returns a slot; none if the site has no tunnel here, or a limit is reached.
+    pub(crate) fn admit_streams(&self, site: SiteId) -> Option<StreamSlot> {
+        let mut state = self.0.state.lock();
+        let key = state.sites.get(&site)?.key?;
+        let streams = state.streams.entry(site).or_insert_with(|| SiteStreams {
+            ready: Vec::new(),
+            slots: Arc::new(Semaphore::new(SITE_CONNECTIONS_MAX)),
+            counters: Arc::default(),
+            ended: self.0.closed.child_token(),
+            dead_since: None,
+        });
+        let of_site = Arc::clone(&streams.slots).try_acquire_owned().ok()?;
+        let of_node = Arc::clone(&self.0.stream_slots).try_acquire_owned().ok()?;
+        Some(StreamSlot {
+            layer: self.clone(),
+            site,
+            key,
+            counters: Arc::clone(&streams.counters),
+            ended: streams.ended.clone(),
+            _permits: [of_site, of_node],
+        })
+    }
+
+    /// Returns the connection for a new stream, if one is ready. The connector has replaced all but the newest ones.
+    pub(super) fn stream_connection(&self, site: SiteId) -> Option<Connection> {
+        let state = self.0.state.lock();
+        let newest = state.streams.get(&site)?.ready.iter().rev().take(CONNECTIONS);
+        let ready = newest.filter_map(|connection| Some((connection.load()?, connection)));
+        ready.min_by_key(|(load, _)| *load).map(|(_, connection)| connection.clone())
+    }
+
+    /// Ends the stream connections of dead tunnels. Call it periodically.
+    pub(super) fn end_dead_streams(&self) {
+        let now = Instant::now();
+        let mut state = self.0.state.lock();
+        let State { streams, liveness, .. } = &mut *state;
+        for (site, streams) in streams.iter_mut() {
+            if streams.dead_for(liveness.is_alive(*site), now) >= DEAD_TUNNEL_GRACE {
+                std::mem::replace(&mut streams.ended, self.0.closed.child_token()).cancel();
+                streams.ready.clear();
+                streams.dead_since = None;
+            }
+        }
+    }
+}
+
+impl StreamSlot {
+    /// Runs a stream connection in the connection of an accepted WebSocket.
+    #[inline(never)]
+    pub(crate) fn serve(self, io: BoxConnection) -> BoxFuture<'static, Result<(), StreamError>> {
+        // Without the box, the code is compiled with the caller, which can be optimised for size.
+        Box::pin(async move {
+            let connection = Connection::new(Role::Node, Arc::clone(&self.counters));
+            let ended = self.ended.run_until_cancelled(Box::pin(self.run(io, &connection))).await;
+            self.change(|ready| ready.retain(|other| !other.is_same(&connection)));
+            ended.unwrap_or(Err(StreamError::TunnelEnded))
+        })
+    }
+
+    async fn run(&self, io: BoxConnection, connection: &Connection) -> Result<(), StreamError> {
+        let socket =
+            WebSocketStream::from_raw_socket(io, protocol::Role::Server, Some(websocket_limits())).await;
+        let tls = streams::accept(WebSocketBytes::new(socket), &self.layer.0.secret, self.key).await?;
+        self.change(|ready| ready.push(connection.clone()));
+        // The table refuses streams from a connector before this is called.
+        streams::drive(tls, connection.clone(), |_, _| {}).await
+    }
+
+    /// Changes the ready connections of the site, unless the tunnel has ended. It might have another key by now.
+    fn change(&self, change: impl FnOnce(&mut Vec<Connection>)) {
+        let mut state = self.layer.0.state.lock();
+        if let Some(streams) = state.streams.get_mut(&self.site).filter(|_| !self.ended.is_cancelled()) {
+            change(&mut streams.ready);
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Encrypts a stream connection from connector to node, because a CDN or a reverse proxy can end the outer TLS.
+//!
+//! The certificate of the inner TLS 1.3 means nothing. Instead, each side sends an HMAC of its role and of the TLS exporter
+//! (RFC 8446 §7.5), with the X25519 secret of both WireGuard keys. A program between them has another exporter with each side,
+//! so it can't pass a proof on.
+
+use std::{io, sync::Arc, time::Duration};
+
+use aws_lc_rs::{hmac, signature::Ed25519KeyPair};
+use gotatun::x25519::PublicKey;
+use pangolin_core::model::record::TunnelKey;
+use pangolin_http::tls::Verifier;
+use rustls::{
+    ClientConfig, ConnectionCommon, ServerConfig,
+    client::Resumption,
+    crypto::{
+        CryptoProvider,
+        aws_lc_rs::{cipher_suite, default_provider, sign::any_eddsa_type},
+    },
+    pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName},
+    sign::{CertifiedKey, SingleCertAndKey},
+    version::TLS13,
+};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    time::timeout,
+};
+use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
+
+use super::{Role, StreamError};
+use crate::key::SecretKey;
+
+/// Time for the handshake and both proofs, which need two round trips.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The version of the frames, for ALPN.
+const PROTOCOL: &[u8] = b"pangolin-streams/1";
+const EXPORTER_LABEL: &[u8] = b"EXPORTER-pangolin-streams";
+/// Length of the exported value and of a proof, in bytes.
+const PROOF_LENGTH: usize = 32;
+
+/// Starts a connection at the connector.
+pub(crate) async fn connect<S>(
+    io: S,
+    own: &SecretKey,
+    node: TunnelKey,
+) -> Result<client::TlsStream<S>, StreamError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let handshake = Box::pin(async {
+        let mut tls = start_client(io).await?;
+        let proofs = Proofs::new(tls.get_ref().1, own, node)?;
+        proofs.send(&mut tls, Role::Connector).await?;
+        proofs.verify(&mut tls, Role::Node).await?;
+        Ok::<_, StreamError>(tls)
+    });
+    timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| StreamError::TimedOut)?
+}
+
+/// Starts a connection at the node.
+pub(crate) async fn accept<S>(
+    io: S,
+    own: &SecretKey,
+    connector: TunnelKey,
+) -> Result<server::TlsStream<S>, StreamError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let handshake = Box::pin(async {
+        let mut tls = start_server(io).await?;
+        let proofs = Proofs::new(tls.get_ref().1, own, connector)?;
+        proofs.verify(&mut tls, Role::Connector).await?;
+        proofs.send(&mut tls, Role::Node).await?;
+        Ok::<_, StreamError>(tls)
+    });
+    timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| StreamError::TimedOut)?
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    let cipher_suites =
+        vec![cipher_suite::TLS13_AES_128_GCM_SHA256, cipher_suite::TLS13_CHACHA20_POLY1305_SHA256];
+    Arc::new(CryptoProvider { cipher_suites, ..default_provider() })
+}
+
+async fn start_client<S: AsyncRead + AsyncWrite + Unpin>(io: S) -> Result<client::TlsStream<S>, StreamError> {
+    let mut config = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier::unchecked()))
+        .with_no_client_auth();
+    config.alpn_protocols = vec![PROTOCOL.to_vec()];
+    config.resumption = Resumption::disabled();
+    let name = ServerName::try_from("node.invalid").map_err(io::Error::other)?;
+    Ok(TlsConnector::from(Arc::new(config)).connect(name, io).await?)
+}
+
+async fn start_server<S: AsyncRead + AsyncWrite + Unpin>(io: S) -> Result<server::TlsStream<S>, StreamError> {
+    let acceptor = TlsAcceptor::from(Arc::new(server_config()?));
+    Ok(acceptor.accept(io).await?)
+}
+
+/// TLS requires a certificate and a signature, so the node sends a placeholder and signs with a new key.
+fn server_config() -> Result<ServerConfig, rustls::Error> {
+    let key = Ed25519KeyPair::generate().and_then(|pair| pair.to_pkcs8v1());
+    let key = key.map_err(|_| rustls::Error::FailedToGetRandomBytes)?;
+    let key = any_eddsa_type(&PrivatePkcs8KeyDer::from(key.as_ref()))?;
+    let certified = CertifiedKey::new(vec![CertificateDer::from(PROTOCOL)], key);
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&TLS13])?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
+    config.alpn_protocols = vec![PROTOCOL.to_vec()];
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
+
+/// Creates and checks the proofs of one TLS session.
+struct Proofs {
+    key: hmac::Key,
+    exported: [u8; PROOF_LENGTH],
+}
+
+impl Proofs {
+    fn new<D>(session: &ConnectionCommon<D>, own: &SecretKey, other: TunnelKey) -> Result<Self, StreamError> {
+        let shared = own.secret().diffie_hellman(&PublicKey::from(other.0));
+        // With a public key of low order, anyone knows the secret.
+        if !shared.was_contributory() {
+            return Err(StreamError::WrongKey);
+        }
+        let exported = session.export_keying_material([0; PROOF_LENGTH], EXPORTER_LABEL, None)?;
+        Ok(Self { key: hmac::Key::new(hmac::HMAC_SHA256, shared.as_bytes()), exported })
+    }
+
+    fn message(&self, role: Role) -> Vec<u8> {
+        let role: &[u8] = match role {
+            Role::Node => b" node ",
+            Role::Connector => b" connector ",
+        };
+        [PROTOCOL, role, &self.exported[..]].concat()
+    }
+
+    async fn send(&self, tls: &mut (impl AsyncWrite + Unpin), role: Role) -> io::Result<()> {
+        let proof = hmac::sign(&self.key, &self.message(role));
+        tls.write_all(proof.as_ref()).await?;
+        tls.flush().await
+    }
+
+    async fn verify(&self, tls: &mut (impl AsyncRead + Unpin), role: Role) -> Result<(), StreamError> {
+        let mut proof = [0; PROOF_LENGTH];
+        tls.read_exact(&mut proof).await?;
+        hmac::verify(&self.key, &self.message(role), &proof).map_err(|_| StreamError::WrongKey)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{copy_bidirectional, duplex};
+
+    use super::*;
+
+    const BUFFER: usize = 64 << 10;
+
+    #[tokio::test]
+    async fn both_sides_need_the_expected_key() {
+        let [node, connector, other] = [(); 3].map(|()| SecretKey::generate());
+        for (at_node, at_connector, is_valid) in
+            [(&node, &connector, true), (&other, &connector, false), (&node, &other, false)]
+        {
+            let (near, far) = duplex(BUFFER);
+            let (accepted, connected) = tokio::join!(
+                accept(near, at_node, connector.public()),
+                connect(far, at_connector, node.public())
+            );
+            assert_eq!([accepted.is_ok(), connected.is_ok()], [is_valid; 2]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connector_refuses_its_own_proof_as_that_of_the_node() {
+        let (near, far) = duplex(BUFFER);
+        let reflect = async {
+            let mut tls = start_server(near).await.unwrap();
+            let mut proof = [0; PROOF_LENGTH];
+            tls.read_exact(&mut proof).await.unwrap();
+            tls.write_all(&proof).await.unwrap();
+            tls.flush().await.unwrap();
+            tls
+        };
+        let [node, connector] = [(); 2].map(|()| SecretKey::generate());
+        let (_tls, connected) = tokio::join!(Box::pin(reflect), connect(far, &connector, node.public()));
+        assert!(matches!(connected, Err(StreamError::WrongKey)));
+    }
+
+    #[tokio::test]
+    async fn a_proxy_that_ends_the_inner_tls_is_refused() {
+        let [node, connector] = [(); 2].map(|()| SecretKey::generate());
+        let (at_connector, from_connector) = duplex(BUFFER);
+        let (to_node, at_node) = duplex(BUFFER);
+        let proxy = async {
+            let mut near = start_server(from_connector).await.unwrap();
+            let mut far = start_client(to_node).await.unwrap();
+            let _ = copy_bidirectional(&mut near, &mut far).await;
+        };
+        let ((), accepted, connected) = tokio::join!(
+            Box::pin(proxy),
+            accept(at_node, &node, connector.public()),
+            connect(at_connector, &connector, node.public())
+        );
+        assert!(matches!(accepted, Err(StreamError::WrongKey)) && connected.is_err());
+    }
+}

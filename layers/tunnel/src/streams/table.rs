@@ -1,0 +1,415 @@
+//! The streams of one connection: what each received frame changes, and which frames are sent next. No I/O.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+    task::Waker,
+};
+
+use tokio::time::Instant;
+
+use super::{
+    StreamError,
+    frame::{HEADER, Header, Kind, Piece, put_header},
+    queue::ByteQueue,
+    window::{WINDOW_MAX, WINDOW_MIN, Window},
+};
+
+/// Most streams that a node opens in one connection. The connector allows twice as many, because its ends can close later.
+pub(super) const STREAMS_MAX: usize = 1024;
+/// A stream accepts a write of up to this many bytes while fewer wait for the connection.
+pub(super) const WRITE_MAX: usize = 64 << 10;
+/// Most bytes that are written together. With the headers of the inner TLS and the WebSocket, they fit the 64 KiB that rustls
+/// passes to one system call. A stream waits for one batch of each other stream at most.
+const BATCH_MAX: usize = 63 << 10;
+/// Most bytes of frames without data that wait. More arise only if the other side sends without reading.
+const CONTROL_MAX: usize = 1 << 20;
+/// A sender returns its additional credit after this number of calls of [`Table::maintain`] without a write.
+const IDLE_TICKS: u8 = 4;
+
+/// The side of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Node,
+    Connector,
+}
+
+/// The state of the direction in which a stream sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sending {
+    Open,
+    /// The end follows the unsent bytes.
+    Ending,
+    Ended,
+}
+
+/// One stream.
+pub(super) struct Entry {
+    pub(super) is_accepted: bool,
+    pub(super) received: ByteQueue,
+    pub(super) window: Window,
+    pub(super) has_received_end: bool,
+    /// Written bytes. Their credit is already used, so only the connection can delay them.
+    pub(super) unsent: ByteQueue,
+    pub(super) credit: usize,
+    pub(super) sending: Sending,
+    pub(super) idle_ticks: u8,
+    /// Whether the other side has reset it, or the connection has ended. The received bytes can still be read.
+    pub(super) is_reset: bool,
+    pub(super) resets_on_drop: bool,
+    /// Whether its handle was dropped, and it only sends its last bytes.
+    is_orphan: bool,
+    /// Whether it is in [`Table::senders`].
+    is_scheduled: bool,
+    pub(super) reader: Option<Waker>,
+    pub(super) writer: Option<Waker>,
+}
+
+impl Entry {
+    fn new() -> Self {
+        Self {
+            is_accepted: false,
+            received: ByteQueue::default(),
+            window: Window::new(),
+            has_received_end: false,
+            unsent: ByteQueue::default(),
+            credit: WINDOW_MIN,
+            sending: Sending::Open,
+            idle_ticks: 0,
+            is_reset: false,
+            resets_on_drop: false,
+            is_orphan: false,
+            is_scheduled: false,
+            reader: None,
+            writer: None,
+        }
+    }
+
+    /// Fails after a reset, with the errors of Linux: `BrokenPipe` means that the received bytes are complete.
+    pub(super) fn check(&self) -> io::Result<()> {
+        match (self.is_reset, self.has_received_end) {
+            (false, _) => Ok(()),
+            (true, true) => Err(io::ErrorKind::BrokenPipe.into()),
+            (true, false) => Err(io::ErrorKind::ConnectionReset.into()),
+        }
+    }
+
+    fn fail(&mut self, woken: &mut Vec<Waker>) {
+        self.is_reset = true;
+        self.unsent = ByteQueue::default();
+        woken.extend(self.reader.take());
+        woken.extend(self.writer.take());
+    }
+}
+
+/// A stream that the node has opened.
+pub(super) struct Opened {
+    pub(super) id: u32,
+    pub(super) port: u16,
+}
+
+/// What the driver does after it has unlocked the table.
+#[derive(Default)]
+pub(super) struct Effects {
+    pub(super) woken: Vec<Waker>,
+    pub(super) opened: Vec<Opened>,
+}
+
+/// The state that the driver of a connection shares with the handles.
+pub(super) struct Table {
+    role: Role,
+    pub(super) streams: BTreeMap<u32, Entry>,
+    last_id: u32,
+    /// The streams with something to send, in turn.
+    senders: VecDeque<u32>,
+    /// Frames without data. They are sent first.
+    control: Vec<u8>,
+    /// The sum of the growth of all windows.
+    pub(super) growth: usize,
+    /// Whether the node opens no more streams.
+    pub(super) is_retired: bool,
+    has_sent_retire: bool,
+    pub(super) is_closed: bool,
+    /// Whether a frame was received that the other side expects any frame for.
+    pub(super) owes_response: bool,
+    /// Since when this side expects a frame.
+    pub(super) waiting_since: Option<Instant>,
+    /// Set while the driver has nothing to send.
+    pub(super) driver: Option<Waker>,
+}
+
+impl Table {
+    pub(super) fn new(role: Role) -> Self {
+        Self {
+            role,
+            streams: BTreeMap::new(),
+            last_id: 0,
+            senders: VecDeque::new(),
+            control: Vec::new(),
+            growth: 0,
+            is_retired: false,
+            has_sent_retire: false,
+            is_closed: false,
+            owes_response: false,
+            waiting_since: None,
+            driver: None,
+        }
+    }
+
+    pub(super) fn has_output(&self) -> bool {
+        !self.control.is_empty() || !self.senders.is_empty()
+    }
+
+    /// Queues a frame without data.
+    pub(super) fn send(&mut self, kind: Kind, id: u32, value: usize) {
+        if !self.is_closed {
+            put_header(&mut self.control, kind, id, value);
+        }
+    }
+
+    pub(super) fn can_open(&self) -> bool {
+        !self.is_retired && !self.is_closed && self.streams.len() < STREAMS_MAX
+    }
+
+    /// Opens a stream and returns its ID; none if this connection accepts no more.
+    pub(super) fn open(&mut self, port: u16) -> Option<u32> {
+        if !self.can_open() {
+            return None;
+        }
+        self.last_id += 1;
+        // IDs are never used twice, so the connector must open another connection.
+        self.is_retired = self.last_id == u32::MAX;
+        self.streams.insert(self.last_id, Entry::new());
+        self.send(Kind::Open, self.last_id, port.into());
+        self.waiting_since.get_or_insert_with(Instant::now);
+        Some(self.last_id)
+    }
+
+    /// Lets a stream send its bytes and its end.
+    pub(super) fn schedule(&mut self, id: u32) {
+        if let Some(entry) = self.streams.get_mut(&id)
+            && !std::mem::replace(&mut entry.is_scheduled, true)
+        {
+            self.senders.push_back(id);
+        }
+    }
+
+    /// Closes a stream as the kernel closes a socket: the written bytes are delivered, unless there are unread ones.
+    pub(super) fn release(&mut self, id: u32) {
+        let Some(entry) = self.streams.get_mut(&id) else { return };
+        if entry.is_reset {
+            self.remove(id);
+        } else if entry.resets_on_drop || !entry.is_accepted || !entry.received.is_empty() {
+            self.reset(id);
+        } else if entry.sending == Sending::Ended {
+            self.remove(id);
+        } else {
+            entry.sending = Sending::Ending;
+            entry.is_orphan = true;
+            self.schedule(id);
+        }
+    }
+
+    fn reset(&mut self, id: u32) {
+        self.send(Kind::Reset, id, 0);
+        self.remove(id);
+    }
+
+    fn remove(&mut self, id: u32) {
+        if let Some(entry) = self.streams.remove(&id) {
+            self.growth -= entry.window.growth();
+            if entry.is_scheduled {
+                self.senders.retain(|sender| *sender != id);
+            }
+        }
+        self.finish_retirement();
+    }
+
+    /// Asks the node to open no more streams.
+    pub(super) fn retire(&mut self) {
+        self.send(Kind::Retire, 0, 0);
+        self.waiting_since.get_or_insert_with(Instant::now);
+    }
+
+    /// The connector closes the connection, because only it knows when the last bytes of the node have arrived.
+    fn finish_retirement(&mut self) {
+        if self.is_retired && self.streams.is_empty() && !std::mem::replace(&mut self.has_sent_retire, true) {
+            self.send(Kind::Retire, 0, 0);
+        }
+    }
+
+    /// Resets the streams because the connection has ended, apart from those whose directions have both ended.
+    pub(super) fn close(&mut self, woken: &mut Vec<Waker>) {
+        self.is_closed = true;
+        let open = self
+            .streams
+            .values_mut()
+            .filter(|entry| !entry.has_received_end || entry.sending != Sending::Ended);
+        open.for_each(|entry| entry.fail(woken));
+    }
+
+    /// Applies a part of the received bytes.
+    pub(super) fn receive(&mut self, piece: Piece<'_>, effects: &mut Effects) -> Result<(), StreamError> {
+        self.waiting_since = None;
+        let header = match piece {
+            Piece::Header(header) => header,
+            Piece::Data { id, bytes } => {
+                self.owes_response = true;
+                if let Some(entry) = self.streams.get_mut(&id).filter(|entry| !entry.is_reset) {
+                    entry.window.record_received(bytes.len())?;
+                    entry.received.push(bytes);
+                    effects.woken.extend(entry.reader.take());
+                    if entry.is_orphan {
+                        self.reset(id);
+                    }
+                }
+                return Ok(());
+            }
+        };
+        if self.control.len() > CONTROL_MAX {
+            return Err(StreamError::Protocol("it sends without reading"));
+        }
+        match (header.kind, self.role) {
+            (Kind::Keepalive, _) => Ok(()),
+            (Kind::Open, Role::Connector) => self.receive_open(header, effects),
+            (Kind::Retire, Role::Connector) => {
+                self.is_closed = true;
+                Ok(())
+            }
+            (Kind::Retire, Role::Node) => {
+                self.is_retired = true;
+                self.owes_response = true;
+                self.finish_retirement();
+                Ok(())
+            }
+            (Kind::Open, Role::Node) | (Kind::Accept, Role::Connector) => {
+                Err(StreamError::Protocol("only the node opens streams"))
+            }
+            _ => self.receive_for_stream(header, &mut effects.woken),
+        }
+    }
+
+    fn receive_open(&mut self, header: Header, effects: &mut Effects) -> Result<(), StreamError> {
+        let Header { id, value, .. } = header;
+        let port = u16::try_from(value).map_err(|_| StreamError::Protocol("invalid port"))?;
+        if id <= self.last_id {
+            return Err(StreamError::Protocol("the ID of a stream was used before"));
+        }
+        self.last_id = id;
+        if self.streams.len() >= 2 * STREAMS_MAX {
+            self.send(Kind::Reset, id, 0);
+        } else {
+            self.streams.insert(id, Entry::new());
+            effects.opened.push(Opened { id, port });
+        }
+        Ok(())
+    }
+
+    fn receive_for_stream(&mut self, header: Header, woken: &mut Vec<Waker>) -> Result<(), StreamError> {
+        let Header { kind, id, value } = header;
+        let Some(entry) = self.streams.get_mut(&id).filter(|entry| !entry.is_reset) else {
+            // As in TCP, the sender learns that nothing reads its bytes.
+            if kind == Kind::Data {
+                self.send(Kind::Reset, id, 0);
+            }
+            return Ok(());
+        };
+        match kind {
+            Kind::Accept => {
+                entry.is_accepted = true;
+                woken.extend(entry.writer.take());
+            }
+            Kind::Data if entry.has_received_end => return Err(StreamError::Protocol("data after the end")),
+            Kind::End => {
+                entry.has_received_end = true;
+                woken.extend(entry.reader.take());
+            }
+            Kind::Reset if entry.is_orphan => self.remove(id),
+            Kind::Reset => entry.fail(woken),
+            Kind::Credit if value > WINDOW_MAX - entry.credit => {
+                return Err(StreamError::Protocol("more credit than the largest window"));
+            }
+            Kind::Credit => {
+                entry.credit += value;
+                woken.extend(entry.writer.take());
+            }
+            Kind::Blocked => {
+                entry.window.record_blocked();
+                self.grant_if_due(id);
+            }
+            Kind::Release => entry.window.release(value, &mut self.growth)?,
+            Kind::Data | Kind::Open | Kind::Keepalive | Kind::Retire => {}
+        }
+        Ok(())
+    }
+
+    /// Sends credit for the bytes that were read, if they are enough.
+    pub(super) fn grant_if_due(&mut self, id: u32) {
+        if let Some(entry) = self.streams.get_mut(&id)
+            && !entry.has_received_end
+            && !entry.is_reset
+        {
+            let credit = entry.window.grant_if_due(&mut self.growth);
+            if credit > 0 {
+                self.send(Kind::Credit, id, credit);
+            }
+        }
+    }
+
+    /// Sends the credit that was not due yet, and returns that of idle streams. Call it periodically.
+    pub(super) fn maintain(&mut self) {
+        for (id, entry) in self.streams.iter_mut().filter(|(_, entry)| !entry.is_reset) {
+            let credit = entry.window.grant_rest(&mut self.growth);
+            if credit > 0 {
+                put_header(&mut self.control, Kind::Credit, *id, credit);
+            }
+            entry.idle_ticks = entry.idle_ticks.saturating_add(1);
+            if entry.idle_ticks > IDLE_TICKS && entry.credit > WINDOW_MIN {
+                put_header(&mut self.control, Kind::Release, *id, entry.credit - WINDOW_MIN);
+                entry.credit = WINDOW_MIN;
+            }
+        }
+    }
+
+    /// Moves the next frames to an empty batch.
+    pub(super) fn fill(&mut self, batch: &mut Vec<u8>, woken: &mut Vec<Waker>) {
+        batch.append(&mut self.control);
+        let mut has_data = false;
+        while batch.len() + HEADER < BATCH_MAX
+            && let Some(id) = self.senders.pop_front()
+        {
+            let Some(entry) = self.streams.get_mut(&id) else { continue };
+            let length = entry.unsent.len().min(BATCH_MAX - HEADER - batch.len());
+            if length > 0 {
+                has_data = true;
+                batch.reserve(length + 3 * HEADER);
+                put_header(batch, Kind::Data, id, length);
+                entry.unsent.pop(length, |bytes| batch.extend_from_slice(bytes));
+                if entry.credit > 0 && entry.unsent.len() < WRITE_MAX {
+                    woken.extend(entry.writer.take());
+                }
+            }
+            if !entry.unsent.is_empty() {
+                self.senders.push_back(id);
+                continue;
+            }
+            entry.is_scheduled = false;
+            match entry.sending {
+                _ if entry.is_reset => {}
+                Sending::Open if entry.credit == 0 => put_header(batch, Kind::Blocked, id, 0),
+                Sending::Ending => {
+                    put_header(batch, Kind::End, id, 0);
+                    entry.sending = Sending::Ended;
+                    if entry.is_orphan {
+                        self.remove(id);
+                    }
+                }
+                Sending::Open | Sending::Ended => {}
+            }
+        }
+        if has_data {
+            self.waiting_since.get_or_insert_with(Instant::now);
+        }
+        self.owes_response &= batch.is_empty();
+    }
+}

@@ -1,0 +1,176 @@
+//! Streams between both roles, through a pipe in memory.
+
+use std::{io::ErrorKind, sync::Arc, time::Duration};
+
+use futures_util::FutureExt as _;
+use pangolin_host::stream::ByteStream as _;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, duplex},
+    sync::mpsc,
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+use super::{
+    Connection, Role, Stream, StreamError, drive,
+    table::STREAMS_MAX,
+    window::{WINDOW_MAX, WINDOW_MIN},
+};
+
+const PORT: u16 = 40_001;
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Pair {
+    node: Connection,
+    connector: Connection,
+    accepted: mpsc::UnboundedReceiver<Stream>,
+    connector_task: JoinHandle<Result<(), StreamError>>,
+}
+
+struct Ends {
+    near: Stream,
+    far: Stream,
+}
+
+impl Pair {
+    fn start() -> Self {
+        // An odd size splits the headers.
+        let (near, far) = duplex(10_007);
+        let node = Connection::new(Role::Node, Arc::default());
+        let connector = Connection::new(Role::Connector, Arc::default());
+        let (sender, accepted) = mpsc::unbounded_channel();
+        tokio::spawn(drive(BufReader::new(near), node.clone(), |_, _| {}));
+        let accept = move |port: u16, stream: Stream| {
+            if port == PORT {
+                stream.accept();
+                let _ = sender.send(stream);
+            }
+        };
+        let connector_task = tokio::spawn(drive(BufReader::new(far), connector.clone(), accept));
+        Self { node, connector, accepted, connector_task }
+    }
+
+    async fn open(&mut self) -> Ends {
+        let near = self.node.open(PORT).await.unwrap().unwrap();
+        Ends { near, far: self.accepted.recv().await.unwrap() }
+    }
+}
+
+/// Sends this many bytes in one direction, and checks them.
+async fn transfer(from: &mut Stream, to: &mut Stream, length: usize) {
+    let sent = Vec::from_iter(0..251_u8).repeat(length / 251);
+    let mut received = vec![0; sent.len()];
+    let both = async { tokio::try_join!(from.write_all(&sent), to.read_exact(&mut received)) };
+    timeout(10 * SECOND, both).await.unwrap().unwrap();
+    assert!(received == sent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_direction_ends_separately() {
+    let mut pair = Pair::start();
+    let Ends { mut near, mut far } = pair.open().await;
+    near.shutdown().await.unwrap();
+    assert_eq!(near.undelivered().unwrap(), 1);
+    assert_eq!(far.read(&mut [0]).await.unwrap(), 0);
+    transfer(&mut far, &mut near, 2 * WINDOW_MAX).await;
+    far.write_all(b"last").await.unwrap();
+    drop(far);
+    let mut rest = Vec::new();
+    near.read_to_end(&mut rest).await.unwrap();
+    assert_eq!(rest, b"last");
+    assert_eq!(near.undelivered().unwrap(), 0);
+    drop(near);
+    assert!(pair.node.table.lock().streams.is_empty() && pair.connector.table.lock().streams.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_follows_the_delivered_bytes() {
+    let mut pair = Pair::start();
+    for (has_ended, expected) in [(false, ErrorKind::ConnectionReset), (true, ErrorKind::BrokenPipe)] {
+        let Ends { mut near, mut far } = pair.open().await;
+        far.write_all(b"413").await.unwrap();
+        if has_ended {
+            far.shutdown().await.unwrap();
+        }
+        sleep(SECOND).await;
+        assert_eq!(far.undelivered().unwrap(), 0);
+        far.reset();
+        drop(far);
+        sleep(SECOND).await;
+        assert_eq!(near.write(b"more").await.unwrap_err().kind(), expected);
+        let mut received = Vec::new();
+        assert_eq!(near.read_to_end(&mut received).await.is_ok(), has_ended);
+        assert_eq!(received, b"413");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn closed_ports_and_closed_streams_refuse() {
+    let mut pair = Pair::start();
+    let refused = pair.node.open(PORT + 1).await.unwrap().err().unwrap();
+    assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
+    let Ends { mut near, far } = pair.open().await;
+    drop(far);
+    let written = timeout(SECOND, near.write_all(&vec![0; WINDOW_MAX])).await.unwrap();
+    written.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_reader_stops_only_its_own_sender() {
+    let mut pair = Pair::start();
+    let mut slow = pair.open().await;
+    slow.far.write_all(&vec![1; WINDOW_MIN]).await.unwrap();
+    sleep(600 * SECOND).await;
+    assert!(slow.far.write(&[1]).now_or_never().is_none());
+    let mut fast = pair.open().await;
+    transfer(&mut fast.far, &mut fast.near, WINDOW_MAX).await;
+    slow.near.read_exact(&mut [0; 10]).await.unwrap();
+    assert_eq!(timeout(10 * SECOND, slow.far.write(&[1; 100])).await.unwrap().unwrap(), 10);
+    sleep(30 * SECOND).await;
+    assert_eq!(pair.node.table.lock().growth, 0, "the idle stream has returned its credit");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_the_connection_resets_its_streams() {
+    let mut pair = Pair::start();
+    let mut ends = pair.open().await;
+    pair.connector_task.abort();
+    for stream in [&mut ends.near, &mut ends.far] {
+        assert_eq!(stream.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    }
+    assert!(pair.node.open(PORT).await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_without_responses_is_avoided_and_fails() {
+    let (near, _far) = duplex(1000);
+    let node = Connection::new(Role::Node, Arc::default());
+    let task = tokio::spawn(drive(BufReader::new(near), node.clone(), |_, _| {}));
+    assert!(node.load().is_some());
+    assert!(timeout(2 * SECOND, node.open(PORT)).await.is_err());
+    assert!(node.load().is_none());
+    assert!(matches!(timeout(40 * SECOND, task).await, Ok(Ok(Err(StreamError::TimedOut)))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_or_retired_connection_keeps_its_streams() {
+    let mut pair = Pair::start();
+    let mut all = Vec::new();
+    for _ in 0..STREAMS_MAX {
+        all.push(pair.open().await);
+    }
+    assert!(pair.node.open(PORT).await.is_none());
+    all.truncate(1);
+    sleep(SECOND).await;
+    assert!(pair.node.load().is_some());
+    pair.connector.retire();
+    sleep(60 * SECOND).await;
+    assert!(pair.node.open(PORT).await.is_none());
+    let Ends { mut near, mut far } = all.remove(0);
+    near.write_all(b"last").await.unwrap();
+    drop(near);
+    timeout(SECOND, pair.connector_task).await.unwrap().unwrap().unwrap();
+    let mut received = Vec::new();
+    far.read_to_end(&mut received).await.unwrap();
+    assert_eq!(received, b"last");
+}
