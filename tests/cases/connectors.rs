@@ -150,10 +150,13 @@ async fn a_cloned_connector_waits_until_the_original_stops() {
     let https = setup.cluster.https_client().await.expect("the authority");
     setup.site.wait_until_served_by(&setup.cluster, &https, 1).await.expect("served");
     let prober = Prober::start(https, setup.cluster.nodes[1].https(), &setup.site.host);
+    let started = Instant::now();
     let clone = setup.start_copy("original", "clone");
     setup.wait_until_one_waits("chalet").await;
     wait_for("a new key", || async { log_of(&clone).contains("uses the same WireGuard key").then_some(()) })
         .await;
+    // Until then, the idle tunnels of a connector that has restarted can still count as alive.
+    assert!(started.elapsed() > Duration::from_secs(4), "a new key after {:?}", started.elapsed());
     prober.wait_for_requests(60).await;
     let failed: Vec<_> = prober.stop().await.into_iter().filter(|probe| probe.result.is_err()).collect();
     assert!(failed.is_empty(), "the original keeps the site: {failed:?}");

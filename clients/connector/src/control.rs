@@ -83,6 +83,9 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// When many connectors lose the same node, they reconnect within this time. Their tunnels to other nodes are not
 /// affected.
 const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(500);
+/// For this time after a socket has opened, the tunnels that use the connector's key might be its own from before a restart.
+/// Nodes detect the end of idle tunnels only after 3.5 seconds.
+const OLD_TUNNELS_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The task that keeps the control socket.
 pub(crate) struct Control {
@@ -234,6 +237,7 @@ struct ControlSession<'a> {
     chain_id: String,
     /// Whether there was a response to the registration.
     connected: bool,
+    opened: Instant,
     last_received: Instant,
     /// When a tunnel last failed.
     tunnel_lost_at: Option<Instant>,
@@ -257,6 +261,7 @@ impl<'a> ControlSession<'a> {
             timing,
             chain_id,
             connected,
+            opened: Instant::now(),
             last_received: Instant::now(),
             tunnel_lost_at: None,
             reported: Distances::new(),
@@ -397,7 +402,8 @@ impl<'a> ControlSession<'a> {
             FromNode::Refused(refused) => {
                 self.connected = false;
                 self.set_refused(Some(refused.reason.clone()));
-                if refused.key_in_use && !self.control.has_tunnels() {
+                let is_copy = refused.key_in_use && self.opened.elapsed() >= OLD_TUNNELS_LIFETIME;
+                if is_copy && !self.control.has_tunnels() {
                     tracing::warn!(
                         "another connector uses the same WireGuard key, perhaps because this host is a clone; using a new \
                          key until the next start"
