@@ -241,7 +241,10 @@ impl<K: Ord + Copy> Liveness<K> {
     /// Returns the peers whose probes are late, and that might have missed the end of a pause. The caller must wake them again.
     pub(crate) fn peers_to_wake(&self, now: Instant) -> Vec<K> {
         let late = self.0.iter().filter(|(_, entry)| {
-            entry.has_paused && entry.seen.alive && entry.last_probe.is_some_and(|at| now >= at + PROBE_LATE)
+            let Some(at) = entry.last_probe.filter(|_| entry.has_paused) else { return false };
+            // Otherwise, a short interruption would leave the tunnel dead until the site's pause ends.
+            let might_be_paused = entry.pace == Pace::Waking && now < at + IDLE_PAUSE;
+            now >= at + PROBE_LATE && (entry.seen.alive || might_be_paused)
         });
         late.map(|(id, _)| *id).collect()
     }
@@ -547,6 +550,11 @@ mod tests {
             ),
             ("a flow", &[Idle(0), Wake(1000), Late(1374, false), Late(1375, true), Tick(1875)], true),
             ("no probe after a flow", &[Idle(0), Wake(1000), Tick(1876)], false),
+            (
+                "a dead tunnel is woken while its site might pause",
+                &[Idle(0), Wake(1000), Tick(1876), Late(3374, true), Late(3375, false)],
+                false,
+            ),
             ("a probe after a flow", &[Idle(0), Wake(1000), Probe(1100), Tick(2100)], true),
             ("more flows add no time", &[Idle(0), Wake(1000), Wake(1800), Tick(1876)], false),
             ("a flow after the pause adds no time", &[Idle(0), Wake(3400), Tick(3501)], false),
