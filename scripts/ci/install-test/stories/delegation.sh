@@ -44,7 +44,8 @@ echo "The visitor gets the page through every node $every_node s after the first
 
 # Now n1 can't open the flow of the probes, and forgets the existing one while the connector is stopped.
 on n1 'ufw deny out on pangolin0 to any port 7421 proto udp; echo 1 > /proc/sys/net/netfilter/nf_conntrack_udp_timeout_stream' > /dev/null
-on site 'sleep 1; systemctl stop pangolin-connector; sleep 3; systemctl start pangolin-connector'
+# The short timeout applies from the next probe, which an idle tunnel sends within 3 seconds.
+on site 'sleep 3; systemctl stop pangolin-connector; sleep 3; systemctl start pangolin-connector'
 on n1 'echo 120 > /proc/sys/net/netfilter/nf_conntrack_udp_timeout_stream'
 rule="ufw allow in on pangolin0 to any port 7421 proto udp"
 wait_on n2 "pangolinctl status | grep -zq 'firewall of n1 .*$rule'"
