@@ -1,6 +1,7 @@
 //! The stream connections of the sites. They end with the tunnel whose keys they have proved.
 
 use std::{
+    net::Ipv4Addr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -55,6 +56,7 @@ pub(crate) struct StreamSlot {
     layer: TunnelLayer,
     site: SiteId,
     key: TunnelKey,
+    address: Ipv4Addr,
     counters: Arc<StreamCounters>,
     ended: CancellationToken,
     _permits: [OwnedSemaphorePermit; 2],
@@ -64,7 +66,8 @@ impl TunnelLayer {
     /// Returns a slot; none if the site has no tunnel here, or a limit is reached.
     pub(crate) fn admit_streams(&self, site: SiteId) -> Option<StreamSlot> {
         let mut state = self.0.state.lock();
-        let key = state.sites.get(&site)?.key?;
+        let peer = *state.sites.get(&site)?;
+        let key = peer.key?;
         let streams = state.streams.entry(site).or_insert_with(|| SiteStreams {
             ready: Vec::new(),
             slots: Arc::new(Semaphore::new(SITE_CONNECTIONS_MAX)),
@@ -78,6 +81,7 @@ impl TunnelLayer {
             layer: self.clone(),
             site,
             key,
+            address: peer.address,
             counters: Arc::clone(&streams.counters),
             ended: streams.ended.clone(),
             _permits: [of_site, of_node],
@@ -123,7 +127,8 @@ impl StreamSlot {
     async fn run(&self, io: BoxConnection, connection: &Connection) -> Result<(), StreamError> {
         let socket =
             WebSocketStream::from_raw_socket(io, protocol::Role::Server, Some(websocket_limits())).await;
-        let tls = streams::accept(WebSocketBytes::new(socket), &self.layer.0.secret, self.key).await?;
+        let bytes = WebSocketBytes::new(socket);
+        let tls = streams::accept(bytes, &self.layer.0.secret, self.key, self.address).await?;
         self.change(|ready| ready.push(connection.clone()));
         // The table refuses streams from a connector before this is called.
         streams::drive(tls, connection.clone(), |_, _| {}).await

@@ -167,7 +167,7 @@ impl SiteTunnels {
             full_size_lost,
             last_shortage,
             wakes: task.wake_sender.clone(),
-            streams: Arc::new(StreamListener::new(key, Arc::clone(&task.stream_counters))),
+            streams: Arc::new(StreamListener::new(key, address, Arc::clone(&task.stream_counters))),
         };
         Ok((tunnels, task))
     }

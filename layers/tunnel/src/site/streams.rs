@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     sync::Arc,
 };
 
@@ -33,6 +33,8 @@ pub(super) type CountersByNode = Arc<Mutex<BTreeMap<NodeId, Arc<StreamCounters>>
 /// What the stream connections of a site share.
 pub(super) struct StreamListener {
     key: SecretKey,
+    /// The tunnel address of the site.
+    address: Ipv4Addr,
     counters: CountersByNode,
     pub(super) ports: Mutex<BTreeSet<u16>>,
     sender: mpsc::Sender<SiteFlow>,
@@ -40,9 +42,9 @@ pub(super) struct StreamListener {
 }
 
 impl StreamListener {
-    pub(super) fn new(key: SecretKey, counters: CountersByNode) -> Self {
+    pub(super) fn new(key: SecretKey, address: Ipv4Addr, counters: CountersByNode) -> Self {
         let (sender, accepted) = mpsc::channel(BACKLOG);
-        Self { key, counters, ports: Mutex::default(), sender, accepted: accepted.into() }
+        Self { key, address, counters, ports: Mutex::default(), sender, accepted: accepted.into() }
     }
 
     pub(super) async fn next(&self) -> Option<SiteFlow> {
@@ -71,7 +73,8 @@ impl SiteTunnels {
         node: SiteNode,
         retire: CancellationToken,
     ) -> Result<BoxFuture<'static, Result<(), StreamError>>, StreamError> {
-        let tls = streams::connect(WebSocketBytes::new(socket), &self.streams.key, node.key).await?;
+        let bytes = WebSocketBytes::new(socket);
+        let tls = streams::connect(bytes, &self.streams.key, node.key, self.streams.address).await?;
         let counters = Arc::clone(self.streams.counters.lock().entry(node.node).or_default());
         let connection = Connection::new(Role::Connector, counters);
         let listener = Arc::clone(&self.streams);

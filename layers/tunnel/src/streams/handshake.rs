@@ -3,8 +3,11 @@
 //! The certificate of the inner TLS 1.3 means nothing. Instead, each side sends an HMAC of its role and of the TLS exporter
 //! (RFC 8446 §7.5), with the X25519 secret of both WireGuard keys. A program between them has another exporter with each side,
 //! so it can't pass a proof on.
+//!
+//! The HMAC also covers both public keys and the tunnel address of the site. Several public keys have the same secret
+//! (RFC 7748 §7), so another site could otherwise register one of them and send its streams to this connector.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use aws_lc_rs::{hmac, signature::Ed25519KeyPair};
 use gotatun::x25519::PublicKey;
@@ -38,18 +41,19 @@ const EXPORTER_LABEL: &[u8] = b"EXPORTER-pangolin-streams";
 /// Length of the exported value and of a proof, in bytes.
 const PROOF_LENGTH: usize = 32;
 
-/// Starts a connection at the connector.
+/// Starts a connection at the connector. `site` is its tunnel address.
 pub(crate) async fn connect<S>(
     io: S,
     own: &SecretKey,
     node: TunnelKey,
+    site: Ipv4Addr,
 ) -> Result<client::TlsStream<S>, StreamError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let handshake = Box::pin(async {
         let mut tls = start_client(io).await?;
-        let proofs = Proofs::new(tls.get_ref().1, own, node)?;
+        let proofs = Proofs::new(tls.get_ref().1, own, node, site)?;
         proofs.send(&mut tls, Role::Connector).await?;
         proofs.verify(&mut tls, Role::Node).await?;
         Ok::<_, StreamError>(tls)
@@ -57,18 +61,19 @@ where
     timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| StreamError::TimedOut)?
 }
 
-/// Starts a connection at the node.
+/// Starts a connection at the node. `site` is the tunnel address of the connector.
 pub(crate) async fn accept<S>(
     io: S,
     own: &SecretKey,
     connector: TunnelKey,
+    site: Ipv4Addr,
 ) -> Result<server::TlsStream<S>, StreamError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let handshake = Box::pin(async {
         let mut tls = start_server(io).await?;
-        let proofs = Proofs::new(tls.get_ref().1, own, connector)?;
+        let proofs = Proofs::new(tls.get_ref().1, own, connector, site)?;
         proofs.verify(&mut tls, Role::Connector).await?;
         proofs.send(&mut tls, Role::Node).await?;
         Ok::<_, StreamError>(tls)
@@ -118,17 +123,27 @@ fn server_config() -> Result<ServerConfig, rustls::Error> {
 struct Proofs {
     key: hmac::Key,
     exported: [u8; PROOF_LENGTH],
+    /// Both public keys, sorted.
+    keys: [[u8; 32]; 2],
+    site: Ipv4Addr,
 }
 
 impl Proofs {
-    fn new<D>(session: &ConnectionCommon<D>, own: &SecretKey, other: TunnelKey) -> Result<Self, StreamError> {
+    fn new<D>(
+        session: &ConnectionCommon<D>,
+        own: &SecretKey,
+        other: TunnelKey,
+        site: Ipv4Addr,
+    ) -> Result<Self, StreamError> {
         let shared = own.secret().diffie_hellman(&PublicKey::from(other.0));
         // With a public key of low order, anyone knows the secret.
         if !shared.was_contributory() {
             return Err(StreamError::WrongKey);
         }
         let exported = session.export_keying_material([0; PROOF_LENGTH], EXPORTER_LABEL, None)?;
-        Ok(Self { key: hmac::Key::new(hmac::HMAC_SHA256, shared.as_bytes()), exported })
+        let mut keys = [own.public().0, other.0];
+        keys.sort_unstable();
+        Ok(Self { key: hmac::Key::new(hmac::HMAC_SHA256, shared.as_bytes()), exported, keys, site })
     }
 
     fn message(&self, role: Role) -> Vec<u8> {
@@ -136,7 +151,7 @@ impl Proofs {
             Role::Node => b" node ",
             Role::Connector => b" connector ",
         };
-        [PROTOCOL, role, &self.exported[..]].concat()
+        [PROTOCOL, role, &self.exported[..], self.keys.as_flattened(), &self.site.octets()[..]].concat()
     }
 
     async fn send(&self, tls: &mut (impl AsyncWrite + Unpin), role: Role) -> io::Result<()> {
@@ -159,6 +174,21 @@ mod tests {
     use super::*;
 
     const BUFFER: usize = 64 << 10;
+    const SITE: Ipv4Addr = Ipv4Addr::new(100, 89, 0, 2);
+
+    #[tokio::test]
+    async fn a_proof_is_not_valid_for_another_site() {
+        let [node, connector] = [(); 2].map(|()| SecretKey::generate());
+        // X25519 ignores the highest bit, so this key has the same secret.
+        let mut equivalent = connector.public();
+        equivalent.0[31] ^= 0x80;
+        for (key, site) in [(equivalent, SITE), (connector.public(), Ipv4Addr::new(100, 89, 0, 3))] {
+            let (near, far) = duplex(BUFFER);
+            let (accepted, connected) =
+                tokio::join!(accept(near, &node, key, site), connect(far, &connector, node.public(), SITE));
+            assert!(matches!(accepted, Err(StreamError::WrongKey)) && connected.is_err());
+        }
+    }
 
     #[tokio::test]
     async fn both_sides_need_the_expected_key() {
@@ -168,8 +198,8 @@ mod tests {
         {
             let (near, far) = duplex(BUFFER);
             let (accepted, connected) = tokio::join!(
-                accept(near, at_node, connector.public()),
-                connect(far, at_connector, node.public())
+                accept(near, at_node, connector.public(), SITE),
+                connect(far, at_connector, node.public(), SITE)
             );
             assert_eq!([accepted.is_ok(), connected.is_ok()], [is_valid; 2]);
         }
@@ -187,7 +217,8 @@ mod tests {
             tls
         };
         let [node, connector] = [(); 2].map(|()| SecretKey::generate());
-        let (_tls, connected) = tokio::join!(Box::pin(reflect), connect(far, &connector, node.public()));
+        let (_tls, connected) =
+            tokio::join!(Box::pin(reflect), connect(far, &connector, node.public(), SITE));
         assert!(matches!(connected, Err(StreamError::WrongKey)));
     }
 
@@ -203,8 +234,8 @@ mod tests {
         };
         let ((), accepted, connected) = tokio::join!(
             Box::pin(proxy),
-            accept(at_node, &node, connector.public()),
-            connect(at_connector, &connector, node.public())
+            accept(at_node, &node, connector.public(), SITE),
+            connect(at_connector, &connector, node.public(), SITE)
         );
         assert!(matches!(accepted, Err(StreamError::WrongKey)) && connected.is_err());
     }
