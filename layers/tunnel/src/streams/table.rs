@@ -24,6 +24,8 @@ pub(super) const WRITE_MAX: usize = 64 << 10;
 const BATCH_MAX: usize = 63 << 10;
 /// Most bytes of frames without data that wait. More arise only if the other side sends without reading.
 const CONTROL_MAX: usize = 1 << 20;
+/// Most unsent bytes of dropped streams. No other limit counts them, and the other side can delay them without an end.
+pub(super) const ORPHAN_BYTES_MAX: usize = 2 << 20;
 /// A sender returns its additional credit after this number of calls of [`Table::maintain`] without a write.
 const IDLE_TICKS: u8 = 4;
 
@@ -194,12 +196,14 @@ impl Table {
         }
     }
 
-    /// Closes a stream as the kernel closes a socket: the written bytes are delivered, unless there are unread ones.
+    /// Closes a stream as the kernel closes a socket: the written bytes are delivered, unless there are unread ones, or
+    /// too many of other closed streams.
     pub(super) fn release(&mut self, id: u32) {
+        let is_over_limit = self.exceeds_orphan_limit(id);
         let Some(entry) = self.streams.get_mut(&id) else { return };
         if entry.is_reset {
             self.remove(id);
-        } else if entry.resets_on_drop || !entry.is_accepted || !entry.received.is_empty() {
+        } else if entry.resets_on_drop || !entry.is_accepted || !entry.received.is_empty() || is_over_limit {
             self.reset(id);
         } else if entry.sending == Sending::Ended {
             self.remove(id);
@@ -208,6 +212,14 @@ impl Table {
             entry.is_orphan = true;
             self.schedule(id);
         }
+    }
+
+    /// Returns whether the unsent bytes of a stream would exceed [`ORPHAN_BYTES_MAX`] if it is dropped.
+    fn exceeds_orphan_limit(&self, id: u32) -> bool {
+        let own = self.streams.get(&id).map_or(0, |entry| entry.unsent.len());
+        let senders = self.senders.iter().filter_map(|sender| self.streams.get(sender));
+        let orphans = senders.filter(|entry| entry.is_orphan).map(|entry| entry.unsent.len());
+        own > 0 && own + orphans.sum::<usize>() > ORPHAN_BYTES_MAX
     }
 
     fn reset(&mut self, id: u32) {

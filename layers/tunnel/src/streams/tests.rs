@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{
     Connection, Role, Stream, StreamError, drive,
-    table::STREAMS_MAX,
+    table::{ORPHAN_BYTES_MAX, STREAMS_MAX, WRITE_MAX},
     window::{WINDOW_MAX, WINDOW_MIN},
 };
 
@@ -128,6 +128,26 @@ async fn a_slow_reader_stops_only_its_own_sender() {
     assert_eq!(timeout(10 * SECOND, slow.far.write(&[1; 100])).await.unwrap().unwrap(), 10);
     sleep(30 * SECOND).await;
     assert_eq!(pair.node.table.lock().growth, 0, "the idle stream has returned its credit");
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_streams_keep_a_limited_number_of_bytes() {
+    let mut pair = Pair::start();
+    let kept = ORPHAN_BYTES_MAX / WRITE_MAX;
+    let mut all = Vec::new();
+    for _ in 0..=kept {
+        all.push(pair.open().await);
+    }
+    // Without an await, the driver sends nothing, as if the other side did not read.
+    let mut readers = Vec::new();
+    for Ends { mut near, far } in all {
+        near.write_all(&vec![1; WRITE_MAX]).now_or_never().unwrap().unwrap();
+        readers.push(far);
+    }
+    for (number, mut far) in readers.into_iter().enumerate() {
+        let result = far.read_to_end(&mut Vec::new()).await.map_err(|error| error.kind());
+        assert_eq!(result, if number < kept { Ok(WRITE_MAX) } else { Err(ErrorKind::ConnectionReset) });
+    }
 }
 
 #[tokio::test(start_paused = true)]
