@@ -10,7 +10,10 @@ use std::{
 use pangolin_core::SiteId;
 use pangolin_host::{descriptors, stream::KernelStream};
 use socket2::{Domain, Protocol, Socket, Type};
-use tokio::net::{TcpSocket, UdpSocket};
+use tokio::{
+    net::{TcpSocket, UdpSocket},
+    sync::Notify,
+};
 
 use super::TunnelLayer;
 use crate::{
@@ -19,6 +22,7 @@ use crate::{
     packet::UDP_OVERHEAD,
     stack::Stack,
     stream::{TunnelDatagrams, TunnelStream, prefer_bbr, with_timers},
+    streams::LATE_AFTER,
     wireguard::PacketFilter,
 };
 
@@ -74,7 +78,8 @@ impl TunnelLayer {
         state.liveness.is_alive(site) && state.liveness.pace(site) == Pace::Paused
     }
 
-    /// Opens a stream if the site has a connection that is ready for it. Otherwise it connects through WireGuard.
+    /// Opens a stream if the site has a connection that is ready for it. Otherwise it connects through WireGuard. If the
+    /// response is late, it tries both, because only WireGuard follows a connector to a new address.
     async fn connect_flow(
         &self,
         site: SiteId,
@@ -82,14 +87,29 @@ impl TunnelLayer {
         port: u16,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
+        let Some(connection) = self.stream_connection(site) else {
+            return self.connect_tcp(site, address, port, timeout).await;
+        };
         let started = Instant::now();
-        if let Some(connection) = self.stream_connection(site) {
-            let opened = tokio::time::timeout(timeout, connection.open(port)).await;
-            if let Some(opened) = opened.map_err(|_| DialError::TimedOut { site, port })? {
-                return opened.map(TunnelStream::stream).map_err(|error| dial_error(site, port, error));
+        let unusable = Notify::new();
+        let as_stream = async {
+            let opened = connection.open(port).await;
+            if opened.is_none() {
+                unusable.notify_one();
             }
+            opened
+        };
+        let in_wireguard = async {
+            let _ = tokio::time::timeout(LATE_AFTER.min(timeout), unusable.notified()).await;
+            Box::pin(self.connect_tcp(site, address, port, timeout.saturating_sub(started.elapsed()))).await
+        };
+        tokio::select! {
+            biased;
+            Some(opened) = as_stream => {
+                opened.map(TunnelStream::stream).map_err(|error| dial_error(site, port, error))
+            }
+            result = in_wireguard => result,
         }
-        self.connect_tcp(site, address, port, timeout.saturating_sub(started.elapsed())).await
     }
 
     /// Connects to the address of a site, even if its tunnel counts as dead.

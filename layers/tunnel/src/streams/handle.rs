@@ -20,7 +20,7 @@ use super::{
 };
 
 /// A connection that has not responded for this time gets no new streams. It might have lost packets, or its path.
-const LATE_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const LATE_AFTER: Duration = Duration::from_secs(1);
 
 /// A stream connection. A cheap handle; [`super::drive`] does the work.
 #[derive(Clone)]

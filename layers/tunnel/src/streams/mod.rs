@@ -33,7 +33,7 @@ pub(crate) use self::driver::fuzz;
 pub use self::websocket::websocket_limits;
 pub(crate) use self::{
     driver::drive,
-    handle::{Connection, Stream},
+    handle::{Connection, LATE_AFTER, Stream},
     handshake::{accept, connect},
     table::Role,
     websocket::WebSocketBytes,
