@@ -83,7 +83,7 @@ for part in "${parts[@]}"; do
     case "$part" in
         edge) start edge 680 edge.sh --rounds 7 --seconds 2 ;;
         bans) start bans 170 bans.sh ;;
-        visitor) NEWT_BIN="$newt" start visitor 420 visitor.sh --rounds 3 --seconds 2 ;;
+        visitor) NEWT_BIN="$newt" start visitor 470 visitor.sh --rounds 3 --seconds 2 ;;
         vpn) start vpn 240 visitor.sh vpn ;;
         line) NEWT_BIN="$newt" start line 560 visitor.sh line --seconds 2 ;;
         hardware) start hardware 180 hardware.sh --seconds 10 ;;

@@ -47,6 +47,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LAG_MAX: u64 = 5;
 /// Table of the rules that drop packets.
 const CUT_TABLE: &str = "cut";
+/// The connector logs this when it has all stream connections to a node.
+const STREAMS_OPENED: &str = "stream connections opened";
 
 /// How a node fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +73,13 @@ pub(crate) struct Lab {
     source_addresses: Vec<Ipv4Addr>,
 }
 
+/// Creates the hosts of the nodes, the site and the visitor.
+fn create_hosts(nodes: u8) -> Result<VirtualNetwork> {
+    let mut names: Vec<String> = (1..=nodes).map(|number| format!("n{number}")).collect();
+    names.extend([SITE_HOST, VISITOR_HOST].map(str::to_owned));
+    VirtualNetwork::new(&names)
+}
+
 impl Lab {
     /// Starts a cluster, and a connector with this number of tunnels.
     ///
@@ -85,9 +94,40 @@ impl Lab {
     /// # Errors
     /// A step fails. This needs root.
     pub(crate) async fn start_with(nodes: u8, connector: &Connector, backend: Backend) -> Result<Self> {
-        let mut names: Vec<String> = (1..=nodes).map(|number| format!("n{number}")).collect();
-        names.extend([SITE_HOST, VISITOR_HOST].map(str::to_owned));
-        let virtual_network = VirtualNetwork::new(&names)?;
+        Box::pin(Self::start_on(create_hosts(nodes)?, nodes, connector, backend)).await
+    }
+
+    /// Starts one node, and a connector that receives no UDP from it. Waits until the connector uses streams.
+    ///
+    /// # Errors
+    /// A step fails. This needs root.
+    pub(crate) async fn start_with_streams() -> Result<Self> {
+        let virtual_network = create_hosts(1)?;
+        let rules = format!(
+            "table ip b {{ chain in {{ type filter hook input priority 0; udp sport {} drop; }}; }}\n",
+            PORTS.tunnel
+        );
+        let mut command = tool("nft");
+        command.args(["-f", "-"]);
+        virtual_network.plug(SITE_HOST)?.network.enter(&mut command);
+        process::run(command, &rules, TOOL_TIMEOUT)?.ok("nft")?;
+        let connector = Connector::Pangolin(None);
+        let mut lab = Box::pin(Self::start_on(virtual_network, 1, &connector, Backend::Auto)).await?;
+        // An earlier request would leave a connection through WireGuard in the node's pool.
+        let until = Instant::now() + RECOVERY_TIMEOUT;
+        while !std::fs::read_to_string(lab.site.connector_log())?.contains(STREAMS_OPENED) {
+            ensure!(Instant::now() < until, "the connector opens no stream connections\n{}", lab.log_tails());
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(lab)
+    }
+
+    async fn start_on(
+        virtual_network: VirtualNetwork,
+        nodes: u8,
+        connector: &Connector,
+        backend: Backend,
+    ) -> Result<Self> {
         let addresses = virtual_network.plugs[..usize::from(nodes)].iter().map(|plug| plug.address).collect();
         let options = Options {
             addresses,

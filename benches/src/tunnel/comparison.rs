@@ -19,6 +19,8 @@ const WITH_SIGN_IN: &[System] = &[System::Oauth2Rathole, System::Oauth2Ssh];
 /// Minimum ratio of a public resource to the best of [`TUNNELS`], with small and with large responses.
 const SMALL_MIN: f64 = 0.9;
 const LARGE_MIN: f64 = 0.6;
+/// The same with streams, for all responses.
+const STREAMS_MIN: f64 = 0.9;
 /// Minimum ratio of a signed-in visitor to the best of [`WITH_SIGN_IN`]. It applies only to small responses, because the
 /// tunnel limits the rate of large ones.
 const SIGNED_IN_MIN: f64 = 2.0;
@@ -90,6 +92,7 @@ pub(super) fn compare(case: Case, rates: &BTreeMap<System, f64>) -> Vec<Comparis
     };
     let comparisons = [
         with_best(System::Public, TUNNELS, Some(if case.is_large() { LARGE_MIN } else { SMALL_MIN })),
+        with_best(System::Streams, TUNNELS, Some(STREAMS_MIN)),
         with_best(System::Connector, TUNNELS, None),
         with_best(System::Connector, WITH_SIGN_IN, (!case.is_large()).then_some(SIGNED_IN_MIN)),
     ];
@@ -119,8 +122,9 @@ mod tests {
         ];
         assert_eq!(lines, expected);
 
+        rates.insert(System::Streams, 95.0);
         let targets: Vec<_> = compare(Case::LargeSingle, &rates).iter().map(|one| one.target).collect();
-        assert_eq!(targets, [Some(LARGE_MIN), None, None]);
+        assert_eq!(targets, [Some(LARGE_MIN), Some(STREAMS_MIN), None, None]);
 
         rates.retain(|system, _| !TUNNELS.contains(system));
         assert_eq!(compare(Case::Small, &rates).len(), 1);

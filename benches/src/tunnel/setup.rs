@@ -52,6 +52,8 @@ pub(super) enum System {
     Plain,
     /// A node and pangolin-connector, with a public resource
     Public,
+    /// Like public; UDP is blocked, so the connector uses streams
+    Streams,
     /// nginx, and the rathole in $RATHOLE_BIN with Noise
     Rathole,
     /// nginx, and ssh -R with AES-GCM
@@ -128,6 +130,7 @@ pub(super) async fn start(
         let setup = match system {
             System::Connector => node(&connector, Backend::Auto, Access::Account).await,
             System::Public => node(&connector, Backend::Auto, Access::Public).await,
+            System::Streams => Box::pin(start_streams(application)).await,
             System::Container => node(&restricted, Backend::Auto, Access::Account).await,
             System::InProcess => node(&restricted, Backend::InProcess, Access::Account).await,
             System::Newt if has_newt => node(&newt, Backend::Auto, Access::Account).await,
@@ -172,7 +175,21 @@ async fn start_node(
     access: Access,
     start_application: StartApplication<'_>,
 ) -> Result<Setup> {
-    let mut lab = Box::new(Lab::start_with(1, connector, backend).await?);
+    let lab = Box::new(Lab::start_with(1, connector, backend).await?);
+    publish_application(lab, access, start_application).await
+}
+
+/// Starts one node, and a site with the application whose connector uses streams.
+async fn start_streams(start_application: StartApplication<'_>) -> Result<Setup> {
+    let lab = Box::new(Lab::start_with_streams().await?);
+    publish_application(lab, Access::Public, start_application).await
+}
+
+async fn publish_application(
+    mut lab: Box<Lab>,
+    access: Access,
+    start_application: StartApplication<'_>,
+) -> Result<Setup> {
     let application = start_application(&lab.site_network()?)?;
     let service = (Ipv4Addr::LOCALHOST, APPLICATION_PORT).into();
     let settings = Settings { site: "--site=lab", service, access, is_logged: true };
