@@ -142,3 +142,82 @@ impl StreamSlot {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use pangolin_core::{
+        Epoch, NodeId, Revision,
+        plan::{SiteTunnel, TunnelPlan},
+    };
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::{
+        BackendChoice, DEFAULT_MTU, SecretKey, TunnelConfig,
+        site::{SiteBackend, SiteNode, SiteTunnels},
+    };
+
+    const SITE: SiteId = SiteId(9);
+    const NODE_ADDRESS: Ipv4Addr = Ipv4Addr::new(100, 90, 0, 1);
+    const SITE_ADDRESS: Ipv4Addr = Ipv4Addr::new(100, 90, 1, 9);
+    const PORT: u16 = 7;
+    const TIMEOUT: Duration = Duration::from_secs(20);
+
+    #[tokio::test]
+    async fn a_dial_uses_wireguard_if_its_stream_connection_does_not_respond() {
+        let [node_key, site_key] = [(); 2].map(|()| SecretKey::generate());
+        let network = "100.90.0.0/16".parse().unwrap();
+        let config = TunnelConfig {
+            listen: "127.0.0.1:0".parse().unwrap(),
+            more_addresses: Vec::new(),
+            key: node_key.clone(),
+            backend: BackendChoice::InProcess,
+            interface: String::new(),
+            mtu: DEFAULT_MTU,
+        };
+        let (layer, task) = TunnelLayer::open(config, NODE_ADDRESS, network).await.unwrap();
+        tokio::spawn(task.run(CancellationToken::new()));
+        let tunnel = SiteTunnel {
+            site: SITE,
+            address: SITE_ADDRESS,
+            key: Some(site_key.public()),
+            multi_homed: true,
+            offers: Vec::new(),
+            epoch: Epoch(1),
+            config_version: 1,
+            targets: Vec::new(),
+            networks: Vec::new(),
+            published: Vec::new(),
+            uses_streams: false,
+        };
+        let plan = TunnelPlan {
+            address: Some(NODE_ADDRESS),
+            network: Some(network),
+            sites: [(SITE, tunnel)].into(),
+            nodes: BTreeMap::new(),
+        };
+        layer.apply(Revision { lineage: 1, index: 1 }, &plan).await.unwrap();
+        let (site, task) =
+            SiteTunnels::open(site_key, SITE_ADDRESS, DEFAULT_MTU, &SiteBackend::InProcess).await.unwrap();
+        tokio::spawn(task.run(CancellationToken::new()));
+        site.listen(BTreeSet::from([PORT]), BTreeSet::new());
+        let endpoint = layer.listen_address();
+        site.set_nodes(vec![SiteNode {
+            node: NodeId(1),
+            endpoint,
+            key: node_key.public(),
+            address: NODE_ADDRESS,
+        }]);
+        let mut seen = layer.seen();
+        let alive = seen.wait_for(|seen| seen.get(&SITE).is_some_and(|seen| seen.alive));
+        timeout(TIMEOUT, alive).await.unwrap().unwrap();
+
+        // Without a driver, it is like a connection that is broken without notice.
+        let broken = Connection::new(Role::Node, Arc::default());
+        layer.admit_streams(SITE).unwrap().change(|ready| ready.push(broken.clone()));
+        assert!(layer.dial_tcp(SITE, PORT, TIMEOUT).await.is_ok());
+        assert!(broken.load().is_none(), "the dial has tried it first");
+    }
+}
