@@ -84,6 +84,7 @@ pub(super) fn plan(sites: impl IntoIterator<Item = (SiteId, Ipv4Addr, TunnelKey)
             targets: Vec::new(),
             networks: Vec::new(),
             published: Vec::new(),
+            uses_streams: false,
         };
         (site, tunnel)
     });

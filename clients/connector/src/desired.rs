@@ -55,6 +55,8 @@ pub struct DesiredState {
     pub checks: BTreeMap<u64, Check>,
     /// The networks. A `connect` keeps them, so that their flows outlast a new control socket.
     pub networks: Arc<SiteNetworks>,
+    /// Whether to open stream connections although UDP works. A `connect` keeps it, too.
+    pub uses_streams: bool,
 }
 
 impl DesiredState {
@@ -75,6 +77,7 @@ impl DesiredState {
             }
             FromNode::Nodes(list) => self.nodes = nodes(list.nodes, &mut errors),
             FromNode::Networks(networks) => self.networks = Arc::new(networks),
+            FromNode::Streams(setting) => self.uses_streams = setting.enabled,
             FromNode::Pong(_)
             | FromNode::ExitNodes(_)
             | FromNode::HealthRequest(_)

@@ -5,7 +5,7 @@
 //! - `tunnels` keeps WireGuard tunnels to several nodes ([`choice`]) and forwards their connections to the targets.
 //! - `networks` decides about the flows to networks, and carries them.
 //! - [`over_tls`] sends WireGuard datagrams over TLS if the network blocks UDP.
-//! - `stream_links` then opens the connections in which TCP flows need no packets.
+//! - `stream_links` opens the connections in which TCP flows need no packets.
 //! - [`checks`] runs the health checks.
 //! - [`blueprints`] reads the resources to publish from a file and from Docker.
 //! - [`distances`] decides when to report latencies to the nodes.

@@ -308,7 +308,8 @@ impl Tunnels {
     }
 }
 
-/// Returns the address of a node's edge if its tunnel should use streams: it is alive, and its datagrams go over TLS anyway.
+/// Returns the address of a node's edge if its tunnel should use streams: it is alive, and the site has this setting or its
+/// datagrams go over TLS anyway.
 fn edge_for_streams(
     node: NodeId,
     desired: &DesiredState,
@@ -316,7 +317,7 @@ fn edge_for_streams(
     transports: &Transports,
 ) -> Option<SocketAddr> {
     let offered = desired.nodes.iter().find(|offered| offered.id == node)?;
-    let is_wanted = matches!(transports.selected(node), Some((Transport::Tls, _)));
+    let is_wanted = desired.uses_streams || matches!(transports.selected(node), Some((Transport::Tls, _)));
     if is_wanted && seen.get(&node)?.alive { offered.control.parse().ok() } else { None }
 }
 

@@ -190,6 +190,7 @@ mod tests {
             targets: Vec::new(),
             networks: Vec::new(),
             published: Vec::new(),
+            uses_streams: false,
         }
     }
 

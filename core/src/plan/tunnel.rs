@@ -89,6 +89,8 @@ pub struct SiteTunnel {
     pub networks: Vec<TunnelNetwork>,
     /// The hosts and ports of all targets, also of disabled ones. Networks exclude them. Empty if there are no networks.
     pub published: Vec<(String, u16)>,
+    /// Whether the connector opens stream connections although UDP works.
+    pub uses_streams: bool,
 }
 
 /// A node, as connectors need it.
@@ -204,6 +206,7 @@ fn site_tunnel(state: &ClusterState, site: &Site, nodes: &BTreeMap<NodeId, Tunne
         targets: targets(state, site.id),
         networks,
         published: published.into_iter().collect(),
+        uses_streams: state.site_spec(site.id).is_some_and(|spec| spec.streams),
     }
 }
 

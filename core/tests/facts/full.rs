@@ -89,7 +89,7 @@ pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
             json!({
                 "orgId": "full", "niceId": "rack", "name": "The rack", "enabled": false, "region": "eu", "local": [1],
                 "connectorId": "fullfullfullful", "connectorSecret": digest, "manifest": "all",
-                "importedSecret": "$argon2id$imported",
+                "importedSecret": "$argon2id$imported", "streams": true,
                 "blueprints": {
                     "domains": ["full.example"], "withoutLogin": true, "ports": ["2222/tcp"], "roles": ["staff"],
                     "graceSeconds": 5,

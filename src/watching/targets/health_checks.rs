@@ -423,6 +423,7 @@ mod tests {
             ],
             networks: Vec::new(),
             published: Vec::new(),
+            uses_streams: false,
         };
         let start = Instant::now();
         let mut unreported = UnreportedTargets::default();

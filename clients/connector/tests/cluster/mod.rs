@@ -501,6 +501,34 @@ async fn tunnels_use_tls_if_udp_is_blocked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_setting_of_the_site_switches_streams_without_ending_flows() {
+    let mut tasks = JoinSet::new();
+    let (shared, nodes) = cluster(1).await;
+    let node = &nodes[0];
+    let tcp = tcp_target(&mut tasks).await;
+    shared.change_site(|site| site.targets = vec![target(1, Method::Tcp, tcp)]);
+    let connector = connect_with(&shared, &[node], |options| options.tunnels = 1);
+    node.wait_until_connected().await;
+    wait_for_response(node, 40_001, true).await;
+    shared.change_site(|site| site.uses_streams = true);
+    node.wait_for_stream_connections(pangolin_tunnel::streams::CONNECTIONS).await;
+    let mut open = node.layer.dial_tcp(SITE, 40_001, TIMEOUT).await.unwrap();
+    assert_eq!(node.layer.stats().await.unwrap()[&SITE].streams, 1);
+
+    shared.change_site(|site| site.uses_streams = false);
+    node.wait_for_stream_connections(1).await;
+    open.write_all(b"hallo").await.unwrap();
+    open.shutdown().await.unwrap();
+    let mut answer = String::new();
+    timeout(TIMEOUT, open.read_to_string(&mut answer)).await.expect("an end").unwrap();
+    assert_eq!(answer, "hallohallo");
+    drop(open);
+    node.wait_for_stream_connections(0).await;
+    wait_for_response(node, 40_001, true).await;
+    connector.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_tunnel_uses_tls_at_every_node() {
     let mut tasks = JoinSet::new();
     let (shared, nodes) = cluster(2).await;

@@ -39,6 +39,11 @@ pub struct SiteSpec {
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier"))]
     pub region: Option<Slug>,
+    /// Whether TCP connections are streams over TLS also while UDP works. That needs less CPU time than WireGuard, but a lost
+    /// packet delays other connections too. Newt ignores it.
+    #[serde(default)]
+    #[schemars(title = "Streams over TLS", extend("x-level" = 6, "x-restore" = "earlier"))]
+    pub streams: bool,
     /// The IDs of the nodes that reach the targets without a connector. `[]` means all data nodes. Null: the site has a
     /// connector.
     #[serde(default)]
@@ -87,6 +92,7 @@ impl SiteSpec {
             name,
             enabled: true,
             region: None,
+            streams: false,
             local: None,
             connector_id,
             connector_secret: None,

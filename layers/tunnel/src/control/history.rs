@@ -81,6 +81,7 @@ mod tests {
             targets: Vec::new(),
             networks: Vec::new(),
             published: Vec::new(),
+            uses_streams: false,
         };
         Arc::new(TunnelPlan { sites: [(SITE, site)].into(), ..TunnelPlan::default() })
     }

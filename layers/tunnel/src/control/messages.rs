@@ -173,6 +173,9 @@ pub enum FromNode {
     /// Replaces the networks of the site. Only for connectors that have registered with `allowedNetworks`.
     #[serde(rename = "pangolin/networks")]
     Networks(super::SiteNetworks),
+    /// The site's setting for streams. For the same connectors.
+    #[serde(rename = "pangolin/streams")]
+    Streams(StreamSetting),
 }
 
 /// `newt/ping/request`.
@@ -431,6 +434,14 @@ pub struct NodeList {
     pub nodes: Vec<OfferedNode>,
 }
 
+/// `pangolin/streams`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StreamSetting {
+    /// Whether the connector opens stream connections although UDP works.
+    pub enabled: bool,
+}
+
 /// `pangolin/refused`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -593,6 +604,7 @@ impl ProtocolMessage for FromNode {
         "pangolin/inquiry",
         "pangolin/confirm",
         "pangolin/networks",
+        "pangolin/streams",
     ];
 }
 
@@ -783,6 +795,7 @@ mod tests {
             FromNode::Addresses(crate::control::ClusterAddresses::default()),
             FromNode::Inquiry(1, Inquiry::Connect("wiki".to_owned(), 80)),
             FromNode::Confirm(Nothing {}),
+            FromNode::Streams(StreamSetting { enabled: true }),
             FromNode::Networks(crate::control::SiteNetworks {
                 networks: vec![crate::control::PublishedNetwork::default()],
                 published: vec![("nas".to_owned(), 80)],

@@ -99,6 +99,7 @@ mod tests {
             targets: Vec::new(),
             networks: Vec::new(),
             published: Vec::new(),
+            uses_streams: false,
         };
         assert_eq!(SentNetworks::default().update(&site, None), None, "a Newt");
         let mut sent = SentNetworks { is_supported: true, last: None };

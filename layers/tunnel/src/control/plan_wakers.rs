@@ -83,6 +83,7 @@ mod tests {
             targets: Vec::new(),
             networks: Vec::new(),
             published: Vec::new(),
+            uses_streams: false,
         };
         Arc::new(TunnelPlan { sites: [(site.site, site)].into(), ..TunnelPlan::default() })
     }

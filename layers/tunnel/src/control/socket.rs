@@ -37,7 +37,7 @@ use super::{
     inquiries::Inquiries,
     messages::{
         BlueprintResult, CONNECTOR_FRAME_MAX, FromConnector, FromNode, MessageError, NODE_MESSAGE_MAX,
-        Nothing, Received, Register, decode, decode_gzip, encode, parse_key,
+        Nothing, Received, Register, StreamSetting, decode, decode_gzip, encode, parse_key,
     },
     networks::SentNetworks,
     rivals::{RivalStep, Rivals},
@@ -101,6 +101,8 @@ pub(super) struct Socket<S> {
     inquiries: Inquiries,
     confirmations: Confirmations,
     networks: SentNetworks,
+    /// The setting for streams that was last sent to the connector.
+    streams: Option<bool>,
     commit: Option<Commit>,
     last_received: Instant,
     rate_window: (Instant, u32),
@@ -175,6 +177,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             inquiries: Inquiries::default(),
             confirmations: Confirmations::default(),
             networks: SentNetworks::default(),
+            streams: None,
             commit: None,
             last_received: start,
             rate_window: (start, 0),
@@ -273,6 +276,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             if let Err(end) = self.send_networks().await {
                 return end;
             }
+            if let Err(end) = self.send_streams().await {
+                return end;
+            }
             if let Err(end) = self.request_confirmation(version).await {
                 return end;
             }
@@ -289,6 +295,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let changed = plan.sites.get(&self.site).and_then(|site| self.networks.update(site, plan.network));
         let Some(networks) = changed else { return Ok(()) };
         self.step(Event::Send(Box::new(FromNode::Networks(networks)))).await
+    }
+
+    /// Sends the site's setting for streams if it has changed. Connectors that can carry networks also have streams.
+    async fn send_streams(&mut self) -> Result<(), End> {
+        let is_understood = self.networks.is_supported && self.session.is_configured();
+        let current = self.plan.borrow().sites.get(&self.site).map(|site| site.uses_streams);
+        let current = current.filter(|_| is_understood);
+        let sent = std::mem::replace(&mut self.streams, current);
+        let Some(enabled) = current.filter(|_| current != sent) else { return Ok(()) };
+        self.step(Event::Send(Box::new(FromNode::Streams(StreamSetting { enabled })))).await
     }
 
     /// Asks the connector to confirm its configuration if that has a new version.

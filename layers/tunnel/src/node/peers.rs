@@ -106,6 +106,7 @@ mod tests {
                 targets: Vec::new(),
                 networks: Vec::new(),
                 published: Vec::new(),
+                uses_streams: false,
             };
             (SiteId(*id), tunnel)
         });

@@ -124,6 +124,7 @@ fn plan() -> TunnelPlan {
                 targets: vec![target],
                 networks: Vec::new(),
                 published: Vec::new(),
+                uses_streams: false,
             };
             (site, tunnel)
         })

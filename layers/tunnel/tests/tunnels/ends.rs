@@ -49,6 +49,7 @@ pub(crate) fn plan(address: Ipv4Addr, sites: &[(SiteId, Ipv4Addr, TunnelKey)]) -
             targets: Vec::new(),
             networks: Vec::new(),
             published: Vec::new(),
+            uses_streams: false,
         };
         (*site, tunnel)
     });

@@ -77,6 +77,7 @@ fn world() -> World {
         targets: vec![target(7, 40_001, "10.0.0.5")],
         networks: Vec::new(),
         published: Vec::new(),
+        uses_streams: false,
     };
     let nodes = (1..=3).map(|number| (NodeId(u64::from(number)), node(number))).collect();
     World {
