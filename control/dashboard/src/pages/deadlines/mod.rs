@@ -86,7 +86,7 @@ fn effects(change: &DeadlineInfo, is_complete: bool) -> Markup {
 }
 
 fn name(change: &DeadlineInfo) -> Markup {
-    html! { "Change " (change.deadline_id) small { "by " (legacy::person(&change.author)) } }
+    html! { "Change " (change.deadline_id) " " small { "by " (legacy::person(&change.author)) } }
 }
 
 fn pending_table(changes: &[&DeadlineInfo], is_complete: bool) -> Markup {
