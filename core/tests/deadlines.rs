@@ -67,6 +67,7 @@ fn a_revert_ends_its_own_change_and_keeps_the_others() {
     let [alice, bob, carol] = ["alice", "bob", "carol"].map(|person| User("wiki", person));
     let [first, second] = [FIRST_NETWORK, SECOND_NETWORK].map(Network);
     let public = Temporary(On(Public("wiki")));
+    let reopened = Permanent(On(Public("wiki")));
     let mut wrong = Vec::new();
     for (steps, expected) in [
         (vec![], USUAL),
@@ -87,6 +88,16 @@ fn a_revert_ends_its_own_change_and_keeps_the_others() {
         (vec![Temporary(On(Pin("2"))), Temporary(On(Pin("3"))), End(1), End(2)], USUAL),
         (vec![public, Temporary(On(Pin("2"))), End(1), End(2)], USUAL),
         (vec![public, Temporary(On(bob)), Permanent(On(carol)), End(2), End(1)], "carol pin1 192.0.2.1"),
+        // Permanent changes have replaced alice, while two temporary ones have hidden her.
+        (vec![public, Temporary(On(bob)), reopened, Permanent(On(bob)), End(1), End(2)], "pin1 192.0.2.1"),
+        (
+            vec![public, Temporary(On(bob)), reopened, Permanent(On(carol)), End(1), End(2)],
+            "carol pin1 192.0.2.1",
+        ),
+        (
+            vec![public, Temporary(On(bob)), End(1), reopened, Permanent(On(carol)), End(2)],
+            "carol pin1 192.0.2.1",
+        ),
         (vec![Temporary(Off(alice)), Permanent(Off(Membership("alice"))), End(1)], "pin1 192.0.2.1"),
         (
             vec![

@@ -17,7 +17,7 @@ use crate::{
     model::{
         Batch, Declaration, Key, Kind, OfKind as _, RecordSetSpec, Refusal, ResourceSpec, RestrictionSpec,
         Spec, TargetSpec,
-        deadline::{ChangedObject, Deadline, DeadlineConflict, Resolution},
+        deadline::{ChangedObject, Deadline, DeadlineConflict, Resolution, changed_parts},
     },
     state::{ClusterState, SpecChange, edits, kind_and_name, tenancy, without_new_access},
     values::{ResourceId, UserId, cut, join},
@@ -61,6 +61,13 @@ struct Change {
     after: Option<Spec>,
     /// As in [`ChangedObject`].
     repeated: BTreeSet<String>,
+}
+
+impl Change {
+    fn parts(&self) -> BTreeSet<String> {
+        let both = self.before.as_ref().zip(self.after.as_ref());
+        both.map(|(before, after)| changed_parts(before, after)).unwrap_or_default()
+    }
 }
 
 /// The settings that the objects get with their current steps.
@@ -392,8 +399,11 @@ fn of_operators(spec: Option<&Spec>) -> Spec {
 /// temporary removal could bring back temporary access.
 fn without_earlier_deadlines(now: &ClusterState, deadline: &Deadline, object: &ChangedObject) -> Change {
     let mut change = stored(object);
+    let stored_parts = change.parts();
+    let mut has_repetition = !change.repeated.is_empty();
     let reverted = now.deadlines().ended.values().rev().filter(|ended| ended.is_contained_in(deadline));
     for earlier in reverted.filter_map(|ended| ended.deadline.object(&object.key)).map(stored) {
+        has_repetition |= !earlier.repeated.is_empty();
         for version in [&mut change.before, &mut change.after] {
             *version = match (&earlier.before, &earlier.after, version.as_ref()) {
                 (Some(before), Some(after), Some(current)) => {
@@ -406,6 +416,10 @@ fn without_earlier_deadlines(now: &ClusterState, deadline: &Deadline, object: &C
                 _ => continue,
             };
         }
+    }
+    if has_repetition {
+        // Repetitions are recorded only for the stored settings. Whom the earlier change has hidden, they might have removed, too.
+        change.repeated.extend(&change.parts() - &stored_parts);
     }
     change
 }
