@@ -192,6 +192,13 @@ fn a_revert_gives_no_access_that_its_author_was_not_warned_about() {
 }
 
 #[test]
+fn the_author_is_warned_about_an_exception_that_returns_after_a_temporary_opening() {
+    let mut lab = lab_after(&[Step::Temporary(On(Public("wiki"))), Step::Permanent(On(Exception))]);
+    let batch = Off(Exception).batch(&lab).expect("a change");
+    assert_ne!(lab.try_temporarily(batch, &root(), 3).expect("accepted").later_openings, []);
+}
+
+#[test]
 fn a_deleted_person_does_not_return() {
     let mut lab =
         lab_after(&[Step::Temporary(Off(User("wiki", "alice"))), Step::Temporary(Off(Role("alice")))]);

@@ -158,6 +158,10 @@ impl Twins {
 
         let mut unedited = self.real.clone();
         assert_eq!(unedited.end(unedited.latest()), []);
+        // A resource that its site had disabled is then disabled by the operator.
+        if grant == Enabled("shop") {
+            return assert_eq!(admitted(&unedited.state), admitted(&before.state));
+        }
         assert_eq!(unedited.state.specs(), before.state.specs());
     }
 

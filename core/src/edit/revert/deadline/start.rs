@@ -1,13 +1,13 @@
 //! Checks that a change can be reverted, and judges its revert in advance.
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
-use super::{Revert, ending::leads_elsewhere, merge::widens_resource, revert, wrap};
+use super::{Revert, ending::leads_elsewhere, merge::widens_resource, revert, without, wrap};
 use crate::{
     edit::openings::{Opening, OpeningKind},
     model::{
         Actor, Batch, Body, FieldChange, Form, Key, Kind, Refusal, Restore, Spec,
-        deadline::{DeadlineChange, DeadlineConflict, Payload},
+        deadline::{Deadline, DeadlineChange, DeadlineConflict, Payload},
     },
     state::{ClusterState, SpecChange, edits, kind_and_name, rights::Rights},
     values::{Slug, Timestamp, codec::CodecError},
@@ -88,11 +88,10 @@ pub fn with_deadline(
     if rights.cluster.is_none() && !is_own_loss {
         after.preview_settings(&revert.batch, author.clone()).map_err(DeadlineError::Forbidden)?;
     }
-    Ok(TemporaryChange {
-        later_openings: later_openings(&after, &revert),
-        staying,
-        bodies: wrap(batch, set)?,
-    })
+    let mut openings = later_openings(&after, &revert);
+    let hidden = hidden_openings(&after, deadline, &openings);
+    openings.extend(hidden);
+    Ok(TemporaryChange { later_openings: openings, staying, bodies: wrap(batch, set)? })
 }
 
 /// Returns the access that a revert can give. The judge omits settings without an effect, such as the PIN of a public resource, but
@@ -110,6 +109,19 @@ fn later_openings(after: &ClusterState, revert: &Revert) -> Vec<Opening> {
             openings.push(Opening { key: change.key.clone(), host: None, former: None, kind });
         }
     }
+    openings
+}
+
+/// Returns the further access that a revert gives if earlier temporary changes of its objects end first. For example, an exception
+/// has no effect while its resource is public.
+fn hidden_openings(after: &ClusterState, deadline: &Deadline, known: &[Opening]) -> Vec<Opening> {
+    let overlaps = |other: &Deadline| {
+        other.id != deadline.id && other.objects.iter().any(|object| deadline.object(&object.key).is_some())
+    };
+    let Cow::Owned(alone) = without(after, overlaps) else { return Vec::new() };
+    let judged: BTreeSet<&Key> = known.iter().map(|opening| &opening.key).collect();
+    let mut openings = later_openings(&alone, &revert(&alone, deadline));
+    openings.retain(|opening| !judged.contains(&opening.key));
     openings
 }
 
