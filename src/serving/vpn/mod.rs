@@ -140,7 +140,7 @@ impl VpnTask {
         let config = self.gateway_config(&state, assignment)?;
         drop(state);
         let listen = config.listen;
-        let (gateway, new_flows) = Gateway::open(config).await.map_err(|error| match error {
+        let (gateway, new_flows) = Gateway::open(config).map_err(|error| match error {
             TunnelError::Listen { source, .. } => anyhow::anyhow!("can't listen on {listen}/udp: {source}"),
             other => other.into(),
         })?;

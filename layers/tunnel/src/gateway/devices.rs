@@ -9,10 +9,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use gotatun::{
-    packet::{Ip, Packet},
-    tun::IpSend,
-};
+use gotatun::packet::Packet;
 use ipnet::Ipv4Net;
 use pangolin_core::{
     Timestamp,
@@ -34,6 +31,7 @@ use crate::{
     packet::{self, FlowKey},
     stack::{Accepted, Queues, SWEEP_INTERVAL, Stack},
     tcp::{Budget, DEVICE_TIMERS, Settings},
+    wireguard::PacketSink,
 };
 
 /// Most flows of a gateway, and of one device.
@@ -224,9 +222,9 @@ impl Devices {
     }
 }
 
-impl IpSend for Devices {
-    async fn send(&mut self, packet: Packet<Ip>) -> io::Result<()> {
-        self.input(&packet.into_bytes());
+impl PacketSink for Devices {
+    async fn write(&mut self, packets: &mut Vec<Packet>) -> io::Result<()> {
+        packets.drain(..).for_each(|packet| self.input(&packet));
         Ok(())
     }
 }

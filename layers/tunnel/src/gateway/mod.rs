@@ -54,7 +54,7 @@ pub struct GatewayConfig {
 
 /// A running gateway.
 pub struct Gateway {
-    wireguard: Userspace<Devices, FromStack>,
+    wireguard: Userspace,
     devices: Devices,
     last_read: Mutex<PeerList>,
     sharing: Mutex<SharingDetector>,
@@ -71,9 +71,7 @@ impl Gateway {
     ///
     /// # Errors
     /// The address can't be bound.
-    pub async fn open(
-        config: GatewayConfig,
-    ) -> Result<(Self, mpsc::UnboundedReceiver<NewFlow>), TunnelError> {
+    pub fn open(config: GatewayConfig) -> Result<(Self, mpsc::UnboundedReceiver<NewFlow>), TunnelError> {
         let mut socket = wireguard::bind(config.listen)
             .map_err(|source| TunnelError::Listen { address: config.listen, source })?;
         for address in config.more_addresses {
@@ -84,7 +82,7 @@ impl Gateway {
         socket.port_test = Some(config.port_test);
         let (devices, packets, flows) = Devices::new(config.range);
         let wireguard =
-            Userspace::start(socket, &config.key, devices.clone(), FromStack::new(packets, VPN_MTU)).await?;
+            Userspace::start(socket, &config.key, devices.clone(), FromStack::new(packets, VPN_MTU))?;
         let last_read =
             Mutex::new(PeerList { began: Instant::now(), next: Instant::now(), peers: Arc::default() });
         Ok((Self { wireguard, devices, last_read, sharing: Mutex::default() }, flows))

@@ -72,8 +72,8 @@ pub(super) async fn open(
 ) -> Result<Opened, TunnelError> {
     let opened = match config.backend {
         BackendChoice::Kernel => open_kernel(config, address, network).await,
-        BackendChoice::Tun => open_tun(config, address, network).await,
-        BackendChoice::InProcess => open_in_process(config, address).await,
+        BackendChoice::Tun => open_tun(config, address, network),
+        BackendChoice::InProcess => open_in_process(config, address),
         BackendChoice::Auto => return open_best(config, address, network).await,
     };
     opened.inspect(|opened| log_backend(opened, ""))
@@ -102,7 +102,7 @@ async fn open_best(
 async fn reopen_in_process(config: &TunnelConfig, address: Ipv4Addr) -> Result<Opened, TunnelError> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     loop {
-        match open_in_process(config, address).await {
+        match open_in_process(config, address) {
             Err(TunnelError::Listen { .. }) if Instant::now() < deadline => {
                 sleep(RELEASE_TIMEOUT / 100).await
             }
@@ -127,10 +127,10 @@ async fn open_first_available(
         format!("it can't listen only on {}", config.listen.ip())
     };
     let kernel_problem = format!("kernel: {kernel}");
-    match open_tun(config, address, network).await {
+    match open_tun(config, address, network) {
         Err(TunnelError::Interface { source, .. }) if !is_configuration_error(&source) => {
             let why = format!("{kernel_problem}; tun: {source}");
-            open_in_process(config, address).await.map(|opened| (opened, why))
+            open_in_process(config, address).map(|opened| (opened, why))
         }
         other => other.map(|opened| (opened, kernel_problem)),
     }
@@ -186,31 +186,31 @@ async fn open_kernel(
     })
 }
 
-async fn open_tun(config: &TunnelConfig, address: Ipv4Addr, network: Ipv4Net) -> Result<Opened, TunnelError> {
+fn open_tun(config: &TunnelConfig, address: Ipv4Addr, network: Ipv4Net) -> Result<Opened, TunnelError> {
     check_name(&config.interface)?;
     let (socket, listen) = bind(config)?;
     let filter = PacketFilter::new(address);
     let (to_tun, from_tun) =
         wireguard::open_tun(&config.interface, address, network, config.mtu, Arc::clone(&filter))?;
-    let device = Userspace::start(socket, &config.key, to_tun, from_tun).await?;
+    let device = Userspace::start(socket, &config.key, to_tun, from_tun)?;
     Ok(Opened {
         backend: Backend::Tun,
         listen,
-        device: Device::Tun(device),
+        device: Device::Userspace(device),
         node_network: NodeNetwork::Interface { name: config.interface.clone(), filter: Some(filter) },
         probes: ProbePort::interface(&config.interface, address)?,
     })
 }
 
-async fn open_in_process(config: &TunnelConfig, address: Ipv4Addr) -> Result<Opened, TunnelError> {
+fn open_in_process(config: &TunnelConfig, address: Ipv4Addr) -> Result<Opened, TunnelError> {
     let (socket, listen) = bind(config)?;
     let (stack, queues) = Stack::new(address, config.mtu);
     let from_stack = FromStack::new(queues.out, config.mtu).with_probes(queues.out_probes);
-    let device = Userspace::start(socket, &config.key, ToStack(stack.clone()), from_stack).await?;
+    let device = Userspace::start(socket, &config.key, ToStack(stack.clone()), from_stack)?;
     Ok(Opened {
         backend: Backend::InProcess,
         listen,
-        device: Device::InProcess(device),
+        device: Device::Userspace(device),
         node_network: NodeNetwork::Stack(stack.clone()),
         probes: ProbePort::Stack(stack, queues.probes),
     })

@@ -46,35 +46,35 @@ pub(super) async fn open(
     mtu: u16,
 ) -> Result<OpenedNetwork, TunnelError> {
     let (program, required) = match backend {
-        SiteBackend::InProcess => return open_stack(socket, key, address, mtu).await,
+        SiteBackend::InProcess => return open_stack(socket, key, address, mtu),
         SiteBackend::Tun(program) => (program, true),
         SiteBackend::Auto(program) => (program, false),
     };
     match Interface::open(program, address, mtu).await {
         Ok(opened) => {
             tracing::info!(backend = %Backend::Tun, "selected a tunnel backend");
-            open_interface(opened, socket, key).await
+            open_interface(opened, socket, key)
         }
         Err(error) if required => Err(TunnelError::Namespace(error)),
         Err(error) => {
             tracing::info!(backend = %Backend::InProcess, rejected = %format!("tun: {error}"), "selected a tunnel backend");
-            open_stack(socket, key, address, mtu).await
+            open_stack(socket, key, address, mtu)
         }
     }
 }
 
-async fn open_interface(
+fn open_interface(
     opened: Opened,
     socket: BoundSocket,
     key: &SecretKey,
 ) -> Result<OpenedNetwork, TunnelError> {
     let (to_tun, from_tun) = opened.packets;
-    let device = Device::Tun(Userspace::start(socket, key, to_tun, from_tun).await?);
+    let device = Device::Userspace(Userspace::start(socket, key, to_tun, from_tun)?);
     let network = SiteNetwork::Interface(opened.interface);
     Ok(OpenedNetwork { network, device, accepted: Flows::Interface(opened.accepted), probes: opened.probes })
 }
 
-async fn open_stack(
+fn open_stack(
     socket: BoundSocket,
     key: &SecretKey,
     address: Ipv4Addr,
@@ -82,7 +82,7 @@ async fn open_stack(
 ) -> Result<OpenedNetwork, TunnelError> {
     let (stack, queues) = Stack::new(address, mtu);
     let from_stack = FromStack::new(queues.out, mtu).with_probes(queues.out_probes);
-    let device = Device::InProcess(Userspace::start(socket, key, ToStack(stack.clone()), from_stack).await?);
+    let device = Device::Userspace(Userspace::start(socket, key, ToStack(stack.clone()), from_stack)?);
     let accepted = Flows::Stack(queues.accepted);
     Ok(OpenedNetwork { network: SiteNetwork::Stack(stack), device, accepted, probes: queues.probes })
 }

@@ -54,6 +54,10 @@ impl HandshakeLimiter {
     }
 }
 
+pub(super) fn is_initiation(datagram: &[u8]) -> bool {
+    index(datagram, INITIATION, 4).is_some()
+}
+
 /// The first bytes and the length of a message.
 #[derive(Clone, Copy)]
 struct MessageType {

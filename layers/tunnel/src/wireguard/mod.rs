@@ -1,6 +1,6 @@
 //! The WireGuard device at one side of a tunnel, with all its implementations.
 //!
-//! A device is either that of the `kernel`, with `link` and `firewall`, or in `userspace`, with its own `socket`. Both
+//! A device is either that of the `kernel`, with `link` and `firewall`, or in `userspace`, with its own `socket` and `peers`. Both
 //! restrict what a site can send to a node: the first with nftables, the second with `packet_filter`. Only a device in
 //! userspace needs `handshakes` to limit the work that strangers can cause.
 
@@ -11,6 +11,8 @@ mod link;
 #[cfg(test)]
 mod namespace;
 mod packet_filter;
+mod peers;
+mod receive;
 mod send;
 mod socket;
 mod socket_set;
@@ -31,8 +33,8 @@ pub(crate) use self::{
     link::is_interface_gone,
     packet_filter::{OpenPort, PacketFilter},
     socket::{BoundSocket, HandshakeReplies, HandshakeReply, bind, bind_any},
-    tun::{FromTun, ToTun, open_tun},
-    userspace::{FromStack, ToStack, Userspace},
+    tun::open_tun,
+    userspace::{FromStack, PacketSink, ToStack, Userspace},
 };
 use crate::error::TunnelError;
 
@@ -73,8 +75,7 @@ pub(crate) struct PeerState {
 /// A WireGuard device.
 pub(crate) enum Device {
     Kernel(KernelDevice),
-    Tun(Userspace<ToTun, FromTun>),
-    InProcess(Userspace<ToStack, FromStack>),
+    Userspace(Userspace),
 }
 
 impl Device {
@@ -84,8 +85,7 @@ impl Device {
         }
         match self {
             Self::Kernel(device) => device.change(change).await,
-            Self::Tun(device) => device.change(change).await,
-            Self::InProcess(device) => device.change(change).await,
+            Self::Userspace(device) => device.change(change).await,
         }
     }
 
@@ -94,16 +94,14 @@ impl Device {
         match self {
             // The kernel updates an existing peer.
             Self::Kernel(device) => device.change(PeerChange { remove: Vec::new(), add: vec![peer] }).await,
-            Self::Tun(device) => device.set_endpoint(peer).await,
-            Self::InProcess(device) => device.set_endpoint(peer).await,
+            Self::Userspace(device) => device.set_endpoint(peer).await,
         }
     }
 
     pub(crate) async fn read(&self) -> Result<Vec<PeerState>, TunnelError> {
         match self {
             Self::Kernel(device) => device.read().await,
-            Self::Tun(device) => device.read().await,
-            Self::InProcess(device) => device.read().await,
+            Self::Userspace(device) => device.read().await,
         }
     }
 
@@ -111,7 +109,7 @@ impl Device {
     pub(crate) async fn keep_filter(&self) -> TunnelError {
         match self {
             Self::Kernel(device) => device.keep_filter().await,
-            Self::Tun(_) | Self::InProcess(_) => std::future::pending().await,
+            Self::Userspace(_) => std::future::pending().await,
         }
     }
 
@@ -119,8 +117,7 @@ impl Device {
     pub(crate) async fn close(&self) {
         match self {
             Self::Kernel(device) => device.close().await,
-            Self::Tun(device) => device.close().await,
-            Self::InProcess(device) => device.close().await,
+            Self::Userspace(device) => device.close().await,
         }
     }
 }

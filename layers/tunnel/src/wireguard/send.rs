@@ -14,17 +14,13 @@ use std::{
     },
 };
 
-use gotatun::{
-    packet::Packet,
-    udp::{UdpSend, socket::UdpSocket},
-};
 use nix::{
     errno::Errno,
-    sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg},
+    sys::socket::{ControlMessage, MsgFlags, MultiHeaders, SockaddrStorage, sendmmsg, sendmsg},
 };
 use tokio::io::Interest;
 
-use super::{handshakes::HandshakeLimiter, socket_set::SocketSet};
+use super::{handshakes::HandshakeLimiter, peers::Datagram, socket_set::SocketSet};
 
 /// Maximum number of datagrams in a batch. All kernels with segmentation support it (`UDP_MAX_SEGMENTS`, linux/udp.h).
 const BATCH_MAX: usize = 64;
@@ -33,7 +29,7 @@ const BATCH_BYTES_MAX: usize = 65_000;
 
 /// The sending side of a socket.
 #[derive(Clone)]
-pub(crate) struct Sender {
+pub(super) struct Sender {
     sockets: Arc<SocketSet>,
     /// Set if the kernel or the network interface does not support segmentation.
     segmentation_disabled: Arc<AtomicBool>,
@@ -45,7 +41,38 @@ impl Sender {
         Self { sockets, segmentation_disabled: Arc::default(), handshakes }
     }
 
-    async fn send_batch(&self, packets: &[(Packet, SocketAddr)]) -> io::Result<()> {
+    /// Sends and removes the datagrams, in their order.
+    pub(super) async fn send(&self, datagrams: &mut Vec<Datagram>) {
+        datagrams.iter().for_each(|(datagram, _)| self.handshakes.record_response(datagram));
+        let all: Vec<(usize, SocketAddr)> =
+            datagrams.iter().map(|(datagram, to)| (datagram.len(), *to)).collect();
+        let mut sent = 0;
+        let mut start = 0;
+        for length in batches(&all) {
+            let end = start + length;
+            if length > 1 && !self.segmentation_disabled.load(Ordering::Relaxed) {
+                self.send_unsegmented(&datagrams[sent..start]).await;
+                sent = match self.send_batch(&datagrams[start..end]).await {
+                    Ok(()) => end,
+                    Err(error) => {
+                        self.record_failure(&error);
+                        start
+                    }
+                };
+            }
+            start = end;
+        }
+        self.send_unsegmented(&datagrams[sent..]).await;
+        datagrams.clear();
+    }
+
+    fn record_failure(&self, error: &io::Error) {
+        if is_unsupported(error) && !self.segmentation_disabled.swap(true, Ordering::Relaxed) {
+            tracing::info!(%error, "UDP segmentation offload is not available, sending WireGuard datagrams one by one");
+        }
+    }
+
+    async fn send_batch(&self, packets: &[Datagram]) -> io::Result<()> {
         let Some((first, to)) = packets.first() else { return Ok(()) };
         let size = u16::try_from(first.len()).map_err(|_| Errno::EMSGSIZE)?;
         let slices: Vec<IoSlice<'_>> = packets.iter().map(|(packet, _)| IoSlice::new(packet)).collect();
@@ -54,91 +81,35 @@ impl Sender {
         socket.async_io(Interest::WRITABLE, || send_segmented(socket.as_raw_fd(), &slices, size, &to)).await
     }
 
-    /// Sends and removes the datagrams, with one system call for each socket.
-    async fn send_unsegmented(
-        &self,
-        buffer: &mut <UdpSocket as UdpSend>::SendManyBuf,
-        packets: &mut Vec<(Packet, SocketAddr)>,
-    ) {
-        while let Some(position) = packets.first().map(|(_, to)| self.sockets.position_for(*to)) {
-            let others: Vec<_> =
-                packets.extract_if(1.., |(_, to)| self.sockets.position_for(*to) != position).collect();
-            // One destination without a route ends the call. WireGuard ignores the datagrams that it receives twice.
-            if self.sockets.all()[position].send_many_to(buffer, packets).await.is_err() {
-                self.send_one_by_one(packets).await;
+    /// Sends datagrams of any length, with one system call for those of the same socket.
+    async fn send_unsegmented(&self, datagrams: &[Datagram]) {
+        let position = |(_, to): &Datagram| self.sockets.position_for(*to);
+        for mut rest in datagrams.chunk_by(|one, next| position(one) == position(next)) {
+            while let Some((_, to)) = rest.first() {
+                let socket = self.sockets.socket_for(*to).socket();
+                let batch = &rest[..rest.len().min(BATCH_MAX)];
+                let sent = socket.async_io(Interest::WRITABLE, || send_each(socket.as_raw_fd(), batch)).await;
+                // A datagram that can't be sent is lost, as on any network. Others might have another route.
+                let sent =
+                    sent.inspect_err(|error| tracing::trace!(%to, %error, "failed to send a datagram"));
+                rest = &rest[sent.unwrap_or(1).max(1)..];
             }
-            packets.clear();
-            packets.extend(others);
         }
     }
+}
 
-    async fn send_one_by_one(&self, packets: &[(Packet, SocketAddr)]) {
-        for (packet, to) in packets {
-            // A datagram that can't be sent is lost, as on any network. Others might have another route.
-            if let Err(error) = self.sockets.socket_for(*to).socket().send_to(packet, to).await {
-                tracing::trace!(%to, %error, "failed to send a datagram");
-            }
-        }
-    }
+/// Returns how many of the datagrams were sent. An error concerns the first one.
+fn send_each(socket: RawFd, datagrams: &[Datagram]) -> io::Result<usize> {
+    let slices: Vec<_> = datagrams.iter().map(|(datagram, _)| [IoSlice::new(datagram)]).collect();
+    let destinations: Vec<_> = datagrams.iter().map(|(_, to)| Some(SockaddrStorage::from(*to))).collect();
+    let mut headers = MultiHeaders::preallocate(datagrams.len(), None);
+    Ok(sendmmsg(socket, &mut headers, &slices, &destinations, [], MsgFlags::MSG_DONTWAIT)?.count())
 }
 
 fn send_segmented(socket: RawFd, slices: &[IoSlice<'_>], size: u16, to: &SockaddrStorage) -> io::Result<()> {
     let segments = [ControlMessage::UdpGsoSegments(&size)];
     sendmsg(socket, slices, &segments, MsgFlags::MSG_DONTWAIT, Some(to))?;
     Ok(())
-}
-
-impl UdpSend for Sender {
-    type SendManyBuf = <UdpSocket as UdpSend>::SendManyBuf;
-
-    async fn send_to(&self, packet: Packet, destination: SocketAddr) -> io::Result<()> {
-        self.handshakes.record_response(&packet);
-        self.sockets.socket_for(destination).send_to(packet, destination).await
-    }
-
-    fn max_number_of_packets_to_send(&self) -> usize {
-        self.sockets.all()[0].max_number_of_packets_to_send()
-    }
-
-    async fn send_many_to(
-        &self,
-        buffer: &mut Self::SendManyBuf,
-        packets: &mut Vec<(Packet, SocketAddr)>,
-    ) -> io::Result<()> {
-        packets.iter().for_each(|(packet, _)| self.handshakes.record_response(packet));
-        let all: Vec<(usize, SocketAddr)> = packets.iter().map(|(packet, to)| (packet.len(), *to)).collect();
-        let batches = batches(&all);
-        if self.segmentation_disabled.load(Ordering::Relaxed) || batches.iter().all(|length| *length == 1) {
-            self.send_unsegmented(buffer, packets).await;
-            return Ok(());
-        }
-        let mut rest = &packets[..];
-        for length in batches {
-            let (batch, remaining) = rest.split_at(length);
-            rest = remaining;
-            if length == 1 {
-                self.send_one_by_one(batch).await;
-            } else if let Err(error) = self.send_batch(batch).await {
-                if is_unsupported(&error) && !self.segmentation_disabled.swap(true, Ordering::Relaxed) {
-                    tracing::info!(
-                        %error,
-                        "UDP segmentation offload is not available, sending WireGuard datagrams one by one"
-                    );
-                }
-                self.send_one_by_one(batch).await;
-            }
-        }
-        packets.clear();
-        Ok(())
-    }
-
-    fn local_addr(&self) -> io::Result<Option<SocketAddr>> {
-        UdpSocket::local_addr(&self.sockets.all()[0]).map(Some)
-    }
-
-    fn set_fwmark(&self, mark: u32) -> io::Result<()> {
-        self.sockets.all().iter().try_for_each(|socket| socket.set_fwmark(mark))
-    }
 }
 
 /// Whether the error means that segmentation is never possible, because the interface (`EIO`) or the kernel does not
@@ -173,6 +144,8 @@ fn batches(datagrams: &[(usize, SocketAddr)]) -> Vec<usize> {
 
 #[cfg(test)]
 mod tests {
+    use gotatun::{packet::Packet, udp::socket::UdpSocket};
+
     use super::*;
 
     #[test]
@@ -209,7 +182,7 @@ mod tests {
         let sent: Vec<Vec<u8>> =
             (1..=9_u8).map(|number| vec![number; if number == 9 { 10 } else { 1000 }]).collect();
         let mut packets = sent.iter().map(|bytes| (Packet::copy_from(&bytes[..]), to)).collect();
-        sender.send_many_to(&mut Default::default(), &mut packets).await.unwrap();
+        sender.send(&mut packets).await;
         assert!(packets.is_empty());
         let mut buffer = [0; 2000];
         for expected in sent {

@@ -2,28 +2,24 @@
 //!
 //! It is bound before the device is created, so that a port conflict gives a clear error at startup. It has a large
 //! receive buffer. Without it, bursts are lost, and TCP inside the tunnel loses most of its throughput (measured: a
-//! factor of five). After a receive error, the device continues, because network errors can be temporary.
+//! factor of five).
 
 use std::{
     collections::VecDeque,
     io,
     net::{Ipv6Addr, SocketAddr},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
-use futures_util::FutureExt as _;
-use gotatun::{
-    packet::{Packet, PacketBufPool},
-    udp::{
-        UdpRecv, UdpTransportFactory, UdpTransportFactoryParams,
-        socket::{SockOpt, UdpSocket},
-    },
+use gotatun::udp::{
+    UdpRecv as _,
+    socket::{SockOpt, UdpSocket},
 };
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
 
-use super::{handshakes::HandshakeLimiter, send::Sender, socket_set::SocketSet};
+use super::{handshakes::HandshakeLimiter, receive::Receiver, send::Sender, socket_set::SocketSet};
 
 /// Requested size of the receive and send buffers, in bytes. Without privileges, the limit is `net.core.rmem_max`.
 const BUFFER: usize = 7 << 20;
@@ -36,9 +32,6 @@ const COOKIE_REPLY_LENGTH: usize = 64;
 
 /// Maximum number of stored replies. A site has only few nodes.
 const REPLIES_MAX: usize = 16;
-
-/// Pause after a receive error, so that a permanent error does not cause a busy loop.
-const ERROR_PAUSE: Duration = Duration::from_millis(200);
 
 /// Binds a socket to this address.
 pub(crate) fn bind(address: SocketAddr) -> io::Result<BoundSocket> {
@@ -88,6 +81,13 @@ impl BoundSocket {
     pub(crate) fn handshake_replies(&self) -> HandshakeReplies {
         self.handshake_replies.clone()
     }
+
+    pub(super) fn split(self) -> io::Result<(Sender, Receiver)> {
+        let sockets = Arc::new(SocketSet::new(self.sockets)?);
+        let handshakes = HandshakeLimiter::default();
+        let sender = Sender::new(Arc::clone(&sockets), handshakes.clone());
+        Ok((sender, Receiver::new(sockets, self.handshake_replies, handshakes, self.port_test)))
+    }
 }
 
 /// A reply to a handshake. It shows that the peer is up, even if there is no session yet.
@@ -116,7 +116,7 @@ pub(crate) struct HandshakeReplies(Arc<Mutex<VecDeque<(SocketAddr, HandshakeRepl
 
 impl HandshakeReplies {
     /// Records the datagram if it is a handshake reply.
-    fn record(&self, datagram: &[u8], from: SocketAddr) {
+    pub(super) fn record(&self, datagram: &[u8], from: SocketAddr) {
         let Some(reply) = HandshakeReply::of(datagram) else { return };
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         let mut replies = self.0.lock();
@@ -150,101 +150,10 @@ fn is_same_address(from: SocketAddr, end: SocketAddr) -> bool {
     (from.ip(), from.port()) == (end.ip().to_canonical(), end.port())
 }
 
-impl UdpTransportFactory for BoundSocket {
-    type Send = Sender;
-    type Recv = Receiver;
-
-    async fn bind(&mut self, _: &UdpTransportFactoryParams) -> io::Result<(Sender, Receiver)> {
-        let sockets = Arc::new(SocketSet::new(std::mem::take(&mut self.sockets))?);
-        let handshakes = HandshakeLimiter::default();
-        let sender = Sender::new(Arc::clone(&sockets), handshakes.clone());
-        Ok((
-            sender,
-            Receiver {
-                sockets,
-                position: 0,
-                handshake_replies: self.handshake_replies.clone(),
-                handshakes,
-                port_test: self.port_test,
-            },
-        ))
-    }
-}
-
-/// The receiving side. It continues after errors.
-pub(crate) struct Receiver {
-    sockets: Arc<SocketSet>,
-    /// The socket that was read last.
-    position: usize,
-    handshake_replies: HandshakeReplies,
-    handshakes: HandshakeLimiter,
-    port_test: Option<&'static [u8]>,
-}
-
-impl Receiver {
-    /// Returns a socket that might have a datagram. Don't wait for it: the next datagram can arrive at another one.
-    async fn next_socket(&mut self) -> UdpSocket {
-        self.position = self.sockets.readable(self.position).await;
-        self.sockets.all()[self.position].clone()
-    }
-
-    /// Records handshake replies, and returns whether to pass the datagram to the device.
-    fn accept(&self, datagram: &[u8], from: SocketAddr) -> bool {
-        if self.port_test.is_some_and(|start| datagram.starts_with(start)) {
-            // The other node repeats its test.
-            let _ = socket2::SockRef::from(self.sockets.all()[self.position].socket())
-                .send_to(&[0], &from.into());
-            return false;
-        }
-        self.handshake_replies.record(datagram, from);
-        self.sockets.record(from, self.position);
-        self.handshakes.accept(datagram)
-    }
-}
-
-impl UdpRecv for Receiver {
-    type RecvManyBuf = <UdpSocket as UdpRecv>::RecvManyBuf;
-
-    async fn recv_from(&mut self, pool: &mut PacketBufPool) -> io::Result<(Packet, SocketAddr)> {
-        loop {
-            let received = self.next_socket().await.recv_from(pool).now_or_never();
-            match received {
-                Some(Ok((packet, from))) if self.accept(&packet, from) => return Ok((packet, from)),
-                Some(Ok(_)) | None => {}
-                Some(Err(error)) => pause(&error).await,
-            }
-        }
-    }
-
-    async fn recv_many_from(
-        &mut self,
-        buffer: &mut Self::RecvManyBuf,
-        pool: &mut PacketBufPool,
-        packets: &mut Vec<(Packet, SocketAddr)>,
-    ) -> io::Result<()> {
-        let received = loop {
-            if let Some(received) =
-                self.next_socket().await.recv_many_from(buffer, pool, packets).now_or_never()
-            {
-                break received;
-            }
-        };
-        // The device always passes an empty list.
-        match received {
-            Ok(()) => packets.retain(|(packet, from)| self.accept(packet, *from)),
-            Err(error) => pause(&error).await,
-        }
-        Ok(())
-    }
-}
-
-async fn pause(error: &io::Error) {
-    tracing::warn!(%error, "cannot receive WireGuard datagrams, trying again");
-    tokio::time::sleep(ERROR_PAUSE).await;
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn datagram(kind: u8, length: usize) -> Vec<u8> {
@@ -255,18 +164,16 @@ mod tests {
 
     #[tokio::test]
     async fn each_peer_gets_its_reply_from_the_address_that_it_uses() {
-        use gotatun::udp::UdpSend as _;
         let mut bound = bind(([127, 0, 0, 1], 0).into()).unwrap();
         bound.add(([127, 0, 0, 2], 0).into()).unwrap();
         let addresses: Vec<_> = bound.sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
-        let parameters = UdpTransportFactoryParams { addr: None, port: 0, fwmark: None };
-        let (sender, mut receiver) = bound.bind(&parameters).await.unwrap();
+        let (sender, mut receiver) = bound.split().unwrap();
         let peer = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let mut pool = PacketBufPool::new(4);
         for address in [addresses[1], addresses[0], addresses[1], addresses[1]] {
             peer.send_to(b"hello", address).await.unwrap();
-            let mut packets = vec![receiver.recv_from(&mut pool).await.unwrap()];
-            sender.send_many_to(&mut Default::default(), &mut packets).await.unwrap();
+            let mut packets = Vec::new();
+            receiver.receive(&mut packets).await;
+            sender.send(&mut packets).await;
             assert_eq!(peer.recv_from(&mut [0; 8]).await.unwrap(), (5, address));
         }
     }

@@ -1,111 +1,197 @@
-//! Userspace WireGuard (gotatun) with a TUN interface or the in-process stack.
+//! Userspace WireGuard with a TUN interface or the in-process stack.
+//!
+//! One task for each direction moves whole batches: it reads them, lets [`Peers`] encrypt or decrypt them, and writes them. There is no
+//! queue between these steps, so the bytes stay in the processor's cache, and a backlog waits in the socket or the interface. gotatun's
+//! own device passes each packet through three tasks, which costs more than its encryption.
+//!
+//! Handshakes that others start have their own task and queue, because each costs as much as hundreds of packets.
 
-use std::{future::poll_fn, io, net::IpAddr, task::Poll};
+use std::{future::poll_fn, io, sync::Arc, task::Poll, time::Duration};
 
 use bytes::BytesMut;
-use gotatun::{
-    device::{Device, DeviceBuilder, Peer as DevicePeer},
-    packet::{Ip, Packet, PacketBufPool},
-    tun::{IpRecv, IpSend, MtuWatcher},
-    x25519::PublicKey,
+use gotatun::packet::Packet;
+use tokio::{
+    sync::{RwLock, mpsc},
+    task::{JoinSet, coop::consume_budget, yield_now},
 };
-use pangolin_core::model::record::TunnelKey;
-use tokio::sync::{RwLock, mpsc};
 
-use super::{Peer, PeerChange, PeerState, socket::BoundSocket};
+use super::{
+    Peer, PeerChange, PeerState,
+    handshakes::is_initiation,
+    peers::{Datagram, Decrypted, Peers},
+    receive::Receiver,
+    send::Sender,
+    socket::BoundSocket,
+};
 use crate::{error::TunnelError, key::SecretKey, stack::Stack};
 
-/// Number of packets that the device gets at once.
-const BATCH: usize = 64;
+/// Number of packets after which a task lets others run. Sources stop reading at about this number.
+pub(super) const BATCH: usize = 128;
+/// Number of handshakes that can wait. `handshakes` keeps the queue much shorter.
+const HANDSHAKE_QUEUE: usize = 4096;
+/// Interval of the timers of the protocol, whose shortest one takes five seconds.
+const TIMER_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Receives the decrypted packets. An error stops this direction.
+pub(crate) trait PacketSink: Send + 'static {
+    /// Takes all packets out of the list.
+    fn write(&mut self, packets: &mut Vec<Packet>) -> impl Future<Output = io::Result<()>> + Send;
+}
+
+/// Supplies the packets to encrypt. An error stops this direction.
+pub(crate) trait PacketSource: Send + 'static {
+    /// Waits for packets, and adds those that are ready to the empty list.
+    fn read(&mut self, packets: &mut Vec<Packet>) -> impl Future<Output = io::Result<()>> + Send;
+
+    fn mtu(&self) -> u16;
+}
 
 /// A userspace device; none after it was closed.
-pub(crate) struct Userspace<Tx: IpSend, Rx: IpRecv>(RwLock<Option<Device<(BoundSocket, Tx, Rx)>>>);
+pub(crate) struct Userspace(RwLock<Option<Running>>);
 
-impl<Tx: IpSend, Rx: IpRecv> Userspace<Tx, Rx> {
-    pub(crate) async fn start(
+struct Running {
+    peers: Arc<Peers>,
+    /// They own the socket and the interface.
+    tasks: JoinSet<()>,
+}
+
+impl Userspace {
+    pub(crate) fn start(
         socket: BoundSocket,
         key: &SecretKey,
-        ip_tx: Tx,
-        ip_rx: Rx,
+        sink: impl PacketSink,
+        source: impl PacketSource,
     ) -> Result<Self, TunnelError> {
-        let device = DeviceBuilder::new()
-            .with_udp(socket)
-            .with_ip_pair(ip_tx, ip_rx)
-            .with_private_key(key.secret())
-            .build()
-            .await
-            .map_err(device_error)?;
-        // A device without peers is inactive until it is reconfigured. Clearing the empty list does that.
-        device.clear_peers().await.map_err(device_error)?;
-        Ok(Self(RwLock::new(Some(device))))
+        let (sender, receiver) = socket.split().map_err(|error| TunnelError::Device(error.to_string()))?;
+        let peers = Arc::new(Peers::new(key, source.mtu()));
+        let (initiations, waiting) = mpsc::channel(HANDSHAKE_QUEUE);
+        let worker = Worker { peers: Arc::clone(&peers), sender };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(worker.clone().send_packets(source));
+        tasks.spawn(worker.clone().receive_packets(receiver, sink, initiations));
+        tasks.spawn(worker.clone().answer_handshakes(waiting));
+        tasks.spawn(worker.run_timers());
+        Ok(Self(RwLock::new(Some(Running { peers, tasks }))))
+    }
+
+    async fn peers(&self) -> Result<Arc<Peers>, TunnelError> {
+        self.0.read().await.as_ref().map(|running| Arc::clone(&running.peers)).ok_or(TunnelError::Closed)
     }
 
     pub(crate) async fn change(&self, change: PeerChange) -> Result<(), TunnelError> {
-        let device = self.0.read().await;
-        let device = device.as_ref().ok_or(TunnelError::Closed)?;
-        for key in &change.remove {
-            device.remove_peer(&public(*key)).await.map_err(device_error)?;
-        }
+        let peers = self.peers().await?;
+        change.remove.into_iter().for_each(|key| peers.remove(key));
         for peer in change.add {
-            device.add_or_update_peer(device_peer(&peer)).await.map_err(device_error)?;
+            peers.insert(peer);
+            consume_budget().await;
         }
         Ok(())
     }
 
     /// Changes the endpoint of a peer. Its session continues.
     pub(crate) async fn set_endpoint(&self, peer: Peer) -> Result<(), TunnelError> {
-        let device = self.0.read().await;
-        let device = device.as_ref().ok_or(TunnelError::Closed)?;
-        let key = public(peer.key);
-        let changed = device
-            .write(async |device| device.modify_peer(&key, |known| known.set_endpoint(peer.endpoint)).await)
-            .await;
-        changed.map(drop).map_err(device_error)
+        self.peers().await?.set_endpoint(peer.key, peer.endpoint);
+        Ok(())
     }
 
     pub(crate) async fn read(&self) -> Result<Vec<PeerState>, TunnelError> {
-        let device = self.0.read().await;
-        let peers = device.as_ref().ok_or(TunnelError::Closed)?.peers().await;
-        Ok(peers
-            .into_iter()
-            .map(|state| PeerState {
-                key: TunnelKey(state.peer.public_key.to_bytes()),
-                endpoint: state.peer.endpoint,
-                last_handshake: state.stats.last_handshake,
-                received: state.stats.rx_bytes as u64,
-                sent: state.stats.tx_bytes as u64,
-            })
-            .collect())
+        Ok(self.peers().await?.states())
     }
 
     pub(crate) async fn close(&self) {
-        let device = self.0.write().await.take();
-        if let Some(device) = device {
-            device.stop().await;
+        let running = self.0.write().await.take();
+        if let Some(mut running) = running {
+            running.tasks.shutdown().await;
         }
     }
 }
 
-fn public(key: TunnelKey) -> PublicKey {
-    PublicKey::from(key.0)
+/// One of the tasks of a device.
+#[derive(Clone)]
+struct Worker {
+    peers: Arc<Peers>,
+    sender: Sender,
 }
 
-fn device_peer(peer: &Peer) -> DevicePeer {
-    let mut device_peer = DevicePeer::new(public(peer.key)).with_allowed_ip(IpAddr::V4(peer.address).into());
-    device_peer.endpoint = peer.endpoint;
-    device_peer
+impl Worker {
+    async fn send_packets(self, mut source: impl PacketSource) {
+        let mut packets = Vec::new();
+        let mut datagrams = Vec::new();
+        let mut turn = Turn::default();
+        loop {
+            if let Err(error) = source.read(&mut packets).await {
+                return tracing::warn!(%error, "failed to read packets for WireGuard; the device stops sending");
+            }
+            let count = packets.len();
+            self.peers.encrypt(packets.drain(..), &mut datagrams);
+            self.sender.send(&mut datagrams).await;
+            turn.count(count).await;
+        }
+    }
+
+    async fn receive_packets(
+        self,
+        mut receiver: Receiver,
+        mut sink: impl PacketSink,
+        initiations: mpsc::Sender<Datagram>,
+    ) {
+        let mut datagrams = Vec::new();
+        let mut results = Decrypted::default();
+        let mut turn = Turn::default();
+        loop {
+            receiver.receive(&mut datagrams).await;
+            let count = datagrams.len();
+            for (initiation, source) in datagrams.extract_if(.., |(datagram, _)| is_initiation(datagram)) {
+                // The original shares its buffer with other datagrams. If the queue is full, the sender tries again.
+                let _ = initiations.try_send((Packet::copy_from(&initiation[..]), source));
+            }
+            self.peers.decrypt(datagrams.drain(..), &mut results);
+            self.sender.send(&mut results.replies).await;
+            if let Err(error) = sink.write(&mut results.packets).await {
+                return tracing::warn!(%error, "failed to deliver packets from WireGuard; the device stops receiving");
+            }
+            turn.count(count).await;
+        }
+    }
+
+    async fn answer_handshakes(self, mut initiations: mpsc::Receiver<Datagram>) {
+        let mut results = Decrypted::default();
+        while let Some(initiation) = initiations.recv().await {
+            self.peers.decrypt(std::iter::once(initiation), &mut results);
+            self.sender.send(&mut results.replies).await;
+        }
+    }
+
+    async fn run_timers(self) {
+        let mut datagrams = Vec::new();
+        loop {
+            self.peers.run_timers(&mut datagrams);
+            self.sender.send(&mut datagrams).await;
+            tokio::time::sleep(TIMER_INTERVAL).await;
+        }
+    }
 }
 
-fn device_error(error: gotatun::device::Error) -> TunnelError {
-    TunnelError::Device(error.to_string())
+/// The packets that a task has handled since it has let others run. The runtime counts only system calls.
+#[derive(Default)]
+struct Turn(usize);
+
+impl Turn {
+    async fn count(&mut self, packets: usize) {
+        self.0 += packets;
+        if self.0 >= BATCH {
+            self.0 = 0;
+            yield_now().await;
+        }
+    }
 }
 
 /// Passes decrypted packets to the in-process stack.
 pub(crate) struct ToStack(pub Stack);
 
-impl IpSend for ToStack {
-    async fn send(&mut self, packet: Packet<Ip>) -> io::Result<()> {
-        self.0.input(&packet.into_bytes());
+impl PacketSink for ToStack {
+    async fn write(&mut self, packets: &mut Vec<Packet>) -> io::Result<()> {
+        packets.drain(..).for_each(|packet| self.0.input(&packet));
         Ok(())
     }
 }
@@ -129,11 +215,8 @@ impl FromStack {
     }
 }
 
-impl IpRecv for FromStack {
-    async fn recv<'a>(
-        &'a mut self,
-        _: &mut PacketBufPool,
-    ) -> io::Result<impl Iterator<Item = Packet<Ip>> + Send + 'a> {
+impl PacketSource for FromStack {
+    async fn read(&mut self, packets: &mut Vec<Packet>) -> io::Result<()> {
         let received = poll_fn(|cx| {
             if let Some(probes) = &mut self.probes {
                 let _ = probes.poll_recv_many(cx, &mut self.batch, BATCH);
@@ -144,12 +227,14 @@ impl IpRecv for FromStack {
             }
         });
         if received.await == 0 {
-            return Err(io::ErrorKind::BrokenPipe.into());
+            // The stack has ended, and its owner closes the device.
+            std::future::pending::<()>().await;
         }
-        Ok(self.batch.drain(..).filter_map(|bytes| Packet::from_bytes(bytes).try_into_ip().ok()))
+        packets.extend(self.batch.drain(..).map(Packet::from_bytes));
+        Ok(())
     }
 
-    fn mtu(&self) -> MtuWatcher {
-        MtuWatcher::new(self.mtu)
+    fn mtu(&self) -> u16 {
+        self.mtu
     }
 }

@@ -4,10 +4,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use gotatun::{
-    packet::{Packet, PacketBufPool},
-    tun::{IpRecv, IpSend},
-};
+use gotatun::packet::Packet;
 use smoltcp::{
     phy::ChecksumCapabilities,
     wire::{
@@ -22,6 +19,7 @@ use crate::{
     wireguard::{
         namespace::{has_nftables, inside_namespace},
         tun::{FromTun, ToTun, create_interface, open_interface},
+        userspace::{PacketSink as _, PacketSource as _},
     },
 };
 
@@ -45,18 +43,17 @@ async fn interface_names_with_special_characters_are_rejected() {
 struct Site {
     to: ToTun,
     from: FromTun,
-    pool: PacketBufPool,
 }
 
 impl Site {
     fn new() -> Self {
         let device = create_interface(NAME, OWN, Ipv4Addr::new(255, 255, 0, 0), 1280).unwrap();
         let (to, from) = open_interface(device, 1280).unwrap();
-        Self { to, from, pool: PacketBufPool::new(16) }
+        Self { to, from }
     }
 
     async fn send(&mut self, packet: BytesMut) {
-        self.to.send(Packet::from_bytes(packet).try_into_ip().unwrap()).await.unwrap();
+        self.to.write(&mut vec![Packet::from_bytes(packet)]).await.unwrap();
     }
 
     /// Sends a ping and returns all packets that arrive before the response. By then, all earlier packets have been
@@ -65,10 +62,10 @@ impl Site {
         self.send(ping(seq_no)).await;
         let mut before = Vec::new();
         loop {
-            let arrived =
-                tokio::time::timeout(TIMEOUT, self.from.recv(&mut self.pool)).await.expect("no pong");
-            for packet in arrived.unwrap() {
-                let packet = packet.into_bytes().to_vec();
+            let mut arrived = Vec::new();
+            tokio::time::timeout(TIMEOUT, self.from.read(&mut arrived)).await.expect("no pong").unwrap();
+            for packet in arrived {
+                let packet = packet.to_vec();
                 if packet[0] >> 4 == 4
                     && packet[9] == 1
                     && packet[20] == 0

@@ -16,30 +16,29 @@ use std::{
     sync::Arc,
 };
 
-use gotatun::{
-    packet::{Ip, Packet, PacketBufPool},
-    tun::{IpRecv, IpSend, MtuWatcher},
-};
+use bytes::BytesMut;
+use gotatun::packet::Packet;
 use ipnet::Ipv4Net;
 use nix::{errno::Errno, sys::uio::writev, unistd::read};
 use tokio::{
     io::{Interest, unix::AsyncFd},
-    sync::mpsc,
+    task::coop::consume_budget,
 };
 
 pub(crate) use self::device::{create_interface, register, take_ownership};
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::merge::merge_bytes;
 use self::{frame::FRAME_HEADER, merge::merge, split::split};
-use super::{PacketFilter, link};
+use super::{
+    PacketFilter, link,
+    userspace::{BATCH, PacketSink, PacketSource},
+};
 use crate::error::TunnelError;
 
 /// Maximum length of a frame from the kernel: its header and the longest IP packet.
 const FRAME_MAX: usize = FRAME_HEADER + 65_535;
-/// Length of the queue to the kernel. The WireGuard device decrypts up to this number of packets in advance.
-const KERNEL_QUEUE: usize = 1024;
-/// Number of packets that are searched for mergeable ones: four times 64 KiB at the default MTU.
-const BATCH: usize = 256;
+/// WireGuard pads packets to a multiple of 16 bytes.
+const PADDING_MAX: usize = 15;
 
 /// Creates an active interface with the node's tunnel address and the route to the tunnel network. It disappears when
 /// the process ends for any reason. Packets from the tunnels have to pass the filter.
@@ -61,10 +60,8 @@ pub(crate) fn open_tun(
 /// them.
 pub(crate) fn open_interface(device: OwnedFd, mtu: u16) -> io::Result<(ToTun, FromTun)> {
     let device = Arc::new(register(device)?);
-    let (to_kernel, queue) = mpsc::channel(KERNEL_QUEUE);
-    tokio::spawn(write_all(Arc::clone(&device), queue));
-    let from = FromTun { device, frame: vec![0; FRAME_MAX].into_boxed_slice(), packets: Vec::new(), mtu };
-    Ok((ToTun { to_kernel, filter: None }, from))
+    let to = ToTun { device: Arc::clone(&device), filter: None, allowed: Vec::new() };
+    Ok((to, FromTun { device, frame: vec![0; FRAME_MAX].into_boxed_slice(), buffer: BytesMut::new(), mtu }))
 }
 
 /// Sets the other options of an interface from [`create_interface`].
@@ -75,42 +72,31 @@ pub(crate) fn configure_interface(name: &str) {
 }
 
 /// Passes decrypted packets to the kernel.
-///
-/// A separate task writes them. The WireGuard device delivers them one by one, and packets that arrive during a write
-/// can be merged.
 pub(crate) struct ToTun {
-    to_kernel: mpsc::Sender<Packet>,
+    device: Arc<AsyncFd<OwnedFd>>,
     /// None allows all packets, because only the tunnel ports are behind the interface.
     filter: Option<Arc<PacketFilter>>,
+    allowed: Vec<Packet>,
 }
 
-impl IpSend for ToTun {
-    async fn send(&mut self, packet: Packet<Ip>) -> io::Result<()> {
-        let packet = packet.into_bytes();
-        let passed = match &self.filter {
-            Some(filter) => filter.pass(packet),
-            None => Some(packet),
-        };
-        let Some(packet) = passed else { return Ok(()) };
-        // The same error as for a deleted interface. It stops the device.
-        self.to_kernel.send(packet).await.map_err(|_| Errno::EBADFD.into())
-    }
-}
-
-async fn write_all(device: Arc<AsyncFd<OwnedFd>>, mut queue: mpsc::Receiver<Packet>) {
-    let mut batch: Vec<Packet> = Vec::with_capacity(BATCH);
-    while queue.recv_many(&mut batch, BATCH).await > 0 {
-        for frame in merge(&mut batch) {
-            let slices = frame.slices(&batch);
-            let written = device.async_io(Interest::WRITABLE, |device| Ok(writev(device, &slices)?)).await;
-            match written {
+impl PacketSink for ToTun {
+    async fn write(&mut self, packets: &mut Vec<Packet>) -> io::Result<()> {
+        match &self.filter {
+            Some(filter) => self.allowed.extend(packets.drain(..).filter_map(|packet| filter.pass(packet))),
+            None => self.allowed.append(packets),
+        }
+        for frame in merge(&mut self.allowed) {
+            let slices = frame.slices(&self.allowed);
+            match self.device.async_io(Interest::WRITABLE, |device| Ok(writev(device, &slices)?)).await {
                 Ok(_) => {}
-                Err(error) if error.raw_os_error() == Some(Errno::EBADFD as i32) => return,
+                // The interface was deleted.
+                Err(error) if error.raw_os_error() == Some(Errno::EBADFD as i32) => return Err(error),
                 // Packets that the kernel rejects are lost, as on any network.
                 Err(error) => tracing::debug!(%error, "failed to write a packet to the interface"),
             }
         }
-        batch.clear();
+        self.allowed.clear();
+        Ok(())
     }
 }
 
@@ -118,32 +104,47 @@ async fn write_all(device: Arc<AsyncFd<OwnedFd>>, mut queue: mpsc::Receiver<Pack
 pub(crate) struct FromTun {
     device: Arc<AsyncFd<OwnedFd>>,
     frame: Box<[u8]>,
-    packets: Vec<Packet<Ip>>,
+    /// The packets of a batch are parts of this buffer, which is free again after their encryption.
+    buffer: BytesMut,
     mtu: u16,
 }
 
-impl IpRecv for FromTun {
-    async fn recv<'a>(
-        &'a mut self,
-        pool: &mut PacketBufPool,
-    ) -> io::Result<impl Iterator<Item = Packet<Ip>> + Send + 'a> {
-        while self.packets.is_empty() {
-            let Self { device, frame, packets, .. } = self;
-            let length =
-                device.async_io(Interest::READABLE, |device| Ok(read(device.as_fd(), frame)?)).await?;
-            split(&mut frame[..length], |header, payload| {
-                let mut packet = pool.get();
-                let bytes = packet.buf_mut();
-                bytes.clear();
-                bytes.extend_from_slice(header);
-                bytes.extend_from_slice(payload);
-                packets.extend(packet.try_into_ip().ok());
-            });
+impl PacketSource for FromTun {
+    async fn read(&mut self, packets: &mut Vec<Packet>) -> io::Result<()> {
+        let Self { device, frame, buffer, mtu } = self;
+        buffer.reserve(BATCH * usize::from(*mtu) + 2 * FRAME_MAX);
+        let mut read_frames = |device: &OwnedFd, packets: &mut Vec<Packet>| {
+            while packets.len() < BATCH {
+                let length = read(device.as_fd(), frame)?;
+                split(&mut frame[..length], |header, payload| {
+                    packets.push(copy_packet(buffer, header, payload))
+                });
+            }
+            Ok(())
+        };
+        while packets.is_empty() {
+            let mut ready = device.readable().await?;
+            match ready.try_io(|device| read_frames(device.get_ref(), packets)) {
+                Ok(Err(error)) if error.raw_os_error() == Some(Errno::EBADFD as i32) => return Err(error),
+                Ok(Err(error)) => tracing::debug!(%error, "failed to read a packet from the interface"),
+                Ok(Ok(())) | Err(_) => {}
+            }
+            consume_budget().await;
         }
-        Ok(self.packets.drain(..))
+        Ok(())
     }
 
-    fn mtu(&self) -> MtuWatcher {
-        MtuWatcher::new(self.mtu)
+    fn mtu(&self) -> u16 {
+        self.mtu
     }
+}
+
+/// Returns a packet with room for its padding.
+fn copy_packet(buffer: &mut BytesMut, header: &[u8], payload: &[u8]) -> Packet {
+    buffer.extend_from_slice(header);
+    buffer.extend_from_slice(payload);
+    buffer.extend_from_slice(&[0; PADDING_MAX]);
+    let mut packet = buffer.split();
+    packet.truncate(header.len() + payload.len());
+    Packet::from_bytes(packet)
 }
