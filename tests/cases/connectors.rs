@@ -121,6 +121,14 @@ async fn a_second_connector_waits_until_the_first_one_stops() {
     assert!(!doctor.stdout.contains("blocked"), "{doctor:?}");
     let log = std::fs::read_to_string(second.log()).expect("a log");
     assert!(log.contains("another connector at 127."), "{log}");
+    for name in ["first", "second"] {
+        wait_for("the connector is ready", || async {
+            let mut command = setup.command(name);
+            command.args(["status", "--ready"]);
+            run(command, "", COMMAND_TIMEOUT).expect("it runs and ends").success.then_some(())
+        })
+        .await;
+    }
     let why = pangolinctl(&setup.cluster, 2, &["why", &setup.site.host]);
     assert!(why.stdout.contains("2 connectors use the credentials of site"), "{why:?}");
     // Long enough for another attempt of the second one.

@@ -225,7 +225,7 @@ fn fits_invitation(settings: &str) -> bool {
 /// Describes the running service if it has tunnels, or waits as a spare.
 fn connection() -> Option<String> {
     let status = status::read(STATUS_FILE.as_ref()).ok()?;
-    if let Some(active) = status.connectors.iter().find(|other| other.active && status.refused.is_some()) {
+    if let Some(active) = status.spare_for() {
         return Some(format!(
             "Connected as a spare: it takes over if the connector at {} fails.",
             active.address

@@ -64,8 +64,13 @@ fn run_command() -> anyhow::Result<()> {
         let mut command = Command::new(std::env::current_exe()?);
         return Err(command.args(std::env::args_os().skip(1)).envs(variables).exec().into());
     }
-    if let Some(Action::Status { json }) = arguments.action.clone() {
-        return print_status(&arguments, json);
+    if let Some(Action::Status { json, ready }) = arguments.action.clone() {
+        let status = print_status(&arguments, json)?;
+        anyhow::ensure!(
+            !ready || status.is_ready(),
+            "not ready: no tunnel is alive, and the connector is not a spare; run `pangolin-connector doctor`"
+        );
+        return Ok(());
     }
     if arguments.action == Some(Action::Man) {
         return Ok(clap_mangen::generate_to(Arguments::command(), ".")?);
@@ -132,7 +137,8 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     Ok(running.await?)
 }
 
-fn print_status(arguments: &Arguments, json: bool) -> anyhow::Result<()> {
+/// Prints the status of the running connector, and returns it.
+fn print_status(arguments: &Arguments, json: bool) -> anyhow::Result<status::Status> {
     let path = arguments.status_file()?.ok_or(OptionsError::NoStatusFile)?;
     let status = status::read(&path)?;
     if json {
@@ -140,7 +146,7 @@ fn print_status(arguments: &Arguments, json: bool) -> anyhow::Result<()> {
     } else {
         status::lines(&status).iter().for_each(|line| print_line(line));
     }
-    Ok(())
+    Ok(status)
 }
 
 /// Installs the service and prints the result.

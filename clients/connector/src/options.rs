@@ -101,6 +101,9 @@ pub enum Action {
         /// Print JSON
         #[arg(long)]
         json: bool,
+        /// Fail unless a tunnel is alive or the connector waits as a spare, for readiness probes
+        #[arg(long)]
+        ready: bool,
     },
     /// Check every step of the connection to the cluster and name blocked ports. Changes nothing
     Doctor,

@@ -71,6 +71,18 @@ pub struct Status {
 }
 
 impl Status {
+    /// Returns the connector that has the site's tunnels, if this one waits as its spare.
+    #[must_use]
+    pub fn spare_for(&self) -> Option<&ConnectorStatus> {
+        self.connectors.iter().find(|other| other.active && self.refused.is_some())
+    }
+
+    /// Whether the connector can carry traffic, or can take over as a spare.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.spare_for().is_some() || self.tunnels.iter().any(|tunnel| tunnel.alive)
+    }
+
     /// Returns a line with the allowed networks, if there are any.
     pub(crate) fn allowed_networks_line(&self) -> Option<String> {
         let networks: Vec<String> = self.allowed_networks.iter().map(ToString::to_string).collect();
@@ -399,6 +411,20 @@ mod tests {
             let status = Status { connectors: connectors.into(), written: Timestamp(written), ..status() };
             assert_eq!(status.duplicates().len(), expected, "{other_is_active} {written}");
         }
+    }
+
+    #[test]
+    fn a_connector_is_ready_with_a_live_tunnel_or_as_a_spare() {
+        assert!(status().is_ready());
+        assert!(!Status::default().is_ready(), "it has not connected");
+        let mut without_tunnel = status();
+        without_tunnel.tunnels[0].alive = false;
+        without_tunnel.connectors = vec![ConnectorStatus { address: String::new(), active: true }];
+        assert!(!without_tunnel.is_ready(), "it is the active one");
+        let mut refused = Status { refused: Some("a reason".into()), ..without_tunnel };
+        assert!(refused.is_ready(), "it is a spare");
+        refused.connectors.clear();
+        assert!(!refused.is_ready(), "it was refused for another reason");
     }
 
     #[test]
