@@ -460,7 +460,7 @@ fn faults_of_sites_and_applications_are_found() {
                 (1..=2).for_each(|n| lab.cut(n, 3, 1));
             },
             &[
-                "critical: resolvers don't find demo.test: its parent zone leads only to nodes that don't respond: n3. Start n3.",
+                "critical: resolvers don't find demo.test: your DNS provider points only to nodes that don't respond: n3. Start n3.",
                 "warning: node n3",
             ],
             Fails,

@@ -97,6 +97,13 @@ test('every page is accessible, and fits into the window', { timeout: CRAWL_TIME
 test('a viewer can open every page, and gets no link to a form', () =>
   checkHtml('viewer', route => (route.kind === 'form' ? ['a page links to this form'] : [])));
 
+test('the pages of a first visit show no internal terms', async () => {
+  const page = await open();
+  for (const address of ['/', '/resources/lab/app-3', '/sites/lab/office', '/nodes', '/nodes/n1', '/dns', '/events']) {
+    assert.doesNotMatch(await visit(page, address), /\b(epoch|parent zone|generation|learner|org lab)\b/i, address);
+  }
+});
+
 test('a viewer gets no button that makes a change', async () => {
   const page = await open('viewer');
   for (const address of forms) {

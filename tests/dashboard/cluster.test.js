@@ -50,7 +50,7 @@ test('a node joins, changes its role, and is removed', async () => {
   await shows(page, '#live-records', 'n2.members.test');
   await host.start();
   await shows(page, '#live-join .done', 'Node serves traffic');
-  assert.match(await mainText(page), /stays a learner/);
+  assert.match(await mainText(page), /has no vote until/);
   assert.equal(await page.locator('.copy code').first().innerText(), token, 'live updates keep the token');
   await screenshot(page, 'node-add-done');
   await axe(page);

@@ -145,7 +145,10 @@ async fn the_certificate_follows_a_late_delegation_and_problems_name_the_records
     let text = format!("it has {}.demo.test, which no node uses", lost.name);
     let stale = wait_for_problem(&lab.cluster.nodes[other], &text).await;
     let [name_server, address] = records(lost);
-    assert_eq!(stale.remedy, format!("In the parent zone, remove `{name_server}` and `{address}`."));
+    assert_eq!(
+        stale.remedy,
+        format!("At your DNS provider or registrar, remove `{name_server}` and `{address}`.")
+    );
     drop(parent);
     let _parent = start_parent(port, lab.cluster.nodes.iter().filter(|node| node.runs()));
     let repaired = Instant::now();

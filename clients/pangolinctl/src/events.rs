@@ -6,6 +6,7 @@ use clap::Args;
 use pangolin_wire::{
     Event, EventChange, EventPage, HistoryRange, Moment, PAGE_MAX,
     endpoints::{EventsQuery, GetEvents},
+    legacy::in_plain_terms,
     local_clock::{end_time, start_time},
 };
 use serde::Serialize;
@@ -21,14 +22,18 @@ const WAIT: u64 = 5;
 const NODE_WAIT: u64 = 1;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Every decision of the cluster and every change by an operator is an event. All nodes show the same \
+#[command(after_help = "Examples:
+  pangolinctl events                                  the newest events
+  pangolinctl events --follow                         also new ones, as they happen
+  pangolinctl events --object wiki.lab.example.com    who has changed this application
+  pangolinctl events --from 2h                        all events of the last two hours
+
+Every decision of the cluster and every change by an operator is an event. All nodes show the same \
                   events. Each line ends with who made the change and why; `because of` refers to earlier events \
                   that caused it.\n\n\
                   With --node, the list also contains what one node or all nodes have observed: starts, stops, lost \
                   connections and requests to the API. These lines show the name of the node instead of the log \
-                  position."
-)]
+                  position.")]
 pub(crate) struct Events {
     /// Show this number of the newest events
     #[arg(long, short = 'n', default_value_t = 50, value_name = "N", conflicts_with = "since",
@@ -173,11 +178,15 @@ fn show(page: &EventPage, known: &BTreeMap<String, String>, json: bool) -> Resul
 
 /// Returns the changes in the words of the forms. Programs get the text of the log.
 fn changes(event: &Event, on_terminal: bool) -> String {
-    if !on_terminal || event.changes.is_empty() {
+    if !on_terminal {
         return event.what.clone();
     }
-    let texts =
-        EventChange::without_first_values(&event.changes).into_iter().map(|change| change.text.clone());
+    if event.changes.is_empty() {
+        return in_plain_terms(&event.what);
+    }
+    let texts = EventChange::without_first_values(&event.changes)
+        .into_iter()
+        .map(|change| in_plain_terms(&change.text));
     let more = event.more_changes.map(|more| format!("and {more} more changes"));
     texts.chain(more).collect::<Vec<_>>().join("; ")
 }
@@ -185,7 +194,8 @@ fn changes(event: &Event, on_terminal: bool) -> String {
 fn human(event: &Event, on_terminal: bool) -> String {
     if let Some(node) = &event.node {
         let why = if event.reason.is_empty() { String::new() } else { format!(" ({})", event.reason) };
-        return format!("{}  {node}  {}{why}", print::moment(event.at), event.what);
+        let what = if on_terminal { in_plain_terms(&event.what) } else { event.what.clone() };
+        return format!("{}  {node}  {what}{why}", print::moment(event.at));
     }
     let kind = if event.automatic { "automatic" } else { "operator" };
     let because = if event.because.is_empty() {
@@ -234,8 +244,9 @@ mod tests {
             undoable: false,
             node: None,
         };
+        assert!(human(&event, true).contains(" moves from n2 to n3 (automatic: "));
         assert_eq!(
-            human(&event, true),
+            human(&event, false),
             "2026-11-21 06:49:05Z  1.52  site acme/home (id 2) moves from n2 to n3 (epoch 7) (automatic: leader n1: \
              its home n2 is down; because of 1.51)"
         );

@@ -35,6 +35,10 @@ const REPEATS_MAX: usize = 3;
 const REPEAT_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  pangolinctl status              problems first, then applications, nodes and sites
+  pangolinctl status --watch      the same, updated every second
+  pangolinctl status --details    also the internals of the cluster")]
 pub(crate) struct Status {
     /// The same as --output json
     #[arg(long)]
@@ -213,8 +217,13 @@ fn node_state<'a>(status: &ClusterStatus, node: &'a NodeStatus, entry: Option<&'
     known.unwrap_or(derived.as_str())
 }
 
-/// Returns the state of a node, and its part in Raft.
-fn node_cells(status: &ClusterStatus, entries: &[NodeEntry], node: &NodeStatus) -> (Cell, Cell) {
+/// Returns the state of a node, and its part in Raft in the words of `part_name`.
+fn node_cells(
+    status: &ClusterStatus,
+    entries: &[NodeEntry],
+    node: &NodeStatus,
+    part_name: fn(RaftPart) -> &'static str,
+) -> (Cell, Cell) {
     let entry = entries.iter().find(|entry| entry.node_id == node.id);
     let word = node_state(status, node, entry);
     let known = NodeState::from_name(word);
@@ -230,8 +239,8 @@ fn node_cells(status: &ClusterStatus, entries: &[NodeEntry], node: &NodeStatus) 
     let part =
         if node.raft == RaftPart::Leader && (is_lost || !has_quorum) { RaftPart::Voter } else { node.raft };
     let raft = match node.role {
-        NodeRole::Data => part.as_str().to_owned(),
-        NodeRole::Witness => format!("{} (witness)", part.as_str()),
+        NodeRole::Data => part_name(part).to_owned(),
+        NodeRole::Witness => format!("{} (witness)", part_name(part)),
     };
     let raft = if part == RaftPart::Leader { state(raft, true) } else { cell(raft) };
     let is_planned = known.is_some_and(|known| known.is_transition() || known == NodeState::ShutDown);
@@ -240,8 +249,10 @@ fn node_cells(status: &ClusterStatus, entries: &[NodeEntry], node: &NodeStatus) 
 }
 
 fn nodes(status: &ClusterStatus, entries: &[NodeEntry]) -> String {
+    let part_name: fn(RaftPart) -> &'static str =
+        if print::on_terminal() { RaftPart::label } else { RaftPart::as_str };
     let rows = status.nodes.iter().map(|node| {
-        let (state, raft) = node_cells(status, entries, node);
+        let (state, raft) = node_cells(status, entries, node, part_name);
         [cell(&node.name), state, raft, cell(node.address.ip()), cell(&node.version)]
     });
     print::table(["NODE", "STATE", "ROLE", "ADDRESS", "VERSION"], rows)
@@ -250,7 +261,7 @@ fn nodes(status: &ClusterStatus, entries: &[NodeEntry]) -> String {
 fn node_details(status: &ClusterStatus, entries: &[NodeEntry], name: &dyn Fn(&NodeId) -> String) -> String {
     let headings = ["ID", "NODE", "STATE", "RAFT", "ADDRESS", "VERSION", "APPLIED", "LAG", "SEEN BY"];
     let rows = status.nodes.iter().map(|node| {
-        let (state, raft) = node_cells(status, entries, node);
+        let (state, raft) = node_cells(status, entries, node, RaftPart::as_str);
         [
             cell(node.id),
             cell(&node.name),

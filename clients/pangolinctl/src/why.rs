@@ -7,21 +7,22 @@ use pangolin_core::values::typed::visited_host;
 use pangolin_wire::{
     Explanation, Finding, PathStep, Problem,
     endpoints::{GetWhy, WhyQuery},
+    legacy::in_plain_terms,
 };
 
 use crate::{escape, events, failure::Failure, legacy, print, problems, session::Session};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  pangolinctl why wiki.example.com      at which step a request fails; its addresses, targets and certificate
-  pangolinctl why wiki --history        the same, with the decisions that led to each fact
-  pangolinctl why wiki --from 192.0.2.7 the same, with the ban or the rule that refuses this visitor
-  pangolinctl why acme/home             where the tunnel of a site ends
-  pangolinctl why n2                    why a node is up or down, in service or not
-  pangolinctl why cert example.com      the certificate for a name
-  pangolinctl why postgres              why a node is the primary of a supervised Postgres; also valkey
-  pangolinctl why REQUEST_ID            what happened to a request; error pages show its ID
-  pangolinctl why node 3                host, site, cert or node selects the kind of object
+  pangolinctl why wiki                     whether it works, or at which step a request fails
+  pangolinctl why wiki --history           the same, with the decisions that led to each fact
+  pangolinctl why wiki --from 192.0.2.7    the same, with the ban or rule that refuses this visitor
+  pangolinctl why lab/home                 where the tunnel of a site ends
+  pangolinctl why n2                       why a node is up or down, in service or not
+  pangolinctl why cert example.com         the certificate for a name
+  pangolinctl why postgres                 why a node is the primary of Postgres; also valkey
+  pangolinctl why REQUEST_ID               what happened to a request; error pages show its ID
+  pangolinctl why node 3                   host, site, cert or node selects the kind of object
 
 The answer is the same on every node. For what one node has observed, see `pangolinctl journal`.")]
 pub(crate) struct Why {
@@ -64,14 +65,15 @@ fn document(mut explanation: Explanation, history: bool, on_terminal: bool) -> S
         (on_terminal && !explanation.path.is_empty()).then(|| path(&explanation.path, decisive.as_ref()));
     let problems = (!explanation.problems.is_empty()).then(|| problems::paragraphs(&explanation.problems));
     parts.extend(path.into_iter().chain(problems));
+    let worded = |line: &str| if on_terminal { in_plain_terms(line) } else { line.to_owned() };
     parts.push(match history {
-        true => text(explanation),
+        true => text(explanation).split('\n').map(worded).collect::<Vec<_>>().join("\n"),
         false => {
             let facts = explanation
                 .facts
                 .iter()
                 .filter(|fact| !fact.is_history && !legacy::is_history(fact))
-                .map(|fact| format!("\n  {}", escape::line(&fact.text)));
+                .map(|fact| format!("\n  {}", escape::line(&worded(&fact.text))));
             format!("{}{}", escape::line(&explanation.about), facts.collect::<String>())
         }
     });

@@ -242,7 +242,7 @@ pub async fn check_zone(
     match parents {
         Ok(parents) => {
             for parent in parents {
-                let at = |bad: String| format!("at the parent's server {parent}: {bad}");
+                let at = |bad: String| format!("at the DNS provider's server {parent}: {bad}");
                 let found = delegation(&zone.apex, parent).await;
                 if found.as_ref().is_ok_and(|found| nodes.serve(found)) {
                     is_delegated = true;
@@ -271,14 +271,14 @@ pub async fn check_zone(
                         let bad = compare(&required, &found);
                         if bad.is_empty() {
                             checked.good.push(format!(
-                                "the parent's server {parent} has the same records as the zone"
+                                "the DNS provider's server {parent} has the same records as the zone"
                             ));
                         }
                         checked.bad.extend(bad.into_iter().map(at));
                     }
                     Err(why) => {
                         checked.has_parent_error = true;
-                        checked.bad.push(format!("the parent's server {parent}: {why}"));
+                        checked.bad.push(format!("the DNS provider's server {parent}: {why}"));
                     }
                 }
             }

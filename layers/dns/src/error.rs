@@ -120,7 +120,7 @@ pub enum QueryError {
     #[error("it does not serve the zone: it answers {0}")]
     NotAuthoritative(Rcode),
     /// The server has neither an answer nor a referral.
-    #[error("it does not serve the parent zone")]
+    #[error("it does not serve the zone above this one")]
     NoReferral,
     /// The server's answer for the parent zone is an error, or is not authoritative.
     #[error("it is not a name server of the zone above {apex}: it answers {code}")]
@@ -140,7 +140,7 @@ pub enum QueryError {
     #[error("it has no NS records for {0}: the zone is not delegated")]
     NotDelegated(HostName),
     /// No zone above the name has NS records.
-    #[error("no parent zone has name servers")]
+    #[error("no zone above this one has name servers")]
     NoParent,
     /// Neither this name nor a zone above it has NS records.
     #[error("no zone above {0} has name servers")]
@@ -162,7 +162,7 @@ pub enum QueryError {
         source: Box<Self>,
     },
     /// A name server of the parent zone has failed.
-    #[error("the parent's server {server}: {source}")]
+    #[error("the DNS provider's server {server}: {source}")]
     ParentServer {
         /// Its address.
         server: SocketAddr,
@@ -170,6 +170,6 @@ pub enum QueryError {
         source: Box<Self>,
     },
     /// The operator has named no server of the parent zone, and none was found.
-    #[error("can't find the parent's servers: {0}; set one of them with --server ADDRESS:53")]
+    #[error("can't find the DNS provider's servers: {0}; set one of them with --server ADDRESS:53")]
     UnknownParents(#[source] Box<Self>),
 }

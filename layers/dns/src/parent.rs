@@ -128,7 +128,7 @@ struct Query<'a> {
 
 impl Query<'_> {
     async fn run(&self, zone: &HostName) -> Result<ParentAnswer, String> {
-        let unknown = |reason: QueryError| format!("can't find the parent's servers: {reason}");
+        let unknown = |reason: QueryError| format!("can't find the DNS provider's servers: {reason}");
         let mut servers = self.resolvers.parent_servers(zone).await.map_err(unknown)?;
         for _ in 0..=REFERRALS_MAX {
             match self.ask_all(&servers).await? {
@@ -149,7 +149,7 @@ impl Query<'_> {
                     first = first.or(Some(answer))
                 }
                 Ok(result) => return Ok(result),
-                Err(reason) => error = format!("the parent's server {server}: {reason}"),
+                Err(reason) => error = format!("the DNS provider's server {server}: {reason}"),
             }
         }
         first.map(Ok).ok_or(error)

@@ -188,11 +188,13 @@ impl ChangedField {
 /// Returns what a restore or an undo changes in an object, in the words of the forms.
 #[must_use]
 pub fn describe_edits(edited: &EditedObject) -> String {
-    format!(
-        "change {}: {}",
-        edited.name,
-        ChangedField::list(&ChangedField::all(&edited.object, &edited.edits))
-    )
+    format!("change {}: {}", edited.name, describe_fields(&edited.object, &edited.edits))
+}
+
+/// Returns changed fields of an object in the words of the forms, as a part of a sentence.
+#[must_use]
+pub fn describe_fields(object: &Object, edits: &[Edit]) -> String {
+    ChangedField::list(&ChangedField::all(object, edits))
 }
 
 /// Returns the name of a field of an object. What is not a setting already has such a name.

@@ -238,6 +238,15 @@ impl RaftPart {
             Self::None => "none",
         }
     }
+
+    /// The role for readers who don't know Raft.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Leader | Self::Voter => self.as_str(),
+            Self::Learner | Self::None => "no vote",
+        }
+    }
 }
 
 /// One node in the status.

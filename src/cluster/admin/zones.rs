@@ -182,7 +182,7 @@ fn with_leader_findings(
         }
         None if checked.has_parent_error && delegations.uses_addresses(zone) => {
             format!(
-                "this node can't query the parent's servers, but the leader has found that {}",
+                "this node can't query the DNS provider's servers, but the leader has found that {}",
                 found.cause
             )
         }

@@ -66,7 +66,9 @@ fn report(
             "Your DNS provider needs these records, and no other addresses for these names:",
             address_records,
         ),
-        (false, false) if address_records.is_empty() => add("The parent zone needs these records:", enter),
+        (false, false) if address_records.is_empty() => {
+            add("Your DNS provider or registrar needs these records:", enter)
+        }
         (false, false) => {
             add("Add these records at your DNS provider:", address_records);
             add(&format!("Or {DELEGATE}"), enter);

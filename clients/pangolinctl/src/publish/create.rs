@@ -221,15 +221,35 @@ impl Published {
         let Self { org, domain, site, target, .. } = self;
         let Resource { resource_id: id, domain_id, full_domain: host, .. } = &self.resource;
         let ports = wanted.ports.filter(|ports| has_closed(wanted, plan, *ports));
-        let has_target = plan.steps.iter().any(|step| step.existing.is_none());
+        let new_target = plan.steps.iter().find(|step| step.existing.is_none());
+        // A terminal gets terms with their meaning, and programs get IDs.
+        let choose = |plain: String, with_id: String| if print::on_terminal() { plain } else { with_id };
+        let org_text = choose(
+            format!("organisation {org} created: it contains your sites and applications"),
+            format!("org {org} created"),
+        );
+        let domain_text = choose(
+            format!("domain {domain} created"),
+            format!("domain {domain} created with id {domain_id}"),
+        );
+        let site_text = choose(
+            format!("site {} created: the network in which the application runs", site.nice_id),
+            format!("site {} created with id {}", site.nice_id, site.site_id),
+        );
+        let resource_text =
+            choose(format!("application {host} created"), format!("resource {host} created with id {id}"));
+        let target_text = |step: &Step| {
+            choose(
+                format!("target {} created: the address to which {host} leads", step.to),
+                format!("target {} of resource {id} created", target.target_id),
+            )
+        };
         let all = [
-            plan.org.is_none().then(|| ("organisation", format!("org {org} created"))),
-            plan.domain.is_new().then(|| ("domain", format!("domain {domain} created with id {domain_id}"))),
-            plan.site
-                .is_new()
-                .then(|| ("site", format!("site {} created with id {}", site.nice_id, site.site_id))),
-            plan.resource.is_none().then(|| ("resource", format!("resource {host} created with id {id}"))),
-            has_target.then(|| ("target", format!("target {} of resource {id} created", target.target_id))),
+            plan.org.is_none().then_some(("organisation", org_text)),
+            plan.domain.is_new().then_some(("domain", domain_text)),
+            plan.site.is_new().then_some(("site", site_text)),
+            plan.resource.is_none().then_some(("resource", resource_text)),
+            new_target.map(|step| ("target", target_text(step))),
             ports.map(|ports| match wanted.private {
                 true => ("port", format!("{ports} opened inside the VPN")),
                 false => ("port", format!("{ports} opened on every node. {}", firewall_reminder(ports))),

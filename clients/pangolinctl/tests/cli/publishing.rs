@@ -189,3 +189,26 @@ async fn a_part_of_the_sign_in_does_not_switch_it_on() {
     ok(&server, &["settings", "resource", WIKI, "--members=true", "--sign-in=true"]).await;
     assert!(has_sign_in());
 }
+
+#[tokio::test]
+#[expect(clippy::print_stdout, reason = "says that it was skipped")]
+async fn the_first_commands_in_a_terminal_show_no_internal_terms() {
+    let server = Server::start().await;
+    for (line, part) in [
+        ("publish wiki.lab.example.com --site home --to 10.0.0.5 --no-wait", "it contains your sites"),
+        ("status", "NODE"),
+        ("why wiki.lab.example.com", " of organisation "),
+        ("site list", "home"),
+        ("token create", "join"),
+        ("events", "organisation "),
+    ] {
+        let Some(shown) = answer(&server, line, "y").await else {
+            return println!("skipped: no terminal without script");
+        };
+        assert!(shown.contains(part), "{line}: {shown}");
+        for term in ["epoch", "parent zone", "generation", "learner"] {
+            assert!(!shown.contains(term), "{line} shows {term}: {shown}");
+        }
+        assert!(!shown.split_whitespace().any(|word| word == "org"), "{line}: {shown}");
+    }
+}

@@ -17,7 +17,7 @@ use pangolin_core::{
     state::{kind_and_name, rights::Right},
     values::shortened,
 };
-use pangolin_wire::DeadlineInfo;
+use pangolin_wire::{DeadlineInfo, describe_fields};
 
 use crate::call::Call;
 
@@ -54,6 +54,19 @@ pub(super) fn later_text(opening: &Opening) -> String {
         (_, OpeningKind::OrgRule(org, rule)) => format!("org {org} will no longer have the rule \"{rule}\""),
         _ => format!("the revert will have this effect: {opening}"),
     }
+}
+
+/// Returns the texts for access that a change gives until its deadline. Public access is named only once, although it is
+/// also a changed setting.
+fn current_texts(openings: &[Opening]) -> Vec<String> {
+    texts(openings.iter().filter_map(|opening| {
+        let OpeningKind::Settings(name, edits) = &opening.kind else { return Some(opening.to_string()) };
+        let is_named =
+            openings.iter().any(|other| other.key == opening.key && other.kind == OpeningKind::Public);
+        let mut edits = edits.clone();
+        edits.retain(|edit| !is_named || edit.field != "access.public");
+        (!edits.is_empty()).then(|| format!("{name}: {}", describe_fields(&opening.key.object(), &edits)))
+    }))
 }
 
 fn texts(all: impl Iterator<Item = String>) -> Vec<String> {
@@ -144,7 +157,7 @@ impl Describer {
         let state = if deadline.until <= self.now { DeadlineInfo::OVERDUE } else { DeadlineInfo::PENDING };
         DeadlineInfo {
             changes: shortened(ending.changes(&current)),
-            opens: texts(ending.closings(&current).iter().map(ToString::to_string)),
+            opens: current_texts(&ending.closings(&current)),
             reopens: texts(ending.openings(&current).iter().map(later_text)),
             conflicts: ending.conflicts.iter().map(ToString::to_string).collect(),
             can_change: can_change(&self.principal, deadline),

@@ -4,7 +4,10 @@
 mod commands;
 mod terms;
 
-use pangolin_wire::Moment;
+use pangolin_wire::{
+    Moment,
+    legacy::{in_plain_terms, without_number},
+};
 
 use crate::local_time;
 
@@ -18,7 +21,7 @@ pub(crate) fn for_pages(text: &str) -> String {
     parts.join("`")
 }
 
-/// Returns a text of the log without IDs, and with short times.
+/// Returns a text of the log in plain terms, without IDs, and with short times.
 pub(crate) fn readable(text: &str) -> String {
     let shorten = |word: &str| {
         let value = word.trim_end_matches([',', ';', ':', '.', ')']);
@@ -29,7 +32,7 @@ pub(crate) fn readable(text: &str) -> String {
         let clock = local_time::short(at, at);
         word.replace(value, &if day == clock { clock } else { format!("{day} {clock}") })
     };
-    without_numbers(text).split(' ').map(shorten).collect::<Vec<_>>().join(" ")
+    without_numbers(&in_plain_terms(text)).split(' ').map(shorten).collect::<Vec<_>>().join(" ")
 }
 
 /// Removes the numbers that only developers need, as in `site acme/home (id 4)`.
@@ -38,19 +41,6 @@ fn without_numbers(text: &str) -> String {
     let text = without_number(&text, " (epoch ", ")");
     let text = without_number(&text, " (os error ", ")");
     without_number(&text, " in term ", "")
-}
-
-/// Removes each number between two texts, and these texts.
-fn without_number(text: &str, start: &str, end: &str) -> String {
-    let mut parts = text.split(start);
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |text, part| {
-        let rest = part.trim_start_matches(|letter: char| letter.is_ascii_digit());
-        match rest.strip_prefix(end).filter(|_| rest.len() < part.len()) {
-            Some(rest) => text + rest,
-            None => text + start + part,
-        }
-    })
 }
 
 /// Returns an author without technical words.

@@ -254,7 +254,7 @@ impl<'a> Delegations<'a> {
     #[must_use]
     pub fn compare(&self, zone: &HostName) -> Comparison {
         let cause = match self.answer(zone) {
-            None => return Comparison::new(DelegationState::Unknown, "the parent zone was not queried"),
+            None => return Comparison::new(DelegationState::Unknown, "your DNS provider was not queried"),
             Some(ParentAnswer::Unknown(reason)) => {
                 return Comparison::new(DelegationState::Unknown, reason.as_str());
             }
@@ -286,16 +286,20 @@ impl<'a> Delegations<'a> {
             }
             Some(ParentAnswer::Servers(found)) => {
                 let cause =
-                    format!("the parent zone names only {}, and no address of a node", words(found.keys()));
+                    format!("your DNS provider names only {}, and no address of a node", words(found.keys()));
                 return Comparison {
                     state: DelegationState::Missing,
                     cause,
                     ..self.compare_servers(zone, found)
                 };
             }
-            Some(ParentAnswer::Missing) => "the parent zone has no records for it".to_owned(),
-            Some(ParentAnswer::Alias(target)) => format!("the parent zone answers with an alias of {target}"),
-            Some(ParentAnswer::Addresses(found)) => format!("the parent zone answers with {}", words(found)),
+            Some(ParentAnswer::Missing) => "your DNS provider has no records for it".to_owned(),
+            Some(ParentAnswer::Alias(target)) => {
+                format!("your DNS provider answers with an alias of {target}")
+            }
+            Some(ParentAnswer::Addresses(found)) => {
+                format!("your DNS provider answers with {}", words(found))
+            }
         };
         Comparison { add: self.required_records(zone), ..Comparison::new(DelegationState::Missing, cause) }
     }
@@ -359,7 +363,7 @@ impl<'a> Delegations<'a> {
             }
             remove.extend(glue(name, old));
         }
-        let correct = Comparison::new(DelegationState::Correct, "the parent zone names all nodes");
+        let correct = Comparison::new(DelegationState::Correct, "your DNS provider names all nodes");
         differences(&lacking, &foreign).map_or(correct, |found| Comparison { add, remove, ..found })
     }
 }

@@ -235,7 +235,9 @@ impl<'a> Delegations<'a> {
         let cause = match zone.wildcard().is_ok_and(|wildcard| self.leads_to_nodes(&wildcard).is_some()) {
             _ if self.uses_floating(zone) => "the records have the floating addresses".to_owned(),
             true => format!("*.{zone} has the addresses of the nodes"),
-            false => "the parent zone has the addresses of the nodes; other names are not checked".to_owned(),
+            false => {
+                "your DNS provider has the addresses of the nodes; other names are not checked".to_owned()
+            }
         };
         let direct = Comparison::new(DelegationState::Direct, cause);
         let found = differences(&Vec::from_iter(lacking), &Vec::from_iter(foreign)).or_else(|| {

@@ -301,7 +301,9 @@ fn without_challenge(
         Some(alias) => {
             format!("At the DNS provider of {name}, add `{alias}`, or delegate {zone} with {records}.")
         }
-        None => format!("In the parent zone of {zone}, add {records}. Or use `pangolinctl cert import`."),
+        None => format!(
+            "At the DNS provider or registrar of {zone}, add {records}. Or use `pangolinctl cert import`."
+        ),
     };
     let cause =
         format!("{zone} is not delegated, so authorities can't find the records at {CHALLENGE_LABEL}.{name}");

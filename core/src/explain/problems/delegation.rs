@@ -66,7 +66,7 @@ fn problem(situation: &Situation, delegations: &Delegations<'_>, zone: &HostName
         DelegationState::Missing if wrong => (zone.to_string(), format!("{zone} points to other hosts")),
         DelegationState::Missing => (zone.to_string(), format!("{zone} has no DNS records for the nodes")),
         DelegationState::Differs => {
-            (format!("{zone}:records"), format!("the parent zone of {zone} differs from the nodes"))
+            (format!("{zone}:records"), format!("your DNS provider has outdated records for {zone}"))
         }
         DelegationState::Direct => return lost_addresses(situation, delegations, zone),
         DelegationState::Unknown | DelegationState::Correct => return None,
@@ -79,7 +79,7 @@ fn problem(situation: &Situation, delegations: &Delegations<'_>, zone: &HostName
     let changes = [("add", add), ("remove", remove)].into_iter().filter(|(_, records)| !records.is_empty());
     let changes: Vec<String> =
         changes.map(|(verb, records)| format!("{verb} {}", quoted(&records))).collect();
-    let mut remedy = format!("In the parent zone, {}.", changes.join(", and "));
+    let mut remedy = format!("At your DNS provider or registrar, {}.", changes.join(", and "));
     let is_missing = state == DelegationState::Missing;
     if is_missing {
         remedy = format!(
@@ -93,7 +93,7 @@ fn problem(situation: &Situation, delegations: &Delegations<'_>, zone: &HostName
     }
     if is_missing {
         remedy.push_str(
-            " If the records exist, the nodes might query an internal copy of the parent zone: set `dns.resolvers` to public \
+            " If the records exist, the nodes might query an internal DNS server instead: set `dns.resolvers` to public \
              resolvers.",
         );
     } else if delegations.uses_addresses(zone) {
@@ -103,7 +103,7 @@ fn problem(situation: &Situation, delegations: &Delegations<'_>, zone: &HostName
     let texts = match &lost {
         Some(names) => (
             format!("resolvers don't find {zone}"),
-            format!("its parent zone leads only to nodes that don't respond: {names}"),
+            format!("your DNS provider points only to nodes that don't respond: {names}"),
             situation.unless_cut_off(format!("Start {names}. {remedy}")),
         ),
         None => (summary, cause, remedy),

@@ -36,7 +36,7 @@ mapfile -t tokens < <(printed "pangolinctl join")
 [[ ${#tokens[@]} -eq 2 ]] || fail "init printed ${#tokens[@]} join tokens"
 paste_on n2 "${tokens[0]}"
 paste_on n3 "${tokens[1]}"
-wait_on n2 "pangolinctl status | grep -q 'the parent zone of lab.example.com differs'"
+wait_on n2 "pangolinctl status | grep -q 'your DNS provider has outdated records for lab.example.com'"
 delegate
 for address in "${ADDRESSES[@]}"; do wait_for_page "$address"; done
 every_node="$(seconds_since "$BEGAN")"

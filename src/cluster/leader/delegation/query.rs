@@ -25,7 +25,7 @@ pub(super) fn internal_copy(
 ) -> Option<String> {
     let server = servers.iter().map(SocketAddr::ip).find(|address| is_private(*address))?;
     nodes.into_iter().any(|address| !is_private(address)).then(|| {
-        format!("the parent's server {server} has a private address: set `dns.resolvers` to public resolvers")
+        format!("the DNS provider's server {server} has a private address: set `dns.resolvers` to public resolvers")
     })
 }
 

@@ -58,7 +58,8 @@ fn instructions(domain: &DomainStatus) -> Markup {
     let found = &domain.delegation;
     let name = &domain.delegated_name;
     let provider = html! { "at the DNS provider of " b { (name) } };
-    let parent = html! { "at the registrar of " b { (name) } ", or at the DNS provider of its parent zone" };
+    let parent =
+        html! { "at the registrar of " b { (name) } ", or at the DNS provider of the domain above it" };
     let delegate = html! {
         details {
             summary { "Delegate the zone instead, for wildcard certificates, and for failover without a floating address" }
@@ -142,9 +143,9 @@ async fn check(ctx: PageContext) -> Shown {
     let main = html! {
         (crumbs(&[("DNS", "/dns"), (zone.as_str(), &path(&zone))]))
         (title(&heading, summary, html! { a.button href=(ctx.path()) { "Check again" } }))
-        (section("Results", "from the parent zone, and from each name server", table("results", ["State", "Result"], rows, "Nothing was checked.")))
+        (section("Results", "from your DNS provider, and from each name server", table("results", ["State", "Result"], rows, "Nothing was checked.")))
         @if !checked.bad.is_empty() {
-            @if checked.address_records.is_empty() { (section("Records for the parent zone", "", records_to_copy(&checked.enter))) }
+            @if checked.address_records.is_empty() { (section("Records for your DNS provider or registrar", "", records_to_copy(&checked.enter))) }
             @else {
                 (section("Records for your DNS provider", "", records_to_copy(&checked.address_records)))
                 (section("Or delegate the zone instead", "needs port 53", records_to_copy(&checked.enter)))

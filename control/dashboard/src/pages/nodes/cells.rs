@@ -50,7 +50,7 @@ pub(super) fn state(one: &NodeCondition) -> Markup {
 
 pub(super) fn role(one: &NodeCondition) -> Markup {
     html! {
-        @if one.raft == RaftPart::None { "no vote" } @else { (one.raft.as_str()) }
+        (one.raft.label())
         @if one.node.role == NodeRole::Witness { ", witness" }
     }
 }

@@ -5,6 +5,7 @@ use pangolin_core::model::record::{AdminState, NodeHealth, NodeRole};
 use pangolin_wire::{
     HomeSite, JournalLine, NodeCondition, NodeConditionList, NodeLoad, RaftPart, bytes_text,
     endpoints::{GetNodeJournal, GetNodeLoads},
+    legacy::in_plain_terms,
 };
 
 use super::{cells, consequences, find, list::round_trips, optional, path, problems};
@@ -184,10 +185,11 @@ pub(super) async fn journal(ctx: PageContext) -> Shown {
         None => "The node doesn't respond. Only the node itself has its journal.",
     };
     let entries = page.map(|page| page.entries).unwrap_or_default().into_iter().rev();
-    let (entries, total) =
-        search_in(&ctx, entries, |line| format!("{} {}", line.what, line.why.as_deref().unwrap_or_default()));
+    let (entries, total) = search_in(&ctx, entries, |line| {
+        format!("{} {}", in_plain_terms(&line.what), line.why.as_deref().unwrap_or_default())
+    });
     let entry = |line: &JournalLine| {
-        html! { li { (time(line.at)) div { p { (line.what) } @if let Some(why) = &line.why { p.cause { (why) } } } } }
+        html! { li { (time(line.at)) div { p { (in_plain_terms(&line.what)) } @if let Some(why) = &line.why { p.cause { (why) } } } } }
     };
     let main = html! {
         (heading(&ctx, &one))

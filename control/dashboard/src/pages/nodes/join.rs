@@ -175,7 +175,7 @@ impl JoinProgress {
             @if !gets_vote {
                 p.note {
                     "With " (nodes) " nodes, " (text::count(self.all.quorum.voters, "node votes", "nodes vote"))
-                    ". The new one stays a learner until the cluster needs another voter."
+                    ". The new one has no vote until the cluster needs another voter."
                 }
             }
         }
@@ -184,7 +184,7 @@ impl JoinProgress {
     fn records(&self) -> Markup {
         html! {
             @if let Some(records) = &self.records {
-                p { "Add these records to the parent zone. Without them, resolvers can't use this node when the others fail." }
+                p { "Add these records at your DNS provider. Without them, resolvers can't use this node when the others fail." }
                 (copy(records))
                 p.small.soft { "The page " a href="/dns" { "DNS" } " checks them." }
             } @else if self.node().is_some() || self.token.role == NodeRole::Witness {

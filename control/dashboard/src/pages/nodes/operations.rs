@@ -128,7 +128,7 @@ pub(super) async fn remove(ctx: PageContext) -> Prepared {
     }
     if let Some(records) = &records {
         form = form.consequence(
-            html! { "You must then remove these records from the parent zone:" (copy(records)) },
+            html! { "You must then remove these records at your DNS provider:" (copy(records)) },
         );
     }
     let removed = format!("{name} was removed");
@@ -137,7 +137,7 @@ pub(super) async fn remove(ctx: PageContext) -> Prepared {
             (crumbs(&[("Nodes", "/nodes")]))
             h1 { (removed) }
             .section.thin.stack {
-                p { "Remove these records from the parent zone, at your DNS provider:" }
+                p { "Remove these records at your DNS provider:" }
                 (copy(&records))
                 p { a.button.primary href="/nodes" { "Continue" } }
             }

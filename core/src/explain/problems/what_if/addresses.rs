@@ -334,9 +334,9 @@ impl<'a> Resolver<'a> {
         let needs = match self.parent_answer(zone) {
             Some(ParentAnswer::Servers(servers)) => self.delegation(zone, servers, depth),
             Some(ParentAnswer::Alias(_) | ParentAnswer::Addresses(_)) => Ok(Vec::new()),
-            Some(ParentAnswer::Missing) => Err("the parent zone has no records for it".to_owned()),
+            Some(ParentAnswer::Missing) => Err("your DNS provider has no records for it".to_owned()),
             Some(ParentAnswer::Unknown(reason)) => Err(reason.clone()),
-            None => Err("no node has queried the parent zone yet".to_owned()),
+            None => Err("no node has queried your DNS provider yet".to_owned()),
         };
         let needs = needs.unwrap_or_else(|reason| {
             self.unchecked.insert(format!("the delegation of {zone}: {reason}"));
@@ -378,7 +378,7 @@ impl<'a> Resolver<'a> {
             other_zones.extend(other_zone.filter(|_| is_node || is_secondary));
         }
         if !is_ours {
-            return Err("the parent zone names neither a node nor a secondary".to_owned());
+            return Err("your DNS provider names neither a node nor a secondary".to_owned());
         }
         if direct.has_secondary {
             return Ok(Vec::new());
