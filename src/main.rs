@@ -213,3 +213,11 @@ mod manual;
 fn the_commands_in_the_manual_are_accepted() {
     manual::check_commands(&Cli::command());
 }
+
+#[test]
+fn init_and_join_have_examples() {
+    let parser = Cli::command();
+    for name in ["init", "join"] {
+        assert!(!manual::examples(parser.find_subcommand(name).expect(name)).is_empty(), "{name}");
+    }
+}

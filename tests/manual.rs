@@ -1,4 +1,4 @@
-//! Checks that the programs accept every command in README.md and docs/. No command is executed.
+//! Checks that the programs accept every command in README.md and docs/, and every example in their help. No command is executed.
 //!
 //! The parser of a program is private to it, so the unit tests of each program include this file.
 
@@ -31,7 +31,7 @@ struct Snippet {
     is_inline: bool,
 }
 
-/// Panics if the parser rejects one of its commands in the manual.
+/// Panics if the parser rejects one of its commands in the manual or in its help.
 pub(crate) fn check_commands(parser: &Command) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|dir| dir.join("Cargo.lock").exists());
     let root = root.expect("the workspace");
@@ -54,6 +54,25 @@ pub(crate) fn check_commands(parser: &Command) {
         "correct these commands, or add their placeholders to tests/manual.rs:\n\n{}",
         wrong.join("\n")
     );
+    let rejected = rejected_examples(parser, parser);
+    assert!(rejected.is_empty(), "correct these examples in the help:\n\n{}", rejected.join("\n"));
+}
+
+/// Returns the examples in the help of a command: indented calls of a program, each up to two spaces before its description.
+pub(crate) fn examples(command: &Command) -> Vec<String> {
+    let help = command.get_after_long_help().or_else(|| command.get_after_help());
+    let help = help.map(ToString::to_string).unwrap_or_default();
+    // A backslash continues a line, as in a shell.
+    let help = help.split("\\\n").map(str::trim).collect::<Vec<_>>().join(" ");
+    let calls = help.lines().filter(|line| line.starts_with("  pangolin"));
+    calls.filter_map(|line| line.trim_start().split("  ").next()).map(str::to_owned).collect()
+}
+
+/// Returns an error for each example that the parser rejects, in the help of a command and of all commands below it.
+fn rejected_examples(parser: &Command, command: &Command) -> Vec<String> {
+    let page = format!("```sh\n{}\n```", examples(command).join("\n"));
+    let own = check_page(parser, &page).into_iter().filter_map(Result::err);
+    own.chain(command.get_subcommands().flat_map(|below| rejected_examples(parser, below))).collect()
 }
 
 /// Returns one result for each command of this parser on the page.
@@ -180,4 +199,14 @@ fn wrong_commands_in_a_page_are_found() {
         let accepted: Vec<bool> = check_page(&parser, page).iter().map(Result::is_ok).collect();
         assert_eq!(accepted, *expected, "{page}");
     }
+}
+
+#[test]
+fn wrong_examples_in_the_help_are_found() {
+    let help = "Examples:\n  pangolind init \\\n    --zone a    a description\n  pangolind init --other\n\npangolind is a word.";
+    let init = Command::new("init").arg(Arg::new("zone").long("zone")).after_help(help);
+    assert_eq!(examples(&init), ["pangolind init --zone a", "pangolind init --other"]);
+    let parser = Command::new("pangolind").subcommand(init);
+    let rejected = rejected_examples(&parser, &parser);
+    assert!(rejected.len() == 1 && rejected[0].contains("--other"), "{rejected:?}");
 }

@@ -48,6 +48,12 @@ const MORE_HOSTS: usize = 2;
 const TOKEN_SECONDS: u64 = 24 * 3600;
 
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  pangolinctl init --zone lab.example.com --contact you@example.com
+  pangolinctl init --zone lab.example.com --contact you@example.com --behind-web-server
+  pangolinctl init --restore backup.pgb --recovery-key-file recovery.key
+
+Run it as root. The zone is the domain below which you publish applications.")]
 pub(crate) struct Init {
     #[command(flatten)]
     config: ConfigFile,

@@ -34,6 +34,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 const CHECK_DELEGATION: &str = "This node might need records at your DNS provider. When it runs, `pangolinctl dns check ZONE` prints them.";
 
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  pangolinctl join --check TOKEN    test the ports and the clocks, and change nothing
+  pangolinctl join TOKEN            add this host to the cluster
+
+Run it as root. To get a token, run `pangolinctl token create` on a node.")]
 pub(crate) struct Join {
     #[command(flatten)]
     config: ConfigFile,

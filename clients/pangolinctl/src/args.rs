@@ -29,7 +29,7 @@ use crate::{
     about = "Operates a Pangolin cluster",
     propagate_version = true,
     arg_required_else_help = true,
-    max_term_width = 110
+    max_term_width = crate::help::WIDTH_MAX
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -350,7 +350,7 @@ pub(crate) struct Rest {
 /// # Errors
 /// Options that contradict each other, and with JSON output every error. Otherwise, clap prints it and ends the program.
 pub(crate) fn parse() -> Result<Cli, Failure> {
-    let mut command = without_empty_variables(Cli::command());
+    let mut command = crate::help::with_first_page(without_empty_variables(Cli::command()));
     let parsed = command
         .try_get_matches_from_mut(std::env::args_os())
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));

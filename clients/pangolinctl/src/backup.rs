@@ -30,6 +30,11 @@ use crate::{
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl backup list                            the backups of this node
+  pangolinctl backup verify                          check that they can be restored
+  pangolinctl backup create --file lab.pgb           write a backup that you can copy elsewhere
+  pangolinctl backup restore --at 1.52 --dry-run     show what a return to this revision would change")]
 pub(crate) enum Verb {
     /// Create a backup now, in addition to the hourly backups
     Create {

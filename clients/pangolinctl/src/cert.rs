@@ -29,6 +29,10 @@ const ACCOUNT_PATIENCE: Duration = Duration::from_secs(5);
 const ACCOUNT_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl cert list                          all certificates, and their states
+  pangolinctl cert why wiki.lab.example.com      why a name has its certificate, or has none
+  pangolinctl cert renew wiki.lab.example.com    renew it now")]
 pub(crate) enum Verb {
     /// List all certificates and their states, including missing ones
     List,

@@ -44,6 +44,12 @@ use crate::{
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl dns check lab.example.com           check the records at your DNS provider
+  pangolinctl dns query wiki.lab.example.com A    what this node answers
+  pangolinctl dns zones                           the zones of the cluster
+
+A zone is a domain with the names below it, such as lab.example.com.")]
 pub(crate) enum Verb {
     /// List the zones that the cluster serves
     Zones,
@@ -56,7 +62,7 @@ pub(crate) enum Verb {
     Check {
         /// The zone
         zone: HostName,
-        /// Name server of the parent zone to ask [default: found by the node's resolver]
+        /// Name server of your DNS provider to ask [default: found by the node's resolver]
         #[arg(long, value_name = "ADDRESS:PORT")]
         server: Option<SocketAddr>,
     },

@@ -24,6 +24,7 @@ mod events;
 mod failure;
 mod floating;
 mod heartbeat;
+mod help;
 mod history;
 mod import;
 mod journal;

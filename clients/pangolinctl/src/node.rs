@@ -23,6 +23,13 @@ use crate::{
 };
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl node list          all nodes
+  pangolinctl node drain n2      move its traffic to other nodes, before maintenance
+  pangolinctl node undrain n2    return it to service
+  pangolinctl node replace n2    print the line for a host that replaces it
+
+A node is a host of the cluster. To add one, use `pangolinctl token create`.")]
 pub(crate) enum Verb {
     /// List the nodes
     List,

@@ -18,6 +18,9 @@ use crate::{
 const NAMES_SHOWN: usize = 5;
 
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  pangolinctl problems            what is wrong now, and what to do
+  pangolinctl problems --ended    also what was wrong in the last seven days")]
 pub(crate) struct Problems {
     /// Also show the problems of the last seven days that have ended
     #[arg(long)]

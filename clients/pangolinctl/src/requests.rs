@@ -42,7 +42,12 @@ const HEADINGS: [&str; 9] = ["TIME", "ID", "NODE", "CLIENT", "USER", "STATUS", "
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "A request appears when it has ended. `pangolinctl why ID` explains one. With -o json, each line is one request.\n\n\
+    after_help = "Examples:
+  pangolinctl requests                             the newest requests
+  pangolinctl requests --resource wiki --follow    those of one application, as they happen
+  pangolinctl requests --status 5xx --since 1h     the errors of the last hour
+
+A request appears when it has ended. `pangolinctl why ID` explains one. With -o json, each line is one request.\n\n\
                   Older requests are read from the disks of the nodes, and from Postgres."
 )]
 pub(crate) struct Requests {

@@ -30,6 +30,13 @@ use crate::{
 };
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl resource list                                all published names
+  pangolinctl resource show wiki                           the details of one
+  pangolinctl resource maintenance wiki --on --end 30m     show a maintenance page for 30 minutes
+  pangolinctl resource rename wiki docs.lab.example.com    change its host name
+
+A resource is a published application. To add one, use `pangolinctl publish`.")]
 pub(crate) enum Verb {
     /// Create a resource: publish a host name
     #[command(arg = crate::pending::option())]

@@ -30,6 +30,11 @@ pub(crate) struct RestoreArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  pangolinctl undo 1.52 --dry-run    show what undoing this change would do
+  pangolinctl undo 1.52              undo it
+
+A revision is the number of a change. `pangolinctl events` shows it in the second column.")]
 pub(crate) struct UndoArgs {
     /// Revision of the change, as `pangolinctl events` shows it: LINEAGE.INDEX, or a log index
     revision: String,

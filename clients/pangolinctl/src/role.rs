@@ -17,6 +17,12 @@ use crate::{
 };
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl role list              all roles
+  pangolinctl role create editors    add a role
+  pangolinctl role show editors      its users and applications
+
+A role is a group of users. `pangolinctl access set wiki --role editors` admits them to wiki.")]
 pub(crate) enum Verb {
     /// Create a role
     Create {

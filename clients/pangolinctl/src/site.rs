@@ -36,6 +36,13 @@ const CA_FILE: &str =
     "\nca.pem is the output of `pangolinctl ca` on a node: the cluster has no public certificate yet.\n";
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl site list                              all sites
+  pangolinctl site test home http://10.0.0.5:8080    test whether the connector reaches an address
+  pangolinctl site create office                     add a site, and print how to connect it
+  pangolinctl site invite home --spare               install a second connector as a spare
+
+A site is a private network. Its connector is the program there that keeps tunnels to the nodes.")]
 pub(crate) enum Verb {
     /// Create a site, and print the commands for its connector
     Create {

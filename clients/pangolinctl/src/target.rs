@@ -30,6 +30,11 @@ const SUMMARISED: [&str; 8] =
     ["ip", "port", "healthCheck", "healthRequest", "pathMatchType", "publicPort", "tlsVerify", "tlsRoots"];
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl target list --resource wiki    where the requests for wiki go
+  pangolinctl target create --resource wiki --site home --ip 10.0.0.6 --port 8080
+
+A target is the address of an application in its private network.")]
 pub(crate) enum Verb {
     /// Add a target to a resource: an address in the network of a site
     #[command(group = clap::ArgGroup::new("check").multiple(true).arg("health_tcp"))]

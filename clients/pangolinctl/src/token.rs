@@ -18,6 +18,12 @@ use crate::{
 };
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl token create                   print the line that adds one host as a node
+  pangolinctl token create --role witness    the same for a node that only votes
+  pangolinctl token list                     all join tokens
+
+Each new host needs its own token.")]
 pub(crate) enum Verb {
     /// Create a token with which one host can join the cluster
     Create {

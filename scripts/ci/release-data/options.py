@@ -46,7 +46,8 @@ def commands(folder: str, program: str, *names: str) -> Iterator[str]:
     yield command
     for section in re.split(r"(?m)^(?=\w[\w ]*:$)", output(folder, program, "help", *names))[1:]:
         title, _, body = section.partition("\n")
-        if title == "Commands:":
+        # The first page of pangolinctl has its commands under several headings.
+        if title == "Commands:" or (program == "pangolinctl" and not names and re.match(r"  [a-z][a-z-]*  ", body)):
             for entry in re.split(r"(?m)^  (?=\w)", body)[1:]:
                 for name in {entry.split()[0], *aliases(entry)} - {"help"}:
                     yield from commands(folder, program, *names, name)

@@ -17,6 +17,11 @@ pub(crate) use keys::request as new_key;
 use crate::{args::duration, failure::Failure, session::Session};
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl access show wiki                        who has access
+  pangolinctl access set wiki --role editors          admit users with this role
+  pangolinctl access explain wiki --from 192.0.2.7    what happens to this visitor, and why
+  pangolinctl access link create wiki --for 2d        admit anyone with the link, for two days")]
 pub(crate) enum Verb {
     /// Show who has access
     Show {

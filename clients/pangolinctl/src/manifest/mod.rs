@@ -31,6 +31,12 @@ pub(crate) struct Export {
 }
 
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  pangolinctl apply --file lab.yaml --dry-run             show what would change
+  pangolinctl apply --file lab.yaml                       change it
+  pangolinctl apply --file lab.yaml --revert-after 10m    revert it, unless you keep it in time
+
+A manifest describes sites and applications in YAML. `pangolinctl export` prints one to start with.")]
 pub(crate) struct Apply {
     /// YAML or JSON file, folder with such files, or - for standard input. Can be repeated
     #[arg(long = "file", short = 'f', value_name = "PATH", required = true, num_args = 1..)]

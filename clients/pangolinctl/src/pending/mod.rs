@@ -24,8 +24,8 @@ use crate::{failure::Failure, legacy, print, session::Session};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  pangolinctl access set wiki --public --revert-after 2h
   pangolinctl pending
+  pangolinctl access set wiki --public --revert-after 2h
   pangolinctl pending extend 3 1d
   pangolinctl pending keep 3")]
 pub(crate) struct Pending {

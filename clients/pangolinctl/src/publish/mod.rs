@@ -57,15 +57,22 @@ const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  pangolinctl publish wiki.lab.example.com --site home --to http://10.0.0.5:8080 --public
-  pangolinctl publish lab.example.com --alias www.lab.example.com --to http://10.0.0.5:80 --public
+A web application. Visitors sign in with their accounts:
+  pangolinctl publish wiki.lab.example.com --site home --to http://10.0.0.5:8080
+With a PIN instead:
   pangolinctl publish nas.lab.example.com --site home --to https://nas.lan:5001 --pin
-  pangolinctl publish grafana.lab.example.com --here --to http://127.0.0.1:3000 --public
-  pangolinctl publish ssh.lab.example.com --to tcp://10.0.0.9:22 --port 2222 --allow 198.51.100.0/24
+An application on the host of this node:
+  pangolinctl publish grafana.lab.example.com --here --to http://127.0.0.1:3000
+A new address for a published name:
+  pangolinctl publish wiki.lab.example.com --to http://10.0.0.6:8080 --replace
+A port or a whole network, only for people in the VPN:
   pangolinctl publish nas.lab.example.com --to tcp://10.0.0.7:22 --private
   pangolinctl publish lan.lab.example.com --site home --network 10.0.0.0/24 --private
+A port, only for clients in one network:
+  pangolinctl publish ssh.lab.example.com --to tcp://10.0.0.9:22 --port 2222 --allow 198.51.100.0/24
+For everyone on the internet, without a sign-in:
+  pangolinctl publish lab.example.com --alias www.lab.example.com --to http://10.0.0.5:80 --public
   pangolinctl publish games.lab.example.com --to udp://10.0.0.9:27015-27020 --public
-  pangolinctl publish wiki.lab.example.com --to http://10.0.0.6:8080 --public --replace
 
 The organisation, domain, site, resource, target and ports are created if they do not exist, so you can repeat the \
 command. In a terminal, it asks before it creates a second site, or a domain outside the cluster's zone.")]

@@ -27,6 +27,10 @@ use crate::{
 };
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl upgrade plan                          show the versions, and what blocks an upgrade
+  pangolinctl upgrade run --replace ./install.sh    run your script for one node after the other
+  pangolinctl upgrade finish                        enable the new features, and rule out a rollback")]
 pub(crate) enum Verb {
     /// Show versions, feature levels, the next steps of `run`, and problems that block it
     Plan,

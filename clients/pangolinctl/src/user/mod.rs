@@ -24,6 +24,11 @@ use crate::{
 };
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  pangolinctl user list                                     all users
+  pangolinctl user invite ada@example.com                   print a link that sets up the account
+  pangolinctl user assign ada@example.com --role editors    replace the roles of a user
+  pangolinctl user suspend ada@example.com                  lock a user out, until `user resume`")]
 pub(crate) enum Verb {
     /// Create a user
     Create {
