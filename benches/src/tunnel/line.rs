@@ -1,6 +1,7 @@
 //! Measures the whole path of a visitor while the line of the site has a limited rate, a delay and loss.
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     sync::atomic::Ordering::Relaxed,
     thread::{self, sleep},
@@ -33,6 +34,8 @@ const STREAM_MIN: f64 = 180.0;
 const WAIT_MAX: f64 = 50.0;
 /// Time in which the buffers of a stopped transfer empty.
 const DRAIN_TIME: Duration = Duration::from_millis(300);
+/// Time until BBR forgets the shortest round trip of a connection.
+const ROUND_TRIP_MEMORY: Duration = Duration::from_secs(11);
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -40,7 +43,12 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 5)]
     seconds: u32,
     /// Measure only these systems; newt needs $NEWT_BIN
-    #[arg(long, value_delimiter = ',', value_enum, default_value = "container,in-process,newt,wireguard-go")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        value_enum,
+        default_value = "container,in-process,streams,newt,wireguard-go"
+    )]
     systems: Vec<System>,
     /// Round trips in milliseconds
     #[arg(long, value_delimiter = ',', default_values_t = [0, 20, 80])]
@@ -60,6 +68,8 @@ struct Path {
     setup: Setup,
     received: Counter,
     seconds: u32,
+    /// The delay between measurements. Only streams have one, because their connections stay open.
+    lasting_delay: Cell<Duration>,
 }
 
 /// Measures, prints the results, and returns whether they are within the limits.
@@ -83,6 +93,7 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
             setup,
             received,
             seconds: options.seconds,
+            lasting_delay: Cell::default(),
         });
     }
 
@@ -160,9 +171,18 @@ impl Path {
         (self.received.load(Relaxed) - before) as f64 * 8e-6 / start.elapsed().as_secs_f64()
     }
 
+    /// Changes the line of the site. A real one does not become longer while a connection is open, so streams get time to adapt.
+    fn set_line(&self, quality: Quality) {
+        let delay = quality.delay;
+        self.line.set_quality(quality);
+        if self.system == System::Streams && self.lasting_delay.replace(delay) < delay {
+            sleep(ROUND_TRIP_MEMORY);
+        }
+    }
+
     fn stop(&self, transfers: Vec<Transfer>) -> Result<()> {
         transfers.into_iter().try_for_each(Transfer::stop)?;
-        self.line.set_quality(Quality::default());
+        self.line.set_quality(Quality { delay: self.lasting_delay.get(), ..Quality::default() });
         sleep(DRAIN_TIME);
         Ok(())
     }
@@ -172,7 +192,7 @@ impl Path {
     }
 
     fn throughput(&self, conditions: Conditions, streams: usize, is_upload: bool) -> Result<f64> {
-        self.line.set_quality(quality(FAST_LINE, conditions));
+        self.set_line(quality(FAST_LINE, conditions));
         let start = |_| if is_upload { Transfer::upload(&self.setup.client) } else { self.download() };
         let transfers = (0..streams).map(start).collect::<Result<_>>()?;
         let rate = self.rate(conditions);
@@ -180,7 +200,7 @@ impl Path {
     }
 
     fn additional_wait(&self) -> Result<f64> {
-        self.line.set_quality(quality(SLOW_LINE, USUAL));
+        self.set_line(quality(SLOW_LINE, USUAL));
         let idle = self.setup.client.measure_latency(1)?.figures().p50_ms;
         let download = self.download()?;
         sleep(warm_up(USUAL));
