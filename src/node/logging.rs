@@ -1,13 +1,13 @@
 //! Keeps the errors that libraries log about their own shutdown out of the log.
 //!
-//! gotatun and openraft stop their tasks at the same time. A task that finds its channel closed first logs an error.
+//! openraft stops its tasks at the same time. A task that finds its channel closed first logs an error.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing::{Level, Metadata, Subscriber, subscriber::Interest};
 use tracing_subscriber::{Layer, filter::dynamic_filter_fn};
 
-const LIBRARIES: [&str; 2] = ["gotatun", "openraft"];
+const LIBRARIES: [&str; 1] = ["openraft"];
 
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
@@ -42,7 +42,7 @@ mod tests {
         let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().expect("the file")).finish();
         tracing::subscriber::with_default(subscriber.with(quiet_stop()), || {
             for phase in ["running", "stopping"] {
-                tracing::error!(target: "gotatun::device", "library while {phase}");
+                tracing::error!(target: "openraft::core", "library while {phase}");
                 tracing::error!("node while {phase}");
                 begin_normal_stop();
             }

@@ -24,6 +24,8 @@ const LOOSE: u32 = 2;
 /// `AF_INET6`, `IFLA_INET6_ADDR_GEN_MODE`.
 const IPV6_ADDRESS_MODE: [u16; 2] = [10, 8];
 const NO_ADDRESS: u8 = 1;
+/// Packets that can wait in the interface. With the default of 500, a node would lose some when it probes thousands of sites at once.
+const QUEUE_LENGTH: u32 = 4096;
 
 /// Sets the options of a tunnel interface, and brings it up.
 ///
@@ -41,6 +43,10 @@ pub(super) fn configure(name: &str) -> io::Result<()> {
             // For example, there is no IPv6 on this host, or with an MTU below 1280.
             tracing::debug!(interface = name, ?path, %error, "failed to change an interface setting");
         }
+    }
+    let queue_length = attribute(libc::IFLA_TXQLEN, &QUEUE_LENGTH.to_ne_bytes());
+    if let Err(error) = request(name, libc::RTM_SETLINK, None, &queue_length) {
+        tracing::debug!(interface = name, %error, "failed to change the queue length of an interface");
     }
     request(name, libc::RTM_SETLINK, Some(UP), &[])
 }
@@ -113,6 +119,7 @@ mod tests {
             configure("pgl1").unwrap();
             let shown = ip("address show dev pgl1");
             assert!(shown.contains(",UP") && !shown.contains("inet6"), "{shown}");
+            assert!(shown.contains("qlen 4096"), "{shown}");
             assert!(ip("route").contains("100.90.0.0/16 dev pgl1"));
         }
         assert_eq!(std::fs::read_to_string("/proc/sys/net/ipv4/conf/pgl1/rp_filter").unwrap(), "2\n");

@@ -25,6 +25,9 @@ use crate::key::SecretKey;
 /// Handshakes per second from one address, above which a sender must prove its address with a cookie.
 const HANDSHAKES_WITHOUT_COOKIE: u64 = 100;
 
+/// Most datagrams that the timers create at once. After an outage, thousands of handshakes are due, and packets must not wait for all.
+const DUE_MAX: usize = 32;
+
 /// An encrypted datagram, with its source or its destination.
 pub(super) type Datagram = (Packet, SocketAddr);
 
@@ -223,15 +226,18 @@ impl Peers {
         message.into()
     }
 
-    /// Expires sessions, and adds the handshakes and keepalives that are due.
-    pub(super) fn run_timers(&self, datagrams: &mut Vec<Datagram>) {
+    /// Expires sessions, and adds the handshakes and keepalives that are due. Returns true if it has left some for the next call.
+    pub(super) fn run_timers(&self, datagrams: &mut Vec<Datagram>) -> bool {
         self.by_index.lock().retain(|index, _| self.indexes.in_use(*index));
         self.cookies.try_reset_count();
-        datagrams.extend(self.table.read().by_key.iter().filter_map(|(key, entry)| {
+        let table = self.table.read();
+        let due = table.by_key.iter().filter_map(|(key, entry)| {
             let mut link = entry.link.lock();
             let due = link.tunnel.update_timers().ok()??;
             Some((self.record_index(*key, due), link.endpoint?))
-        }));
+        });
+        datagrams.extend(due.take(DUE_MAX));
+        datagrams.len() >= DUE_MAX
     }
 }
 

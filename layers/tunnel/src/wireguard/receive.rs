@@ -86,6 +86,10 @@ impl Receiver {
                 .send_to(&[0], &source.into());
             return false;
         }
+        // These bytes are reserved (WireGuard whitepaper §5.4). gotatun ignores them, so a handshake could avoid its limits.
+        if datagram.get(1..4) != Some(&[0; 3]) {
+            return false;
+        }
         self.handshake_replies.record(datagram, source);
         self.sockets.record(source, self.position);
         self.handshakes.accept(datagram)
@@ -129,6 +133,10 @@ mod tests {
     use super::*;
     use crate::wireguard::{bind, bind_any};
 
+    fn datagram(number: u8, length: usize) -> Vec<u8> {
+        [4, 0, 0, 0].into_iter().chain(std::iter::repeat(number)).take(length).collect()
+    }
+
     #[tokio::test]
     async fn combined_and_single_datagrams_arrive_in_order() {
         let receiving = bind_any().unwrap();
@@ -139,7 +147,10 @@ mod tests {
         let (_, mut receiver) = receiving.split().unwrap();
         // One batch with a short end, then more single ones than a system call reads.
         let lengths = [1000, 1000, 1000, 0, 1000, 1000].into_iter().chain(10..50);
-        let sent: Vec<Vec<u8>> = lengths.zip(0_u8..).map(|(length, number)| vec![number; length]).collect();
+        let sent: Vec<Vec<u8>> =
+            lengths.zip(0_u8..).map(|(length, number)| datagram(number, length)).collect();
+        let reserved = Packet::copy_from(&[1, 1, 0, 0, 9][..]);
+        sender.send(&mut vec![(reserved, to)]).await;
         for _ in 0..2 {
             sender.send(&mut sent.iter().map(|bytes| (Packet::copy_from(&bytes[..]), to)).collect()).await;
             let expected: Vec<_> =

@@ -170,7 +170,7 @@ mod tests {
         let (sender, mut receiver) = bound.split().unwrap();
         let peer = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         for address in [addresses[1], addresses[0], addresses[1], addresses[1]] {
-            peer.send_to(b"hello", address).await.unwrap();
+            peer.send_to(&datagram(4, 5), address).await.unwrap();
             let mut packets = Vec::new();
             receiver.receive(&mut packets).await;
             sender.send(&mut packets).await;

@@ -27,7 +27,9 @@ use crate::{error::TunnelError, key::SecretKey, stack::Stack};
 
 /// Number of packets after which a task lets others run. Sources stop reading at about this number.
 pub(super) const BATCH: usize = 128;
-/// Number of handshakes that can wait. `handshakes` keeps the queue much shorter.
+/// Number of handshakes after which their task lets others run.
+const HANDSHAKES_PER_TURN: usize = 16;
+/// Number of handshakes, and of replies, that can wait. `handshakes` keeps the queue much shorter.
 const HANDSHAKE_QUEUE: usize = 4096;
 /// Interval of the timers of the protocol, whose shortest one takes five seconds.
 const TIMER_INTERVAL: Duration = Duration::from_millis(250);
@@ -65,11 +67,13 @@ impl Userspace {
         let (sender, receiver) = socket.split().map_err(|error| TunnelError::Device(error.to_string()))?;
         let peers = Arc::new(Peers::new(key, source.mtu()));
         let (initiations, waiting) = mpsc::channel(HANDSHAKE_QUEUE);
+        let (replies, unsent) = mpsc::channel(HANDSHAKE_QUEUE);
         let worker = Worker { peers: Arc::clone(&peers), sender };
         let mut tasks = JoinSet::new();
         tasks.spawn(worker.clone().send_packets(source));
-        tasks.spawn(worker.clone().receive_packets(receiver, sink, initiations));
+        tasks.spawn(worker.clone().receive_packets(receiver, sink, Queues { initiations, replies }));
         tasks.spawn(worker.clone().answer_handshakes(waiting));
+        tasks.spawn(worker.clone().send_replies(unsent));
         tasks.spawn(worker.run_timers());
         Ok(Self(RwLock::new(Some(Running { peers, tasks }))))
     }
@@ -129,24 +133,25 @@ impl Worker {
         }
     }
 
-    async fn receive_packets(
-        self,
-        mut receiver: Receiver,
-        mut sink: impl PacketSink,
-        initiations: mpsc::Sender<Datagram>,
-    ) {
+    async fn receive_packets(self, mut receiver: Receiver, mut sink: impl PacketSink, queues: Queues) {
         let mut datagrams = Vec::new();
         let mut results = Decrypted::default();
         let mut turn = Turn::default();
         loop {
-            receiver.receive(&mut datagrams).await;
-            let count = datagrams.len();
-            for (initiation, source) in datagrams.extract_if(.., |(datagram, _)| is_initiation(datagram)) {
-                // The original shares its buffer with other datagrams. If the queue is full, the sender tries again.
-                let _ = initiations.try_send((Packet::copy_from(&initiation[..]), source));
+            if datagrams.is_empty() {
+                receiver.receive(&mut datagrams).await;
+                for (initiation, source) in datagrams.extract_if(.., |(datagram, _)| is_initiation(datagram))
+                {
+                    // The original shares its buffer with other datagrams.
+                    let _ = queues.initiations.try_send((Packet::copy_from(&initiation[..]), source));
+                }
             }
-            self.peers.decrypt(datagrams.drain(..), &mut results);
-            self.sender.send(&mut results.replies).await;
+            // One system call can return a thousand, which would overflow the queue of a UDP flow.
+            let count = datagrams.len().min(BATCH);
+            self.peers.decrypt(datagrams.drain(..count), &mut results);
+            for (reply, to) in results.replies.drain(..) {
+                let _ = queues.replies.try_send((Packet::copy_from(&reply[..]), to));
+            }
             if let Err(error) = sink.write(&mut results.packets).await {
                 return tracing::warn!(%error, "failed to deliver packets from WireGuard; the device stops receiving");
             }
@@ -156,20 +161,39 @@ impl Worker {
 
     async fn answer_handshakes(self, mut initiations: mpsc::Receiver<Datagram>) {
         let mut results = Decrypted::default();
+        let mut turn = Turn::default();
         while let Some(initiation) = initiations.recv().await {
             self.peers.decrypt(std::iter::once(initiation), &mut results);
             self.sender.send(&mut results.replies).await;
+            turn.count(BATCH / HANDSHAKES_PER_TURN).await;
+        }
+    }
+
+    async fn send_replies(self, mut replies: mpsc::Receiver<Datagram>) {
+        let mut datagrams = Vec::new();
+        while replies.recv_many(&mut datagrams, BATCH).await > 0 {
+            self.sender.send(&mut datagrams).await;
         }
     }
 
     async fn run_timers(self) {
         let mut datagrams = Vec::new();
         loop {
-            self.peers.run_timers(&mut datagrams);
+            let has_more = self.peers.run_timers(&mut datagrams);
             self.sender.send(&mut datagrams).await;
-            tokio::time::sleep(TIMER_INTERVAL).await;
+            match has_more {
+                true => yield_now().await,
+                false => tokio::time::sleep(TIMER_INTERVAL).await,
+            }
         }
     }
+}
+
+/// The work for which received packets must not wait. If a queue is full, a datagram is lost, and its sender tries again.
+struct Queues {
+    initiations: mpsc::Sender<Datagram>,
+    /// They wait if the socket's send buffer is full.
+    replies: mpsc::Sender<Datagram>,
 }
 
 /// The packets that a task has handled since it has let others run. The runtime counts only system calls.
