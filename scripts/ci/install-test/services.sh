@@ -93,7 +93,7 @@ start_certificate_authority() {
         -addext "subjectAltName=DNS:$name" -keyout "$WORK/acme.key" -out "$WORK/acme.pem" 2> "$WORK/openssl.log"
     cat > "$WORK/pebble.json" << END
 {"pebble": {"listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000", "httpPort": 80, "tlsPort": 443,
-    "certificate": "$WORK/acme.pem", "privateKey": "$WORK/acme.key"}}
+    "certificate": "$WORK/acme.pem", "privateKey": "$WORK/acme.key", "certificateValidityPeriod": ${CERTIFICATE_SECONDS:-0}}}
 END
     PEBBLE_VA_NOSLEEP=1 ip netns exec services pebble -config "$WORK/pebble.json" -strict -dnsserver "$RESOLVER:53" \
         > "$WORK/pebble.log" 2>&1 &
