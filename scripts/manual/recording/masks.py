@@ -73,13 +73,18 @@ class Examples:
         return self.values.setdefault(value, "".join(alphabet[byte % len(alphabet)] for byte in digest) + "c4")
 
 
-def mask_id_column(paragraph: str) -> str:
-    return re.sub(r"(?m)^\d+ ", "ID ", paragraph) if re.search(r"(?m)^ID  ", paragraph) else paragraph
+def mask_columns(paragraph: str) -> str:
+    """Hides the cells of a table that only their heading identifies as volatile."""
+    for heading in re.finditer(r"(?m)(?:^|(?<=  ))(?:ID|LAG)(?=  |$)", paragraph):
+        column = heading.start() - (paragraph.rfind("\n", 0, heading.start()) + 1)
+        # The width stays, because other columns can follow.
+        paragraph = re.sub(rf"(?m)^(.{{{column}}})(\d+|[a-z]{{15}})\b", lambda cell: cell[1] + "#".ljust(len(cell[2])), paragraph)
+    return paragraph
 
 
 def comparable(text: str) -> list[str]:
     """Returns the lines without their volatile values. Adjacent lines about nodes can come in any order."""
-    text = "\n\n".join(map(mask_id_column, text.split("\n\n")))
+    text = "\n\n".join(map(mask_columns, text.split("\n\n")))
     for pattern, placeholder in VOLATILE:
         text = re.sub(pattern, placeholder, text)
     groups = itertools.groupby(text.splitlines(), lambda line: "NODE" in line)

@@ -10,7 +10,7 @@ WORK=/run/example RESOLVER=203.0.113.54
 # Each host has its own copy of these. The rest of the root file system is read-only there.
 PRIVATE_FOLDERS=(/etc /var/lib /run/pangolin /run/pangolin-connector /root /tmp /srv /mnt)
 programs="$1" python="$2"
-# shellcheck source=scripts/ci/install-test/services.sh
+# shellcheck source=/dev/null
 source scripts/ci/install-test/services.sh
 
 # host NAME ADDRESS...: a host on the common bridge. A sleeping process keeps its namespaces.
