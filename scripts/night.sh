@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests that take too long for each change, one after the other, and continues after a failure: 2,000 seeds of the
 # simulator, tests that take minutes, the planted bugs, 1,000 leader kills under load, the chaos profiles "night",
-# "problems" and "data" (root; with Postgres 15 and 18) and "alerts", the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, OpenID Connect with Gitea, oauth2-proxy and Apache, gRPC and other real programs, the dashboard in every
+# "problems" and "data" (root; with Postgres 15 and 18) and "alerts", the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, OpenID Connect with Gitea, oauth2-proxy and Apache, gRPC and other real programs, the example for Kubernetes (root), the dashboard in every
 # view, WireGuard in Debian's kernel under QEMU, and the installation of the release packages, archives and containers (root).
 # It also runs the benchmarks (root). This takes several hours on two cores.
 #
@@ -9,7 +9,7 @@
 #
 #     --quick        a tenth of each, to test this script
 #     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, alerts, data, fuzz, api, sign-in, oidc, programs, dashboard, kernel,
-#                    vpn, comparison, packages, databases, downloads, repository, benchmarks
+#                    kubernetes, vpn, comparison, packages, databases, downloads, repository, release, benchmarks
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
 # After its downloads, each part runs in a network namespace from which no packet can leave. A part that can't run here prints
@@ -108,6 +108,14 @@ comparison_tests() {
     "$isolated" cargo test --locked --release --workspace --test black_box -- --ignored --test-threads 1 comparison::
 }
 
+release_tests() {
+    local packages="${CARGO_TARGET_DIR:-target}/release-test"
+    ./scripts/ci/install-tools.sh gpg gpg-agent gpgv
+    rm -rf "$packages"
+    ./scripts/package.sh --out "$packages" || return
+    "$isolated" ./scripts/ci/release-test.sh "$packages"
+}
+
 # with_postgres VERSION COMMAND...: runs it with Debian's package of this version, or else with that of conda-forge.
 with_postgres() {
     # The user postgres must be able to read it.
@@ -167,12 +175,14 @@ if wanted api; then part_with_downloads api ./scripts/ci/api-test.sh "${CARGO_TA
 if wanted sign-in; then part_with_downloads sign-in ./scripts/ci/sign-in-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted oidc; then part_with_downloads oidc ./scripts/ci/oidc-applications-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted programs; then part_with_downloads programs ./scripts/ci/programs-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
+if wanted kubernetes; then part_with_downloads kubernetes ./scripts/ci/kubernetes-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted dashboard; then part_with_downloads dashboard ./scripts/ci/dashboard-test.sh --all-views --programs "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted kernel; then part_with_downloads kernel ./scripts/ci/kernel-test.sh "${CARGO_TARGET_DIR:-target}/release"; fi
 if wanted packages; then part_with_downloads packages ./scripts/ci/install-test.sh --release --stories nginx,caddy,addresses,delegation,moves,dynamic,networks,provider,labels,paste,capacity,floating,relocation; fi
 if wanted databases; then part_with_downloads databases ./scripts/ci/install-test.sh --release --stories databases; fi
 if wanted downloads; then part_with_downloads downloads ./scripts/ci/install-test.sh --release --stories downloads; fi
 if wanted repository; then part_with_downloads repository ./scripts/ci/install-test.sh --release --stories repository; fi
+if wanted release; then part_with_downloads release release_tests; fi
 if wanted benchmarks; then part_with_downloads benchmarks ./scripts/bench/all.sh --programs "${CARGO_TARGET_DIR:-target}/release" --out "$out/benchmarks"; fi
 if [[ ${#results[@]} -eq 0 ]]; then
     echo "error: unknown part $only; see --help" >&2

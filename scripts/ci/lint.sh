@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints the scripts listed here, and checks the types of those in Python and JavaScript. Add each new script. Also checks the manual.
+# Lints the scripts listed here, and checks the types of those in Python and JavaScript. Add each new script. Also checks the workflows and the manual.
 #
 #     lint.sh CACHE     the folder into which the linters are installed. As root, it installs missing Debian packages
 set -euo pipefail
@@ -7,6 +7,7 @@ cd "$(dirname "$0")/../.."
 
 SHELL_SCRIPTS=(scripts/ci/lint.sh scripts/ci/api-test.sh scripts/ci/sign-in-test.sh scripts/ci/kernel-test.sh scripts/ci/kernel-test/guest.sh tests/vpn/samba.sh
     .ci/run scripts/ci/browser-tools.sh scripts/ci/{dashboard,oidc-applications,programs}-test.sh scripts/bench/*.sh scripts/screenshots.sh scripts/bench/host-loss/*.sh scripts/ci/install-test/network.sh
+    scripts/github/*.sh scripts/ci/{lint-workflows,kubernetes-test,release-test}.sh scripts/ci/kubernetes-test/*.sh
     scripts/test.sh scripts/ci/{clippy-rustc,run-once,conda-tools,isolated}.sh scripts/{package,release}.sh scripts/packaging/{archive,archive/install,deb,image-files,installer,offer,offered-connector,static/rustc,warn-if-member}.sh scripts/ci/install-test/web-server.sh scripts/ci/install-test/stories/*.sh)
 PYTHON_SCRIPTS=(scripts/packaging/release/*.py scripts/manual/*.py scripts/ci/release-data/{options,people}.py scripts/bench/host-loss/clients.py
     scripts/ci/install-test/websockets.py)
@@ -42,6 +43,7 @@ PYTHONPATH="$tools/python" python3 -m mypy --strict --cache-dir /dev/null "${PYT
 "$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 --lib es2020,dom,dom.iterable "${BROWSER_SCRIPTS[@]}"
 "$tools/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2020 --lib es2020,webworker "$WORKER_SCRIPT"
 
+./scripts/ci/lint-workflows.sh "$1"
 ./scripts/manual/limits.py --check
 ./scripts/manual/metrics.py --check
 ./scripts/manual/check.py

@@ -7,6 +7,9 @@
 
 Run it again to add versions or processors. It never replaces a published
 package. To withdraw a version, delete its directory and run it without PACKAGES.
+
+With --flat, it writes only the files of VERSION/ and the public key, for the
+page of a release. The directory must be empty, and the key is optional.
 """
 
 import argparse
@@ -80,6 +83,13 @@ def write_derived_files(package: Package, files: dict[str, Path], sources: list[
         (directory / f"{package.name}.compose.yaml").write_bytes(compose_without_build(archive))
 
 
+def write_checksums(files: dict[str, Path], directory: Path) -> Path:
+    """Lists these files and those in the directory, and returns the path of the list."""
+    files.update({path.name: path for path in directory.iterdir()})
+    (directory / CHECKSUMS).write_text("".join(f"{hash_file(path)}  {name}\n" for name, path in sorted(files.items())))
+    return directory / CHECKSUMS
+
+
 def publish(source: Path, destination: Path) -> None:
     """Moves the staged files into place. Each index moves after the files that it lists."""
     if not (source.is_dir() and destination.exists()):
@@ -101,14 +111,33 @@ def release(inputs: list[Path], key: str, sources: list[Source], out: Path, stag
     for version, files in versions.items():
         directory = stage / version
         directory.mkdir(exist_ok=True)
-        files.update({path.name: path for path in directory.iterdir()})
-        (directory / CHECKSUMS).write_text("".join(f"{hash_file(path)}  {name}\n" for name, path in sorted(files.items())))
-        signer.sign_detached(directory / CHECKSUMS)
+        signer.sign_detached(write_checksums(files, directory))
     write_index(stage, [path for files in versions.values() for path in files.values() if path.suffix == ".deb"], signer)
     publish(stage, out)
     for package in sorted(added):
         print(f"added {package.name} {package.version} for {package.architecture}")
     print(f"{out} contains {', '.join(versions)}, signed with the key {signer.fingerprint}")
+
+
+def release_flat(inputs: list[Path], key: str | None, sources: list[Source], out: Path, stage: Path) -> None:
+    """Writes the files of one version without subdirectories. Like `release`, it changes nothing in `out` after an error."""
+    if any(path.name != stage.name for path in out.iterdir()):
+        raise ReleaseError(f"{out} is not empty: with --flat, choose a new directory")
+    signer = Signer(key, stage / PUBLIC_KEY) if key else None
+    versions: Versions = {}
+    added = stage_inputs(inputs, versions, stage)
+    if len(versions) != 1:
+        raise ReleaseError(f"--flat needs the packages of one version, but found {', '.join(versions) or 'none'}")
+    [(version, files)] = versions.items()
+    directory = stage / version
+    for package in sorted(added):
+        write_derived_files(package, files, sources, directory)
+    checksums = write_checksums(files, directory)
+    if signer:
+        signer.sign_detached(checksums)
+        signer.public_key.replace(directory / PUBLIC_KEY)
+    publish(directory, out)
+    print(f"{out} contains {version}, " + (f"signed with the key {signer.fingerprint}" if signer else "without a signature"))
 
 
 def lock(directory: Path) -> None:
@@ -121,7 +150,8 @@ def lock(directory: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="release.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--key", required=True, help="sign with this GnuPG key: its fingerprint or email address")
+    parser.add_argument("--key", help="sign with this GnuPG key: its fingerprint or email address (required without --flat)")
+    parser.add_argument("--flat", action="store_true", help="write the files of one version directly into DIR, without an apt repository")
     parser.add_argument("--out", required=True, type=Path, metavar="DIR", help="create or update this directory")
     parser.add_argument(
         "--source", action="append", default=[], type=Path, metavar="DIR",
@@ -129,6 +159,8 @@ def main() -> None:
     )
     parser.add_argument("packages", nargs="*", type=Path, metavar="PACKAGES", help="add these output directories of package.sh")
     options = parser.parse_intermixed_args()
+    if not options.key and not options.flat:
+        parser.error("the following arguments are required: --key")
     for tool, advice in TOOLS.items():
         if not shutil.which(tool):
             raise ReleaseError(f"{tool} is missing ({advice})")
@@ -138,7 +170,8 @@ def main() -> None:
     options.out.mkdir(parents=True, exist_ok=True)
     lock(options.out)
     with tempfile.TemporaryDirectory(prefix=".stage-", dir=options.out) as stage:
-        release(options.packages, options.key, sources, options.out, Path(stage))
+        write = release_flat if options.flat else release
+        write(options.packages, options.key, sources, options.out, Path(stage))
 
 
 if __name__ == "__main__":
