@@ -23,6 +23,8 @@ const FILES: [(&str, &[(&str, &str)]); 2] = [
             ("-rw-r--r--", "usr/share/doc/pangolin-cluster/copyright"),
             ("-rw-r--r--", "usr/share/doc/pangolin-cluster/configuration.md"),
             ("-rw-r--r--", "usr/share/doc/pangolin-cluster/installation.md"),
+            ("-rw-r--r--", "usr/share/doc/pangolin-cluster/tutorial.md"),
+            ("-rw-r--r--", "usr/share/doc/pangolin-cluster/images/failover.svg"),
             ("-rw-r--r--", "usr/share/man/man1/pangolinctl.1.gz"),
             ("-rw-r--r--", "usr/share/man/man1/pangolinctl-site-create.1.gz"),
             ("-rw-r--r--", "usr/share/man/man8/pangolind.8.gz"),
