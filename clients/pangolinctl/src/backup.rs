@@ -74,7 +74,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Verify => {
             let answer = session.request(PostBackupsVerify, &(), &(), Some(TIMEOUT)).await?;
             let report: VerifiedBackups = session.parse(&answer)?;
-            session.show(&answer, |report: VerifiedBackups| verified(&report, &answer.message))?;
+            session.show(&answer, |report: VerifiedBackups| {
+                verified(&report, &answer.message, print::on_terminal())
+            })?;
             match report.problems.len() {
                 0 => Ok(()),
                 count => Err(Failure::new(format!("{count} backups can't be restored"))
@@ -185,13 +187,32 @@ fn list(list: BackupList) -> String {
     text
 }
 
-fn verified(report: &VerifiedBackups, message: &str) -> String {
-    let mut text = format!(
-        "{message}: {} states, {} log segments, {} pairs of states joined by the log",
-        report.states, report.segments, report.joined
-    );
+fn verified(report: &VerifiedBackups, message: &str, on_terminal: bool) -> String {
+    let counted = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    let mut text = match on_terminal {
+        true => format!(
+            "{message}\nchecked {}, {}, and {} of the log from one state to the next",
+            counted(report.states, "saved state"),
+            counted(report.segments, "log segment"),
+            counted(report.joined, "replay")
+        ),
+        false => format!(
+            "{message}: {} states, {} log segments, {} pairs of states joined by the log",
+            report.states, report.segments, report.joined
+        ),
+    };
     for problem in &report.problems {
         text.push_str(&format!("\nPROBLEM  {problem}"));
     }
     text
+}
+
+#[test]
+fn a_terminal_gets_the_verified_files_with_correct_plurals() {
+    let report = VerifiedBackups { states: 2, segments: 1, joined: 1, problems: Vec::new() };
+    assert!(verified(&report, "ok", true).contains("checked 2 saved states, 1 log segment, and 1 replay of"));
+    assert_eq!(
+        verified(&report, "ok", false),
+        "ok: 2 states, 1 log segments, 1 pairs of states joined by the log"
+    );
 }

@@ -11,6 +11,7 @@ use pangolin_wire::{
         DeleteCertificate, DeleteIssuer, GetCertificate, GetCertificates, GetIssuers, PostCertificateRenew,
         PostCertificateRevoke, PostIssuerAccountKey, PutCertificate, PutIssuer,
     },
+    legacy::in_plain_terms,
 };
 use tokio::time::{Instant, sleep};
 
@@ -349,6 +350,14 @@ fn not_empty(value: String) -> Option<String> {
     (!value.is_empty()).then_some(value)
 }
 
+/// Returns the reason for the state of a certificate. Programs get the text of the API.
+fn status_reason(certificate: &Certificate) -> String {
+    match print::on_terminal() {
+        true => print::with_short_times(&in_plain_terms(&certificate.reason)),
+        false => certificate.reason.clone(),
+    }
+}
+
 fn table(list: &CertificateList) -> String {
     let rows = list.certificates.iter().map(|certificate| {
         let good = matches!(certificate.state, CertificateStatus::Valid | CertificateStatus::Renewing);
@@ -358,7 +367,7 @@ fn table(list: &CertificateList) -> String {
             print::state(print::word(certificate.state), good),
             cell(print::or_dash(certificate.issuer.as_ref())),
             cell(print::or_dash(certificate.not_after.map(print::moment))),
-            cell(&certificate.reason),
+            cell(status_reason(certificate)),
         ]
     });
     print::table(["ID", "NAMES", "STATE", "ISSUER", "UNTIL", "REASON"], rows)
@@ -378,7 +387,7 @@ fn shown(certificate: &Certificate) -> String {
         ("certificate", print::or_dash(certificate.certificate_id)),
         ("names", print::list(&certificate.names)),
         ("state", print::word(certificate.state)),
-        ("reason", certificate.reason.clone()),
+        ("reason", status_reason(certificate)),
         ("issuer", print::or_dash(certificate.issuer.as_ref())),
         ("generation", print::or_dash(certificate.generation)),
         ("valid from", print::or_dash(certificate.not_before.map(print::moment))),

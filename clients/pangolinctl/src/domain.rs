@@ -71,7 +71,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { domain, confirmation } => {
             let id = names::domain(session, &domain).await?;
             confirmation.ask(&format!("delete the domain {domain}"))?;
-            session.done(&session.call(DeleteDomain(id)).await?)
+            session.done_with_name(&session.call(DeleteDomain(id)).await?, id, &domain)
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::{
     args::Rest,
     confirm::Confirmation,
     failure::Failure,
+    legacy,
     print::{self, cell, or_dash},
     session::Session,
 };
@@ -98,13 +99,17 @@ fn shown(status: KeyringStatus) -> String {
             cell(or_dash(key.since.map(print::moment))),
         ]
     });
+    let worded = |text: &str| match print::on_terminal() {
+        true => print::with_short_times(&legacy::keyring_progress(text)),
+        false => text.to_owned(),
+    };
     let mut text = print::table(["KEY", "USE", "SECRETS", "SINCE"], rows);
-    text.push_str(&format!("\n\n{}", status.standing));
+    text.push_str(&format!("\n\n{}", worded(&status.standing)));
     if !status.missing.is_empty() {
         text.push_str(&format!("\nNodes without the newest key: {}", status.missing.join(", ")));
     }
     if let Some(progress) = status.authority {
-        text.push_str(&format!("\nAuthority for connections between nodes: {progress}"));
+        text.push_str(&format!("\nAuthority for connections between nodes: {}", worded(&progress)));
     }
     text
 }

@@ -48,7 +48,7 @@ pub(crate) enum Verb {
 pub(crate) struct Set {
     /// Host name of the server, and its port if it is not the usual one: HOST[:PORT]
     server: String,
-    /// Sender, such as \"Lab <lab@example.com>\"
+    /// Sender: an address, with or without a name before it, as in the examples
     #[arg(long, value_name = "ADDRESS")]
     from: String,
     /// User name

@@ -193,11 +193,18 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 
 async fn set(session: &Session, node: &str, admin: AdminState) -> Result<(), Failure> {
     let id = names::node(session, node).await?;
-    if admin == AdminState::Drained {
-        what_if::before_drain(session, id).await;
+    let mut forecast =
+        if admin == AdminState::Drained { what_if::after_stop(session, id).await } else { None };
+    // A person gets the result first, and scripts keep the released order.
+    if let Some(text) = forecast.take_if(|_| !print::on_terminal()) {
+        print::remark(&text);
     }
     let result = if admin == AdminState::Active { "is in service" } else { "is draining" };
-    done(session, session.send(PostNode(id), &UpdateNode { admin }).await?, node, result)
+    done(session, session.send(PostNode(id), &UpdateNode { admin }).await?, node, result)?;
+    if let Some(text) = forecast {
+        print::remark(&text);
+    }
+    Ok(())
 }
 
 /// Prints the result of a change. In a terminal, it names the node as the user did. Scripts get the released text, with the ID.

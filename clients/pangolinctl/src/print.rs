@@ -133,6 +133,38 @@ pub(crate) fn moment(moment: Moment) -> String {
     text.replace('T', " ").replace(".000Z", "Z")
 }
 
+/// Returns a text of the API. In a terminal, its times have the format of [`moment`].
+pub(crate) fn sentence(text: &str) -> String {
+    if on_terminal() { with_short_times(text) } else { text.to_owned() }
+}
+
+/// Returns a text with its times in the format of [`moment`]. Times in commands stay, so that they can be copied.
+pub(crate) fn with_short_times(text: &str) -> String {
+    let mut result = String::with_capacity(text.len());
+    let mut is_in_command = false;
+    let mut follows_option = false;
+    for word in text.split_inclusive([' ', '\n']) {
+        match short_time(word).filter(|_| !is_in_command && !follows_option) {
+            Some(short) => result.push_str(&short),
+            None => result.push_str(word),
+        }
+        is_in_command ^= word.matches('`').count() % 2 == 1;
+        follows_option = word.starts_with("--");
+    }
+    result
+}
+
+/// Shortens the time with which a word starts. Returns none if it starts with something else.
+fn short_time(word: &str) -> Option<String> {
+    const SHAPE: &str = "0000-00-00T00:00:00.000Z";
+    let time = word.get(..SHAPE.len())?;
+    if time.replace(|letter: char| letter.is_ascii_digit(), "0") != SHAPE {
+        return None;
+    }
+    let seconds = time.split('.').next()?.replace('T', " ");
+    Some(format!("{seconds}Z{}", &word[SHAPE.len()..]))
+}
+
 /// The JSON value of an enum without quotes: `up`, `http`.
 pub(crate) fn word(value: impl serde::Serialize) -> String {
     match serde_json::to_value(value) {
@@ -158,6 +190,22 @@ mod tests {
         table.enforce_styling().add_row([cell("up").fg(Color::Green), cell("down").fg(Color::Red)]);
         let text = table.to_string();
         assert_eq!(escape::except(&text, &WITH_COLOURS), text);
+    }
+
+    #[test]
+    fn times_in_sentences_are_short_but_those_in_commands_stay() {
+        let time = Moment(Timestamp(1_795_243_745_123));
+        for (text, expected) in [
+            ("banned until LONG", "banned until SHORT"),
+            ("since LONG: refused\nLONG, in Köln", "since SHORT: refused\nSHORT, in Köln"),
+            ("run `restore LONG now` by LONG.", "run `restore LONG now` by SHORT."),
+            ("add --at LONG", "add --at LONG"),
+            ("the name \"LONG\" or /LONG", "the name \"LONG\" or /LONG"),
+            ("2026-11-21T06:49:05.123é", "2026-11-21T06:49:05.123é"),
+        ] {
+            let fill = |text: &str| text.replace("LONG", &time.to_string()).replace("SHORT", &moment(time));
+            assert_eq!(with_short_times(&fill(text)), fill(expected));
+        }
     }
 
     #[test]

@@ -93,7 +93,7 @@ fn paragraph(problem: &Problem) -> String {
     if problem.until.is_none() {
         text.push_str(&format!("\n  remedy   {}", problem.remedy.trim_end().replace('\n', "\n           ")));
     }
-    text
+    print::sentence(&text)
 }
 
 /// Returns the table of applications. None if there are none.

@@ -284,7 +284,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Update { resource, options } => {
             let id = names::resource(session, &resource).await?;
-            session.done(&session.send(PostResource(id), &options.body(session).await?).await?)
+            let answer = session.send(PostResource(id), &options.body(session).await?).await?;
+            session.done_with_name(&answer, id, &resource)
         }
         Verb::Rename { resource, host: full_domain, redirect, keep_old_name, name, nice_id } => {
             let id = names::resource(session, &resource).await?;
@@ -329,7 +330,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { resource, confirmation } => {
             let id = names::resource(session, &resource).await?;
             confirmation.ask(&format!("delete the resource {resource} and its targets"))?;
-            session.done(&session.call(DeleteResource(id)).await?)
+            session.done_with_name(&session.call(DeleteResource(id)).await?, id, &resource)
         }
     }
 }

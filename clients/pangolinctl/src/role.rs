@@ -64,7 +64,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Update { role, options } => {
             let update = options.required()?.body(session).await?;
             let id = names::role(session, &role).await?;
-            session.done(&session.send(PostRole(id), &update).await?)
+            session.done_with_name(&session.send(PostRole(id), &update).await?, id, &role)
         }
         Verb::List => {
             let org = names::the_org(session).await?;
@@ -95,7 +95,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { role, confirmation } => {
             let id = names::role(session, &role).await?;
             confirmation.ask(&format!("delete the role {role}"))?;
-            session.done(&session.call(DeleteRole(id)).await?)
+            session.done_with_name(&session.call(DeleteRole(id)).await?, id, &role)
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Requests to the API, and output of its responses.
 
-use std::{path::PathBuf, time::Duration};
+use std::{fmt::Display, path::PathBuf, time::Duration};
 
 use http::Method;
 use pangolin_core::{Slug, decode_text};
@@ -121,6 +121,11 @@ impl Session {
         self.output == Output::Json
     }
 
+    /// Whether a person reads the output: it goes to a terminal, and is not JSON.
+    pub(crate) fn is_watched(&self) -> bool {
+        print::on_terminal() && !self.is_json()
+    }
+
     /// The address of the API, or the path of the local socket.
     pub(crate) fn endpoint(&self) -> &str {
         self.client.endpoint()
@@ -234,6 +239,9 @@ impl Session {
     /// Escapes the message of a response, and prints its warnings. Commands print those in the data themselves.
     fn received(&self, mut answer: ClientResponse) -> ClientResponse {
         answer.message = escape::line(&answer.message);
+        if self.is_watched() {
+            answer.message = print::with_short_times(&answer.message);
+        }
         let in_data = answer.data["warnings"].as_array().map(Vec::as_slice).unwrap_or_default();
         answer.warnings.retain(|warning| !in_data.iter().any(|known| known == warning));
         if self.is_json() && !answer.warnings.is_empty() {
@@ -288,13 +296,30 @@ impl Session {
         if self.is_json() { self.print_json(&answer.data) } else { print::line(&answer.message) }
     }
 
+    /// Like [`Self::done`], for a message such as `resource 6 updated`. A terminal gets the typed name instead of the ID.
+    pub(crate) fn done_with_name(
+        &self,
+        answer: &ClientResponse,
+        id: impl Display,
+        name: &str,
+    ) -> Result<(), Failure> {
+        let words: Vec<&str> = answer.message.splitn(3, ' ').collect();
+        let id = id.to_string();
+        match words[..] {
+            [kind, number, rest] if self.is_watched() && number == id => {
+                print::line(&format!("{kind} {} {rest}", escape::line(name)))
+            }
+            _ => self.done(answer),
+        }
+    }
+
     /// Prints warnings to stderr. JSON contains them already.
     pub(crate) fn warn<'a>(&self, warnings: impl IntoIterator<Item = &'a String>) {
         if !self.is_json() {
             let is_new =
                 |text: &&String| self.warned.lock().map_or(true, |mut warned| warned.insert((*text).clone()));
             for warning in warnings.into_iter().filter(is_new) {
-                print::remark(&format!("warning: {}", escape::line(warning)));
+                print::remark(&format!("warning: {}", print::sentence(&escape::line(warning))));
             }
         }
     }

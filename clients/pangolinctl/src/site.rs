@@ -203,7 +203,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Update { site, options } => {
             let id = names::site(session, &site).await?;
-            session.done(&session.send(PostSite(id), &options.body(session).await?).await?)
+            let answer = session.send(PostSite(id), &options.body(session).await?).await?;
+            session.done_with_name(&answer, id, &site)
         }
         Verb::Local { site, nodes, every_node: _, off } => {
             let id = names::site(session, &site).await?;
@@ -254,7 +255,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Delete { site, confirmation } => {
             let id = names::site(session, &site).await?;
             confirmation.ask(&format!("delete the site {site}"))?;
-            session.done(&session.call(DeleteSite(id)).await?)
+            session.done_with_name(&session.call(DeleteSite(id)).await?, id, &site)
         }
     }
 }

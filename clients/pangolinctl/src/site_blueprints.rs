@@ -13,7 +13,7 @@ use pangolin_wire::{
 };
 use serde_json::{Value, json};
 
-use crate::{args::duration, failure::Failure, names, print, session::Session};
+use crate::{args::duration, escape, failure::Failure, names, print, session::Session};
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("permission").required(true).args(["allow", "off"]))]
@@ -89,7 +89,11 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
     let current = site.settings.as_ref().and_then(|settings| settings.fields.get("blueprints"));
     let change = SettingsChange::new(json!({ "blueprints": replacement(&allowed, current) }));
     let hosts = if session.is_json() { Vec::new() } else { uncovered(session, site, &allowed).await? };
-    session.done(&session.send(PostSiteSettings(id), &change).await?)?;
+    let mut answer = session.send(PostSiteSettings(id), &change).await?;
+    if session.is_watched() {
+        answer.message = format!("site {} updated", escape::line(&args.site));
+    }
+    session.done(&answer)?;
     if !session.is_json() {
         print::remark(&match args.off {
             true => "The site can no longer publish.".to_owned(),

@@ -19,7 +19,7 @@ use pangolin_wire::{
 
 use crate::{
     failure::Failure,
-    floating,
+    floating, legacy,
     print::{self, cell, list, or_dash, state},
     problems, service,
     session::Session,
@@ -152,6 +152,9 @@ fn human(
     parts.extend(list.and_then(problems::applications));
     parts.extend(crate::pending::section(&status.deadlines));
     let mut notes = status.notes.as_ref().filter(|_| list.is_some()).unwrap_or(&status.remarks).clone();
+    if !details && print::on_terminal() {
+        notes.retain(|note| !legacy::repeats_tolerance(note));
+    }
     if !details && (status.upgrade.is_some() || status.common_level > status.feature_level) {
         notes.push(format!("feature level {}", level(status)));
     }

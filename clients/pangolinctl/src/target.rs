@@ -242,8 +242,8 @@ fn describe_state(state: &TargetState) -> String {
 
 fn reason(state: &TargetState) -> String {
     match state.checked_at.filter(|_| state.standing == pangolin_wire::TargetCondition::Unknown) {
-        Some(at) => format!("{}; it has responded at {}", state.reason, print::moment(at)),
-        None => state.reason.clone(),
+        Some(at) => format!("{}; it has responded at {}", print::sentence(&state.reason), print::moment(at)),
+        None => print::sentence(&state.reason),
     }
 }
 

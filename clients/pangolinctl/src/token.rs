@@ -66,8 +66,10 @@ pub(crate) fn print(session: &Session, answer: &ClientResponse, note: &str) -> R
                 .as_ref()
                 .map(|line| format!("{line}\n\nIf the host already has the package:\n\n"))
                 .unwrap_or_default();
+            // In a terminal, the next line says where the token is in effect. It must not be copied with the command.
+            let gap = if print::on_terminal() { "\n" } else { "" };
             print::remark(&format!(
-                "Valid until {expires}, for one host. {note} Run this there:\n\n{with_package}    sudo pangolinctl join {token}"
+                "Valid until {expires}, for one host. {note} Run this there:\n\n{with_package}    sudo pangolinctl join {token}{gap}"
             ));
             Ok(())
         }

@@ -52,29 +52,39 @@ pub(crate) async fn run(session: &Session, args: &Arguments) -> Result<(), Failu
     })
 }
 
-/// Prints to stderr what goes down if a node is stopped after it was drained.
-pub(crate) async fn before_drain(session: &Session, node: NodeId) {
-    let introduction = "A drained node still answers DNS queries, votes and serves its local sites. This applies if you stop it:\n";
-    remark(session, "node", node, introduction).await;
+/// Returns what goes down if a node is stopped after it was drained. None with JSON output.
+pub(crate) async fn after_stop(session: &Session, node: NodeId) -> Option<String> {
+    let introduction = match print::on_terminal() {
+        true => {
+            "It still answers DNS queries, votes and serves its local sites. If you also stop it, expect this:\n"
+        }
+        false => {
+            "A drained node still answers DNS queries, votes and serves its local sites. This applies if you stop it:\n"
+        }
+    };
+    forecast(session, "node", node, introduction).await
 }
 
 /// Prints to stderr what goes down if a node is removed.
 pub(crate) async fn before_removal(session: &Session, node: NodeId) {
-    remark(session, "removal", node, "").await;
+    if let Some(text) = forecast(session, "removal", node, "").await {
+        print::remark(&text);
+    }
 }
 
 /// A missing forecast does not stop the command: nodes of version 0.2 have none.
-async fn remark(session: &Session, kind: &str, node: NodeId, introduction: &str) {
+async fn forecast(session: &Session, kind: &str, node: NodeId, introduction: &str) -> Option<String> {
     // With JSON, programs expect only errors and warnings on stderr.
     if session.is_json() {
-        return;
+        return None;
     }
     let query = WhatIfQuery { name: Some(node.to_string()), kind: Some(kind.to_owned()) };
     let response = tokio::time::timeout(REMARK_TIMEOUT, session.query(GetWhatIf, &query)).await.ok();
-    match response.and_then(Result::ok).and_then(|response| session.parse::<WhatIf>(&response).ok()) {
-        Some(found) => print::remark(&format!("{introduction}{}", text(&found))),
-        None => print::remark("Not checked: the cluster did not report what goes down without this node."),
-    }
+    let found = response.and_then(Result::ok).and_then(|response| session.parse::<WhatIf>(&response).ok());
+    Some(match found {
+        Some(found) => format!("{introduction}{}", text(&found)),
+        None => "Not checked: the cluster did not report what goes down without this node.".to_owned(),
+    })
 }
 
 fn text(found: &WhatIf) -> String {

@@ -77,7 +77,8 @@ fn document(mut explanation: Explanation, history: bool, on_terminal: bool) -> S
             format!("{}{}", escape::line(&explanation.about), facts.collect::<String>())
         }
     });
-    parts.join("\n\n")
+    let document = parts.join("\n\n");
+    if on_terminal { print::with_short_times(&document) } else { document }
 }
 
 /// Returns one line for each step. The step of the `decisive` problem also has its cause and its remedy.

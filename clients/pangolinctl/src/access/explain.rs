@@ -104,5 +104,5 @@ pub(super) async fn run(session: &Session, args: &Explain) -> Result<(), Failure
     if session.is_json() {
         return print::json(&answer.data);
     }
-    print::line(&session.parse::<AccessExplanation>(&answer)?.text)
+    print::line(&print::sentence(&session.parse::<AccessExplanation>(&answer)?.text))
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use pangolin_core::access::summary::AccessSummary;
 use pangolin_core::{ResourceId, model::access::VpnAccess};
 use pangolin_wire::{
-    AccessMode, OidcClient, ResourceAccess, SetAccess,
+    AccessMode, NameList, OidcClient, ResourceAccess, SetAccess,
     endpoints::{GetAccess, GetOidc, PostAccess, PostAccessPreview},
 };
 use serde_json::Value;
@@ -235,8 +235,14 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
         let answer = session.send(PostAccessPreview(id), &request).await?;
         return session.show(&answer, |preview| format!("{}\n{}", preview_text(&preview), answer.message));
     }
+    let names_people = matches!(request.sign_in, Some(Some(_))) || !set.guest.is_empty();
+    let before: Option<ResourceAccess> = match names_people && session.is_watched() {
+        true => Some(session.parse(&session.call(GetAccess(id)).await?)?),
+        false => None,
+    };
     let mut answer = session.send(PostAccess(id), &request).await?;
-    let ResourceAccess { warnings, rules, org_rules, access_summary, .. } = session.parse(&answer)?;
+    let after: ResourceAccess = session.parse(&answer)?;
+    let ResourceAccess { warnings, rules, org_rules, access_summary, .. } = &after;
     match pin.filter(|chosen| chosen.is_new) {
         Some(ChosenPin { pin, .. }) if session.is_json() => {
             answer.data["newPin"] = Value::String(pin);
@@ -252,13 +258,39 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
         }
         None => session.done(&answer)?,
     }
-    set.rules.print_readings(session, &rules);
+    set.rules.print_readings(session, rules);
     let has_conditions = !rules.is_empty() || !org_rules.is_empty() || !access_summary.ports.is_empty();
-    if has_conditions && access_summary != AccessSummary::default() && !session.is_json() {
+    let shows_summary = session.is_watched() || (has_conditions && !session.is_json());
+    if shows_summary && *access_summary != AccessSummary::default() {
         print::remark(&format!("who can get in: {access_summary}"));
     }
-    session.warn(&warnings);
+    if let Some(before) = before {
+        print_people(&before, &after);
+    }
+    session.warn(warnings);
     Ok(())
+}
+
+/// Prints the people whose accounts give access after a change, and warns about those whom it has replaced.
+fn print_people(before: &ResourceAccess, after: &ResourceAccess) {
+    let mut removed: Vec<String> = Vec::new();
+    if let Some(sign_in) = &after.sign_in {
+        // Earlier versions don't list the people.
+        if !sign_in.people.names.is_empty() {
+            let factor = if after.needs_second_factor { " with a second factor" } else { "" };
+            print::remark(&format!("who can sign in{factor}: {}", sign_in.people));
+        }
+        removed.extend(before.sign_in.iter().flat_map(|earlier| users::replaced(earlier, sign_in)));
+    }
+    let guests = before.guests.iter().filter(|guest| !after.guests.contains(guest));
+    removed.extend(guests.map(|guest| format!("guest {guest}")));
+    if !removed.is_empty() {
+        let removed: NameList = removed.into_iter().collect();
+        let text = format!(
+            "the new list replaces the previous one, so it has removed {removed}. To keep them, name all in one command"
+        );
+        print::warning(&text, false);
+    }
 }
 
 pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failure> {

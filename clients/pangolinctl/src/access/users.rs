@@ -59,6 +59,15 @@ impl NamedUsers<'_> {
     }
 }
 
+/// Returns the members, roles and users that a new list has replaced. It omits those that `after` admits as members or by a role.
+pub(super) fn replaced(before: &SignInAccess, after: &SignInAccess) -> Vec<String> {
+    let members = (before.members && !after.members).then(|| "all members of the organisation".to_owned());
+    let roles = before.roles.iter().filter(|role| !after.members && !after.roles.contains(role));
+    let users =
+        before.users.iter().filter(|user| !after.users.contains(user) && !after.people.names.contains(user));
+    members.into_iter().chain(roles.map(|role| format!("role {role}"))).chain(users.cloned()).collect()
+}
+
 /// The users with access, as a text.
 pub(super) fn describe(sign_in: &SignInAccess) -> String {
     let SignInAccess { members, users, role_ids, roles, second_factor, .. } = sign_in;
@@ -75,4 +84,27 @@ pub(super) fn describe(sign_in: &SignInAccess) -> String {
         listed.push("with a second factor".to_owned());
     }
     listed.join(", ")
+}
+
+#[test]
+fn a_new_list_names_only_those_who_lose_access() {
+    let texts = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+    let list = |members: bool, roles: &str, users: &str, people: &str| SignInAccess {
+        members,
+        users: texts(users),
+        role_ids: Vec::new(),
+        roles: texts(roles),
+        people: people.split_whitespace().collect(),
+        second_factor: false,
+    };
+    let before = list(false, "editors", "ada bob", "ada bob eve");
+    for (after, expected) in [
+        (list(false, "editors", "ada bob joe", "ada bob eve joe"), ""),
+        (list(false, "", "ada", "ada"), "role editors, bob"),
+        (list(false, "editors", "", "ada eve"), "bob"),
+        (list(true, "", "", "ada eve"), "bob"),
+    ] {
+        assert_eq!(replaced(&before, &after).join(", "), expected);
+    }
+    assert_eq!(replaced(&list(true, "", "", "ada"), &before), ["all members of the organisation"]);
 }

@@ -241,9 +241,13 @@ impl Check<'_> {
     /// Returns a warning for each node that was not checked.
     pub(super) fn unchecked(&self, found: &[(String, Found)]) -> Vec<String> {
         if let Some(ports) = self.ports.filter(|_| found.is_empty() && !self.is_private) {
-            return vec![format!(
-                "{ports} was not checked: only TCP ports without --allow and --deny can be"
-            )];
+            let reason = match crate::print::on_terminal() {
+                true => {
+                    "this command can only test TCP ports without --allow and --deny. Try it with a client of the service"
+                }
+                false => "only TCP ports without --allow and --deny can be",
+            };
+            return vec![format!("{ports} was not checked: {reason}")];
         }
         let unseen = found.iter().filter_map(|(name, found)| match found {
             Found::Unseen(reason) => Some(format!("{name} was not checked: {reason}")),

@@ -87,7 +87,8 @@ impl FromArgMatches for Verb {
 }
 
 pub(crate) async fn run(session: &Session, Verb { kind, name, options }: Verb) -> Result<(), Failure> {
-    let object = ObjectName::new(kind, &names::id(session, kind, &name).await?);
+    let id = names::id(session, kind, &name).await?;
+    let object = ObjectName::new(kind, &id);
     let object =
         object.ok_or_else(|| Failure::usage(format!("invalid {} {name:?}: see --help", kind.as_str())))?;
     let explain = |failure: Failure| {
@@ -102,7 +103,7 @@ pub(crate) async fn run(session: &Session, Verb { kind, name, options }: Verb) -
     if !options.is_empty() {
         options.check_parts(kind, &answer.data)?;
         let patch = options.patch(session).await?.into();
-        return session.done(&session.send(PostObjectSettings(object), &patch).await?);
+        return session.done_with_name(&session.send(PostObjectSettings(object), &patch).await?, id, &name);
     }
     session.refuse_deadline()?;
     let all = Setting::all(kind).iter().filter(|setting| setting.writer != Writer::Cluster);

@@ -22,6 +22,7 @@ mod rights;
 #[allow(dead_code, reason = "the tests of the API use the rest")]
 mod server;
 mod temporary;
+mod terminal;
 #[path = "../../../../control/api/tests/rest/unchecked_certificates.rs"]
 mod unchecked_certificates;
 #[path = "../../../../control/api/tests/rest/unchecked_identity.rs"]

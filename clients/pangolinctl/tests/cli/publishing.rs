@@ -139,7 +139,7 @@ async fn changes_of_targets_give_no_unexpected_access() {
 }
 
 /// Runs a command in a terminal, and answers its question. Returns what was shown, or none without the program `script`.
-async fn answer(server: &Server, arguments: &str, answer: &str) -> Option<String> {
+pub(crate) async fn answer(server: &Server, arguments: &str, answer: &str) -> Option<String> {
     let line = format!("{} {arguments}", env!("CARGO_BIN_EXE_pangolinctl"));
     let mut terminal = Command::new("script");
     terminal.args(["-qec", &line, "/dev/null"]).env("PANGOLIN_SOCKET", &server.socket);

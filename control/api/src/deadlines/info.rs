@@ -7,7 +7,7 @@ use pangolin_core::{
     access::principal::Principal,
     edit::{
         openings::{Opening, OpeningKind},
-        revert::deadline::revert,
+        revert::deadline::{Revert, revert},
     },
     explain::why::Actors,
     model::{
@@ -17,7 +17,7 @@ use pangolin_core::{
     state::{kind_and_name, rights::Right},
     values::shortened,
 };
-use pangolin_wire::{DeadlineInfo, describe_fields};
+use pangolin_wire::{DeadlineInfo, describe_edits, describe_fields};
 
 use crate::call::Call;
 
@@ -67,6 +67,17 @@ fn current_texts(openings: &[Opening]) -> Vec<String> {
         edits.retain(|edit| !is_named || edit.field != "access.public");
         (!edits.is_empty()).then(|| format!("{name}: {}", describe_fields(&opening.key.object(), &edits)))
     }))
+}
+
+/// Returns what a revert changes in the state `now`, in the words of the forms.
+fn change_texts(ending: &Revert, now: &ClusterState) -> Vec<String> {
+    let mut all = ending.changes(now);
+    for edited in ending.edited_objects(now) {
+        if let Some(text) = all.get_mut(edited.position) {
+            *text = describe_edits(&edited);
+        }
+    }
+    all
 }
 
 fn texts(all: impl Iterator<Item = String>) -> Vec<String> {
@@ -156,7 +167,7 @@ impl Describer {
         let ending = revert(&current, deadline);
         let state = if deadline.until <= self.now { DeadlineInfo::OVERDUE } else { DeadlineInfo::PENDING };
         DeadlineInfo {
-            changes: shortened(ending.changes(&current)),
+            changes: shortened(change_texts(&ending, &current)),
             opens: current_texts(&ending.closings(&current)),
             reopens: texts(ending.openings(&current).iter().map(later_text)),
             conflicts: ending.conflicts.iter().map(ToString::to_string).collect(),

@@ -1,7 +1,7 @@
 //! Domains.
 
 use pangolin_core::{
-    ClusterState, DomainId, HostName, Object,
+    ClusterState, DomainId, HostName, Object, Slug,
     decide::certificates::imported_without_domain,
     model::{DomainSpec, Key, record},
     state::zones::served_below,
@@ -14,8 +14,10 @@ use pangolin_wire::{
 use crate::{
     call::AppliedChange,
     call_to::{CallTo, Reply},
+    failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
+    view::View,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -28,8 +30,9 @@ pub(super) fn routes(routes: &mut Routes) {
 async fn create(call: CallTo<PutDomain>) -> Reply<PutDomain> {
     let PutDomain(org) = call.path();
     let CreateDomain { base_domain: name } = call.body()?;
-    let changed =
-        call.create_object(|id| Key::Domain(DomainId(id)), DomainSpec::new(org, name).into()).await?;
+    let spec = DomainSpec::new(org.clone(), name.clone());
+    let result = call.create_object(|id| Key::Domain(DomainId(id)), spec.into()).await;
+    let changed = result.map_err(|failure| with_remedy(failure, call.view(), &org, &name))?;
     let id = changed.created(|object| match object {
         Object::Domain(id) => Some(*id),
         _ => None,
@@ -39,6 +42,29 @@ async fn create(call: CallTo<PutDomain>) -> Reply<PutDomain> {
     let warning = known_records(&call.state, name);
     let message = format!("domain {name} created with id {id}");
     Ok(ApiResponse::new(changed.revision, message, domain).with_warnings(warning))
+}
+
+/// Adds a hint if a new domain overlaps with another one. It names that domain only if the caller has access to it.
+fn with_remedy(failure: ApiFailure, view: View<'_>, org: &Slug, name: &HostName) -> ApiFailure {
+    let overlaps = |other: &&record::Domain| {
+        other.name == *name
+            || (other.org != *org && (other.name.is_within(name) || name.is_within(&other.name)))
+    };
+    let found = view.state.domains().values().find(overlaps);
+    let Some(other) = found.filter(|_| failure.reason == Some("exists")) else { return failure };
+    if other.org == *org {
+        return failure.hint(format!(
+            "The organisation {org} already has this domain, so you can publish names in it."
+        ));
+    }
+    let rule = "The domains of two organisations can't overlap";
+    failure.hint(match view.domain(other.id) {
+        Ok(_) => format!(
+            "{rule}, and {} belongs to {}. Use another domain, or publish the names in that organisation.",
+            other.name, other.org
+        ),
+        Err(_) => format!("{rule}. Use another domain, or ask an administrator of the cluster."),
+    })
 }
 
 /// Warns about the records that a new domain inherits.

@@ -153,6 +153,7 @@ async fn a_repeated_request_returns_its_deadline_and_other_writes_name_it() {
     assert_eq!(deadline["resourceIds"].to_string(), lab.fill("[{resourceId}]"));
     assert!(deadline["opens"].to_string().contains("is now public"), "{deadline}");
     assert_eq!(deadline["opens"].to_string().matches("public").count(), 1, "{deadline}");
+    assert!(deadline["changes"].to_string().contains("public access turned off"), "{deadline}");
     assert_eq!(send(&temporary, public).await.body["deadline"], *deadline);
     let recorded = lab.server.writes.lock().expect("no panic").last().expect("a write").path.clone();
     assert_eq!(recorded, format!("/api/v1{temporary}"));

@@ -64,7 +64,7 @@ pub(super) fn changes(now: &ClusterState, after: &ClusterState) -> Vec<String> {
 /// An object whose fields a restore or an undo changes.
 #[derive(Clone, Debug)]
 pub struct EditedObject {
-    /// Its position in [`Reversal::changes`].
+    /// Its position in the texts of the changes, such as [`Reversal::changes`].
     pub position: usize,
     /// Its kind and name.
     pub name: String,
@@ -78,18 +78,23 @@ impl Reversal {
     /// Returns the fields behind those texts of [`Self::changes`] that list some. `now` is the state before.
     #[must_use]
     pub fn edited_objects(&self, now: &ClusterState) -> Vec<EditedObject> {
-        let changes = now.spec_changes(&self.after).take(LISTED_MAX).enumerate();
-        let edited = changes.filter(|(_, change)| {
-            change.before.is_some() && change.after.is_some() && !matches!(change.key, Key::Restriction(..))
-        });
-        let describe = |(position, change): (usize, SpecChange<'_>)| EditedObject {
-            position,
-            name: kind_and_name(change.key, now, &self.after),
-            object: change.key.object(),
-            edits: edits_with_entries(change, now, &self.after),
-        };
-        edited.map(describe).collect()
+        edited_objects(now, &self.after)
     }
+}
+
+/// Returns the fields behind those texts of [`changes`] that list some.
+pub(super) fn edited_objects(now: &ClusterState, after: &ClusterState) -> Vec<EditedObject> {
+    let changes = now.spec_changes(after).take(LISTED_MAX).enumerate();
+    let edited = changes.filter(|(_, change)| {
+        change.before.is_some() && change.after.is_some() && !matches!(change.key, Key::Restriction(..))
+    });
+    let describe = |(position, change): (usize, SpecChange<'_>)| EditedObject {
+        position,
+        name: kind_and_name(change.key, now, after),
+        object: change.key.object(),
+        edits: edits_with_entries(change, now, after),
+    };
+    edited.map(describe).collect()
 }
 
 /// Returns the wanted settings that the state `after` does not have. It also names the credentials of `then` that are missing

@@ -1,9 +1,11 @@
 //! Adapts texts of released formats for people. The API returns these texts unchanged, because programs read them.
 
 /// Words at the start of a text, and their replacements.
-const STARTS: [(&str, &str); 2] = [("org ", "organisation "), ("home: ", "home node: ")];
+const STARTS: [(&str, &str); 3] =
+    [("org ", "organisation "), ("home: ", "home node: "), ("good until ", "valid until ")];
 /// The same words inside a text. The words around them show that they are no names.
-const PHRASES: [(&str, &str); 2] = [(" of org ", " of organisation "), (": home: ", ": home node: ")];
+const PHRASES: [(&str, &str); 3] =
+    [(" of org ", " of organisation "), (": home: ", ": home node: "), (" good until ", " valid until ")];
 
 /// Returns a fact or a change in the terms of the manual, and without the counters of placements and certificates.
 #[must_use]
@@ -38,6 +40,8 @@ fn counters_and_abbreviations_are_removed_but_names_stay() {
         ("home: n1, then n2 (epoch 12) since noon", "home node: n1, then n2 since noon"),
         ("site lab/home: home: n1 (epoch 1)", "site lab/home: home node: n1"),
         ("it is issued, generation 3, valid until noon", "it is issued, valid until noon"),
+        ("good until noon; it is renewed", "valid until noon; it is renewed"),
+        ("renewing: good until noon", "renewing: valid until noon"),
         ("node org is up", "node org is up"),
         ("site lab/home: name a, generation x", "site lab/home: name a, generation x"),
     ] {

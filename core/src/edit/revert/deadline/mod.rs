@@ -17,7 +17,7 @@ use std::{borrow::Cow, cmp::Reverse};
 
 use self::ending::{Ending, Step};
 pub use self::start::{DeadlineError, TemporaryChange, with_deadline};
-use super::report;
+use super::{EditedObject, report};
 use crate::{
     edit::openings::{Opening, judge},
     model::{
@@ -46,6 +46,12 @@ impl Revert {
     #[must_use]
     pub fn changes(&self, now: &ClusterState) -> Vec<String> {
         report::changes(now, &self.after)
+    }
+
+    /// Returns the fields behind those texts of [`Self::changes`] that list some.
+    #[must_use]
+    pub fn edited_objects(&self, now: &ClusterState) -> Vec<EditedObject> {
+        report::edited_objects(now, &self.after)
     }
 
     /// Returns the access that the revert gives.
