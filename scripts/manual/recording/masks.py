@@ -23,6 +23,7 @@ SHORTENED = [
     (r"\bpgr1\.[\w.-]+", "pgr1.jQRtKJdXamA7…"),
     (r"(?m)^( *sh -fc 'for a in \$1; do) .* (pangolin-connector install|pangolinctl join) ", r"\1 … \2 "),
     (r"(?<![\w+/])[A-Za-z0-9+/]{43}=", "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg="),
+    (r"(?m)^[a-z0-9]{5}(?:-[a-z0-9]{5}){3}$", "qfhqk-6v2d6-jn6a9-c8cby"),
     (r"(?m)(^(?=\d+\n.*\bPIN\b)|\bPIN\b[^\d\n]*)\d{6}\b", r"\g<1>790419"),
 ]
 NUMBER = r"(?<![\w.])\d+(?:\.\d+)?"
@@ -75,7 +76,7 @@ class Examples:
 
 def mask_columns(paragraph: str) -> str:
     """Hides the cells of a table that only their heading identifies as volatile."""
-    for heading in re.finditer(r"(?m)(?:^|(?<=  ))(?:ID|LAG)(?=  |$)", paragraph):
+    for heading in re.finditer(r"(?m)(?:^|(?<=  ))(?:ID|LAG|SERIAL)(?=  |$)", paragraph):
         column = heading.start() - (paragraph.rfind("\n", 0, heading.start()) + 1)
         # The width stays, because other columns can follow.
         paragraph = re.sub(rf"(?m)^(.{{{column}}})(\d+|[a-z]{{15}})\b", lambda cell: cell[1] + "#".ljust(len(cell[2])), paragraph)
