@@ -119,9 +119,8 @@ fn hidden_openings(after: &ClusterState, deadline: &Deadline, known: &[Opening])
         other.id != deadline.id && other.objects.iter().any(|object| deadline.object(&object.key).is_some())
     };
     let Cow::Owned(alone) = without(after, overlaps) else { return Vec::new() };
-    let judged: BTreeSet<&Key> = known.iter().map(|opening| &opening.key).collect();
     let mut openings = later_openings(&alone, &revert(&alone, deadline));
-    openings.retain(|opening| !judged.contains(&opening.key));
+    openings.retain(|opening| !known.contains(opening));
     openings
 }
 
