@@ -327,6 +327,7 @@ impl LayerParts<'_> {
                 full_connectors: tunnel.full_connectors(),
                 connectors_by_secret: control.connectors_by_secret(),
                 allowed_networks: control.allowed_networks(),
+                spare_networks: control.spare_networks(),
                 sockets: control.attached(),
                 targets: control.target_health(),
                 connector_failures: control.check_failures(),

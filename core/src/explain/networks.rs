@@ -4,15 +4,19 @@ use std::collections::BTreeSet;
 
 use ipnet::Ipv4Net;
 
+use super::{
+    connectors::describe_connected,
+    problems::{Situation, what_if::Risk},
+};
 use crate::{
     access::summary::literal_address,
     model::{
         NetworkSpec,
         access::VPN_NETWORK,
-        observation::{NetworkState, Observations},
+        observation::{ConnectorSeen, NetworkState, Observations},
     },
     state::ClusterState,
-    values::{ResourceId, SiteId, Timestamp, listed},
+    values::{ResourceId, SiteId, Timestamp, list_in_words, listed},
 };
 
 /// Returns whether the connector carries the network of a resource. `now` is the steady clock, for the age of reports.
@@ -30,11 +34,7 @@ pub fn network_state(
         return NetworkState::Offline;
     }
     let lists = || observations.fresh(now).filter_map(|(_, report)| report.allowed_networks.get(&site));
-    // Two halves allow the whole.
-    let allows = |list: &Vec<Ipv4Net>| {
-        Ipv4Net::aggregate(list).iter().any(|allowed| allowed.contains(&network.addresses))
-    };
-    if lists().any(allows) {
+    if lists().any(|list| allows(list, network.addresses)) {
         NetworkState::Carried
     } else if lists().next().is_some() {
         NetworkState::NotAllowed
@@ -43,6 +43,38 @@ pub fn network_state(
     } else {
         NetworkState::Offline
     }
+}
+
+/// Returns whether a connector's list contains all of `addresses`. Two halves allow the whole.
+fn allows(list: &[Ipv4Net], addresses: Ipv4Net) -> bool {
+    Ipv4Net::aggregate(&list.to_vec()).iter().any(|allowed| allowed.contains(&addresses))
+}
+
+/// Returns why a network would close if a spare took over. `None`: no waiting spare is known to lack it.
+///
+/// One such spare is enough, because any of them can be the first to take over.
+pub(super) fn takeover_risk(situation: &Situation, network: &NetworkSpec) -> Option<Risk> {
+    let site = network.site_id;
+    let addresses = network.addresses;
+    let spares = situation.reports().filter_map(|(_, report)| report.spare_networks.get(&site)).flatten();
+    let lacking: BTreeSet<String> = spares
+        .filter(|spare| !allows(&spare.allowed, addresses))
+        .map(|spare| ConnectorSeen { address: spare.address, active: false })
+        .map(|spare| describe_connected(situation, site, &spare))
+        .collect();
+    let lacking: Vec<String> = lacking.into_iter().collect();
+    let which = list_in_words(&lacking);
+    let name = site_name(&situation.state, site);
+    let reason = match lacking.len() {
+        0 => return None,
+        1 => format!("in site {name}, the spare connector {which} does not allow {addresses}"),
+        _ => format!("in site {name}, the spare connectors {which} don't allow {addresses}"),
+    };
+    let remedy = format!(
+        "On the host of each spare, run `sudo pangolin-connector install --allow-network {addresses}`. Without the service, \
+         start the connector with this option. Newt and connectors before 0.6 can't carry networks."
+    );
+    Some(Risk { reason, remedy })
 }
 
 /// Returns what to do so that the connector carries a network, as whole sentences. `None`: nothing is needed.

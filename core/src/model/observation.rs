@@ -263,6 +263,17 @@ pub struct Report {
     pub location_files: BTreeSet<String>,
     /// The networks that the active connectors with a control socket here allow. A site is missing if its connector can't carry networks.
     pub allowed_networks: BTreeMap<SiteId, Vec<ipnet::Ipv4Net>>,
+    /// The connectors that wait with a control socket here, and the networks that they allow.
+    pub spare_networks: BTreeMap<SiteId, Vec<SpareNetworks>>,
+}
+
+/// The networks that a spare connector would carry after a takeover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpareNetworks {
+    /// Source address of its control socket.
+    pub address: SocketAddr,
+    /// The networks that its settings allow. Empty if it can't carry networks.
+    pub allowed: Vec<ipnet::Ipv4Net>,
 }
 
 /// An address of an interface of a node's host.
@@ -450,6 +461,7 @@ impl Report {
             serving_unhealthy: BTreeMap::new(),
             tunnel_addresses: BTreeMap::new(),
             allowed_networks: BTreeMap::new(),
+            spare_networks: BTreeMap::new(),
             ..self
         }
     }

@@ -9,7 +9,10 @@ use pangolin_core::{
         problems::what_if::Effect,
         why::{About, why},
     },
-    model::access::{NewProfile, ProfileRoute, VpnChange},
+    model::{
+        access::{NewProfile, ProfileRoute, VpnChange},
+        observation::{ConnectorSeen, SpareNetworks},
+    },
 };
 use serde_json::Value;
 
@@ -144,6 +147,38 @@ fn a_network_that_is_not_carried_has_one_problem() {
     assert_each_contains(&of_network(&lab), &["has a Newt or an older connector"]);
     lab.close_tunnels();
     assert_each_contains(&of_network(&lab), &["site acme/home is offline"]);
+}
+
+#[test]
+fn a_spare_that_does_not_allow_a_network_is_a_warning_and_a_risk() {
+    let cause = "the spare connector at 203.0.113.20:2 does not allow 10.0.0.0/24";
+    let cases: [(&[&str], &[&str]); 4] = [
+        (&[], &[cause]),
+        (&["10.0.0.0/25"], &[cause]),
+        (&["10.0.0.0/25", "10.0.0.128/25"], &[]),
+        (&["10.0.0.0/8"], &[]),
+    ];
+    let active = ConnectorSeen { address: "203.0.113.20:1".parse().expect("an address"), active: true };
+    let spare = ConnectorSeen { address: "203.0.113.20:2".parse().expect("an address"), active: false };
+    for (allowed, expected) in cases {
+        let mut lab = with_network();
+        let allowed = allowed.iter().map(|network| network.parse().expect("a network")).collect();
+        lab.report(1).connectors.insert(SITE, vec![active]);
+        lab.report(2).connectors.insert(SITE, vec![spare]);
+        lab.report(2).spare_networks.insert(SITE, vec![SpareNetworks { address: spare.address, allowed }]);
+
+        let problems = lab.problems();
+        assert!(problems.iter().all(|problem| !problem.fails.contains(&LAN)), "{problems:#?}");
+        let of_spares = problems.into_iter().filter(|problem| problem.kind == ProblemKind::Spare);
+        let causes: Vec<String> = of_spares.map(|problem| problem.cause).collect();
+        assert_each_contains(&causes, expected);
+
+        let situation = lab.situation();
+        let outages = Dependencies::of(&situation).forecast(&Loss::Connector(SITE)).outages;
+        let down = outages.into_iter().filter(|outage| outage.effect == Effect::Down);
+        let reasons: Vec<String> = down.map(|outage| outage.risk.reason).collect();
+        assert_each_contains(&reasons, expected);
+    }
 }
 
 #[test]

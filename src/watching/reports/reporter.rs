@@ -13,7 +13,8 @@ use pangolin_core::{
         check_failure::CheckFailure,
         cluster::tunnels::secret_id,
         observation::{
-            Attachment, ConnectorSeen, DiskWarning, LocationDatabases, Reachability, Shortage, TargetHealth,
+            Attachment, ConnectorSeen, DiskWarning, LocationDatabases, Reachability, Shortage, SpareNetworks,
+            TargetHealth,
         },
         record::Digest,
         traffic::PortKind,
@@ -80,6 +81,7 @@ impl Reporter {
             mut connectors,
             connectors_by_secret,
             mut allowed_networks,
+            spare_networks,
             locations,
         } = std::mem::replace(&mut self.sources, ReportSources::none());
         let mut failing_targets = self.ctx.findings.failing_targets.subscribe();
@@ -165,6 +167,7 @@ impl Reporter {
                 crowdsec: self.ctx.findings.crowdsec.borrow().clone(),
                 tunnel_addresses: self.ctx.findings.tunnel_addresses.borrow().clone(),
                 allowed_networks: allowed_networks.borrow_and_update().clone(),
+                spare_networks: spare_networks.borrow().clone(),
             };
             let is_running = !report.stopping;
             self.send(report, &mut deliveries);
@@ -261,6 +264,8 @@ pub struct ReportSources {
     pub connectors_by_secret: watch::Receiver<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>>,
     /// The networks that these connectors allow.
     pub allowed_networks: watch::Receiver<BTreeMap<SiteId, Vec<ipnet::Ipv4Net>>>,
+    /// The same for those that wait as spares.
+    pub spare_networks: watch::Receiver<BTreeMap<SiteId, Vec<SpareNetworks>>>,
     /// What the location databases contain. None on a witness.
     pub locations: watch::Receiver<Option<LocationDatabases>>,
 }
@@ -277,6 +282,7 @@ impl ReportSources {
             full_connectors: watch::channel(BTreeMap::new()).1,
             connectors_by_secret: watch::channel(BTreeMap::new()).1,
             allowed_networks: watch::channel(BTreeMap::new()).1,
+            spare_networks: watch::channel(BTreeMap::new()).1,
             sockets: watch::channel(BTreeSet::new()).1,
             targets: watch::channel(BTreeMap::new()).1,
             checked: watch::channel(BTreeMap::new()).1,

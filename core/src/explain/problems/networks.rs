@@ -1,8 +1,8 @@
-//! Networks that the connector of their site does not carry. The problem of an offline site lists its networks.
+//! Networks that the connector of their site, or one of its spares, does not carry. The problem of an offline site lists its networks.
 
 use super::Situation;
 use crate::{
-    explain::networks::{network_state, remedy, site_name},
+    explain::networks::{network_state, remedy, site_name, takeover_risk},
     model::{
         NetworkSpec,
         observation::NetworkState,
@@ -37,7 +37,14 @@ fn problem(situation: &Situation, id: ResourceId, network: &NetworkSpec) -> Opti
         NetworkState::Unsupported => {
             (format!("site {name} has a Newt or an older connector"), remedy(state, id, found)?)
         }
-        NetworkState::Carried | NetworkState::Offline => return None,
+        NetworkState::Carried => {
+            let risk = takeover_risk(situation, network)?;
+            let summary = format!("the network {} would close if a spare connector took over", resource.host);
+            let texts = (summary, risk.reason, risk.remedy);
+            let key = format!("network:{id}");
+            return Some(ClusterProblem::warning(ProblemKind::Spare, key, site.subject(state), texts));
+        }
+        NetworkState::Offline => return None,
     };
     let texts = (format!("the network {} is closed", resource.host), cause, remedy);
     let problem =

@@ -116,7 +116,7 @@ kinds! {
     DnsProvider = "dns_provider",
     /// A gateway does not work, profiles are outdated, or a resource needs the VPN while it is off.
     Vpn = "vpn",
-    /// A site has spare connectors, but only one of its connectors is connected.
+    /// A site has spare connectors, but only one of its connectors is connected, or a spare does not allow a network.
     Spare = "spare",
     /// A node or a connector refuses connections, because it has reached a limit.
     Capacity = "capacity",

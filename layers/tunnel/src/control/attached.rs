@@ -13,7 +13,7 @@ use pangolin_core::{
     NodeId, SiteId, TargetId,
     model::{
         check_failure::CheckFailure,
-        observation::{Attachment, ConnectorSeen, TargetHealth},
+        observation::{Attachment, ConnectorSeen, SpareNetworks, TargetHealth},
         record::Digest,
     },
 };
@@ -66,6 +66,7 @@ pub(super) struct AttachedSockets {
     connectors: watch::Sender<BTreeMap<SiteId, Vec<ConnectorSeen>>>,
     connectors_by_secret: watch::Sender<BTreeMap<SiteId, BTreeMap<Digest, ConnectorSeen>>>,
     allowed_networks: watch::Sender<BTreeMap<SiteId, Vec<Ipv4Net>>>,
+    spare_networks: watch::Sender<BTreeMap<SiteId, Vec<SpareNetworks>>>,
     /// Changes whenever [`Self::confirmation`] might have another result.
     confirmations: watch::Sender<()>,
 }
@@ -104,6 +105,14 @@ impl Entry {
     fn seen(&self) -> Option<ConnectorSeen> {
         self.active.filter(|_| self.open).map(|active| ConnectorSeen { address: self.address, active })
     }
+
+    /// The networks that its connector allows, if it waits for the site's tunnels.
+    fn spare_networks(&self) -> Option<SpareNetworks> {
+        (self.open && self.active == Some(false)).then(|| SpareNetworks {
+            address: self.address,
+            allowed: self.allowed_networks.clone().unwrap_or_default(),
+        })
+    }
 }
 
 /// Why a socket is rejected.
@@ -133,6 +142,7 @@ impl AttachedSockets {
             connectors: watch::Sender::default(),
             connectors_by_secret: watch::Sender::default(),
             allowed_networks: watch::Sender::default(),
+            spare_networks: watch::Sender::default(),
             confirmations: watch::Sender::default(),
         })
     }
@@ -169,6 +179,10 @@ impl AttachedSockets {
 
     pub(super) fn allowed_networks(&self) -> watch::Receiver<BTreeMap<SiteId, Vec<Ipv4Net>>> {
         self.allowed_networks.subscribe()
+    }
+
+    pub(super) fn spare_networks(&self) -> watch::Receiver<BTreeMap<SiteId, Vec<SpareNetworks>>> {
+        self.spare_networks.subscribe()
     }
 
     pub(super) fn confirmation_changes(&self) -> watch::Receiver<()> {
@@ -269,6 +283,12 @@ impl AttachedSockets {
         self.allowed_networks.send_if_modified(|all| match allowed {
             Some(allowed) => all.insert(site, allowed.clone()).as_ref() != Some(allowed),
             None => all.remove(&site).is_some(),
+        });
+        let spares: Vec<SpareNetworks> =
+            sockets.of(site).filter_map(|(_, entry)| entry.spare_networks()).collect();
+        self.spare_networks.send_if_modified(|all| match spares.is_empty() {
+            true => all.remove(&site).is_some(),
+            false => all.insert(site, spares.clone()).as_ref() != Some(&spares),
         });
         // The newest socket has the latest information.
         let newest =
@@ -382,7 +402,7 @@ impl SocketGuard {
         self.attached.confirmations.send_replace(());
     }
 
-    /// Records the networks that the connector allows. They are published while it has the site's tunnels.
+    /// Records the networks that the connector allows. They are published after it has registered.
     pub(super) fn set_allowed_networks(&self, allowed: Option<&[Ipv4Net]>) {
         let mut sockets = self.attached.sockets.lock();
         let Some(entry) = sockets.entries.get_mut(&self.at) else { return };
@@ -524,9 +544,10 @@ mod tests {
     }
 
     #[test]
-    fn the_allowed_networks_of_the_active_connector_are_published() {
+    fn the_allowed_networks_of_the_active_connector_and_of_spares_are_published() {
         let attached = AttachedSockets::new();
         let published = attached.allowed_networks();
+        let of_spares = attached.spare_networks();
         let lan: Ipv4Net = "10.0.0.0/24".parse().unwrap();
         let (first, _commands) = attached.admit(SITE, HERE).unwrap();
         let (spare, _commands) = attached.admit(SITE, HERE).unwrap();
@@ -536,10 +557,15 @@ mod tests {
             socket.set_active(active);
         }
         assert_eq!(published.borrow()[&SITE], [lan]);
+        assert_eq!(of_spares.borrow()[&SITE], [SpareNetworks { address: HERE, allowed: Vec::new() }]);
+        spare.set_allowed_networks(Some(&[lan]));
+        assert_eq!(of_spares.borrow()[&SITE][0].allowed, [lan]);
+        spare.set_allowed_networks(Some(&[]));
         drop(first);
         assert!(published.borrow().is_empty());
         spare.set_active(true);
         assert!(published.borrow()[&SITE].is_empty());
+        assert!(of_spares.borrow().is_empty());
     }
 
     #[test]

@@ -20,7 +20,7 @@ use pangolin_core::{
     NodeId, SiteId, TargetId,
     model::{
         check_failure::CheckFailure,
-        observation::{Attachment, ConnectorSeen, TargetHealth},
+        observation::{Attachment, ConnectorSeen, SpareNetworks, TargetHealth},
         record::Digest,
     },
 };
@@ -302,6 +302,12 @@ impl ControlService {
     #[must_use]
     pub fn allowed_networks(&self) -> watch::Receiver<BTreeMap<SiteId, Vec<Ipv4Net>>> {
         self.attached.allowed_networks()
+    }
+
+    /// The connectors that wait for the tunnels of their sites, and the networks that they allow.
+    #[must_use]
+    pub fn spare_networks(&self) -> watch::Receiver<BTreeMap<SiteId, Vec<SpareNetworks>>> {
+        self.attached.spare_networks()
     }
 
     /// The sites whose connectors reported a shutdown to this node and have not reconnected here, with the time. Ignore

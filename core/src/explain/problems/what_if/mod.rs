@@ -20,6 +20,7 @@ use self::{
 };
 use super::Situation;
 use crate::{
+    explain::networks::takeover_risk,
     model::record::{NodeRole, Resource},
     values::{HostName, NodeId, SiteId, Slug},
 };
@@ -412,6 +413,8 @@ impl<'a> Dependencies<'a> {
                         "A network has only one site. Publish important services as applications with targets in several sites.",
                     ),
                 ),
+                Some(network) if consequence.0 == Effect::Degraded => takeover_risk(situation, network)
+                    .map_or_else(|| consequence.clone(), |risk| (Effect::Down, risk)),
                 _ => consequence.clone(),
             };
             outages.entry(key).or_default().insert(affected.clone());
