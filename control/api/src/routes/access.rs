@@ -116,8 +116,8 @@ pub(super) fn respond(
     opened.extend(access_warnings::kept_credentials(&call.state, &changed.state, resource));
     opened.extend(access_warnings::removes_nothing(call.state.access_of(id), named));
     opened.extend(access_warnings::stays_public(&changed.state, resource, named));
-    // The other methods replace all settings.
-    if call.request.method == http::Method::POST {
+    // The other methods replace all settings. With a deadline, the revert restores the users and guests.
+    if call.request.method == http::Method::POST && call.request.revert_after.is_none() {
         opened.extend(access_people::dropped(&call.state, &changed.state, resource));
     }
     // Earlier clients show only the warnings in the data.

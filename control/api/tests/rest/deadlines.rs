@@ -99,6 +99,18 @@ async fn every_route_sets_the_deadline_or_changes_nothing() {
     refused.assert_error(Code::Invalid, "Pangolin's API can't have a deadline");
 }
 
+#[tokio::test]
+async fn temporary_public_access_does_not_warn_about_users_that_the_revert_restores() {
+    let lab = Lab::start().await;
+    lab.protect().await;
+    let line = "POST /resource/{resourceId}/access";
+    let temporary = lab.for_an_hour(&TestCaller::operator(), line, json!({ "access": "public" })).await;
+    assert!(!temporary.body.to_string().contains("add them again"), "{}", temporary.body);
+    let id = temporary.body["deadline"]["deadlineId"].as_u64().expect("a deadline");
+    lab.server.ok(&format!("POST /deadline/{id}/revert"), Value::Null).await;
+    assert_warns(&lab.call(line, json!({ "access": "public" })).await, "were removed: all members");
+}
+
 /// Each request changes something in [`Lab`].
 const CHANGES: &str = r#"
     POST /resource/{resourceId}/access {"pin": "123456", "rules": {"10": "deny net 192.0.2.0/24"}}
