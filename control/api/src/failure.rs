@@ -131,7 +131,13 @@ impl ApiFailure {
             }
         };
         let field = Some(problem.field.clone()).filter(|field| !field.is_empty());
-        Self { reason, field, ..Self::new(code, problem.text(name)) }
+        let hint = match &problem.fault {
+            Fault::OutsideOrg(org, host) if host.parent().is_some() => {
+                Some(format!("To add a domain, run `pangolinctl domain create DOMAIN --org {org}`."))
+            }
+            _ => None,
+        };
+        Self { reason, field, hint, ..Self::new(code, problem.text(name)) }
     }
 }
 

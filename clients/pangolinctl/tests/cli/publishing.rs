@@ -212,3 +212,16 @@ async fn the_first_commands_in_a_terminal_show_no_internal_terms() {
         assert!(!shown.split_whitespace().any(|word| word == "org"), "{line}: {shown}");
     }
 }
+
+#[tokio::test]
+async fn an_alias_outside_the_domains_names_the_command_that_adds_one() {
+    let server = Server::start().await;
+    ok(&server, &["org", "create", "lab"]).await;
+    ok(&server, &["publish", "wiki.lab.example.com", "--site", "home", "--to", "10.0.0.5:80", "--no-wait"])
+        .await;
+    let add = ["resource", "alias", "add", "wiki", "wiki.example.net"];
+    let error = fails(&server, 1, &add).await;
+    assert!(error.contains("pangolinctl domain create DOMAIN --org lab"), "{error}");
+    ok(&server, &["domain", "create", "example.net", "--org", "lab"]).await;
+    ok(&server, &add).await;
+}
