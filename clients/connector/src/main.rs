@@ -143,6 +143,8 @@ fn print_status(arguments: &Arguments, json: bool) -> anyhow::Result<status::Sta
     let status = status::read(&path)?;
     if json {
         print_line(&serde_json::to_string(&status)?);
+    } else if io::stdout().is_terminal() {
+        status::terminal_lines(&status).iter().for_each(|line| print_line(line));
     } else {
         status::lines(&status).iter().for_each(|line| print_line(line));
     }

@@ -292,9 +292,36 @@ fn write(path: &Path, status: Status) -> io::Result<File> {
     )
 }
 
-/// Formats the status as text.
+/// Formats the status as text for scripts, such as the installer. The lines about other connectors keep their released wording.
 #[must_use]
 pub fn lines(status: &Status) -> Vec<String> {
+    let waiting = status.refused.iter().map(|reason| format!("waiting: {reason}"));
+    let connectors = status.duplicates().iter().map(|connector| {
+        let state = if connector.active { "has the site's tunnels" } else { "waits" };
+        format!("connector with these credentials: {} {state}", connector.address)
+    });
+    lines_with(status, waiting.chain(connectors))
+}
+
+/// Formats the status as text for people. It does not mention credentials, because a spare usually has its own secret.
+#[must_use]
+pub fn terminal_lines(status: &Status) -> Vec<String> {
+    let waiting = status.refused.iter().map(|reason| match status.spare_for() {
+        Some(active) => format!(
+            "waiting: another connector at {} is active; this one is a spare, and takes over when that one stops",
+            active.address
+        ),
+        None => format!("waiting: {reason}"),
+    });
+    let connectors = status.duplicates().iter().map(|connector| {
+        let state = if connector.active { "has the site's tunnels" } else { "waits as a spare" };
+        format!("connector of this site: {} {state}", connector.address)
+    });
+    lines_with(status, waiting.chain(connectors))
+}
+
+/// `about_connectors` are the lines that say why this connector waits, and which connectors the site has.
+fn lines_with(status: &Status, about_connectors: impl Iterator<Item = String>) -> Vec<String> {
     let ago = |at: Timestamp| format!("{} s", status.written.since(at).as_secs());
     let control = &status.control;
     let mut lines =
@@ -307,13 +334,7 @@ pub fn lines(status: &Status) -> Vec<String> {
     if status.clock.is_wrong() {
         lines.push(status.clock.to_string());
     }
-    if let Some(reason) = &status.refused {
-        lines.push(format!("waiting: {reason}"));
-    }
-    for connector in status.duplicates() {
-        let state = if connector.active { "has the site's tunnels" } else { "waits" };
-        lines.push(format!("connector with these credentials: {} {state}", connector.address));
-    }
+    lines.extend(about_connectors);
     if let Some(mtu) = status.smaller_mtu {
         lines.push(format!(
             "larger packets are lost on the way: the tunnels use an MTU of {mtu} (--mtu {mtu})"
@@ -389,6 +410,31 @@ mod tests {
                 "tunnel: n2 at 192.0.2.1:51820 over TLS: no answer for 3 s",
             ]
         );
+    }
+
+    #[test]
+    fn a_spare_names_the_active_connector_in_a_terminal() {
+        let connector = |address: &str, active| ConnectorStatus { address: address.into(), active };
+        let connectors = vec![connector("192.0.2.7:5000", true), connector("192.0.2.8:5001", false)];
+        let mut spare = Status { refused: Some("a reason".into()), connectors, ..status() };
+        assert_eq!(
+            terminal_lines(&spare)[2..5],
+            [
+                "waiting: another connector at 192.0.2.7:5000 is active; this one is a spare, and takes over when that one stops",
+                "connector of this site: 192.0.2.7:5000 has the site's tunnels",
+                "connector of this site: 192.0.2.8:5001 waits as a spare",
+            ]
+        );
+        assert_eq!(
+            lines(&spare)[2..5],
+            [
+                "waiting: a reason",
+                "connector with these credentials: 192.0.2.7:5000 has the site's tunnels",
+                "connector with these credentials: 192.0.2.8:5001 waits",
+            ]
+        );
+        spare.connectors.clear();
+        assert_eq!(terminal_lines(&spare), lines(&spare), "it was refused for another reason");
     }
 
     #[test]
