@@ -158,7 +158,7 @@ fn other_connectors_finding(status: &Status) -> Option<Finding> {
         return status.refused.as_ref().map(|reason| Finding::failed(format!("no tunnels: {reason}")));
     }
     Some(Finding::failed(format!(
-        "{} connectors use these credentials: {}; stop one of them, or create a site for each",
+        "{} connectors use these credentials: {}; stop one of them, or create a site for each. If those that wait are spares, all is well",
         connectors.len(),
         connectors.join(", ")
     )))

@@ -32,6 +32,8 @@ use crate::{
 
 /// Maximum number of datagrams that wait while the target is dialed or slow. More are dropped.
 const QUEUE: usize = 64;
+/// After this number of datagrams, the port lets its flows run. Otherwise, one burst could fill a queue although the target is fast.
+const BURST: usize = QUEUE / 4;
 /// Maximum length of a datagram, in bytes.
 pub(crate) const DATAGRAM_MAX: usize = 65_535;
 /// Maximum duration of a flow without a response from the target. Limits the effect of forged client addresses.
@@ -56,7 +58,10 @@ pub(super) async fn serve(
     }
     let flows = Flows::default();
     let mut buffer = vec![0; DATAGRAM_MAX];
-    loop {
+    for count in (1..=BURST).cycle() {
+        if count == BURST {
+            tokio::task::yield_now().await;
+        }
         let received = tokio::select! {
             biased;
             // Each flow keeps the socket open until its queue is closed.

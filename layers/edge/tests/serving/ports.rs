@@ -332,6 +332,24 @@ async fn datagrams_of_a_client_keep_their_target_and_get_responses() {
 }
 
 #[tokio::test]
+async fn a_burst_that_is_longer_than_the_queue_of_its_flow_arrives() {
+    let mut lab = Lab::start();
+    let at = open(&mut lab, 1, PortKind::Udp, |rules| rules, &[start_udp_target("t").await]);
+    let client = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
+    client.connect(at).await.expect("connected");
+    for length in [1, 100] {
+        for number in 0..length {
+            client.send(&[number]).await.expect("sent");
+        }
+        for number in 0..length {
+            let mut answer = [0; 3];
+            in_time(client.recv(&mut answer)).await.expect("an answer");
+            assert_eq!(answer[2], number);
+        }
+    }
+}
+
+#[tokio::test]
 async fn datagrams_above_the_client_limit_are_dropped() {
     let mut lab = Lab::start();
     let one = |rules| PortRules { per_source: 1, ..rules };

@@ -44,8 +44,9 @@ use crate::stream::prefer_bbr;
 pub const CONNECTIONS: usize = 4;
 /// The value of `clientType` with which a WebSocket for datagrams carries streams instead. Nodes before 0.6 refuse it.
 pub const CLIENT_TYPE: &str = "streams";
-/// The streams of a tunnel are reset when it has been dead for this time. A new TLS link needs less.
-pub(crate) const DEAD_TUNNEL_GRACE: Duration = Duration::from_secs(5);
+/// The streams of a tunnel are reset when it has been dead for this time. If only UDP is blocked, they still work, and the connector
+/// needs about ten seconds to detect that and to open a TLS link.
+pub(crate) const DEAD_TUNNEL_GRACE: Duration = Duration::from_secs(15);
 /// Most bytes that wait in the kernel. A small response can't overtake them.
 const UNSENT_MAX: u32 = 128 << 10;
 
