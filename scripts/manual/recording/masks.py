@@ -28,6 +28,8 @@ SHORTENED = [
 ]
 NUMBER = r"(?<![\w.])\d+(?:\.\d+)?"
 VOLATILE = [
+    # The leader probes a target at some time in its first interval.
+    (r"; it has responded at .*", ""),
     (TIME.pattern + r"(?:\.\d+)?", "TIME"),
     (HTTP_TIME.pattern, "TIME"),
     (r"\b\d{4}-\d\d-\d\d\b", "DATE"),
