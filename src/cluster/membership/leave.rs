@@ -2,7 +2,12 @@
 
 use std::path::PathBuf;
 
-use super::{MembershipError, recovery_of};
+use pangolin_core::model::ClusterCreated;
+
+use super::{
+    MembershipError,
+    recover::{read_log, recovery_from},
+};
 use crate::node::{config::Config, state_dir::StateDir};
 
 /// The only node of a cluster.
@@ -12,6 +17,13 @@ pub struct LastNode {
     pub cluster: String,
     /// The name of the node.
     pub name: String,
+}
+
+impl LastNode {
+    /// The node that `init` has prepared. No other one can join until it has created the cluster.
+    fn first(created: &ClusterCreated) -> Self {
+        Self { cluster: created.name.to_string(), name: created.spec.name.to_string() }
+    }
 }
 
 /// Returns the node of this host if it is the only one of its cluster. Changes nothing.
@@ -24,10 +36,16 @@ pub async fn last_node(config: &Config) -> Result<LastNode, MembershipError> {
     if let Some(created) = &member.bootstrap
         && !state_dir.has_begun()?
     {
-        // The node has never started, so no other node can have joined.
-        return Ok(LastNode { cluster: created.name.to_string(), name: created.spec.name.to_string() });
+        return Ok(LastNode::first(created));
     }
-    let found = recovery_of(config).await?;
+    let survey = read_log(&state_dir, &member).await?;
+    if let Some(created) = &member.bootstrap
+        && survey.state.cluster().is_none()
+    {
+        // The node was stopped during its first start.
+        return Ok(LastNode::first(created));
+    }
+    let found = recovery_from(survey, member.identity.node)?;
     if found.others.is_empty() {
         return Ok(LastNode { cluster: found.cluster, name: found.name });
     }
@@ -50,6 +68,9 @@ pub fn leave_alone(config: &Config) -> Result<PathBuf, MembershipError> {
 
 #[cfg(test)]
 mod tests {
+    use pangolin_core::{NodeId, state::ClusterState};
+    use pangolin_raft::offline::{self, Founding};
+
     use super::*;
     use crate::cluster::membership::a_host;
 
@@ -62,5 +83,15 @@ mod tests {
         assert!(aside.join("identity.json").exists());
         StateDir::new(&config.state_dir).need_empty().expect("the directory is empty");
         last_node(&config).await.expect_err("there is no node");
+    }
+
+    #[tokio::test]
+    async fn a_node_that_was_stopped_before_it_created_its_cluster_can_leave() {
+        let (_dir, config) = a_host();
+        let empty = Founding { node: NodeId(1), term: 1, state: ClusterState::default() };
+        offline::found(&config.state_dir, empty).await.expect("a log");
+        StateDir::new(&config.state_dir).note_begun().expect("noted");
+        let last = last_node(&config).await.expect("the only node");
+        assert_eq!((&*last.cluster, &*last.name), ("lab", "n1"));
     }
 }

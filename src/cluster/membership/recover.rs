@@ -86,12 +86,20 @@ pub(super) fn fuzz(bytes: &[u8]) {
 pub async fn recovery_of(config: &Config) -> Result<Recovery, MembershipError> {
     let state_dir = StateDir::new(&config.state_dir);
     let member = state_dir.load()?;
-    let node = member.identity.node;
-    can_go_on(&state_dir, &member)?;
-    let surveyed = offline::survey(&config.state_dir).await;
+    recovery_from(read_log(&state_dir, &member).await?, member.identity.node)
+}
+
+/// Applies all entries in the log of a node that can be the only one.
+pub(super) async fn read_log(state_dir: &StateDir, member: &Member) -> Result<Survey, MembershipError> {
+    can_go_on(state_dir, member)?;
+    let surveyed = offline::survey(state_dir.path()).await;
     // Opening a log repairs it after a crash. The node can also continue with the repaired log.
     state_dir.give_to_owner()?;
-    let survey = surveyed?;
+    Ok(surveyed?)
+}
+
+/// Describes the recovery of a node with this log.
+pub(super) fn recovery_from(survey: Survey, node: NodeId) -> Result<Recovery, MembershipError> {
     let state = &survey.state;
     let cluster = state.cluster().ok_or_else(|| refused("this node has never had a state"))?;
     let name = |node: &pangolin_core::model::record::Node| format!("{} (node {})", node.spec.name, node.id);
