@@ -528,6 +528,55 @@ async fn the_setting_of_the_site_switches_streams_without_ending_flows() {
     connector.stop().await;
 }
 
+/// Forwards the datagrams between one client and `server` until it is cancelled. Then it drops them, like a firewall.
+async fn udp_relay(tasks: &mut JoinSet<()>, server: SocketAddr, block: CancellationToken) -> SocketAddr {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    tasks.spawn(async move {
+        let mut buffer = vec![0; 65_535];
+        let mut client = None;
+        while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
+            let to = if from == server { client } else { Some(server) };
+            client = if from == server { client } else { Some(from) };
+            if let Some(to) = to.filter(|_| !block.is_cancelled()) {
+                let _ = socket.send_to(&buffer[..length], to).await;
+            }
+        }
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_stays_open_when_udp_becomes_blocked() {
+    let mut tasks = JoinSet::new();
+    let (shared, nodes) = cluster(1).await;
+    let node = &nodes[0];
+    let tcp = tcp_target(&mut tasks).await;
+    let block = CancellationToken::new();
+    let relay = udp_relay(&mut tasks, node.layer.listen_address(), block.clone()).await;
+    shared.change(|plan| plan.nodes.get_mut(&node.id).unwrap().endpoint = relay.to_string());
+    shared.change_site(|site| {
+        site.targets = vec![target(1, Method::Tcp, tcp)];
+        site.uses_streams = true;
+    });
+    let connector = connect(&shared, &[node]);
+    node.wait_until_connected().await;
+    node.wait_for_stream_connections(pangolin_tunnel::streams::CONNECTIONS).await;
+    wait_for_response(node, 40_001, true).await;
+    let mut open = node.layer.dial_tcp(SITE, 40_001, TIMEOUT).await.unwrap();
+    assert!(!node.control.is_over_tls(SITE));
+
+    block.cancel();
+    until(node.layer.seen(), |seen| !seen[&SITE].alive).await;
+    until(node.layer.seen(), |seen| seen[&SITE].alive).await;
+    assert!(node.control.is_over_tls(SITE));
+    open.write_all(b"hallo").await.unwrap();
+    let mut answer = [0; 10];
+    timeout(TIMEOUT, open.read_exact(&mut answer)).await.expect("a response").unwrap();
+    assert_eq!(&answer, b"hallohallo");
+    connector.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_tunnel_uses_tls_at_every_node() {
     let mut tasks = JoinSet::new();
