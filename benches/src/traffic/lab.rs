@@ -114,12 +114,37 @@ impl Lab {
         let connector = Connector::Pangolin(None);
         let mut lab = Box::pin(Self::start_on(virtual_network, 1, &connector, Backend::Auto)).await?;
         // An earlier request would leave a connection through WireGuard in the node's pool.
-        let until = Instant::now() + RECOVERY_TIMEOUT;
-        while !std::fs::read_to_string(lab.site.connector_log())?.contains(STREAMS_OPENED) {
-            ensure!(Instant::now() < until, "the connector opens no stream connections\n{}", lab.log_tails());
-            sleep(POLL_INTERVAL).await;
-        }
+        lab.wait_for_streams(0)?;
         Ok(lab)
+    }
+
+    /// Restarts a connector that uses streams, and waits for its new stream connections.
+    ///
+    /// # Errors
+    /// The connector does not start, or opens none.
+    pub(crate) fn reopen_streams(&mut self) -> Result<()> {
+        self.site.kill_connector();
+        let earlier = self.count_stream_openings()?;
+        self.site.start_connector()?;
+        self.wait_for_streams(earlier)
+    }
+
+    fn count_stream_openings(&self) -> Result<usize> {
+        Ok(std::fs::read_to_string(self.site.connector_log())?.matches(STREAMS_OPENED).count())
+    }
+
+    /// Waits until the connector has opened its stream connections more often than `earlier`.
+    fn wait_for_streams(&mut self, earlier: usize) -> Result<()> {
+        let until = Instant::now() + RECOVERY_TIMEOUT;
+        while self.count_stream_openings()? == earlier {
+            ensure!(
+                Instant::now() < until,
+                "the connector opens no stream connections\n{}",
+                self.log_tails()
+            );
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
     }
 
     async fn start_on(

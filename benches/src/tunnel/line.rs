@@ -1,7 +1,6 @@
 //! Measures the whole path of a visitor while the line of the site has a limited rate, a delay and loss.
 
 use std::{
-    cell::Cell,
     collections::BTreeMap,
     sync::atomic::Ordering::Relaxed,
     thread::{self, sleep},
@@ -34,8 +33,6 @@ const STREAM_MIN: f64 = 180.0;
 const WAIT_MAX: f64 = 50.0;
 /// Time in which the buffers of a stopped transfer empty.
 const DRAIN_TIME: Duration = Duration::from_millis(300);
-/// Time until BBR forgets the shortest round trip of a connection.
-const ROUND_TRIP_MEMORY: Duration = Duration::from_secs(11);
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -68,8 +65,8 @@ struct Path {
     setup: Setup,
     received: Counter,
     seconds: u32,
-    /// The delay between measurements. Only streams have one, because their connections stay open.
-    lasting_delay: Cell<Duration>,
+    /// The line between measurements. Only streams keep its rate and delay, because their connections stay open.
+    lasting: Quality,
 }
 
 /// Measures, prints the results, and returns whether they are within the limits.
@@ -93,23 +90,25 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
             setup,
             received,
             seconds: options.seconds,
-            lasting_delay: Cell::default(),
+            lasting: Quality::default(),
         });
     }
 
     let mut results = BTreeMap::new();
     let mut checks = Vec::new();
-    let mut measure = |name: &str, figure: &dyn Fn(&Path) -> Result<f64>| {
-        let of = |path: &Path| {
+    let mut measure = |name: &str, figure: &dyn Fn(&mut Path) -> Result<f64>| {
+        let of = |path: &mut Path| {
             Ok((path.system, round(figure(path).with_context(|| format!("{name}, {:?}", path.system))?)))
         };
-        let figures: BTreeMap<System, f64> = paths.iter().map(of).collect::<Result<_>>()?;
+        let figures: BTreeMap<System, f64> = paths.iter_mut().map(of).collect::<Result<_>>()?;
         print_line(&format!("{name}: {figures:?}"));
         results.insert(name.to_owned(), figures.clone());
         anyhow::Ok(figures)
     };
     let name = "additional ms for a small request during a download (p99)";
-    for (system, wait) in ours(&measure(name, &Path::additional_wait)?) {
+    let waits = measure(name, &Path::additional_wait)?;
+    for (system, wait) in ours(&waits).chain(waits.get(&System::Streams).map(|wait| (System::Streams, *wait)))
+    {
         checks.push(Check::at_most(format!("{name}, {system:?}"), wait, WAIT_MAX));
     }
     for conditions in options
@@ -171,18 +170,21 @@ impl Path {
         (self.received.load(Relaxed) - before) as f64 * 8e-6 / start.elapsed().as_secs_f64()
     }
 
-    /// Changes the line of the site. A real one does not become longer while a connection is open, so streams get time to adapt.
-    fn set_line(&self, quality: Quality) {
-        let delay = quality.delay;
-        self.line.set_quality(quality);
-        if self.system == System::Streams && self.lasting_delay.replace(delay) < delay {
-            sleep(ROUND_TRIP_MEMORY);
+    /// Changes the line of the site. Streams get new connections on it, because BBR remembers the rate and the round trip that
+    /// a connection had at its start.
+    fn set_line(&mut self, quality: Quality) -> Result<()> {
+        let lasting = Quality { loss: 0.0, ..quality };
+        if self.system == System::Streams && std::mem::replace(&mut self.lasting, lasting) != lasting {
+            self.line.set_quality(lasting);
+            self.setup.reopen_streams()?;
         }
+        self.line.set_quality(quality);
+        Ok(())
     }
 
     fn stop(&self, transfers: Vec<Transfer>) -> Result<()> {
         transfers.into_iter().try_for_each(Transfer::stop)?;
-        self.line.set_quality(Quality { delay: self.lasting_delay.get(), ..Quality::default() });
+        self.line.set_quality(self.lasting);
         sleep(DRAIN_TIME);
         Ok(())
     }
@@ -191,16 +193,16 @@ impl Path {
         Transfer::download(&self.setup.client, &self.received)
     }
 
-    fn throughput(&self, conditions: Conditions, streams: usize, is_upload: bool) -> Result<f64> {
-        self.set_line(quality(FAST_LINE, conditions));
+    fn throughput(&mut self, conditions: Conditions, streams: usize, is_upload: bool) -> Result<f64> {
+        self.set_line(quality(FAST_LINE, conditions))?;
         let start = |_| if is_upload { Transfer::upload(&self.setup.client) } else { self.download() };
         let transfers = (0..streams).map(start).collect::<Result<_>>()?;
         let rate = self.rate(conditions);
         self.stop(transfers).map(|()| rate)
     }
 
-    fn additional_wait(&self) -> Result<f64> {
-        self.set_line(quality(SLOW_LINE, USUAL));
+    fn additional_wait(&mut self) -> Result<f64> {
+        self.set_line(quality(SLOW_LINE, USUAL))?;
         let idle = self.setup.client.measure_latency(1)?.figures().p50_ms;
         let download = self.download()?;
         sleep(warm_up(USUAL));

@@ -250,6 +250,14 @@ async fn start_forwarding(
 }
 
 impl Setup {
+    /// Gives [`System::Streams`] new stream connections.
+    pub(super) fn reopen_streams(&mut self) -> Result<()> {
+        let Owner::Lab(lab) = &mut self.hosts else { bail!("this system has no connector") };
+        lab.reopen_streams()?;
+        self.site = Vec::from_iter(lab.connector_pid());
+        Ok(())
+    }
+
     /// Returns the hosts of the node, the site and the visitor.
     pub(super) fn hosts(&self) -> &VirtualNetwork {
         match &self.hosts {
