@@ -122,6 +122,16 @@ async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
     })
     .await;
     assert!(first_host.run(&["status"]).stdout.contains("alive for"));
+    for host in [&first_host, &spare_host] {
+        wait_for("the doctor accepts the spare", || async {
+            host.run(&["doctor"]).stdout.contains("the site has 2 connectors").then_some(())
+        })
+        .await;
+    }
+    wait_for("the explanation names the spare", || async {
+        ctl(&format!("why {}", site.host)).stdout.contains("twin-hosts has 2 connectors").then_some(())
+    })
+    .await;
     // A used invitation, a new one, a repeated request, the third spare, and a fourth one.
     for (invitation, secret, status) in
         [(0, "a", 401), (1, "a", 201), (1, "a", 201), (2, "b", 201), (3, "c", 401)]

@@ -417,7 +417,10 @@ impl<'a> ControlSession<'a> {
                     active: known.active,
                 };
                 let connectors = list.connectors.iter().map(connector).collect();
-                self.control.status.send_modify(|status| status.connectors = connectors);
+                self.control.status.send_modify(|status| {
+                    status.connectors = connectors;
+                    status.connectors_have_own_secrets = list.have_own_secrets;
+                });
             }
             FromNode::Terminate(_) => tracing::warn!(
                 "the cluster closed the tunnels of this site: it was deleted or disabled, has new credentials, or has \

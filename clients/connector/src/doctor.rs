@@ -144,7 +144,7 @@ fn clock_finding(clock: ClockOffset) -> Finding {
     }
 }
 
-/// Returns a finding if other connectors use the same credentials, or if the cluster gives this one no tunnels.
+/// Returns a finding if the site has other connectors, or if the cluster gives this one no tunnels.
 fn other_connectors_finding(status: &Status) -> Option<Finding> {
     let connectors: Vec<String> = status
         .duplicates()
@@ -156,6 +156,11 @@ fn other_connectors_finding(status: &Status) -> Option<Finding> {
         .collect();
     if connectors.is_empty() {
         return status.refused.as_ref().map(|reason| Finding::failed(format!("no tunnels: {reason}")));
+    }
+    // Without an active one, this connector was refused for another reason.
+    if status.connectors_have_own_secrets && (status.refused.is_none() || status.spare_for().is_some()) {
+        let text = format!("the site has {} connectors: {}", connectors.len(), connectors.join(", "));
+        return Some(Finding::ok(text));
     }
     Some(Finding::failed(format!(
         "{} connectors use these credentials: {}; stop one of them, or create a site for each. If those that wait are spares, all is well",
@@ -255,6 +260,23 @@ mod tests {
         let refused = Status { refused: Some("no quorum".into()), ..Status::default() };
         assert!(other_connectors_finding(&refused).unwrap().text.contains("no quorum"));
         assert_eq!(other_connectors_finding(&Status::default()), None);
+    }
+
+    #[test]
+    fn spares_with_their_own_secrets_pass_while_one_connector_is_active() {
+        for (is_refused, has_active, expected) in
+            [(false, true, Outcome::Passed), (true, true, Outcome::Passed), (true, false, Outcome::Failed)]
+        {
+            let connectors =
+                [has_active, false].map(|active| ConnectorStatus { address: String::new(), active });
+            let status = Status {
+                connectors: connectors.into(),
+                connectors_have_own_secrets: true,
+                refused: is_refused.then(|| "a reason".into()),
+                ..Status::default()
+            };
+            assert_eq!(other_connectors_finding(&status).unwrap().outcome, expected, "{status:?}");
+        }
     }
 
     #[test]

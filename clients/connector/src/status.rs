@@ -50,6 +50,9 @@ pub struct Status {
     /// The connectors with the site's credentials; empty if there is only this one.
     #[serde(default)]
     pub connectors: Vec<ConnectorStatus>,
+    /// Whether each of them has its own secret, so that those that wait are invited spares.
+    #[serde(default)]
+    pub connectors_have_own_secrets: bool,
     /// Difference between this host's clock and the cluster's.
     #[serde(default)]
     pub clock: ClockOffset,

@@ -152,6 +152,11 @@ pub trait NodePort: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Whether each of these connectors of a site has its own secret, as invited spares have.
+    fn have_own_secrets(&self, _site: SiteId, _connectors: &[ConnectorSeen]) -> bool {
+        false
+    }
+
     /// A warning for each resource of which nodes have recently dropped datagrams because they were too long.
     fn dropped_datagrams(&self) -> BTreeMap<ResourceId, String> {
         BTreeMap::new()

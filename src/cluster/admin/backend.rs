@@ -302,6 +302,10 @@ impl NodePort for ApiBackend {
         self.ctx.reports.connectors(site, |node| self.ctx.peers.is_suspect(node))
     }
 
+    fn have_own_secrets(&self, site: SiteId, connectors: &[ConnectorSeen]) -> bool {
+        self.ctx.reports.have_own_secrets(site, connectors)
+    }
+
     fn dropped_datagrams(&self) -> BTreeMap<ResourceId, String> {
         dropped::warnings(&self.ctx.cluster.state(), &self.ctx.reports.snapshot(), clock::steady())
     }

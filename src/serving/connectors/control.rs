@@ -254,6 +254,10 @@ impl SiteControl for ConnectorBackend {
         self.ctx.reports.connectors(site, |node| self.ctx.peers.is_suspect(node))
     }
 
+    fn have_own_secrets(&self, site: SiteId, connectors: &[ConnectorSeen]) -> bool {
+        self.ctx.reports.have_own_secrets(site, connectors)
+    }
+
     fn all_nodes_ask_rivals(&self) -> bool {
         self.ctx.cluster.state().feature_level() >= feature::FIFTH
     }

@@ -82,6 +82,19 @@ impl Reports {
         self.seen.read().connectors(site, is_suspect, clock::steady())
     }
 
+    /// Whether each of these connectors has its own secret, as invited spares have. Nodes before 0.6 don't report that.
+    #[must_use]
+    pub fn have_own_secrets(&self, site: SiteId, connectors: &[ConnectorSeen]) -> bool {
+        let seen = self.seen.read();
+        let reported =
+            seen.fresh(clock::steady()).filter_map(|(_, report)| report.connectors_by_secret.get(&site));
+        let is_listed =
+            |other: &ConnectorSeen| connectors.iter().any(|listed| listed.address == other.address);
+        let secrets: BTreeSet<&String> =
+            reported.flatten().filter(|(_, connector)| is_listed(connector)).map(|(id, _)| id).collect();
+        secrets.len() == connectors.len()
+    }
+
     /// The sites to which a node that is not suspect has a live tunnel.
     #[must_use]
     pub fn reached_sites(&self, is_suspect: impl Fn(NodeId) -> bool) -> BTreeSet<SiteId> {

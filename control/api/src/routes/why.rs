@@ -209,7 +209,7 @@ async fn tunnels_over_tls(call: &Call, id: SiteId) -> Option<Fact> {
     (!nodes.is_empty()).then(|| Fact::new(text))
 }
 
-/// Reports if several connectors use the credentials of a site.
+/// Reports if a site has several connectors: spares, or ones that share their credentials.
 fn duplicate_connectors(call: &Call, site: SiteId) -> Option<Fact> {
     let connectors = call.app.node.connectors(site);
     let name = call.state.sites().get(&site).filter(|_| connectors.len() > 1)?;
@@ -219,14 +219,13 @@ fn duplicate_connectors(call: &Call, site: SiteId) -> Option<Fact> {
         format!("the connector {} {doing}", describe_connected(&situation, site, connector))
     });
     let descriptions: Vec<String> = descriptions.collect();
-    let text = format!(
-        "{} connectors use the credentials of site {}/{}: {}",
-        connectors.len(),
-        name.org,
-        name.nice_id,
-        descriptions.join(", ")
-    );
-    Some(Fact::new(text))
+    let count = connectors.len();
+    let name = format!("{}/{}", name.org, name.nice_id);
+    let summary = match call.app.node.have_own_secrets(site, &connectors) {
+        true => format!("site {name} has {count} connectors"),
+        false => format!("{count} connectors use the credentials of site {name}"),
+    };
+    Some(Fact::new(format!("{summary}: {}", descriptions.join(", "))))
 }
 
 fn kind_of(text: &str) -> Result<Kind, ApiFailure> {

@@ -461,6 +461,8 @@ pub struct Refused {
 pub struct ConnectorList {
     /// All connectors with an open control socket. The one with the site's tunnels is first.
     pub connectors: Vec<ConnectorAddress>,
+    /// Whether each has its own secret, so that those that wait are invited spares. Nodes before 0.6 don't send it.
+    pub have_own_secrets: bool,
 }
 
 /// A connector of a site.
@@ -791,7 +793,10 @@ mod tests {
             FromNode::FetchContainers(Nothing {}),
             FromNode::Nodes(NodeList::default()),
             FromNode::Refused(Refused::default()),
-            FromNode::Connectors(ConnectorList { connectors: vec![ConnectorAddress::default()] }),
+            FromNode::Connectors(ConnectorList {
+                connectors: vec![ConnectorAddress::default()],
+                have_own_secrets: true,
+            }),
             FromNode::Addresses(crate::control::ClusterAddresses::default()),
             FromNode::Inquiry(1, Inquiry::Connect("wiki".to_owned(), 80)),
             FromNode::Confirm(Nothing {}),

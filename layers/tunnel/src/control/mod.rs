@@ -185,6 +185,11 @@ pub trait SiteControl: Send + Sync + 'static {
     /// The connectors of a site with a control socket at any node. The one with the site's tunnels is first.
     fn connectors(&self, site: SiteId) -> Vec<ConnectorSeen>;
 
+    /// Whether each of these connectors of a site has its own secret, as invited spares have.
+    fn have_own_secrets(&self, _site: SiteId, _connectors: &[ConnectorSeen]) -> bool {
+        false
+    }
+
     /// Whether every node closes a socket without a connector within seconds if the site has another one. Versions
     /// before 0.5 need a minute.
     fn all_nodes_ask_rivals(&self) -> bool {

@@ -66,6 +66,8 @@ pub(super) struct View<'a> {
     pub(super) active_key: Option<TunnelKey>,
     /// The connectors of the site with a control socket. The one with the tunnels is first.
     pub(super) connectors: &'a [ConnectorSeen],
+    /// Whether there are several, and each has its own secret.
+    pub(super) have_own_secrets: bool,
     /// Earlier configurations of the site, oldest first.
     pub(super) earlier: &'a [Earlier],
     /// The current time.
@@ -385,7 +387,10 @@ impl Session {
             active: connector.active,
         };
         let several = view.connectors.iter().filter(|_| view.connectors.len() > 1);
-        let connectors = ConnectorList { connectors: several.map(address).collect() };
+        let connectors = ConnectorList {
+            connectors: several.map(address).collect(),
+            have_own_secrets: view.have_own_secrets,
+        };
         if !self.of_cluster || connectors == self.connectors {
             return None;
         }

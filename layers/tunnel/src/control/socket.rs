@@ -546,6 +546,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         let end = tunnel_end(offers, suspect, |node| self.site_control.has_tunnel(self.site, node));
         let home = tunnel_end(offers, suspect, |_| false);
         let reachable: Vec<_> = offers.iter().copied().filter(|node| !suspect(*node)).collect();
+        let connectors = self.site_control.connectors(self.site);
         let view = View {
             site,
             nodes: &self.newt_endpoint.nodes(&plan.nodes, || self.site_control.addresses()),
@@ -554,7 +555,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             reachable: &reachable,
             has_tunnel: end.is_some_and(|end| self.site_control.has_tunnel(self.site, end)),
             active_key: self.site_control.active_key(self.site),
-            connectors: &self.site_control.connectors(self.site),
+            connectors: &connectors,
+            have_own_secrets: connectors.len() > 1
+                && self.site_control.have_own_secrets(self.site, &connectors),
             earlier: history.of(self.site),
             now: (self.now)(),
         };

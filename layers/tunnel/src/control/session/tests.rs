@@ -119,6 +119,7 @@ impl World {
             has_tunnel: self.has_tunnel,
             active_key: self.active_key,
             connectors: &self.connectors,
+            have_own_secrets: false,
             earlier: &self.earlier,
             now: self.now,
         };
