@@ -9,6 +9,7 @@ use pangolin_chaos::{
     site::Site,
 };
 use pangolin_wire::{ApplicationUptime, Client, ProblemList, RequestPage, UptimeList, Usage, VisitList};
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{
@@ -40,6 +41,22 @@ async fn uptime(client: &Client, label: &str) -> Option<ApplicationUptime> {
         .applications
         .into_iter()
         .find(|found| found.host.as_str().starts_with(label))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_does_not_count_for_other_settings_of_its_target() {
+    let (cluster, _) = start_first_node(1).await;
+    Site::create_org(&cluster).await.expect("an organisation");
+    ctl(&cluster, 0, "site create rack");
+    ctl(&cluster, 0, "site local rack --every-node");
+    let (good, _) = start_application(WORKING).await;
+    let (bad, _) = start_application(BUSY).await;
+    let path = format!("/target/{}", publish(&cluster, "moved", "rack", good, ""));
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    let is_checked = |target: &Value| target["state"]["checkedAt"].is_string();
+    wait_for("a check", || async { client.get::<Value>(&path).await.ok().filter(is_checked) }).await;
+    let moved: Value = client.post(&path, &json!({ "port": bad.port() })).await.expect("changed");
+    assert!(moved["state"].is_object() && !is_checked(&moved), "{moved}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

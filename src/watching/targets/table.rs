@@ -126,6 +126,13 @@ impl Table {
         self.entries.get_mut(&key).filter(|entry| *entry.spec == *spec)
     }
 
+    /// Returns the entry that a target would keep in an update, which reads all targets.
+    fn kept(&self, state: &ClusterState, target: &Target) -> Option<&Entry> {
+        state.resources().get(&target.resource).filter(|resource| resource.enabled && target.enabled)?;
+        let spec = state.target_spec(target.id)?;
+        self.entries.get(&(target.resource, target.id)).filter(|entry| *entry.spec == *spec)
+    }
+
     fn current(&mut self, state: &ClusterState, id: TargetId) -> Option<&mut Entry> {
         self.entry(state, id, state.target_spec(id)?)
     }
@@ -177,8 +184,8 @@ impl TargetChecks {
     /// Returns the last passed check of a resource, and its slowest target. A resource that only redirects needs no check.
     #[must_use]
     pub fn of_resource(&self, state: &ClusterState, resource: ResourceId) -> LastCheck {
-        let table = self.table(state);
-        let entries = table.entries.range(targets_of(resource)).map(|(_, entry)| entry);
+        let table = self.0.lock();
+        let entries = state.targets_of(resource).filter_map(|target| table.kept(state, target));
         resource_check(state, resource, entries, clock::steady())
     }
 
@@ -200,8 +207,8 @@ impl TargetChecks {
     /// Returns a target's last check, if it has passed and still counts.
     #[must_use]
     pub fn of_target(&self, state: &ClusterState, target: &Target) -> Option<LastCheck> {
-        let table = self.table(state);
-        let entry = table.entries.get(&(target.resource, target.id))?;
+        let table = self.0.lock();
+        let entry = table.kept(state, target)?;
         Some(last_check(entry, clock::steady())).filter(|check| check.is_recent)
     }
 
