@@ -291,7 +291,7 @@ impl NodePort for ApiBackend {
     }
 
     fn request_check(&self, resource: ResourceId) {
-        self.ctx.target_checks.request(resource);
+        self.ctx.target_checks.request(&self.ctx.cluster.state(), resource);
     }
 
     fn uptime(&self) -> Vec<Arc<Recording>> {

@@ -41,8 +41,9 @@ pub async fn last_node(config: &Config) -> Result<LastNode, MembershipError> {
     let survey = read_log(&state_dir, &member).await?;
     if let Some(created) = &member.bootstrap
         && survey.state.cluster().is_none()
+        && survey.voters.iter().eq([&created.node])
     {
-        // The node was stopped during its first start.
+        // The node was stopped during its first start. A log whose files were deleted has no voters.
         return Ok(LastNode::first(created));
     }
     let found = recovery_from(survey, member.identity.node)?;
@@ -83,6 +84,14 @@ mod tests {
         assert!(aside.join("identity.json").exists());
         StateDir::new(&config.state_dir).need_empty().expect("the directory is empty");
         last_node(&config).await.expect_err("there is no node");
+    }
+
+    #[tokio::test]
+    async fn a_first_node_whose_log_was_emptied_does_not_count_as_the_only_one() {
+        let (_dir, config) = a_host();
+        std::fs::create_dir_all(config.state_dir.join("raft/log")).expect("created");
+        StateDir::new(&config.state_dir).note_begun().expect("noted");
+        last_node(&config).await.expect_err("other nodes might have joined");
     }
 
     #[tokio::test]

@@ -221,9 +221,17 @@ impl TargetChecks {
     }
 
     /// Asks for probes of the targets of a resource that are not watched.
-    pub fn request(&self, resource: ResourceId) {
+    pub fn request(&self, state: &ClusterState, resource: ResourceId) {
+        let mut table = self.0.lock();
         let now = clock::steady();
-        for (_, entry) in self.0.lock().entries.range_mut(targets_of(resource)) {
+        // A new or changed target has no entry until an update.
+        let is_enabled = state.resources().get(&resource).is_some_and(|resource| resource.enabled);
+        if is_enabled
+            && state.targets_of(resource).any(|target| target.enabled && table.kept(state, target).is_none())
+        {
+            table.update(state);
+        }
+        for (_, entry) in table.entries.range_mut(targets_of(resource)) {
             entry.is_requested = !entry.has_passed_within(SHOWN_AGE_MAX, now);
         }
     }
