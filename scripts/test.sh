@@ -17,25 +17,8 @@ if ! command -v cargo > /dev/null; then
     exit 1
 fi
 
-# check_space: says what the run needs, and stops if the disk is too full. README.md states the same figures.
-check_space() {
-    local target existing used needed free
-    target="$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')"
-    used="$(du --summarize --block-size=1GB "$target/debug" 2> /dev/null | cut -f 1)" || true
-    needed=$((${used:-0} > 14 ? 2 : 16 - ${used:-0}))
-    echo "--- on two cores, the first build takes 25 to 35 minutes, and the tests 10 to 25. Both need up to $needed GB of free space in $target"
-    # Cargo marks the directory as a cache only if it creates it.
-    existing="$(realpath --canonicalize-missing "$target")"
-    until [[ -d $existing ]]; do existing="$(dirname "$existing")"; done
-    free="$(df --output=avail --block-size=1MB "$existing" | tail -n 1)"
-    if [[ $free -lt $((needed * 1000)) ]]; then
-        echo "error: $target has only $((free / 1000)).$((free % 1000 / 100)) GB free, but needs $needed GB:" \
-            "free some space, or set CARGO_TARGET_DIR to a directory on another disk" >&2
-        exit 1
-    fi
-}
-
-check_space
+echo "--- on two cores, the first build takes 25 to 35 minutes, and the tests 10 to 25"
+./scripts/ci/check-space.sh
 ./scripts/ci/install-tools.sh
 PATH="$PATH:$(./scripts/ci/conda-tools.sh "${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}")"
 

@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Fails if the disk is too full to build and run all tests. What is already built needs no more space.
+# README.md and CONTRIBUTING.md state the same figures.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+TESTS_GB=2
+build_gb=14
+# .ci/run builds like this.
+if [[ ${CARGO_INCREMENTAL:-} == 0 && ${CARGO_PROFILE_DEV_DEBUG:-} == false ]]; then build_gb=5; fi
+
+target="$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')"
+built_gb="$(du --summarize --block-size=1GB "$target/debug" 2> /dev/null | cut -f 1)" || true
+needed_gb=$((TESTS_GB + (${built_gb:-0} > build_gb ? 0 : build_gb - ${built_gb:-0})))
+
+# The directory is not created here, because cargo marks it as a cache only if cargo creates it.
+existing="$(realpath --canonicalize-missing "$target")"
+until [[ -d $existing ]]; do existing="$(dirname "$existing")"; done
+free_mb="$(df --output=avail --block-size=1MB "$existing" | tail -n 1)"
+
+if [[ $free_mb -lt $((needed_gb * 1000)) ]]; then
+    echo "error: $target has only $((free_mb / 1000)).$((free_mb % 1000 / 100)) GB free, but needs $needed_gb GB:" \
+        "free some space, or set CARGO_TARGET_DIR to a directory on another disk" >&2
+    exit 1
+fi
+echo "--- the build and the tests need up to $needed_gb GB of free space in $target"
