@@ -19,6 +19,7 @@ use pangolin_core::{
 };
 use pangolin_wire::{DeadlineInfo, describe_edits, describe_fields};
 
+use super::repetitions::without_repetitions;
 use crate::call::Call;
 
 /// Returns whether a caller can see a temporary change.
@@ -39,8 +40,12 @@ pub(crate) fn keep_advice(id: DeadlineId, can_change: bool) -> String {
     }
 }
 
-/// Returns the text for access that a revert will give.
-pub(super) fn later_text(opening: &Opening) -> String {
+/// Returns the texts for access that a revert will give.
+pub(super) fn later_texts(openings: &[Opening]) -> impl Iterator<Item = String> {
+    without_repetitions(openings).map(|opening| later_text(&opening))
+}
+
+fn later_text(opening: &Opening) -> String {
     match (&opening.host, &opening.kind) {
         (Some(host), OpeningKind::Public) => format!("{host} will be public again"),
         (Some(host), OpeningKind::Published { is_public }) => {
@@ -56,16 +61,13 @@ pub(super) fn later_text(opening: &Opening) -> String {
     }
 }
 
-/// Returns the texts for access that a change gives until its deadline. Public access is named only once, although it is
-/// also a changed setting.
+/// Returns the texts for access that a change gives until its deadline.
 fn current_texts(openings: &[Opening]) -> Vec<String> {
-    texts(openings.iter().filter_map(|opening| {
-        let OpeningKind::Settings(name, edits) = &opening.kind else { return Some(opening.to_string()) };
-        let is_named =
-            openings.iter().any(|other| other.key == opening.key && other.kind == OpeningKind::Public);
-        let mut edits = edits.clone();
-        edits.retain(|edit| !is_named || edit.field != "access.public");
-        (!edits.is_empty()).then(|| format!("{name}: {}", describe_fields(&opening.key.object(), &edits)))
+    texts(without_repetitions(openings).map(|opening| match &opening.kind {
+        OpeningKind::Settings(name, edits) => {
+            format!("{name}: {}", describe_fields(&opening.key.object(), edits))
+        }
+        _ => opening.to_string(),
     }))
 }
 
@@ -169,7 +171,7 @@ impl Describer {
         DeadlineInfo {
             changes: shortened(change_texts(&ending, &current)),
             opens: current_texts(&ending.closings(&current)),
-            reopens: texts(ending.openings(&current).iter().map(later_text)),
+            reopens: texts(later_texts(&ending.openings(&current))),
             conflicts: ending.conflicts.iter().map(ToString::to_string).collect(),
             can_change: can_change(&self.principal, deadline),
             ..self.without_effects(deadline, state, &ending.after, actors)

@@ -6,6 +6,7 @@
 
 pub(crate) mod info;
 pub(crate) mod prefix;
+mod repetitions;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,7 +22,7 @@ use pangolin_core::{
 };
 use pangolin_wire::{Code, DeadlineInfo};
 
-use self::info::{Describer, can_change, can_read, keep_advice, later_text};
+use self::info::{Describer, can_change, can_read, keep_advice, later_texts};
 use crate::{call::Call, failure::ApiFailure, judging::Findings, permission, settings::without_blocking};
 
 /// What a request with a deadline has done.
@@ -58,7 +59,7 @@ fn unchanged(pending: Vec<String>) -> ApiFailure {
 
 /// Returns the warnings about what happens at a deadline. `when` names its time.
 fn notes(change: &TemporaryChange, when: &str) -> Vec<String> {
-    let later = change.later_openings.iter().map(|opening| format!("at {when}, {}", later_text(opening)));
+    let later = later_texts(&change.later_openings).map(|text| format!("at {when}, {text}"));
     let staying = change.staying.iter().map(|object| format!("the new {object} stays after the deadline"));
     let mut later: Vec<String> = later.collect();
     later.dedup();

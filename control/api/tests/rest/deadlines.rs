@@ -111,6 +111,28 @@ async fn temporary_public_access_does_not_warn_about_users_that_the_revert_resto
     assert_warns(&lab.call(line, json!({ "access": "public" })).await, "were removed: all members");
 }
 
+#[tokio::test]
+async fn access_that_returns_at_the_deadline_is_named_once() {
+    let access = "POST /resource/{resourceId}/access";
+    let rule = json!({ "rules": { "10": "deny net 192.0.2.0/24" } });
+    for (line, body, expected) in [
+        (
+            access,
+            rule.clone(),
+            "app.lab.example.org will no longer have the rule \"10 deny net 192.0.2.0/24\"",
+        ),
+        ("POST /org/lab/rules", rule, "org lab will no longer have the rule \"10 deny net 192.0.2.0/24\""),
+        (access, json!({ "signIn": { "members": true } }), "app.lab.example.org will be public again"),
+    ] {
+        let lab = Lab::start().await;
+        let response = lab.for_an_hour(&TestCaller::operator(), line, body).await.body;
+        assert_eq!(response["deadline"]["reopens"], json!([expected]), "{response}");
+        let warnings = response["warnings"].as_array().expect("warnings").iter().filter_map(Value::as_str);
+        let later: Vec<&str> = warnings.filter(|warning| warning.starts_with("at ")).collect();
+        assert!(matches!(later[..], [only] if only.ends_with(expected)), "{response}");
+    }
+}
+
 /// Each request changes something in [`Lab`].
 const CHANGES: &str = r#"
     POST /resource/{resourceId}/access {"pin": "123456", "rules": {"10": "deny net 192.0.2.0/24"}}
