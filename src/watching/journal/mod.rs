@@ -550,4 +550,4 @@ mod tests {
 #[cfg(test)]
 #[path = "../../../core/tests/facts/mod.rs"]
 #[allow(dead_code, reason = "the tests of `core` use the rest")]
-mod facts;
+pub(super) mod facts;

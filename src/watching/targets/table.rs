@@ -408,3 +408,25 @@ impl TargetChecks {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::watching::journal::facts::{applied, beginning};
+
+    #[tokio::test]
+    async fn a_requested_target_is_probed_even_if_the_table_did_not_have_it_yet() {
+        let state = applied(&beginning());
+        let target = state.targets().values().next().expect("a target");
+        for (is_requested, expected) in [(false, vec![]), (true, vec![target.id])] {
+            let checks = TargetChecks::default();
+            if is_requested {
+                checks.request(&state, target.resource);
+            }
+            let mut due = checks.due(&state, true, 1);
+            tokio::time::sleep(SETUP + Duration::from_millis(50)).await;
+            due.extend(checks.due(&state, true, 1));
+            assert_eq!(due, expected);
+        }
+    }
+}
