@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::{
     edit::openings::{Opening, OpeningKind},
-    model::{Key, decision::Edit},
+    model::{Key, decision::Edit, rules::print_rule},
 };
 
 /// What the openings of one object say in their own words.
@@ -19,13 +19,21 @@ impl Named {
     fn explains(&self, edit: &Edit) -> bool {
         match edit.field.as_str() {
             "access.public" => self.is_public,
-            "access.signIn" => self.is_public && !edit.before.is_empty() && edit.after.is_empty(),
+            "access.pin" | "access.password" | "access.signIn" | "access.guests" => {
+                self.is_public && !edit.before.is_empty() && edit.after.is_empty()
+            }
             "access.rules" | "rules" if edit.before != edit.after => {
-                let kept = edit.before.split(", ").filter(|rule| !self.removed_rules.contains(*rule));
+                let kept = edit.before.split(", ").filter(|rule| !self.is_removed(rule));
                 kept.collect::<Vec<_>>().join(", ") == edit.after
             }
             _ => false,
         }
+    }
+
+    /// Rules are stored as they were typed, but openings have their printed form.
+    fn is_removed(&self, stored: &str) -> bool {
+        print_rule(stored)
+            .is_some_and(|(number, rule)| self.removed_rules.contains(&format!("{number} {rule}")))
     }
 }
 
@@ -58,6 +66,7 @@ mod tests {
         let named = Named { is_public: false, removed_rules: ["10 deny".to_owned()].into() };
         for (field, before, after, expected) in [
             ("access.rules", "10 deny", "", true),
+            ("access.rules", "10: deny", "", true),
             ("rules", "10 deny, 20 allow", "20 allow", true),
             ("access.rules", "10 deny, …", "…", true),
             ("access.rules", "10 deny", "10 allow", false),

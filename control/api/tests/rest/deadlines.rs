@@ -114,15 +114,21 @@ async fn temporary_public_access_does_not_warn_about_users_that_the_revert_resto
 #[tokio::test]
 async fn access_that_returns_at_the_deadline_is_named_once() {
     let access = "POST /resource/{resourceId}/access";
-    let rule = json!({ "rules": { "10": "deny net 192.0.2.0/24" } });
+    let rule = |text: &str| json!({ "rules": { "10": text } });
+    let public = "app.lab.example.org will be public again";
     for (line, body, expected) in [
         (
             access,
-            rule.clone(),
-            "app.lab.example.org will no longer have the rule \"10 deny net 192.0.2.0/24\"",
+            rule("deny net not 192.0.2.0/24"),
+            "app.lab.example.org will no longer have the rule \"10 deny net not 192.0.2.0/24\"",
         ),
-        ("POST /org/lab/rules", rule, "org lab will no longer have the rule \"10 deny net 192.0.2.0/24\""),
-        (access, json!({ "signIn": { "members": true } }), "app.lab.example.org will be public again"),
+        (
+            "POST /org/lab/rules",
+            rule("deny net 192.0.2.7"),
+            "org lab will no longer have the rule \"10 deny net 192.0.2.7/32\"",
+        ),
+        (access, json!({ "signIn": { "members": true } }), public),
+        (access, json!({ "pin": "123456" }), public),
     ] {
         let lab = Lab::start().await;
         let response = lab.for_an_hour(&TestCaller::operator(), line, body).await.body;
