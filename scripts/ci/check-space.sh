@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Fails if the disk is too full to build and run all tests. What is already built needs no more space.
 # README.md and CONTRIBUTING.md state the same figures.
+#
+#     check-space.sh [GB]     this much more is needed, for tools that are not installed yet
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -11,7 +13,7 @@ if [[ ${CARGO_INCREMENTAL:-} == 0 && ${CARGO_PROFILE_DEV_DEBUG:-} == false ]]; t
 
 target="$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')"
 built_gb="$(du --summarize --block-size=1GB "$target/debug" 2> /dev/null | cut -f 1)" || true
-needed_gb=$((TESTS_GB + (${built_gb:-0} > build_gb ? 0 : build_gb - ${built_gb:-0})))
+needed_gb=$((${1:-0} + TESTS_GB + (${built_gb:-0} > build_gb ? 0 : build_gb - ${built_gb:-0})))
 
 # The directory is not created here, because cargo marks it as a cache only if cargo creates it.
 existing="$(realpath --canonicalize-missing "$target")"
