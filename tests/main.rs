@@ -44,6 +44,7 @@ mod secrecy;
 mod sentences;
 mod services;
 mod state_directory;
+mod streams;
 mod three_nodes;
 mod traefik;
 mod traffic;

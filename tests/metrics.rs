@@ -17,11 +17,11 @@ use pangolin_chaos::{
 
 use crate::hosts::{TIMEOUT, pangolind};
 
-const TOKEN: &str = "a-token-of-enough-characters";
+pub(crate) const TOKEN: &str = "a-token-of-enough-characters";
 const TABLE: &str = include_str!("../docs/metrics.md");
 
 /// Starts a cluster of one node. Also returns the address of its metrics.
-async fn cluster() -> (Cluster, SocketAddr) {
+pub(crate) async fn cluster() -> (Cluster, SocketAddr) {
     let addresses = ports::own_addresses(1);
     let ports = Ports::free(&addresses).expect("ports");
     let at = ports::free_address(addresses[0]).expect("a free port");
@@ -55,7 +55,7 @@ pub(crate) fn get(at: SocketAddr, path: &str, token: Option<&str>) -> (u16, Stri
     (status, body.to_owned())
 }
 
-fn value(text: &str, line: &str) -> Option<f64> {
+pub(crate) fn value(text: &str, line: &str) -> Option<f64> {
     text.lines().find_map(|known| known.strip_prefix(line)?.trim().parse().ok())
 }
 

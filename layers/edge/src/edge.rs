@@ -478,6 +478,13 @@ impl Edge {
         }
     }
 
+    /// Opens new connections for the next requests to these sites, after this node's tunnels have changed how they carry
+    /// connections. Otherwise a busy target would keep the earlier ones. Active requests continue.
+    pub fn renew_local(&self, sites: &BTreeSet<SiteId>) {
+        let pools = self.0.pools.lock().used(None);
+        pools.iter().filter(|pool| sites.contains(&pool.target.site)).for_each(|pool| pool.retire_local());
+    }
+
     /// Sets the keys of TLS session tickets, newest first. Clients can resume sessions on all nodes with the same
     /// keys. Until then, the edge uses its own key. The caller must rotate the keys.
     pub fn set_ticket_keys(&self, keys: &[Zeroizing<[u8; 32]>]) {

@@ -437,6 +437,7 @@ impl TargetPool {
         let upstream = Arc::new(UpstreamConnection {
             via,
             lost: Signal::default(),
+            is_retired: AtomicBool::new(false),
             stream: std::sync::OnceLock::new(),
             active_request: Mutex::default(),
             born: Instant::now(),
@@ -593,6 +594,13 @@ impl TargetPool {
         let local = |via: Via| via == Via::Local;
         self.idle.lock().retain(|idle| local(idle.upstream.via));
         self.shared.lock().retain(|shared| local(shared.upstream.via));
+    }
+
+    /// The same for the connections that are now open through this node's own tunnel. Clients keep their private ones.
+    pub(crate) fn retire_local(&self) {
+        for upstream in self.upstreams.lock().iter().filter_map(Weak::upgrade) {
+            upstream.is_retired.store(upstream.via == Via::Local, Relaxed);
+        }
     }
 
     /// Closes idle connections after the target was removed. Active requests can finish.

@@ -4,7 +4,7 @@ use std::{
     net::IpAddr,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -35,6 +35,8 @@ pub(crate) struct UpstreamConnection {
     pub(crate) via: Via,
     /// Set when the path is lost. Requests that can use another path then do so.
     pub(crate) lost: Signal,
+    /// Whether it gets no new requests, although it still works.
+    pub(crate) is_retired: AtomicBool,
     /// The stream of an HTTP/1.1 connection.
     pub(crate) stream: OnceLock<Weak<SharedStream>>,
     /// The request on an HTTP/1.1 connection.
@@ -62,6 +64,7 @@ impl UpstreamConnection {
     /// Returns whether the connection can get new requests.
     pub(crate) fn accepts_requests(&self, now: Instant) -> bool {
         !self.lost.is_set()
+            && !self.is_retired.load(Relaxed)
             && (self.via == Via::Local || now.saturating_duration_since(self.born) < RELAY_AGE)
     }
 }

@@ -205,6 +205,8 @@ impl LiveUpdates {
         let mut known_sites = None;
         let mut carried = BTreeSet::new();
         let mut gone = BTreeSet::new();
+        let mut with_streams = self.tunnel.sites_with_streams();
+        let mut known_with_streams = BTreeSet::new();
         let mut states = self.ctx.cluster.watch_effective();
         let mut remote = RemoteSites::default();
         let mut period = None;
@@ -272,6 +274,12 @@ impl LiveUpdates {
                         self.update_dns();
                         continue;
                     },
+                    Ok(()) = with_streams.changed() => {
+                        let current = with_streams.borrow_and_update().clone();
+                        self.edge.renew_local(&(&current ^ &known_with_streams));
+                        known_with_streams = current;
+                        continue;
+                    }
                     // A loss of contact causes no event.
                     () = tokio::time::sleep_until(next_beat(CONTACT_EVERY).into()) => {
                         self.update_dns();

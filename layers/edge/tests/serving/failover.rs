@@ -117,6 +117,25 @@ async fn requests_use_the_local_tunnel_when_it_is_available_again() {
 }
 
 #[tokio::test]
+async fn requests_use_new_connections_after_the_local_tunnel_has_changed() {
+    for (protocol, method) in [(TargetProtocol::Http1, Method::Http), (TargetProtocol::H2c, Method::H2c)] {
+        let earlier = Target::start("a", protocol).await;
+        let later = Target::start("b", protocol).await;
+        let mut lab = Lab::start();
+        lab.publish(HOST, method, 1, &[&[(Via::Local, earlier.address)]]);
+        let mut client = lab.http1(HOST).await;
+        let asked = client.request("GET", "/", empty());
+        assert_eq!(client.ask(asked).await.header("x-target"), "a");
+        lab.dialer.set(1, &[(Via::Local, later.address)]);
+        for (site, expected) in [(2, "a"), (1, "b")] {
+            lab.edge.renew_local(&[SiteId(site)].into());
+            let asked = client.request("GET", "/", empty());
+            assert_eq!(client.ask(asked).await.header("x-target"), expected, "site {site} has changed");
+        }
+    }
+}
+
+#[tokio::test]
 async fn dials_through_a_suspect_node_move_immediately() {
     let target = Target::start("b", TargetProtocol::Http1).await;
     let mut lab = Lab::start();

@@ -17,7 +17,7 @@ mod run;
 mod streams;
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
     time::{Duration, Instant},
@@ -129,6 +129,7 @@ struct Inner {
     dropped_probes: watch::Sender<Option<String>>,
     dropped_connections: watch::Sender<Option<String>>,
     full_connectors: watch::Sender<BTreeMap<SiteId, Shortage>>,
+    sites_with_streams: watch::Sender<BTreeSet<SiteId>>,
     needs_other_backend: CancellationToken,
     /// Notified when sites were added to [`State::handshake_queue`].
     handshakes_queued: Notify,
@@ -213,6 +214,7 @@ impl TunnelLayer {
             dropped_probes: watch::Sender::new(None),
             dropped_connections: watch::Sender::new(None),
             full_connectors: watch::Sender::default(),
+            sites_with_streams: watch::Sender::default(),
             needs_other_backend: CancellationToken::new(),
             handshakes_queued: Notify::new(),
             stream_slots: Arc::new(Semaphore::new(NODE_CONNECTIONS_MAX)),
@@ -319,6 +321,12 @@ impl TunnelLayer {
     #[must_use]
     pub fn full_connectors(&self) -> watch::Receiver<BTreeMap<SiteId, Shortage>> {
         self.0.full_connectors.subscribe()
+    }
+
+    /// The sites whose new TCP connections use streams. It can be a second late.
+    #[must_use]
+    pub fn sites_with_streams(&self) -> watch::Receiver<BTreeSet<SiteId>> {
+        self.0.sites_with_streams.subscribe()
     }
 
     /// Waits until the backend that [`BackendChoice::Auto`] has selected no longer works on this host.

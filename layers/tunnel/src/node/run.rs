@@ -215,6 +215,7 @@ impl TunnelLayer {
                     self.check_interface()?;
                     self.report_shortages();
                     self.end_dead_streams();
+                    self.report_streams();
                 }
             }
         }

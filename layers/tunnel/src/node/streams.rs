@@ -96,6 +96,17 @@ impl TunnelLayer {
         ready.min_by_key(|(load, _)| *load).map(|(_, connection)| connection.clone())
     }
 
+    /// Updates [`TunnelLayer::sites_with_streams`]. Call it periodically.
+    pub(super) fn report_streams(&self) {
+        let state = self.0.state.lock();
+        let usable =
+            state.streams.iter().filter(|(_, streams)| !streams.ready.iter().all(Connection::is_retired));
+        let current = usable.map(|(site, _)| *site).collect();
+        if *self.0.sites_with_streams.borrow() != current {
+            self.0.sites_with_streams.send_replace(current);
+        }
+    }
+
     /// Ends the stream connections of dead tunnels. Call it periodically.
     pub(super) fn end_dead_streams(&self) {
         let now = Instant::now();

@@ -46,6 +46,11 @@ impl Connection {
         Arc::ptr_eq(&self.table, &other.table)
     }
 
+    /// Returns whether it only finishes its streams.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.table.lock().is_retired
+    }
+
     /// Returns the load; none if the connection is not ready for a stream.
     pub(crate) fn load(&self) -> Option<Load> {
         let table = self.table.lock();
