@@ -11,7 +11,8 @@ use pangolin_core::{
 #[derive(Default)]
 struct Named {
     is_public: bool,
-    removed_rules: BTreeSet<String>,
+    /// The number and the printed form of each.
+    removed_rules: BTreeSet<(u32, String)>,
 }
 
 impl Named {
@@ -32,8 +33,7 @@ impl Named {
 
     /// Rules are stored as they were typed, but openings have their printed form.
     fn is_removed(&self, stored: &str) -> bool {
-        print_rule(stored)
-            .is_some_and(|(number, rule)| self.removed_rules.contains(&format!("{number} {rule}")))
+        print_rule(stored).is_some_and(|rule| self.removed_rules.contains(&rule))
     }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn without_repetitions(openings: &[Opening]) -> impl Iterator<Item = 
         match &opening.kind {
             OpeningKind::Public => named.entry(&opening.key).or_default().is_public = true,
             OpeningKind::Rule(rule) | OpeningKind::OrgRule(_, rule) => {
-                named.entry(&opening.key).or_default().removed_rules.insert(rule.to_string());
+                named.entry(&opening.key).or_default().removed_rules.insert((rule.priority, rule.text()));
             }
             _ => {}
         }
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn only_edits_that_are_named_completely_are_omitted() {
-        let named = Named { is_public: false, removed_rules: ["10 deny".to_owned()].into() };
+        let named = Named { is_public: false, removed_rules: [(10, "deny".to_owned())].into() };
         for (field, before, after, expected) in [
             ("access.rules", "10 deny", "", true),
             ("access.rules", "10: deny", "", true),
