@@ -119,6 +119,25 @@ test('strangers learn the name of an application only if the status page shows i
   assert.doesNotMatch(await words(page), ENGLISH);
 });
 
+test('an error page names the application after the PIN, but not to a stranger whom a rule admits', async t => {
+  const { host, resourceId } = await publish(t, 'language-reader', { pin: '483920' }, { name: 'Fotos' });
+  await ctl('access', 'set', host, '--rule', '10 allow path /open/*');
+  await api('POST', `/resource/${resourceId}/maintenance`, { enabled: true });
+  const page = await open(null, { locale: 'de', width: 390 });
+  await until('the maintenance', async () => (await page.goto(`${cluster.url(host)}/open/a`)).status() === 503);
+  assert.doesNotMatch(await page.content(), /Fotos/);
+
+  await visit(page, cluster.url(host), 401);
+  await page.fill('#pin', '483920');
+  await press(page, page.locator('button.primary'));
+  await until('the name', async () => (await page.goto(cluster.url(host))).status() === 503);
+  assert.match(await page.innerText('h1'), /Fotos/);
+  // The policy of the page allows the style of the icon.
+  assert.equal(await page.locator('.icon').evaluate(icon => getComputedStyle(icon).display), 'grid');
+  await axe(page);
+  await screenshot(page, 'language-reader');
+});
+
 test('an invitation is mailed in the language of its organisation', async t => {
   const lines = [];
   const server = mailServer(lines).listen(0, '127.0.0.1');

@@ -92,7 +92,7 @@ test('visitors see the operator, and why they do not reach a service', async con
   assert.equal(await page.getAttribute('#password', 'aria-invalid'), 'true');
   await send(page, { password: access.password });
   await until('the maintenance page', async () => (await page.reload()).status() === 503);
-  await check(page, `${app.host} is down for maintenance`, 'maintenance');
+  await check(page, 'visited is down for maintenance', 'maintenance');
   assert.match(await page.innerText('main'), /back by .*2999[^]*the <b>wiki<\/b>\.\nYour pages/);
   assert.match(await ctl('why', app.host), /is in maintenance until 2999/);
   await maintenance(app, '--off');

@@ -5,6 +5,8 @@
 //! scope. Outside a scope, and if a translation is missing, texts stay English.
 
 mod fill;
+pub mod made_up;
+pub mod mails;
 mod plural;
 pub mod po;
 mod preference;

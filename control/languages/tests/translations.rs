@@ -4,13 +4,17 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
     fs,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use pangolin_languages::{FILES, Language, placeholders, po, tr, tr_count, with_language};
 
-/// The folders with code that uses the macros.
-const SOURCES: [&str; 2] = ["../web/src", "../api/src"];
+/// The code that uses the macros.
+const SOURCES: [&str; 2] = ["../web/src", "../languages/src/mails.rs"];
+/// The code that chooses the messages of pages.
+const HANDLERS: [&str; 2] = ["../web/src/accounts", "../web/src/gate"];
+/// The files there whose sentences no visitor reads: they are for the dashboard, identity providers or tests, or stored in sessions.
+const ENGLISH_FILES: [&str; 5] = ["confirmation.rs", "provider_logout.rs", "device.rs", "lab.rs", "tests.rs"];
 /// The edge has no translations. Its pages are translated when they are rendered, so all sentences in this file count.
 const EDGE_PAGES: &str = "../../layers/edge/src/page.rs";
 const HEADER: &str = r#"# The English texts. To start a language, copy this file to TAG.po, and fill in the header and the translations.
@@ -48,12 +52,13 @@ fn literal(code: &str) -> Option<(String, &str)> {
     }
 }
 
+/// Returns a file, or all files below a folder.
+fn files(path: &Path) -> Vec<PathBuf> {
+    let Ok(folder) = fs::read_dir(path) else { return vec![path.to_owned()] };
+    folder.flat_map(|file| files(&file.expect("a file").path())).collect()
+}
+
 fn collect(path: &Path, texts: &mut BTreeMap<String, Text>) {
-    if path.is_dir() {
-        return fs::read_dir(path)
-            .expect("a folder")
-            .for_each(|file| collect(&file.expect("a file").path(), texts));
-    }
     let Ok(code) = fs::read_to_string(path) else { return };
     let mut add = |english: String, plural| {
         let text = texts.entry(english).or_default();
@@ -79,10 +84,57 @@ fn collect(path: &Path, texts: &mut BTreeMap<String, Text>) {
 
 fn texts() -> BTreeMap<String, Text> {
     let mut texts = BTreeMap::new();
-    for path in SOURCES.into_iter().chain([EDGE_PAGES]) {
-        collect(Path::new(path), &mut texts);
+    for path in SOURCES.into_iter().chain([EDGE_PAGES]).flat_map(|path| files(Path::new(path))) {
+        collect(&path, &mut texts);
     }
     texts
+}
+
+/// Returns the literals of some code that start like a sentence: with a capitalised word and another word. Logs and the reasons
+/// of changes start in lower case, or with `OpenID`.
+fn sentences(code: &str) -> impl Iterator<Item = String> {
+    code.match_indices('"').filter_map(|(at, _)| {
+        let (text, _) = literal(&code[at..])?;
+        let mut words = text.split(' ');
+        let first = words.next()?;
+        let second = words.next()?.trim_end_matches(['.', ',', ':']);
+        let is_word = |word: &str| {
+            !word.is_empty() && word.chars().all(|letter| letter.is_alphabetic() || letter == '\'')
+        };
+        let is_sentence = first.starts_with(char::is_uppercase)
+            && !first.ends_with("ID")
+            && is_word(first)
+            && is_word(second);
+        is_sentence.then_some(text)
+    })
+}
+
+/// Covers the messages that no test can provoke easily, such as those during an outage.
+#[test]
+fn handlers_have_no_sentence_outside_the_template() {
+    assert_eq!(
+        Vec::from_iter(sentences(r#"f("Try again.", "signed in", "Firefox", "Basic realm=x")"#)),
+        ["Try again."]
+    );
+    let texts = texts();
+    let is_known = |sentence: &String| {
+        texts.contains_key(sentence) || texts.values().any(|text| text.plural.as_ref() == Some(sentence))
+    };
+    for path in HANDLERS.into_iter().flat_map(|folder| files(Path::new(folder))) {
+        if ENGLISH_FILES.iter().any(|name| path.ends_with(name)) {
+            continue;
+        }
+        let code = fs::read_to_string(&path).expect("a file");
+        let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let code: String =
+            code.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")).collect();
+        assert_eq!(
+            sentences(&code).find(|sentence| !is_known(sentence)),
+            None,
+            "{} lacks tr!",
+            path.display()
+        );
+    }
 }
 
 #[test]

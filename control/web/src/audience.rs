@@ -1,10 +1,15 @@
 //! Decides in which language a page is written, and whether it can name an application.
 
 use http::{HeaderValue, Method, Response, header};
-use pangolin_core::{ClusterState, ResourceId, Slug};
+use pangolin_core::{
+    ClusterState, HostName, ResourceId, Slug,
+    access::sign_in::is_application_of,
+    model::record::{Resource, User},
+};
+use pangolin_edge::PageReader;
 use pangolin_languages::Language;
 
-use crate::templates::{KnownApplication, add_languages};
+use crate::templates::{KnownApplication, ShownApplication, add_languages};
 
 /// Returns the language for a visitor who wants the languages `wanted`. `None`: the cluster does not translate pages.
 pub(crate) fn page_language<'a>(
@@ -55,16 +60,35 @@ pub(crate) fn mark_translated(mut response: Response<String>, method: &Method) -
     if method == Method::GET { response.map(|page| add_languages(page, language)) } else { response }
 }
 
-/// Returns the name and the picture of an application, for a person who has access.
-pub(crate) fn application(state: &ClusterState, resource: ResourceId) -> Option<KnownApplication> {
-    let spec = state.resource_spec(resource)?;
-    let found = state.resources().get(&resource)?;
-    (found.name != found.host.as_str())
-        .then(|| KnownApplication { name: found.name.clone(), icon: spec.icon })
+/// Returns an application as a reader can know it. Strangers learn only the host name, unless the status page shows the application.
+pub(crate) fn shown_application<'a>(
+    state: &'a ClusterState,
+    resource: ResourceId,
+    host: &'a HostName,
+    reader: PageReader,
+) -> ShownApplication<'a> {
+    ShownApplication { host: host.as_str(), known: known_application(state, resource, reader) }
 }
 
-/// The same for anyone. Strangers learn only the host name, unless the status page shows the application.
-pub(crate) fn public_application(state: &ClusterState, resource: ResourceId) -> Option<KnownApplication> {
-    let is_listed = state.resource_spec(resource)?.status_page && state.only_redirect(resource).is_none();
-    if is_listed { application(state, resource) } else { None }
+/// Returns the display name and the picture of an application, if it has such a name and the reader can know it.
+pub(crate) fn known_application(
+    state: &ClusterState,
+    resource: ResourceId,
+    reader: PageReader,
+) -> Option<KnownApplication<'_>> {
+    let spec = state.resource_spec(resource)?;
+    let found = state.resources().get(&resource)?;
+    let is_listed = spec.status_page && state.only_redirect(resource).is_none();
+    let can_know = is_listed || reader == PageReader::Authorised;
+    (can_know && found.name != found.host.as_str())
+        .then_some(KnownApplication { name: &found.name, icon: spec.icon })
+}
+
+/// Returns what a visitor of the control host is for an application. Users know those that their list of applications shows.
+pub(crate) fn reader_of(state: &ClusterState, user: Option<&User>, resource: &Resource) -> PageReader {
+    if user.is_some_and(|user| is_application_of(state, user, resource)) {
+        PageReader::Authorised
+    } else {
+        PageReader::Stranger
+    }
 }

@@ -22,7 +22,11 @@ use pangolin_core::{
     values::SessionId,
 };
 
-use crate::{access::personal_token::PersonalToken, body::EdgeBody, page::PageAudience};
+use crate::{
+    access::personal_token::PersonalToken,
+    body::EdgeBody,
+    page::{PageAudience, PageReader},
+};
 
 /// Paths with this prefix belong to the edge, on every host with access settings.
 pub const OWN_PATHS: &str = "/.pangolin/";
@@ -314,7 +318,7 @@ pub trait Gate: Send + Sync + 'static {
     fn page(&self, visitor: &Visitor<'_>, status: StatusCode) -> Response<EdgeBody>;
 
     /// Returns how to write a page of the edge for a visitor of an application, or of a name that is not published.
-    fn audience(&self, _resource: Option<ResourceId>, _languages: &str) -> PageAudience {
+    fn audience(&self, _resource: Option<ResourceId>, _languages: &str, _reader: PageReader) -> PageAudience {
         PageAudience::default()
     }
 

@@ -111,7 +111,7 @@ pub use gate::{
 pub use languages::{LANGUAGE_COOKIE, wanted_languages};
 pub use local_service::{LocalService, UntrustedProxy};
 pub use logo::logo_path;
-pub use page::{Page, PageAudience, PageInfo, PageKind, RenderPage};
+pub use page::{Page, PageApplication, PageAudience, PageInfo, PageKind, PageReader, RenderPage};
 pub use pangolin_host::connections::client_network;
 pub use pool::{SLOW_AFTER, TargetProblem};
 pub use ports::owner::PortOwner;

@@ -2,11 +2,11 @@
 
 use std::{borrow::Cow, net::IpAddr, time::Duration};
 
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use pangolin_core::{
     Timestamp,
     access::bans::{Ban, BanSource},
-    model::{MaintenanceSpec, Operator},
+    model::{Icon, MaintenanceSpec, Operator},
 };
 
 use crate::{body::EdgeBody, context::EdgeContext};
@@ -46,13 +46,31 @@ pub struct Page {
     pub kind: PageKind,
 }
 
+/// Who reads a page about an application. This decides whether the page can show its display name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PageReader {
+    /// Anyone, including the visitors of a public application, and those that only a rule admits.
+    Stranger,
+    /// A visitor whose account, PIN, link or other credential gives access.
+    Authorised,
+}
+
+/// The display name and the picture of an application.
+#[derive(Clone, Debug)]
+pub struct PageApplication {
+    /// Display name.
+    pub name: String,
+    /// Its built-in picture.
+    pub icon: Icon,
+}
+
 /// What depends on the reader of a page.
 #[derive(Clone, Debug, Default)]
 pub struct PageAudience {
     /// The tag of the language. `None`: the cluster does not translate pages.
     pub language: Option<&'static str>,
-    /// The display name of the application, if anyone can know it.
-    pub application: Option<String>,
+    /// The application, if the reader can know its display name.
+    pub application: Option<PageApplication>,
 }
 
 /// What a page shows about the request.
@@ -68,7 +86,7 @@ pub struct PageInfo<'a> {
     pub can_reload: bool,
     /// The path and query at which a banned visitor can sign in.
     pub sign_in: Option<&'a str>,
-    /// `None`: the page is for operators.
+    /// `None`: the page is in English, and names only the host.
     pub audience: Option<&'a PageAudience>,
 }
 
@@ -209,6 +227,11 @@ pub(crate) const NO_UPGRADE: Page = page(
     "The service speaks HTTP/2 only",
     "WebSockets need HTTP/1.1. The service behind this address uses h2c, and did not answer over HTTP/1.1.",
 );
+pub(crate) const PLAIN_TARGET: Page = unreachable(
+    StatusCode::BAD_GATEWAY,
+    "No secure connection to the service",
+    "The service behind this address does not use TLS. An administrator must correct its address.",
+);
 
 /// Returns the page for a target with which TLS failed. `reason` contains no address.
 pub(crate) fn no_tls(reason: &str) -> Page {
@@ -255,9 +278,16 @@ pub(crate) fn banned(ban: &Ban, client: IpAddr) -> Page {
     }
 }
 
-/// Returns the response with a page. It also shows the node and the request ID, but no input of the client.
-pub(crate) fn response(context: &EdgeContext, page: &Page, id: &HeaderValue) -> Response<EdgeBody> {
-    response_with(context, page, id, PageInfo::default())
+/// Returns the response with a page, in the language that a request with these `headers` wants. It also shows the node and the
+/// request ID, but no input of the client.
+pub(crate) fn response(
+    context: &EdgeContext,
+    page: &Page,
+    headers: &HeaderMap,
+    id: &HeaderValue,
+) -> Response<EdgeBody> {
+    let audience = context.gate.audience(None, &crate::wanted_languages(headers), PageReader::Stranger);
+    response_with(context, page, id, PageInfo { audience: Some(&audience), ..PageInfo::default() })
 }
 
 /// Returns the response with a page for a published host.

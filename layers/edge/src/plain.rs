@@ -30,13 +30,13 @@ pub(crate) fn answer<B>(
     let host = match host_of(request, context.limits.header_count) {
         // Browsers do not send such requests, but health checks of load balancers do.
         Err(Refusal::NoHost) if request.version() == Version::HTTP_10 => {
-            return page::response(context, &page::NODE_RUNS, id);
+            return page::response(context, &page::NODE_RUNS, request.headers(), id);
         }
         host => host,
     };
     if let Ok(host) = &host {
         if is_address(&host.name) {
-            return page::response(context, &page::NODE_RUNS, id);
+            return page::response(context, &page::NODE_RUNS, request.headers(), id);
         }
         if let Some(response) = context.proofs.respond(request, &host.name) {
             return response;
@@ -46,13 +46,13 @@ pub(crate) fn answer<B>(
             context.traefik.as_ref().is_some_and(|traefik| traefik.has_host(&snapshot, &host.name));
         // Before the first plan, all names are unknown.
         if snapshot.revision != Revision::default() && !snapshot.knows(&host.name) && !is_of_traefik {
-            return page::response(context, &page::NOT_PUBLISHED, id);
+            return page::response(context, &page::NOT_PUBLISHED, request.headers(), id);
         }
     }
     // The visitor already uses HTTPS, so a redirect would lead here again.
     if https_port == 443 && request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "https")
     {
-        return page::response(context, &page::REDIRECT_LOOP, id);
+        return page::response(context, &page::REDIRECT_LOOP, request.headers(), id);
     }
     match host.and_then(|host| location(request, &host, https_port)) {
         Err(refusal) => page::refusal(refusal.status(), &refusal.to_string()),
@@ -75,7 +75,7 @@ pub(crate) fn own_page<B>(
     if is_ping(request) {
         return Some(pong());
     }
-    is_address(&host.name).then(|| page::response(context, &page::NODE_RUNS, id))
+    is_address(&host.name).then(|| page::response(context, &page::NODE_RUNS, request.headers(), id))
 }
 
 /// Returns whether a visitor has used an address of the node. Certificates do not contain these.

@@ -177,7 +177,11 @@ pub(crate) async fn forward(
                             "the target refused a request"
                         );
                         client.open.trace.failed(&reason);
-                        let audience = context.gate.audience(Some(route.resource), client.languages);
+                        let audience = context.gate.audience(
+                            Some(route.resource),
+                            client.languages,
+                            page::PageReader::Stranger,
+                        );
                         let info = page::PageInfo { audience: Some(&audience), ..Default::default() };
                         let mut response =
                             page::response_with(context, &page::NO_PAGE, client.request_id, info);
@@ -326,9 +330,7 @@ fn problem_of(error: &DialError) -> FailedRequest {
         Cause::Path => page::NOT_REACHED,
         Cause::Target => page::REFUSED,
         // The reason has advice for operators.
-        Cause::Tls(pangolin_core::model::observation::TargetFault::NeedsHttp) => {
-            page::no_tls("the target does not use TLS. An administrator must correct its address")
-        }
+        Cause::Tls(pangolin_core::model::observation::TargetFault::NeedsHttp) => page::PLAIN_TARGET,
         Cause::Tls(_) => page::no_tls(&error.reason),
     };
     FailedRequest::new(page, error.reason.clone())

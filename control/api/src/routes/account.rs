@@ -12,7 +12,11 @@ use pangolin_core::{
     },
     values::{ClientId, shell_word, without_layout_controls},
 };
-use pangolin_languages::{Language, tr, with_language};
+use pangolin_languages::{
+    Language,
+    mails::{self, Inviter},
+    with_language,
+};
 use pangolin_wire::{
     Code, CreateAccountLink, CreatedAccountLink, OrgSignIn, Update as _,
     endpoints::{DeleteSecondFactor, GetOrgSignIn, PostOrgSignIn, PutAdministratorLink, PutUserLink},
@@ -75,20 +79,6 @@ async fn create_link(call: CallTo<PutUserLink>) -> Reply<PutUserLink> {
     Ok(ApiResponse::new(revision, format!("link sent to {email}"), link).with_warnings(warning))
 }
 
-/// Returns the start of an organisation's mail. Its sender can't choose these facts, because it can write to any address.
-pub(super) fn opening_of_org(call: &Call, org: &Slug) -> String {
-    let endpoint = site::endpoint(&call.state);
-    let opening = tr!(
-        "The organisation {org} has invited you to its applications at {address}",
-        org,
-        address = endpoint
-    );
-    match call.email() {
-        Some(email) => format!("{opening}\n{}", tr!("The sender is {email}.", email)),
-        None => opening,
-    }
-}
-
 /// Returns the language of a mail: that of the first of these organisations that has one.
 pub(super) fn mail_language<'a>(
     call: &Call,
@@ -112,35 +102,20 @@ pub(super) async fn send_invitation(
         Some(org) => mail_language(call, [org]),
         None => mail_language(call, user.memberships.keys()),
     };
-    let (subject, text) =
-        with_language(language, || (tr!("Your invitation"), invitation_text(call, user, org, link)));
-    identity::send(call, &user.email, subject, text).await
-}
-
-fn invitation_text(call: &Call, user: &User, org: Option<&Slug>, link: &CreatedAccountLink) -> String {
     let state = &call.state;
-    let opening = match org {
-        Some(org) => opening_of_org(call, org),
-        None => {
-            let address = site::endpoint(state);
-            let invitation = match state.person_of(&call.actor()).and_then(|id| state.users().get(&id)) {
-                Some(sender) => tr!(
-                    "{sender} has invited you to the applications at {address}",
-                    sender = without_layout_controls(&sender.name),
-                    address,
-                ),
-                None => tr!("An administrator has invited you to the applications at {address}", address),
-            };
-            format!("{}\n\n{invitation}", tr!("Hello {name},", name = without_layout_controls(&user.name)))
-        }
+    let administrator = state.person_of(&call.actor()).and_then(|id| state.users().get(&id));
+    let administrator = administrator.map(|sender| without_layout_controls(&sender.name));
+    let recipient = without_layout_controls(&user.name);
+
+    let inviter = match org {
+        Some(org) => Inviter::Organisation { org: org.as_str(), sender: call.email() },
+        None => Inviter::Administrator { sender: administrator.as_deref(), recipient: &recipient },
     };
     let until = link.expires_at.to_string().replace('T', " ");
     let until = format!("{} UTC", until.get(..16).unwrap_or(&until));
-    format!(
-        "{opening}\n{}\n\n{}\n",
-        tr!("To choose a password, open this link by {time}:", time = until),
-        link.url
-    )
+    let mail =
+        with_language(language, || mails::invitation(inviter, &site::endpoint(state), &link.url, &until));
+    identity::send(call, &user.email, &mail.subject, mail.text).await
 }
 
 /// Creates a link whose ID starts with a prefix.

@@ -15,7 +15,10 @@ use pangolin_core::{
     },
     state::{members::MAILED_PREFIX, rights::Rights},
 };
-use pangolin_languages::{tr, with_language};
+use pangolin_languages::{
+    mails::{self, Inviter},
+    with_language,
+};
 use pangolin_wire::{
     AddMember, AddedMember, Code, PendingMember, PendingMemberList,
     endpoints::{DeleteMember, GetPendingMembers, PutMember},
@@ -107,14 +110,12 @@ async fn invite(
     let changed = change(call, org, user.id, MembershipChange::Invited(roles)).await?;
     let page = format!("{}/account", super::site::endpoint(&call.state));
     if mail {
-        let (subject, text) = with_language(account::mail_language(call, [org]), || {
-            let opening = account::opening_of_org(call, org);
-            (
-                tr!("Your invitation"),
-                format!("{opening}\n{}\n\n{page}\n", tr!("To accept or decline, sign in at:")),
-            )
+        let inviter = Inviter::Organisation { org: org.as_str(), sender: call.email() };
+        let address = super::site::endpoint(&call.state);
+        let mail = with_language(account::mail_language(call, [org]), || {
+            mails::membership(inviter, &address, &page)
         });
-        let sent = identity::send(call, &user.email, subject, text).await;
+        let sent = identity::send(call, &user.email, &mail.subject, mail.text).await;
         sent.map_err(|_| mail_failed("tell the person yourself"))?;
     }
     let message =

@@ -17,13 +17,16 @@ use pangolin_core::{
     values::{feature, listed},
 };
 use pangolin_identity::{mail::Mail, password::LENGTH_MIN};
-use pangolin_languages::{tr, with_language};
+use pangolin_languages::{
+    mails::{self, MailText},
+    tr, with_language,
+};
 use tracing::warn;
 
 use super::{
     AccountPages, ChangeFailure, SIGN_IN, new_request,
     request::{Destination, Login, PageRequest},
-    sentence,
+    sentences::sentence,
     settings::Failure,
     unavailable,
 };
@@ -72,14 +75,9 @@ impl AccountPages {
         }
         let address = self.create_link(&state, user.id, VERIFY_PREFIX, "asked to confirm the address").await;
         let address = address.map_err(|_| Failure::Unavailable)?;
-        let mail = with_language(mail_language(&state, user.memberships.keys()), || {
-            let text = tr!(
-                "Hello,\n\nto confirm your address, open this link within an hour, in the browser in which you are signed in:\n\n\
-                 {address}\n\nIf you did not ask for it, ignore this message.\n",
-                address,
-            );
-            Mail { to: &user.email, subject: tr!("Confirm your address"), text }
-        });
+        let language = mail_language(&state, user.memberships.keys());
+        let MailText { subject, text } = with_language(language, || mails::address_confirmation(&address));
+        let mail = Mail { to: &user.email, subject: &subject, text };
         if let Err(error) = mail::send_once(&state, &self.keys.now(), &self.health, &mail, SEND_TIMEOUT).await
         {
             warn!(%error, "failed to send a link that confirms an address");

@@ -12,7 +12,7 @@ use pangolin_core::{
 };
 use parking_lot::Mutex;
 
-use super::{AccountPages, ChangeFailure, request::PageRequest, sentence, sign_in::control_host};
+use super::{AccountPages, ChangeFailure, request::PageRequest, sentences::sentence, sign_in::control_host};
 use crate::{clock, form::Form};
 
 /// Until when each session is confirmed.

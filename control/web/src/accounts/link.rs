@@ -5,7 +5,10 @@ use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState,
     access::sign_in::applications_of,
-    model::access::{AccountChange, AccountLink, read_access_key},
+    model::{
+        access::{AccountChange, AccountLink, read_access_key},
+        record::User,
+    },
     state::members::VERIFY_PREFIX,
     values::{typed::mail_address, without_layout_controls},
 };
@@ -16,7 +19,7 @@ use super::{
     AccountPages, ChangeFailure, FIRST_RUN, HOME, SET_PASSWORD,
     launcher::listed,
     request::{Destination, PageRequest},
-    sentence,
+    sentences::{name_problem, sentence},
     session::has_rights,
     unavailable,
 };
@@ -38,6 +41,12 @@ fn find(state: &ClusterState, text: &str) -> Option<(String, AccountLink)> {
     let link = state.accounts().links.get(id)?;
     verify_slices_are_equal(&link.secret.0, &secret.0).ok()?;
     (link.until > clock::now()).then(|| (id.to_owned(), link.clone()))
+}
+
+/// Returns the user for whom the link with this path was created, if it is still valid.
+pub(super) fn recipient<'a>(state: &'a ClusterState, path: &str) -> Option<&'a User> {
+    let (_, link) = find(state, path.strip_prefix(SET_PASSWORD)?)?;
+    state.users().get(&link.user?)
 }
 
 fn invalid_link() -> Response<String> {
@@ -95,10 +104,13 @@ impl AccountPages {
             Err(error) => return form(Some(&error)),
         };
         let email = request.form.get("email").trim().to_lowercase();
-        if known.is_none()
-            && let Err(error) = mail_address(&email)
-        {
-            return form(Some(&error.to_string()));
+        if known.is_none() {
+            if mail_address(&email).is_err() {
+                return form(Some(tr!("This email address is invalid.")));
+            }
+            if let Some(problem) = name_problem(request.form.get("name")) {
+                return form(Some(&problem));
+            }
         }
         let administrator =
             known.is_none().then(|| (email.clone(), request.form.get("name").trim().to_owned()));

@@ -21,9 +21,12 @@ mod provider_logout;
 mod request;
 mod reset;
 mod routes;
+mod sentences;
 mod session;
 mod settings;
 mod sign_in;
+#[cfg(test)]
+mod tests;
 mod tokens;
 mod vpn;
 mod vpn_networks;
@@ -36,14 +39,13 @@ pub use launcher::ReadStates;
 pub(crate) use launcher::is_in_launcher;
 pub use oidc::RecordVisit;
 use pangolin_core::{
-    Actor, Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId,
-    model::access::{AccountChange, AccountRefusal, MembershipRefusal},
+    Actor, Body, Cause, Fence, Object, Refusal, RequestId, Revision, UserId, model::access::AccountChange,
     values::ClientId,
 };
 use pangolin_edge::{EdgeBody, RequestBody, wanted_languages};
 use pangolin_languages::{Language, in_language, tr, with_language};
 use pangolin_raft::{EffectiveCluster, Proposal};
-use request::{Login, PageRequest};
+use request::{Destination, Login, PageRequest};
 use reset::Mailed;
 pub(crate) use session::{APPLICATION_SESSION, sign_out_scope};
 use tower::Service as _;
@@ -213,7 +215,7 @@ impl AccountPages {
         if let (Some(login), Some(settings)) = (&request.login, self.cluster.effective_state().settings()) {
             self.activity.record((login.user.id, login.id), request.peer, &settings.control_host);
         }
-        let language = self.language(&wanted, request.login.as_ref());
+        let language = self.language(&wanted, Some(&request));
         routed.extensions_mut().insert::<routes::Call>((Arc::clone(self), Arc::new(request)));
         let Ok(response) =
             in_language(language, async { warp::service(self.routes.clone()).call(routed).await }).await;
@@ -231,12 +233,18 @@ impl AccountPages {
         finish(with_language(language, page), &state)
     }
 
-    /// Returns the language of the pages. Before a sign-in, only a cluster with one organisation has a default.
-    fn language(&self, wanted: &str, login: Option<&Login>) -> Option<&'static Language> {
+    /// Returns the language of the pages. The default is that of the reader's organisation, or else of the application that the reader
+    /// wants to open, or else of the cluster's only organisation.
+    fn language(&self, wanted: &str, request: Option<&PageRequest>) -> Option<&'static Language> {
         let state = self.cluster.effective_state();
-        let own = login.into_iter().flat_map(|login| login.user.memberships.keys());
+        let recipient = request.and_then(|request| link::recipient(&state, &request.path));
+        let signed_in = request.and_then(|request| request.login.as_ref()).map(|login| &login.user);
+        let own = recipient.or(signed_in).into_iter().flat_map(|user| user.memberships.keys());
+        let destination = request.and_then(|request| Destination::read(&request.form));
+        let of_application =
+            destination.and_then(|to| state.resource_for(&to.host)).map(|resource| &resource.org);
         let only = if state.orgs().len() == 1 { state.orgs().keys().next() } else { None };
-        audience::page_language(&state, wanted, own.chain(only))
+        audience::page_language(&state, wanted, own.chain(of_application).chain(only))
     }
 
     /// Makes a change in the name of a user, and waits until this node has applied it.
@@ -300,53 +308,6 @@ impl AccountPages {
 
 fn new_request() -> RequestId {
     RequestId { client: ClientId(uuid::Uuid::new_v4().into_bytes()), serial: 0 }
-}
-
-/// Returns a refusal as a sentence for a page.
-fn sentence(refusal: &Refusal) -> String {
-    if let Refusal::Account(refusal) = refusal {
-        return account_sentence(refusal);
-    }
-    let text = refusal.to_string();
-    let mut letters = text.chars();
-    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
-}
-
-/// Returns the translated sentence for a refusal that people meet.
-fn account_sentence(refusal: &AccountRefusal) -> String {
-    match refusal {
-        AccountRefusal::Suspended => tr!("This account is suspended. Ask an administrator.").to_owned(),
-        AccountRefusal::Changed | AccountRefusal::NoCredential | AccountRefusal::Membership(MembershipRefusal::Changed) => tr!("This account has changed in the meantime: try again.").to_owned(),
-        AccountRefusal::NoLocalCredentials => {
-            tr!("This account belongs to an identity provider, and no administrator has allowed other credentials.").to_owned()
-        }
-        AccountRefusal::NoAddress(provider) => tr!("{provider} has not confirmed an email address of this account.", provider),
-        AccountRefusal::OtherDomain { provider, domain } => {
-            tr!("People with an address of {domain} can't sign in with {provider}.", domain, provider)
-        }
-        AccountRefusal::NoAccount(email) => tr!("There is no account for {email}. Ask an administrator.", email),
-        AccountRefusal::OtherSubject(provider) => {
-            tr!("The account with this address belongs to another person at {provider}: ask an administrator.", provider)
-        }
-        AccountRefusal::OtherUser(provider) => tr!("This account at {provider} is linked to another user.", provider),
-        AccountRefusal::TokenExists(name) => {
-            tr!("A token with the name \"{name}\" exists already: remove it, or choose another name.", name)
-        }
-        AccountRefusal::Unconfirmed => {
-            tr!("The account with this address is not confirmed: sign in with its password, or ask an administrator.").to_owned()
-        }
-        AccountRefusal::Administrator(provider) => tr!(
-            "Administrators and viewers are not linked by their address: sign in as before, then link {provider} on your account page.",
-            provider
-        ),
-        AccountRefusal::Membership(MembershipRefusal::NoInvitation) => tr!("This invitation has expired or was withdrawn.").to_owned(),
-        AccountRefusal::Membership(MembershipRefusal::Unconfirmed) => {
-            tr!("Your address is not confirmed: ask an administrator of the cluster.").to_owned()
-        }
-        AccountRefusal::Membership(MembershipRefusal::ByProvider) => {
-            tr!("Your identity provider decides about this membership: ask its administrator.").to_owned()
-        }
-    }
 }
 
 /// A document that anyone can read.

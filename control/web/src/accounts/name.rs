@@ -50,6 +50,7 @@ impl AccountPages {
         let Some(before) = state.get::<UserSpec>(&key).filter(|_| can_rename(&state, login.user.id)) else {
             return Err(Failure::text(tr!("You can't change your name here. Ask an administrator.")));
         };
+        Failure::check_name(request.form.get("name"))?;
         let mut spec = Spec::from(UserSpec { name: request.form.get("name").to_owned(), ..before.clone() });
         let checked = spec.prepare(&key, state.spec(&key));
         checked.map_err(|error| Failure::Text(tr!("Your name was not changed: {error}.", error)))?;

@@ -68,6 +68,9 @@ impl AccountPages {
         let at_applications =
             application_sessions(&state, user).into_iter().map(|session| ApplicationSession {
                 id: (state.feature_level() >= feature::SEVENTH).then(|| session.key.id.to_string()),
+                name: state
+                    .resource_for(session.host)
+                    .map_or_else(|| session.host.to_string(), |known| known.name.clone()),
                 host: session.host.to_string(),
                 device: session.device.to_owned(),
                 since: session.record.signed_in,

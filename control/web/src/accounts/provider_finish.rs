@@ -17,7 +17,7 @@ use super::{
     ACCOUNT, AccountPages, ChangeFailure, message,
     provider::RETURN,
     request::{Destination, PageRequest},
-    sentence,
+    sentences::sentence,
     session::{ATTEMPTS, new_id},
     unavailable,
 };

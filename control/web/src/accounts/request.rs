@@ -20,7 +20,9 @@ use tokio::time::timeout;
 
 use super::{FIRST_RUN, device, long_path};
 use crate::{
-    APPLY_TIMEOUT, clock,
+    APPLY_TIMEOUT,
+    audience::{reader_of, shown_application},
+    clock,
     cookies::{self, LOGIN},
     form::{Form, is_same_origin},
     gate::{
@@ -242,8 +244,8 @@ impl Destination {
         Some(Self { host, path: path.to_owned(), browser: String::new(), again: false, passes_ban: false })
     }
 
-    /// Returns what a visitor wants to open. Only hosts of this cluster count.
-    pub(super) fn goal<'a>(of: Option<&'a Self>, state: &ClusterState) -> Goal<'a> {
+    /// Returns what a visitor wants to open, as the pages can show it to this visitor. Only hosts of this cluster count.
+    pub(super) fn goal<'a>(of: Option<&'a Self>, state: &'a ClusterState, login: Option<&Login>) -> Goal<'a> {
         match of {
             Some(to) if state.settings().is_some_and(|own| own.control_host == to.host) => match &*to.path {
                 FIRST_RUN => Goal::FirstRun,
@@ -251,8 +253,11 @@ impl Destination {
                 path if path.starts_with(super::SET_PASSWORD) => Goal::Account,
                 _ => Goal::Dashboard,
             },
-            Some(to) if state.resource_for(&to.host).is_some() => Goal::Service(to.host.as_str()),
-            _ => Goal::Account,
+            Some(to) => state.resource_for(&to.host).map_or(Goal::Account, |resource| {
+                let reader = reader_of(state, login.map(|login| &login.user), resource);
+                Goal::Service(shown_application(state, resource.id, &to.host, reader))
+            }),
+            None => Goal::Account,
         }
     }
 

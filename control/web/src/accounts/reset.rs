@@ -14,7 +14,11 @@ use pangolin_core::{
 };
 use pangolin_host::task;
 use pangolin_identity::mail::Mail;
-use pangolin_languages::{Language, in_language, tr, with_language};
+use pangolin_languages::{
+    Language, in_language,
+    mails::{self, MailText},
+    tr, with_language,
+};
 use pangolin_wire::{random_id, random_secret};
 use parking_lot::Mutex;
 use tracing::warn;
@@ -92,27 +96,16 @@ impl AccountPages {
         };
         // A user has only one link, so a new one would let anyone end an invitation.
         let invited_until = invited_until(&state, user.id);
-        let address = match invited_until {
-            Some(_) => String::new(),
-            None => self.create_link(&state, user.id, RESET_PREFIX, "asked for a new password").await?,
+        let language = mail_language(&state, user.memberships.keys());
+        let MailText { subject, text } = match invited_until {
+            Some(until) => with_language(language, || mails::invitation_reminder(&user.name, &minute(until))),
+            None => {
+                let address =
+                    self.create_link(&state, user.id, RESET_PREFIX, "asked for a new password").await?;
+                with_language(language, || mails::new_password(&user.name, &address))
+            }
         };
-        let mail = with_language(mail_language(&state, user.memberships.keys()), || {
-            let advice = match invited_until {
-                Some(until) => tr!(
-                    "Hello {name},\n\nto choose a new password, open the link that an administrator has given you. It is valid until \
-                     {time}. If you don't have it, ask an administrator for a new one.",
-                    name = user.name,
-                    time = minute(until),
-                ),
-                None => tr!(
-                    "Hello {name},\n\nto choose a new password, open this link within an hour:\n\n{address}",
-                    name = user.name,
-                    address,
-                ),
-            };
-            let end = tr!("If you did not ask for it, ignore this message. Your password stays the same.");
-            Mail { to: &user.email, subject: tr!("Your new password"), text: format!("{advice}\n\n{end}\n") }
-        });
+        let mail = Mail { to: &user.email, subject: &subject, text };
         mail::send(&state, &self.keys.now(), &self.health, &mail).await.map_err(|error| error.to_string())
     }
 

@@ -10,7 +10,7 @@ use pangolin_core::{
     state::rights::Rights,
     values::{SessionId, feature},
 };
-use pangolin_edge::{SessionState, UserVisit, Visit};
+use pangolin_edge::{PageReader, SessionState, UserVisit, Visit};
 use pangolin_languages::tr;
 use pangolin_wire::random_secret;
 
@@ -20,6 +20,7 @@ use super::{
     sign_in::{control_host, proof_scope},
 };
 use crate::{
+    audience::shown_application,
     clock, cookies,
     gate::{
         response::{html, see_other, with_cookies},
@@ -220,8 +221,9 @@ impl AccountPages {
             );
         }
         if sign_in.as_ref().is_some_and(|sign_in| !sign_in.allows(&user.email, &user.roles)) {
+            let application = shown_application(&state, resource.id, host, PageReader::Stranger);
             let page =
-                account::no_access(host.as_str(), &user.email, SIGN_OUT, &Destination::fields(destination));
+                account::no_access(application, &user.email, SIGN_OUT, &Destination::fields(destination));
             let topic = (resource.id, login.user.id);
             self.records.sign_in_refused(topic, &user.email, request.peer, &format!("no access to {host}"));
             return html(StatusCode::FORBIDDEN, page);

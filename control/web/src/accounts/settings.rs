@@ -14,7 +14,7 @@ use pangolin_core::{
     values::{feature, listed},
 };
 use pangolin_identity::{
-    password::{self, Caller, HashError, LENGTH_MIN},
+    password::{self, Caller, HashError, LENGTH_MAX, LENGTH_MIN},
     recovery, totp,
 };
 use pangolin_languages::{tr, tr_count};
@@ -23,7 +23,7 @@ use super::{
     ACCOUNT, AccountPages, ChangeFailure, SECOND_FACTOR, SIGN_IN,
     overview::proof_text,
     request::{Destination, Login, PageRequest},
-    sentence,
+    sentences::{name_problem, sentence},
     session::NewSession,
     unavailable,
 };
@@ -164,7 +164,9 @@ impl AccountPages {
         if state.authentication().has_password(login.user.id) {
             let credentials = state.accounts().credentials.get(&login.user.id);
             let current = request.form.get("current");
-            let checked = self.check_password(&login.user.email, request.peer, credentials, current).await;
+            let wrong = tr!("Your current password is wrong.");
+            let checked =
+                self.check_password(&login.user.email, request.peer, credentials, current, wrong).await;
             checked.map_err(Failure::Text)?;
         } else if state.feature_level() < feature::THIRD {
             return Err(Failure::text(tr!("Ask an administrator for a link with which you set a password.")));
@@ -196,12 +198,15 @@ impl AccountPages {
                 LENGTH_MIN
             ));
         }
+        if text.len() > LENGTH_MAX {
+            return Err(tr!("The password is too long: the limit is {limit} bytes.", limit = LENGTH_MAX));
+        }
         if password::is_obvious(text) {
             return Err(tr!("This password is too easy to guess: choose another one.").to_owned());
         }
         password::create(Caller::Network(network_of(request.peer)), text).await.map_err(|error| match error {
             HashError::Busy => tr!("This server is busy. Try again in a few seconds.").to_owned(),
-            error => error.to_string(),
+            HashError::Invalid(problem) => tr!("Not possible: {problem}.", problem),
         })
     }
 
@@ -230,7 +235,7 @@ impl AccountPages {
         let page = NewSecondFactor {
             action: SECOND_FACTOR,
             hidden: &hidden,
-            goal: Destination::goal(destination.as_ref(), &state),
+            goal: Destination::goal(destination.as_ref(), &state, Some(login)),
             secret: &text,
             address: &totp::address(&secret, &issuer, &login.user.email),
             error,
@@ -266,7 +271,8 @@ impl AccountPages {
         let destination = Destination::read(&request.form);
         let next =
             Destination::keep(destination.as_ref(), if destination.is_some() { SIGN_IN } else { ACCOUNT });
-        let goal = Destination::goal(destination.as_ref(), &self.cluster.effective_state());
+        let state = self.cluster.effective_state();
+        let goal = Destination::goal(destination.as_ref(), &state, Some(login));
         with_cookies(html(StatusCode::OK, setup::recovery_codes(&codes, goal, &next)), [cookie])
     }
 
@@ -322,6 +328,11 @@ pub(super) enum Failure {
 }
 
 impl Failure {
+    /// Refuses an invalid name of a person, a token or a device.
+    pub(super) fn check_name(name: &str) -> Result<(), Self> {
+        name_problem(name).map(Self::Text).map_or(Ok(()), Err)
+    }
+
     pub(super) fn text(text: &str) -> Self {
         Self::Text(text.to_owned())
     }

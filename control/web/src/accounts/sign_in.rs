@@ -17,14 +17,12 @@ use super::{
     AccountPages, ChangeFailure, RESET, SIGN_IN, SIGN_IN_CODE,
     provider::START,
     request::{Destination, Login, PageRequest},
-    sentence,
+    sentences::sentence,
     session::{SIGNED_OUT, new_id, with_field},
     unavailable,
 };
 use crate::{
-    APPLY_TIMEOUT,
-    audience::public_application,
-    clock,
+    APPLY_TIMEOUT, clock,
     gate::{
         failures::{Protected, digest_of},
         passwords::Attempt,
@@ -72,7 +70,7 @@ impl AccountPages {
         let to = destination.filter(|_| request.form.find(SIGNED_OUT).is_none())?;
         let resource = state
             .resource_for(&to.host)
-            .filter(|_| matches!(Destination::goal(destination, &state), Goal::Service(_)))?;
+            .filter(|_| matches!(Destination::goal(destination, &state, None), Goal::Service(_)))?;
         let mut address =
             Destination::keep(destination, &format!("{START}{}", state.direct_provider(resource.id)?));
         if to.needs_fresh_sign_in() {
@@ -96,7 +94,7 @@ impl AccountPages {
         let needs_passkey = session.is_some_and(|session| session.factors < 2) && state.has_passkey(user);
         match self.passkey_sign_in(request, destination).filter(|_| needs_passkey) {
             Some(form) => {
-                let goal = Destination::goal(destination, &state);
+                let goal = Destination::goal(destination, &state, Some(login));
                 html(StatusCode::OK, account::use_passkey(&form, goal, &Destination::fields(destination)))
             }
             None => self.ask_password(request, destination, reason),
@@ -111,7 +109,7 @@ impl AccountPages {
         error: Option<&str>,
     ) -> Response<String> {
         let state = self.cluster.effective_state();
-        let goal = Destination::goal(destination, &state);
+        let goal = Destination::goal(destination, &state, request.login.as_ref());
         let destination = destination.filter(|_| goal != Goal::Account);
         let providers = state.sign_in_methods().providers.iter();
         // Otherwise the provider would sign the same person in again, without a question.
@@ -127,15 +125,9 @@ impl AccountPages {
         });
         let providers = providers.collect::<Vec<_>>();
         let passkey = self.passkey_sign_in(request, destination);
-        let application = match goal {
-            Goal::Service(host) => {
-                host.parse().ok().and_then(|host| public_application(&state, state.resource_for(&host)?.id))
-            }
-            _ => None,
-        };
         let page = account::SignIn {
             goal,
-            application: application.as_ref(),
+
             is_repeated: request.login.is_some(),
             action: SIGN_IN,
             hidden: &Destination::fields(destination),
@@ -154,13 +146,14 @@ impl AccountPages {
         html(status, page.page())
     }
 
-    /// Checks a password.
+    /// Checks a password. `wrong` is the sentence for a wrong one.
     pub(super) async fn check_password(
         &self,
         email: &str,
         client: IpAddr,
         credentials: Option<&Credentials>,
         password: &str,
+        wrong: &str,
     ) -> Result<(), String> {
         let attempt = Attempt {
             protected: Protected::Account(digest_of(email)),
@@ -173,7 +166,7 @@ impl AccountPages {
         let hash = credentials.filter(|known| known.has_password()).map(|known| known.password.as_str());
         match self.passwords.check(attempt, hash, password).await {
             PasswordCheck::Correct => Ok(()),
-            PasswordCheck::Wrong => Err(tr!("Wrong email address or password.").to_owned()),
+            PasswordCheck::Wrong => Err(wrong.to_owned()),
             PasswordCheck::Wait(wait) => Err(wait_text(wait)),
             PasswordCheck::Busy => Err(tr!("This server is busy. Try again in a few seconds.").to_owned()),
         }
@@ -188,7 +181,8 @@ impl AccountPages {
         let known = state.user_with_email(email);
         let known = known.and_then(|user| Some((user.id, state.accounts().credentials.get(&user.id)?)));
         let credentials = known.map(|(_, credentials)| credentials);
-        if let Err(error) = self.check_password(email, request.peer, credentials, password).await {
+        let wrong = tr!("Wrong email address or password.");
+        if let Err(error) = self.check_password(email, request.peer, credentials, password, wrong).await {
             return self.ask_password(request, destination.as_ref(), Some(&error));
         }
         match known {

@@ -37,6 +37,7 @@ impl AccountPages {
             "" => None,
             id => Some(id.parse().map_err(|_| Failure::text(tr!("Choose an application.")))?),
         };
+        Failure::check_name(request.form.get("name"))?;
         let text = random_personal_token();
         let (id, secret) = read_access_key(&text).ok_or(Failure::Unavailable)?;
         let created = self.cluster.corrected_clock();

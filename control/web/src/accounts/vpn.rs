@@ -113,12 +113,27 @@ impl AccountPages {
         if !offers(&self.cluster.effective_state(), &login.user).vpn {
             return Err(Failure::text(tr!("None of your applications uses the VPN. Ask an administrator.")));
         }
+        let name = request.form.get("name");
+        Failure::check_name(name)?;
+        // The cluster refuses this, too, but only in English.
+        if self
+            .cluster
+            .effective_state()
+            .publishing()
+            .profiles_of(login.user.id)
+            .any(|(_, known)| known.name == name.trim())
+        {
+            return Err(Failure::Text(tr!(
+                "A profile with the name \"{name}\" exists already: remove it, or choose another name.",
+                name = name.trim()
+            )));
+        }
         let (private_key, public_key) =
             pangolin_identity::wireguard::new_key().ok_or(Failure::Unavailable)?;
         let until = self.cluster.corrected_clock() + Duration::from_secs(PROFILE_DAYS * 86_400);
         let profile = NewProfile {
             user: login.user.id,
-            name: request.form.get("name").to_owned(),
+            name: name.to_owned(),
             public_key,
             until,
             session: Some(login.id),

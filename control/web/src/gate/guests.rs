@@ -8,10 +8,13 @@ use aws_lc_rs::{constant_time::verify_slices_are_equal, digest};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use pangolin_core::{Timestamp, model::access::includes_guest};
-use pangolin_edge::{Gate as _, SIGN_IN_PATH, Visit, Visitor};
+use pangolin_edge::{Gate as _, PageReader, SIGN_IN_PATH, Visit, Visitor};
 use pangolin_host::task;
 use pangolin_identity::mail::Mail;
-use pangolin_languages::{tr, with_language};
+use pangolin_languages::{
+    mails::{self, MailText},
+    tr, with_language,
+};
 use tracing::warn;
 
 use super::{
@@ -21,6 +24,7 @@ use super::{
     response::{html, message, retry_after, wait_text, with_cookies},
     users::browser_digest,
     visit::Scope,
+    visited,
 };
 use crate::{audience::mail_language, clock, cookies::browser, mail, templates::visitor::GuestCode};
 
@@ -53,22 +57,15 @@ impl NodeGate {
         }
         if let Err(wait) = self.passwords.count_mail(Protected::GuestCodes(visitor.resource), visitor.source)
         {
-            return wait_page(visitor, email, path, wait);
+            return self.wait_page(visitor, email, path, wait);
         }
         let (browser, cookie) = browser(request.headers());
         if includes_guest(visitor.access.guests.iter(), email) && !self.is_suspended(email) {
             let [until, _] = ends(clock::now());
             let code = self.guest_code(visitor, &browser, email, until);
             let org = state.resources().get(&visitor.resource).map(|resource| &resource.org);
-            let (subject, text) = with_language(mail_language(&state, org), || {
-                let text = tr!(
-                    "Your code for {host}:\n\n{code}\n\nEnter it within 10 minutes, in the browser that has asked for it. If that was \
-                     not you, ignore this message.\n",
-                    host = visitor.host,
-                    code,
-                );
-                (tr!("Your code for {host}", host = visitor.host), text)
-            });
+            let MailText { subject, text } =
+                with_language(mail_language(&state, org), || mails::guest_code(visitor.host.as_str(), &code));
             let keyring = self.keys.now();
             let to = email.to_owned();
             let health = self.health.clone();
@@ -79,7 +76,7 @@ impl NodeGate {
                 }
             });
         }
-        with_cookies(code_page(visitor, StatusCode::OK, email, path, None), cookie)
+        with_cookies(self.code_page(visitor, StatusCode::OK, email, path, None), cookie)
     }
 
     /// Checks the code that a guest has entered.
@@ -104,9 +101,9 @@ impl NodeGate {
                 let error = tr!(
                     "Wrong code, or it has expired. Use the latest one, in the browser that has asked for it."
                 );
-                return code_page(visitor, StatusCode::UNAUTHORIZED, email, path, Some(error));
+                return self.code_page(visitor, StatusCode::UNAUTHORIZED, email, path, Some(error));
             }
-            Err(wait) => return wait_page(visitor, email, path, wait),
+            Err(wait) => return self.wait_page(visitor, email, path, wait),
         }
         self.passwords.allow_another_mail(Protected::GuestCodes(visitor.resource), visitor.source);
         self.records.signed_in(email, visitor.source, &format!("with a code for {}", visitor.host));
@@ -122,22 +119,25 @@ impl NodeGate {
         let number = digest.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte));
         format!("{:08}", number % CODES)
     }
-}
 
-fn code_page(
-    visitor: &Visitor<'_>,
-    status: StatusCode,
-    email: &str,
-    path: &str,
-    error: Option<&str>,
-) -> Response<String> {
-    let host = visitor.host.as_str();
-    html(status, GuestCode { host, action: SIGN_IN_PATH, path, email, error }.page())
-}
+    /// Returns the form for the code. It is the same for addresses without access, so its reader counts as a stranger.
+    fn code_page(
+        &self,
+        visitor: &Visitor<'_>,
+        status: StatusCode,
+        email: &str,
+        path: &str,
+        error: Option<&str>,
+    ) -> Response<String> {
+        let state = self.cluster.effective_state();
+        let application = visited(&state, visitor, PageReader::Stranger);
+        html(status, GuestCode { application, action: SIGN_IN_PATH, path, email, error }.page())
+    }
 
-fn wait_page(visitor: &Visitor<'_>, email: &str, path: &str, wait: Duration) -> Response<String> {
-    let text = wait_text(wait);
-    retry_after(code_page(visitor, StatusCode::TOO_MANY_REQUESTS, email, path, Some(&text)), wait)
+    fn wait_page(&self, visitor: &Visitor<'_>, email: &str, path: &str, wait: Duration) -> Response<String> {
+        let text = wait_text(wait);
+        retry_after(self.code_page(visitor, StatusCode::TOO_MANY_REQUESTS, email, path, Some(&text)), wait)
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use pangolin_core::{
     model::access::{AccessChange, AccessKey, AccessKeyKind, read_access_key},
     values::ClientId,
 };
-use pangolin_edge::{Visit, Visitor};
+use pangolin_edge::{PageReader, Visit, Visitor};
 use pangolin_languages::tr;
 use pangolin_raft::Proposal;
 use tracing::info;
@@ -16,6 +16,7 @@ use tracing::info;
 use super::{
     NodeGate,
     response::{html, message, other_site, refused},
+    visited,
 };
 use crate::{APPLY_TIMEOUT, clock, form::is_same_origin, templates::visitor::Message};
 
@@ -61,7 +62,9 @@ impl NodeGate {
             return used_up(visitor);
         }
         if *request.method() != Method::POST {
-            let title = tr!("Open {host}", host = visitor.host);
+            let state = self.cluster.effective_state();
+            let application = visited(&state, visitor, PageReader::Authorised);
+            let title = tr!("Open {name}", name = application.name());
             let text = tr!(
                 "This link works only a limited number of times. After you open it, it works in this browser until it expires."
             );
@@ -69,7 +72,7 @@ impl NodeGate {
             let request_id = visitor.request_id;
             return html(
                 StatusCode::OK,
-                Message { way: None, title: &title, text, sign_in: None, button, request_id }.page(),
+                Message { title: &title, application, text, button, request_id, ..Message::default() }.page(),
             );
         }
         if !is_same_origin(visitor.authority, request.headers()) {

@@ -8,6 +8,8 @@ mod counters;
 pub(crate) mod failures;
 mod guests;
 mod idle;
+#[cfg(test)]
+pub(crate) mod lab;
 mod links;
 mod next_person;
 pub(crate) mod passwords;
@@ -38,7 +40,7 @@ use futures_util::future::BoxFuture;
 use guests::GUEST_CODES;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use pangolin_core::{
-    NodeId, ResourceId, SiteId, Timestamp,
+    ClusterState, NodeId, ResourceId, SiteId, Timestamp,
     access::{
         Pass,
         device::{ClientCertificate, ClientDevice, DeviceProblem},
@@ -50,8 +52,9 @@ use pangolin_core::{
     model::{Key, traffic::PortKind},
 };
 use pangolin_edge::{
-    ClientPlace, EdgeBody, Gate, GateVersion, OWN_PATHS, PageAudience, PasswordCheck, PersonalToken,
-    PlaceQuery, SIGN_IN_PATH, SessionGuard, SessionState, SignedInUser, UserVisit, Visit, Visitor,
+    ClientPlace, EdgeBody, Gate, GateVersion, OWN_PATHS, PageApplication, PageAudience, PageReader,
+    PasswordCheck, PersonalToken, PlaceQuery, SIGN_IN_PATH, SessionGuard, SessionState, SignedInUser,
+    UserVisit, Visit, Visitor,
 };
 use pangolin_languages::{Language, in_language, tr, with_language};
 use pangolin_peer::keys::Keyring;
@@ -64,7 +67,12 @@ use tokio_util::sync::CancellationToken;
 use visit::{CODES, COOKIES, LIFETIME, Scope, SignedVisits};
 
 use crate::{
-    accounts::DEVICES, audience, clock, cookies, form::Form, health::SignInHealth, keys::Keys, templates::vpn,
+    accounts::DEVICES,
+    audience, clock, cookies,
+    form::Form,
+    health::SignInHealth,
+    keys::Keys,
+    templates::{ShownApplication, vpn},
 };
 
 /// Returns the location of a client.
@@ -207,6 +215,11 @@ impl NodeGate {
 /// Where the visit cookies of a visitor are valid.
 fn scope<'a>(visitor: &Visitor<'a>) -> Scope<'a> {
     Scope { host: visitor.host, resource: visitor.resource, browser: None }
+}
+
+/// Returns the application of a visitor, as a page shows it.
+fn visited<'a>(state: &'a ClusterState, visitor: &Visitor<'a>, reader: PageReader) -> ShownApplication<'a> {
+    audience::shown_application(state, visitor.resource, visitor.host, reader)
 }
 
 impl Gate for NodeGate {
@@ -385,19 +398,20 @@ impl Gate for NodeGate {
     }
 
     fn page(&self, visitor: &Visitor<'_>, status: StatusCode) -> Response<EdgeBody> {
+        let state = self.cluster.effective_state();
         self.render(visitor, || match status {
-            StatusCode::UNAUTHORIZED => sign_in::required(&self.cluster.effective_state(), visitor),
+            StatusCode::UNAUTHORIZED => sign_in::required(&state, visitor),
+            StatusCode::FORBIDDEN => response::forbidden(&state, visitor),
             _ => response::refused(visitor, status),
         })
     }
 
-    fn audience(&self, resource: Option<ResourceId>, languages: &str) -> PageAudience {
+    fn audience(&self, resource: Option<ResourceId>, languages: &str, reader: PageReader) -> PageAudience {
         let state = self.cluster.effective_state();
+        let known = resource.and_then(|id| audience::known_application(&state, id, reader));
         PageAudience {
             language: audience::language_at(&state, languages, resource).map(|language| language.tag),
-            application: resource
-                .and_then(|id| audience::public_application(&state, id))
-                .map(|known| known.name),
+            application: known.map(|known| PageApplication { name: known.name.to_owned(), icon: known.icon }),
         }
     }
 
@@ -405,13 +419,14 @@ impl Gate for NodeGate {
         let state = self.cluster.effective_state();
         let control_host = state.settings().map_or("", |settings| settings.control_host.as_str());
         let address = format!("https://{control_host}{}{DEVICES}", users::port_of(visitor.authority));
+        let application = visited(&state, visitor, PageReader::Stranger);
         self.render(visitor, || {
-            response::html(StatusCode::FORBIDDEN, vpn::refusal(visitor.host, is_locked, &address))
+            response::html(StatusCode::FORBIDDEN, vpn::refusal(application, is_locked, &address))
         })
     }
 
     fn device_page(&self, visitor: &Visitor<'_>, problem: DeviceProblem) -> Response<EdgeBody> {
-        self.render(visitor, || response::needs_device(visitor, problem))
+        self.render(visitor, || response::needs_device(&self.cluster.effective_state(), visitor, problem))
     }
 }
 

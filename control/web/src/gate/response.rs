@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, uri::PathAndQuery};
 use pangolin_core::{ClusterState, access::device::DeviceProblem, model::Operator};
-use pangolin_edge::{EdgeBody, OWN_PATHS, Visitor};
+use pangolin_edge::{EdgeBody, OWN_PATHS, PageReader, Visitor};
 use pangolin_languages::{tr, tr_count};
 
-use crate::templates::{Way, add_operator, security_policy, visitor::Message};
+use super::visited;
+use crate::templates::{ShownApplication, Way, add_operator, security_policy, visitor::Message};
 
 /// Longest path with its query to which a visitor returns after signing in, in bytes. Encoded, it fits into addresses and
 /// forms.
@@ -56,13 +57,34 @@ pub(super) fn message(
     html(status, Message { way, title, text, request_id: visitor.request_id, ..Message::default() }.page())
 }
 
-/// Returns the message for a status without access.
+/// Returns a refusal whose headline names the application.
+fn refusal(
+    visitor: &Visitor<'_>,
+    application: ShownApplication<'_>,
+    title: &str,
+    text: &str,
+) -> Response<String> {
+    let request_id = visitor.request_id;
+    let message =
+        Message { way: Some(Way::Refused), title, application, text, request_id, ..Message::default() };
+    html(StatusCode::FORBIDDEN, message.page())
+}
+
+/// Returns the message for a visitor without access.
+pub(super) fn forbidden(state: &ClusterState, visitor: &Visitor<'_>) -> Response<String> {
+    let application = visited(state, visitor, PageReader::Stranger);
+    let title = tr!("You don't have access to {name}", name = application.name());
+    refusal(
+        visitor,
+        application,
+        &title,
+        tr!("To request access, send the ID below to the owner of the service."),
+    )
+}
+
+/// Returns the message for a request whose access was not decided.
 pub(super) fn refused(visitor: &Visitor<'_>, status: StatusCode) -> Response<String> {
-    let denied = tr!("You don't have access to {host}", host = visitor.host);
     let (title, text) = match status {
-        StatusCode::FORBIDDEN => {
-            (&*denied, tr!("To request access, send the ID below to the owner of the service."))
-        }
         StatusCode::BAD_REQUEST => {
             (tr!("This address is invalid"), tr!("Check it for characters that don't belong there."))
         }
@@ -78,7 +100,11 @@ pub(super) fn refused(visitor: &Visitor<'_>, status: StatusCode) -> Response<Str
 }
 
 /// Returns the message for a browser without a known device.
-pub(super) fn needs_device(visitor: &Visitor<'_>, problem: DeviceProblem) -> Response<String> {
+pub(super) fn needs_device(
+    state: &ClusterState,
+    visitor: &Visitor<'_>,
+    problem: DeviceProblem,
+) -> Response<String> {
     let install = tr!(
         "Ask your administrator for a certificate file, and open it on this device. Then restart your browser, open this address \
          again, and select the certificate."
@@ -104,7 +130,8 @@ pub(super) fn needs_device(visitor: &Visitor<'_>, problem: DeviceProblem) -> Res
         ),
         DeviceProblem::Isolated => return refused(visitor, StatusCode::SERVICE_UNAVAILABLE),
     };
-    message(visitor, StatusCode::FORBIDDEN, &tr!("{host} needs a known device", host = visitor.host), &text)
+    let application = visited(state, visitor, PageReader::Stranger);
+    refusal(visitor, application, &tr!("{name} needs a known device", name = application.name()), &text)
 }
 
 /// Tells a client when it can try again.

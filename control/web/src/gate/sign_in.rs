@@ -5,17 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use pangolin_core::{ClusterState, access::PlannedAccess};
-use pangolin_edge::{PasswordCheck, SIGN_IN_PATH, Visit, Visitor};
+use pangolin_edge::{PageReader, PasswordCheck, SIGN_IN_PATH, Visit, Visitor};
 use pangolin_languages::tr;
 
 use super::{
     NodeGate,
-    response::{PATH_MAX, html, message, other_site, redirect, refused, retry_after, see_other, wait_text},
+    response::{PATH_MAX, html, other_site, redirect, refused, retry_after, see_other, wait_text},
     users,
     visit::LIFETIME,
+    visited,
 };
 use crate::{
-    audience::public_application,
     form::{Form, is_same_origin},
     templates::{
         Way,
@@ -28,10 +28,13 @@ const EMAIL_MAX: usize = 254;
 
 /// Returns the page for a request without access.
 pub(super) fn required(state: &ClusterState, visitor: &Visitor<'_>) -> Response<String> {
-    let title = tr!("Sign in to {name}", name = visitor.host);
+    let application = visited(state, visitor, PageReader::Stranger);
+    let title = tr!("Sign in to {name}", name = application.name());
+    let message =
+        Message { title: &title, application, request_id: visitor.request_id, ..Message::default() };
     if !visitor.access.has_page() {
         let text = tr!("Reload this page, then enter the user name and password of this service.");
-        return message(visitor, StatusCode::UNAUTHORIZED, &title, text);
+        return html(StatusCode::UNAUTHORIZED, Message { text, ..message }.page());
     }
     let text = match *visitor.method {
         Method::GET | Method::HEAD if visitor.path.len() <= PATH_MAX => {
@@ -48,12 +51,9 @@ pub(super) fn required(state: &ClusterState, visitor: &Visitor<'_>) -> Response<
               for this path.")
             .to_owned(),
     };
-    let sign_in = Some(SIGN_IN_PATH);
-    let request_id = visitor.request_id;
     html(
         StatusCode::UNAUTHORIZED,
-        Message { way: Some(Way::SignIn), title: &title, text: &text, sign_in, button: None, request_id }
-            .page(),
+        Message { way: Some(Way::SignIn), text: &text, sign_in: Some(SIGN_IN_PATH), ..message }.page(),
     )
 }
 
@@ -77,10 +77,8 @@ fn page(
             None => redirect(visitor, path, None),
         };
     }
-    let application = public_application(state, visitor.resource);
     let page = SignIn {
-        application: application.as_ref(),
-        host: visitor.host.as_str(),
+        application: visited(state, visitor, PageReader::Stranger),
         action: SIGN_IN_PATH,
         path,
         pin: settings.pin.is_some(),

@@ -3,13 +3,14 @@
 use bytes::Bytes;
 use form_urlencoded::Serializer;
 use http::{Method, Request, Response, StatusCode};
-use pangolin_edge::{SessionState, Visit, Visitor};
+use pangolin_edge::{PageReader, SessionState, Visit, Visitor};
 use pangolin_languages::tr;
 
 use super::{
     NodeGate,
     response::{html, other_site, see_other, with_cookies},
     users::{port_of, session},
+    visited,
 };
 use crate::{
     accounts::{APPLICATION_SESSION, sign_out_scope},
@@ -53,14 +54,20 @@ impl NodeGate {
                 .finish();
             return see_other(&format!("https://{host}{port}/sign-out?{query}"), None);
         }
+        let reader = match visit {
+            None | Some(Visit::BanPass) => PageReader::Stranger,
+            Some(_) => PageReader::Authorised,
+        };
+        let application = visited(&state, visitor, reader);
+        let name = application.name();
         let page = |title: &str, text, button| {
-            html(StatusCode::OK, Message { title, text, button, ..Message::default() }.page())
+            html(StatusCode::OK, Message { title, application, text, button, ..Message::default() }.page())
         };
         if visit.is_some() && !is_post {
             let text = tr!("This browser then needs the PIN, the password, a code or a link again.");
-            return page(&tr!("Sign out of {host}", host = visitor.host), text, Some(tr!("Sign out")));
+            return page(&tr!("Sign out of {name}", name), text, Some(tr!("Sign out")));
         }
-        let unfinished = tr!("Finish signing out of {host}", host = visitor.host);
+        let unfinished = tr!("Finish signing out of {name}", name);
         let response = if visitor.access.sign_in.is_some() {
             page(
                 &unfinished,
@@ -68,11 +75,7 @@ impl NodeGate {
                 Some(tr!("Sign out of my account")),
             )
         } else if visitor.access.settings.basic.is_empty() {
-            page(
-                &tr!("You are signed out of {host}", host = visitor.host),
-                tr!("You can close this tab."),
-                None,
-            )
+            page(&tr!("You are signed out of {name}", name), tr!("You can close this tab."), None)
         } else {
             let text = tr!(
                 "If you entered a user name and a password in the dialog of your browser, it keeps them until you close the browser."

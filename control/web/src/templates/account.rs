@@ -5,7 +5,7 @@ use pangolin_languages::tr;
 
 use super::{
     layout::page,
-    parts::{Hidden, KnownApplication, Way, code_field, error, heading, hidden, name_of, way},
+    parts::{Hidden, ShownApplication, Way, code_field, error, hidden, way},
     style::{SCRIPT, script},
 };
 
@@ -14,8 +14,8 @@ use super::{
 pub enum Goal<'a> {
     /// Their applications or their account.
     Account,
-    /// The service with this host name.
-    Service(&'a str),
+    /// A service.
+    Service(ShownApplication<'a>),
     /// A page of the dashboard.
     Dashboard,
     /// The steps that set up a new cluster.
@@ -23,13 +23,21 @@ pub enum Goal<'a> {
 }
 
 impl Goal<'_> {
+    /// Returns the heading of a step on the way there.
+    pub(super) fn heading(self, title: &str) -> Markup {
+        match self {
+            Self::Service(application) => application.heading(title),
+            Self::Account | Self::Dashboard | Self::FirstRun => html! { h1 { (title) } },
+        }
+    }
+
     /// Returns why a second factor is needed.
     pub(super) fn need_for_second_factor(self) -> String {
         match self {
             Self::Account => {
                 tr!("With a second factor, a stolen password is not enough to sign in.").to_owned()
             }
-            Self::Service(host) => tr!("{host} requires a second factor.", host),
+            Self::Service(application) => tr!("{name} requires a second factor.", name = application.name()),
             Self::Dashboard | Self::FirstRun => tr!(
                 "The dashboard requires a second factor, so that a stolen password is not enough to open it."
             )
@@ -43,8 +51,6 @@ impl Goal<'_> {
 pub struct SignIn<'a> {
     /// What the visitor wants to open.
     pub goal: Goal<'a>,
-    /// The service of the goal, if strangers can know its name.
-    pub application: Option<&'a KnownApplication>,
     /// Whether a signed-in user must sign in again.
     pub is_repeated: bool,
     /// Where the form is sent.
@@ -120,12 +126,12 @@ impl SignIn<'_> {
     #[must_use]
     pub fn page(&self) -> String {
         let title = match self.goal {
-            Goal::Service(host) => tr!("Sign in to {name}", name = name_of(self.application, host)),
+            Goal::Service(application) => tr!("Sign in to {name}", name = application.name()),
             _ => tr!("Sign in").to_owned(),
         };
         let content = html! {
-            @if let Goal::Service(host) = self.goal { (way(Way::SignIn)) (heading(&title, self.application, host)) }
-            @else { h1 { (title) } }
+            @if let Goal::Service(_) = self.goal { (way(Way::SignIn)) }
+            (self.goal.heading(&title))
             @if self.has_signed_out {
                 p role="status" { (tr!("You have signed out.")) }
             } @else if self.is_repeated && self.error.is_none() {
@@ -247,7 +253,7 @@ pub fn go_to_provider(address: &str) -> String {
 #[must_use]
 pub fn use_passkey(form: &PasskeyForm, goal: Goal<'_>, fields: Hidden<'_>) -> String {
     let content = html! {
-        h1 { (tr!("Use your passkey")) }
+        (goal.heading(tr!("Use your passkey")))
         p { @if goal == Goal::Account { (tr!("This needs your second factor.")) } @else { (goal.need_for_second_factor()) } }
         (form.form(fields, true))
         noscript { p { (tr!("Passkeys need JavaScript. Allow it for this page.")) } }
@@ -279,11 +285,16 @@ pub(crate) fn replace_passkey(former: &str, action: &str, fields: Hidden<'_>) ->
 
 /// Says that an account does not give access to a service.
 #[must_use]
-pub fn no_access(host: &str, email: &str, sign_out: &str, fields: Hidden<'_>) -> String {
-    let title = tr!("You don't have access to {host}", host);
+pub fn no_access(
+    application: ShownApplication<'_>,
+    email: &str,
+    sign_out: &str,
+    fields: Hidden<'_>,
+) -> String {
+    let title = tr!("You don't have access to {name}", name = application.name());
     let content = html! {
         (way(Way::Refused))
-        h1 { (title) }
+        (application.heading(&title))
         p { (tr!("You are signed in as {email}. Ask an administrator for access, or use another account.", email)) }
         form method="post" action=(sign_out) { (hidden(fields)) button type="submit" { (tr!("Use another account")) } }
     };
@@ -338,9 +349,9 @@ mod tests {
             known: vec![evil.into()],
             former: Some((evil.into(), evil.into())),
         };
+        let application = ShownApplication::called(evil);
         let sign_in = SignIn {
-            goal: Goal::Service(evil),
-            application: None,
+            goal: Goal::Service(application),
             is_repeated: false,
             action: evil,
             hidden,
@@ -356,13 +367,13 @@ mod tests {
                 sign_in.page(),
                 ResetPassword { action: evil }.page(),
                 SecondFactor { action: evil, hidden, error }.page(),
-                use_passkey(&passkey, Goal::Service(evil), hidden),
+                use_passkey(&passkey, Goal::Service(application), hidden),
                 former_passkey(&passkey, hidden),
                 replace_passkey(evil, evil, hidden),
                 sign_out(evil, &[evil.to_owned()], evil, hidden),
                 reopen(evil),
                 signed_out(&[evil.to_owned()], evil),
-                no_access(evil, evil, evil, hidden),
+                no_access(application, evil, evil, hidden),
                 restore_fragment(evil),
                 go_to_provider(evil),
             ]

@@ -2,14 +2,14 @@
 
 use std::fmt::Display;
 
-use maud::{PreEscaped, html};
+use maud::{Markup, PreEscaped, html};
 use pangolin_edge::{Page, PageInfo, PageKind};
 use pangolin_languages::{Language, fill, tr, tr_html, translate, with_language};
 
 use super::{
     layout::{document, mark},
-    parts::{Way, time, way},
-    style::{ERROR_STYLE, RELOAD_SCRIPT, error_policy, script},
+    parts::{KnownApplication, ShownApplication, Way, time, way},
+    style::{ERROR_STYLE, HEADING_STYLE, RELOAD_SCRIPT, error_policy, script},
 };
 
 /// Returns a page of the edge.
@@ -19,14 +19,27 @@ pub fn error_page(page: &Page, info: PageInfo<'_>) -> String {
     with_language(language, || render(page, info))
 }
 
-fn heading(page: &Page, info: PageInfo<'_>) -> String {
-    let known = info.audience.and_then(|audience| audience.application.as_deref());
-    match (page.kind, known.or(info.published.map(|(host, _)| host))) {
-        (PageKind::Unreachable, Some(name)) => tr!("{name} is not responding", name),
-        (PageKind::Unreachable, None) => tr!("This service is not responding").to_owned(),
-        (PageKind::Maintenance(_), Some(name)) => tr!("{name} is down for maintenance", name),
-        _ => translate(page.title).to_owned(),
+/// Returns the heading. It names the application if the page is about its state.
+fn heading(page: &Page, application: Option<ShownApplication<'_>>) -> Markup {
+    match (page.kind, application) {
+        (PageKind::Unreachable, Some(shown)) => {
+            shown.heading(&tr!("{name} is not responding", name = shown.name()))
+        }
+        (PageKind::Unreachable, None) => html! { h1 { (tr!("This service is not responding")) } },
+        (PageKind::Maintenance(_), Some(shown)) => {
+            shown.heading(&tr!("{name} is down for maintenance", name = shown.name()))
+        }
+        _ => html! { h1 { (translate(page.title)) } },
     }
+}
+
+fn application(info: PageInfo<'_>) -> Option<ShownApplication<'_>> {
+    let (host, _) = info.published?;
+    let known = info.audience.and_then(|audience| audience.application.as_ref());
+    Some(ShownApplication {
+        host,
+        known: known.map(|known| KnownApplication { name: &known.name, icon: known.icon }),
+    })
 }
 
 fn render(page: &Page, info: PageInfo<'_>) -> String {
@@ -37,6 +50,9 @@ fn render(page: &Page, info: PageInfo<'_>) -> String {
         PageKind::Banned(_) => Some(Way::Refused),
         PageKind::Other => None,
     };
+    let application = application(info);
+    let has_icon = matches!(drawn, Some(Way::Down | Way::Paused))
+        && application.is_some_and(|shown| shown.known.is_some());
     let reloads = info.can_reload && matches!(drawn, Some(Way::Down | Way::Paused));
     let reload = html! { @if reloads { " " (tr!("This page reloads automatically.")) } };
     let values = Vec::from_iter(page.values.iter().map(|(name, value)| (*name, value as &dyn Display)));
@@ -44,7 +60,7 @@ fn render(page: &Page, info: PageInfo<'_>) -> String {
     let parts = page.command.and_then(|command| Some((command, text.split_once(command)?)));
     let content = html! {
         @if let Some(drawn) = drawn { (way(drawn)) }
-        h1 { (heading(page, info)) }
+        (heading(page, application))
         @if let PageKind::Maintenance(end) = page.kind {
             p {
                 @if let Some(end) = end { (tr_html!("It should be back by {time}.", time = time(end))) } @else { (tr!("Please try again later.")) }
@@ -76,6 +92,7 @@ fn render(page: &Page, info: PageInfo<'_>) -> String {
     let head = html! {
         meta http-equiv="Content-Security-Policy" content=(error_policy());
         style { (PreEscaped(ERROR_STYLE)) }
+        @if has_icon { style { (PreEscaped(HEADING_STYLE)) } }
     };
     let body = html! {
         body data-reload[reloads] {
@@ -90,7 +107,11 @@ fn render(page: &Page, info: PageInfo<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use http::StatusCode;
-    use pangolin_core::{Timestamp, model::Operator};
+    use pangolin_core::{
+        Timestamp,
+        model::{Icon, Operator},
+    };
+    use pangolin_edge::{PageApplication, PageAudience};
 
     use super::*;
 
@@ -161,6 +182,30 @@ mod tests {
             }
             assert_eq!(html.contains("<script"), can_reload);
             assert!(html.len() < 4096, "{} bytes", html.len());
+        }
+    }
+
+    #[test]
+    fn only_pages_that_name_an_application_have_its_icon_and_the_style_for_it() {
+        let operator = Operator::default();
+        let application = PageApplication { name: "<Photos>".to_owned(), icon: Icon::Photos };
+        let audience = PageAudience { language: None, application: Some(application) };
+        let info = PageInfo {
+            published: Some(("a.example", &operator)),
+            audience: Some(&audience),
+            ..PageInfo::default()
+        };
+        for (kind, is_named) in [
+            (PageKind::Unreachable, true),
+            (PageKind::Maintenance(None), true),
+            (PageKind::Banned(None), false),
+            (PageKind::Other, false),
+        ] {
+            let html = error_page(&page(kind, None), info);
+            for part in ["<h1>&lt;Photos&gt; is", "class=\"icon\"", "<small>a.example</small>", HEADING_STYLE]
+            {
+                assert_eq!(html.contains(part), is_named, "{kind:?}, {part}: {html}");
+            }
         }
     }
 }

@@ -1,28 +1,11 @@
-//! A made-up language without letters, which shows the texts that pages don't translate.
+//! Finds the texts that pages don't translate, with a made-up language.
 
-use std::{fmt::Write as _, sync::LazyLock};
-
-use pangolin_languages::{Language, placeholders, po, with_language};
-
-/// Words that are the same in all languages.
-const NAMES: [&str; 3] = ["UTC", "AllowedIPs", "PrivateKey"];
-
-static MADE_UP: LazyLock<Language> = LazyLock::new(|| {
-    let template = include_str!("../../../languages/translations/messages.pot");
-    let mut file = String::from(
-        r#"msgid ""
-        msgstr "X-Language-Name: ※\nPlural-Forms: nplurals=1; plural=0;""#,
-    );
-    for entry in po::parse(template).expect("the template").iter().skip(1) {
-        let values: String = placeholders(&entry.english).flat_map(|name| ["{", name, "}"]).collect();
-        let english = entry.english.replace('"', "\\\"").replace('\n', "\\n");
-        write!(file, "\nmsgid \"{english}\"\nmsgstr \"※{values}\"").expect("a text");
-    }
-    Language::read("xx", &file).expect("a language")
-});
+use pangolin_languages::{made_up, with_language};
 
 /// Returns the text of a page, and the attributes that people read or hear.
 fn readable(page: &str) -> String {
+    // The menu of the languages has their own names.
+    let page = page.split("<footer").next().unwrap_or_default();
     let mut text = String::new();
     for part in page.split('<').filter(|part| !part.starts_with("script") && !part.starts_with("style")) {
         let (tag, content) = part.split_once('>').unwrap_or_default();
@@ -34,16 +17,17 @@ fn readable(page: &str) -> String {
     text
 }
 
-/// Returns the pages in this language, after checking that their only words are those of `input`, the text of the test's users.
+/// Checks that the only words of a page are those of `inputs`, the texts of the test's users.
+pub(crate) fn assert_translated(page: &str, inputs: &[&str]) {
+    let text = inputs.iter().fold(readable(page), |text, input| text.replace(&maud::html! { (input) }.0, ""));
+    assert_eq!(made_up::first_word(&text), None, "a text lacks tr!, or is not in messages.pot: {text}");
+}
+
+/// Returns the pages in the made-up language, after this check.
 pub(super) fn translated<const N: usize>(input: &str, pages: impl FnOnce() -> [String; N]) -> [String; N] {
-    let pages = with_language(Some(&MADE_UP), pages);
-    let input = maud::html! { (input) }.0;
+    let pages = with_language(Some(made_up::language()), pages);
     for page in &pages {
-        let text = readable(page).replace(&input, "");
-        // A single letter is the picture of an application.
-        let mut words = text.split(|letter: char| !letter.is_ascii_alphabetic());
-        let english = words.find(|word| word.len() > 1 && !NAMES.contains(word));
-        assert_eq!(english, None, "a text lacks tr!, or is not in messages.pot: {text}");
+        assert_translated(page, &[input]);
     }
     pages
 }

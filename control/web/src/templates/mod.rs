@@ -6,7 +6,7 @@ pub mod applications;
 mod edge;
 mod layout;
 #[cfg(test)]
-mod made_up;
+pub(crate) mod made_up;
 pub mod memberships;
 pub mod oidc;
 pub mod own_account;
@@ -20,6 +20,6 @@ pub(crate) mod vpn_networks;
 
 pub use edge::error_page;
 pub(crate) use layout::{add_languages, add_operator};
-pub use parts::{Hidden, KnownApplication, Way};
+pub use parts::{Hidden, KnownApplication, ShownApplication, Way};
 pub(crate) use parts::{device, minute};
 pub use style::security_policy;

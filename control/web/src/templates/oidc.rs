@@ -5,16 +5,14 @@ use pangolin_languages::tr;
 
 use super::{
     layout::page,
-    parts::{Hidden, KnownApplication, heading, hidden, name_of},
+    parts::{Hidden, ShownApplication, hidden},
 };
 
 /// Asks whether to continue to an application.
 #[derive(Clone, Copy, Debug)]
 pub struct Confirmation<'a> {
     /// The application.
-    pub host: &'a str,
-    /// Its name and picture, unless the name is the host name.
-    pub application: Option<&'a KnownApplication>,
+    pub application: ShownApplication<'a>,
     /// The user.
     pub email: &'a str,
     /// The redirect address, if it leads to a program on the device.
@@ -33,9 +31,9 @@ impl Confirmation<'_> {
     /// Returns the page.
     #[must_use]
     pub fn page(&self) -> String {
-        let title = tr!("Continue to {name}", name = name_of(self.application, self.host));
+        let title = tr!("Continue to {name}", name = self.application.name());
         let content = html! {
-            (heading(&title, self.application, self.host))
+            (self.application.heading(&title))
             p { (tr!("You are signed in as {email}. The application receives your name, email address and roles.", email = self.email)) }
             @if let Some(address) = self.program {
                 p { (tr!("This opens an app on this device. Continue only if you have just started to sign in there.")) }
@@ -74,8 +72,7 @@ mod tests {
         let evil = "\"><img src=x>";
         let fields = [("state", evil.to_owned())];
         let page = Confirmation {
-            host: evil,
-            application: None,
+            application: ShownApplication::called(evil),
             email: evil,
             program: Some(evil),
             action: evil,

@@ -42,7 +42,9 @@ pub struct Session {
 pub struct ApplicationSession {
     /// ID, for ending it. `None`: the cluster can't end single ones before its upgrade is finished.
     pub id: Option<String>,
-    /// The application.
+    /// The display name of the application.
+    pub name: String,
+    /// Its host name.
     pub host: String,
     /// Browser and operating system of the sign-in. Empty if they are unknown.
     pub device: String,
@@ -150,6 +152,11 @@ fn credential_list(credentials: &[Credential], can_remove: bool) -> Markup {
     }
 }
 
+/// Names an application in a line of text.
+fn name_and_host(name: &str, host: &str) -> String {
+    if name == host { host.to_owned() } else { format!("{name} ({host})") }
+}
+
 impl Account<'_> {
     /// Returns the page.
     #[must_use]
@@ -247,7 +254,8 @@ impl Account<'_> {
                 @for session in self.application_sessions {
                     li {
                         div {
-                            (session.host)
+                            (name_and_host(&session.name, &session.host))
+
                             small { @if !session.device.is_empty() { (device(&session.device)) ", " } (tr_html!("signed in {time}", time = time(session.since))) }
                             @if !session.gets_logout { small { (tr!("To end it completely, also sign out in the application.")) } }
                         }
@@ -321,7 +329,7 @@ impl Account<'_> {
                     label for="resource" { (tr!("Application")) }
                     select #resource name="resource" {
                         option value="" { (tr!("All my applications")) }
-                        @for application in self.applications { option value=(application.id) { (application.host) } }
+                        @for application in self.applications { option value=(application.id) { (name_and_host(&application.name, &application.host)) } }
                     }
                     label for="days" { (tr!("Valid for")) }
                     select #days name="days" {
@@ -403,6 +411,7 @@ mod tests {
                 current: true,
             }],
             application_sessions: &[ApplicationSession {
+                name: evil.into(),
                 id: Some(text()),
                 host: text(),
                 device: text(),

@@ -67,24 +67,42 @@ pub(super) fn copy(text: &str, file: Option<&str>) -> Markup {
 }
 
 /// An application whose display name the reader can know.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KnownApplication {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KnownApplication<'a> {
     /// Display name.
-    pub name: String,
+    pub name: &'a str,
     /// Its built-in picture.
     pub icon: Icon,
 }
 
-/// Returns the name with which a page calls an application.
-pub(super) fn name_of<'a>(application: Option<&'a KnownApplication>, host: &'a str) -> &'a str {
-    application.map_or(host, |known| &known.name)
+/// An application as a page shows it to its reader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShownApplication<'a> {
+    /// The host name that the reader has requested.
+    pub host: &'a str,
+    /// `None`: the page shows only the host name.
+    pub known: Option<KnownApplication<'a>>,
 }
 
-/// Returns the heading of a page about an application. An organisation can choose any name, so the host name stays visible.
-pub(super) fn heading(title: &str, application: Option<&KnownApplication>, host: &str) -> Markup {
-    html! {
-        @if let Some(known) = application { .about { (icon(known.icon, &known.name)) div { h1 { (title) } small { (host) } } } }
-        @else { h1 { (title) } }
+impl<'a> ShownApplication<'a> {
+    /// Returns the name with which a sentence calls the application.
+    #[must_use]
+    pub fn name(self) -> &'a str {
+        self.known.map_or(self.host, |known| known.name)
+    }
+
+    /// Returns the heading of a page about it. An organisation can choose any name, so the host name stays visible.
+    pub(super) fn heading(self, title: &str) -> Markup {
+        html! {
+            @if let Some(known) = self.known { .about { (icon(known.icon, known.name)) div { h1 { (title) } small { (self.host) } } } }
+            @else { h1 { (title) } }
+        }
+    }
+
+    /// Returns an application whose host name and display name are this text.
+    #[cfg(test)]
+    pub(super) fn called(text: &'a str) -> Self {
+        Self { host: text, known: Some(KnownApplication { name: text, icon: Icon::Auto }) }
     }
 }
 

@@ -175,7 +175,7 @@ impl NewSecondFactor<'_> {
         let account = html! { a href="/account" { (tr!("your account")) } };
         let content = html! {
             (steps(self.goal))
-            h1 { (tr!("Set up an authenticator app")) }
+            (self.goal.heading(tr!("Set up an authenticator app")))
             p { (self.goal.need_for_second_factor()) " " (tr!("Scan this code with an authenticator app on your phone.")) }
             (qr_code(self.address))
             small { (tr!("If you can't scan it, enter this key in the app:")) }
@@ -221,7 +221,7 @@ mod tests {
         let evil = "\"><img src=x>&";
         let hidden = &[("to", evil.to_owned())][..];
         let error = Some(evil);
-        let goal = Goal::Service(evil);
+        let goal = Goal::Service(crate::templates::ShownApplication::called(evil));
         let password = ChoosePassword {
             email: None,
             welcome: None,

@@ -9,9 +9,16 @@ use sha2::{Digest as _, Sha256};
 /// The style of the edge's pages. Colours and sizes are those of the dashboard.
 pub(crate) const ERROR_STYLE: &str = concat!(include_str!("base.css"), include_str!("edge.css"));
 
+/// The style of a heading with the icon of an application. Pages of the edge contain it only if they need it.
+pub(crate) const HEADING_STYLE: &str = concat!(include_str!("heading.css"), include_str!("icon.css"));
+
 /// The style of all other pages.
-pub(crate) const STYLE: &str =
-    concat!(include_str!("base.css"), include_str!("style.css"), include_str!("icon.css"));
+pub(crate) const STYLE: &str = concat!(
+    include_str!("base.css"),
+    include_str!("heading.css"),
+    include_str!("style.css"),
+    include_str!("icon.css")
+);
 
 /// Passkeys need a script.
 pub(crate) const SCRIPT: &str = include_str!("passkey.js");
@@ -34,12 +41,15 @@ pub(crate) fn script(text: &'static str) -> Markup {
 }
 
 /// Images are the logo, and the empty icon that keeps browsers from requesting one.
-fn policy(style: &str, scripts: &[&str]) -> String {
-    let hash = |text: &&str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
-    let style = hash(&style);
-    let scripts = scripts.iter().map(hash).collect::<Vec<_>>().join(" ");
+fn policy(styles: &[&str], scripts: &[&str]) -> String {
+    let hashes = |texts: &[&str]| {
+        let hash = |text: &&str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
+        texts.iter().map(hash).collect::<Vec<_>>().join(" ")
+    };
+    let styles = hashes(styles);
+    let scripts = hashes(scripts);
     format!(
-        "default-src 'none'; style-src {style}; script-src {scripts}; img-src 'self' data:; base-uri 'none'"
+        "default-src 'none'; style-src {styles}; script-src {scripts}; img-src 'self' data:; base-uri 'none'"
     )
 }
 
@@ -49,7 +59,7 @@ fn policy(style: &str, scripts: &[&str]) -> String {
 #[must_use]
 pub fn security_policy() -> &'static str {
     static POLICY: LazyLock<String> = LazyLock::new(|| {
-        policy(STYLE, &[SCRIPT, FRAGMENT_SCRIPT, CONTROLS_SCRIPT, LANGUAGE_SCRIPT])
+        policy(&[STYLE], &[SCRIPT, FRAGMENT_SCRIPT, CONTROLS_SCRIPT, LANGUAGE_SCRIPT])
             + "; manifest-src 'self'; frame-ancestors 'none'"
     });
     &POLICY
@@ -57,6 +67,7 @@ pub fn security_policy() -> &'static str {
 
 /// Returns the policy of the edge's pages. They have no forms, so frames can show them.
 pub(super) fn error_policy() -> &'static str {
-    static POLICY: LazyLock<String> = LazyLock::new(|| policy(ERROR_STYLE, &[RELOAD_SCRIPT]));
+    static POLICY: LazyLock<String> =
+        LazyLock::new(|| policy(&[ERROR_STYLE, HEADING_STYLE], &[RELOAD_SCRIPT]));
     &POLICY
 }

@@ -5,16 +5,14 @@ use pangolin_languages::{tr, tr_count};
 
 use super::{
     layout::page,
-    parts::{KnownApplication, Way, copy, error, heading, name_of, way},
+    parts::{ShownApplication, Way, copy, error, way},
 };
 
 /// Asks for a PIN, a shared password, or the email address of a guest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SignIn<'a> {
-    /// The host of the service.
-    pub host: &'a str,
-    /// The service, if strangers can know its name.
-    pub application: Option<&'a KnownApplication>,
+    /// The service.
+    pub application: ShownApplication<'a>,
     /// Where the forms are sent.
     pub action: &'a str,
     /// The path to which the visitor returns.
@@ -37,7 +35,7 @@ impl SignIn<'_> {
     /// Returns the page.
     #[must_use]
     pub fn page(&self) -> String {
-        let title = tr!("Sign in to {name}", name = name_of(self.application, self.host));
+        let title = tr!("Sign in to {name}", name = self.application.name());
         let methods = [
             (self.pin, "pin", tr!("PIN")),
             (self.password, "password", tr!("Shared password")),
@@ -48,7 +46,7 @@ impl SignIn<'_> {
         let current = self.error.map(|(name, _)| name).or(methods.first().map(|(_, name, _)| *name));
         let content = html! {
             (way(Way::SignIn))
-            (heading(&title, self.application, self.host))
+            (self.application.heading(&title))
             p {
                 @match (&methods[..], self.account) {
                     ([(_, "pin", _)], None) => (tr!("Enter the PIN of this service.")),
@@ -98,8 +96,8 @@ impl SignIn<'_> {
 /// Asks a guest for the code that was sent by mail.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GuestCode<'a> {
-    /// The host of the service.
-    pub host: &'a str,
+    /// The service.
+    pub application: ShownApplication<'a>,
     /// Where the form is sent.
     pub action: &'a str,
     /// The path to which the guest returns.
@@ -118,8 +116,8 @@ impl GuestCode<'_> {
         let again = format!("{}?path={path}", self.action);
         let content = html! {
             (way(Way::SignIn))
-            h1 { (tr!("Check your mail")) }
-            p { (tr!("If {email} has access to {host}, a code was sent there.", email = self.email, host = self.host)) }
+            (self.application.heading(tr!("Check your mail")))
+            p { (tr!("If {email} has access to {name}, a code was sent there.", email = self.email, name = self.application.name())) }
             form method="post" action=(self.action) {
                 input type="hidden" name="path" value=(self.path);
                 input type="hidden" name="email" value=(self.email);
@@ -142,6 +140,8 @@ pub struct Message<'a> {
     pub way: Option<Way>,
     /// The headline.
     pub title: &'a str,
+    /// The application that the headline names, if any.
+    pub application: ShownApplication<'a>,
     /// What it means and what to do.
     pub text: &'a str,
     /// A link to sign in, which opens in a new tab.
@@ -158,7 +158,7 @@ impl Message<'_> {
     pub fn page(&self) -> String {
         let content = html! {
             @if let Some(drawn) = self.way { (way(drawn)) }
-            h1 { (self.title) }
+            (self.application.heading(self.title))
             p { (self.text) }
             @if let Some(address) = self.sign_in {
                 p { a .button .primary href=(address) target="_blank" rel="noopener" { (tr!("Sign in")) } }
@@ -194,10 +194,9 @@ mod tests {
     #[test]
     fn text_is_escaped_wherever_it_is_inserted() {
         let evil = "\"><script>alert('1')</script>&";
-        let application = KnownApplication { name: evil.to_owned(), icon: Default::default() };
+        let application = ShownApplication::called(evil);
         let sign_in = SignIn {
-            host: evil,
-            application: Some(&application),
+            application,
             action: evil,
             path: evil,
             pin: true,
@@ -210,12 +209,13 @@ mod tests {
         let message = Message {
             way: None,
             title: evil,
+            application,
             text: evil,
             sign_in: Some(evil),
             button: Some(evil),
             request_id: evil,
         };
-        let code = GuestCode { host: evil, action: evil, path: evil, email: evil, error: Some(evil) };
+        let code = GuestCode { application, action: evil, path: evil, email: evil, error: Some(evil) };
         for page in
             crate::templates::made_up::translated(evil, || [sign_in.page(), message.page(), code.page()])
         {
@@ -233,7 +233,7 @@ mod tests {
             (true, true, true, "Choose how to sign in"),
             (false, false, true, "a code by mail"),
         ] {
-            let page = SignIn { host: "a.example", pin, password, guests, ..SignIn::default() }.page();
+            let page = SignIn { pin, password, guests, ..SignIn::default() }.page();
             assert!(page.contains(text), "{page}");
             assert_eq!(page.contains("name=\"pin\""), pin);
             assert_eq!(page.contains("name=\"password\""), password);

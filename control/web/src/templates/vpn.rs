@@ -3,7 +3,7 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use maud::{Markup, html};
 use pangolin_core::{
-    HostName, Timestamp,
+    Timestamp,
     access::vpn::ProfileState,
     model::{
         access::{CredentialId, VpnProfile},
@@ -16,7 +16,7 @@ use pangolin_languages::{tr, tr_html};
 use super::{
     applications::{DashboardLink, with_menu},
     layout::page,
-    parts::{Way, copy, error, time, way},
+    parts::{ShownApplication, Way, copy, error, time, way},
     pictures::qr_code,
     style::{CONTROLS_SCRIPT, script},
     vpn_networks::{self, ReachableNetwork},
@@ -212,30 +212,36 @@ pub(crate) fn new_profile(configuration: &str, file: &str) -> String {
 }
 
 /// Returns the page of an application for a device without a working profile.
-pub(crate) fn refusal(host: &HostName, is_locked: bool, devices: &str) -> String {
-    let (title, text, link) = match is_locked {
-        true => (
-            tr!("This device is locked").to_owned(),
+pub(crate) fn refusal(application: ShownApplication<'_>, is_locked: bool, devices: &str) -> String {
+    let page = |title: &str, text: &str, link: &str| {
+        let content = html! {
+            (way(Way::Refused))
+            (application.heading(title))
+            p { (text) }
+            a .button .primary href=(devices) { (link) }
+        };
+        page(title, &content)
+    };
+    if is_locked {
+        page(
+            tr!("This device is locked"),
             tr!("Its VPN profile needs a new sign-in, or has expired."),
             tr!("Unlock it"),
-        ),
-        false => (
-            tr!("{host} needs the VPN", host),
+        )
+    } else {
+        page(
+            &tr!("{name} needs the VPN", name = application.name()),
             tr!("Turn the tunnel on in your WireGuard app. If it is on, restart your browser."),
             tr!("Add a device to the VPN"),
-        ),
-    };
-    page(
-        &title,
-        &html! { (way(Way::Refused)) h1 { (title) } p { (text) } a .button .primary href=(devices) { (link) } },
-    )
+        )
+    }
 }
 
 #[test]
 fn the_pages_are_translated() {
     use pangolin_core::UserId;
 
-    let host: HostName = "a.b.c".parse().expect("a name");
+    let application = ShownApplication::called("<b>");
     let profile = VpnProfile {
         user: UserId::default(),
         name: "<b>".to_owned(),
@@ -281,8 +287,8 @@ fn the_pages_are_translated() {
             devices(ProfileState::Outdated),
             devices(ProfileState::Expired),
             new_profile("<b>", "<b>"),
-            refusal(&host, true, "/"),
-            refusal(&host, false, "/"),
+            refusal(application, true, "/"),
+            refusal(application, false, "/"),
         ]
     });
 }

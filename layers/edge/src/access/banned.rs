@@ -73,7 +73,8 @@ pub(super) fn response(
     }
     let sign_in = sign_in_address(visitor).filter(|_| *access != Access::Deny);
     let snapshot = context.snapshot.load();
-    let audience = context.gate.audience(Some(visitor.resource), visitor.languages);
+    let audience =
+        context.gate.audience(Some(visitor.resource), visitor.languages, page::PageReader::Stranger);
     let shown = PageInfo {
         audience: Some(&audience),
         published: Some((&*info.host.name, &*snapshot.operator)),

@@ -26,6 +26,7 @@ use crate::{
     gate::{
         ClientPlace, Gate, PlaceQuery, SessionGuard, SessionState, SignedInUser, UserVisit, Visit, Visitor,
     },
+    page::PageReader,
     request::{Host, path_of},
     request_log::Trace,
 };
@@ -88,6 +89,8 @@ pub(crate) struct Claims {
     pub(super) session: Option<SessionGuard>,
     /// Whether it passes an automatic ban. Only set for scanners and banned clients.
     pub(crate) is_identified: bool,
+    /// Whether a credential has given it access.
+    pub(crate) reader: PageReader,
 }
 
 /// What the gate knows about the credentials of a request.
@@ -218,6 +221,7 @@ impl Claims {
             new_cookie: None,
             session: None,
             is_identified: false,
+            reader: PageReader::Stranger,
         }
     }
 

@@ -88,6 +88,7 @@ enum Decision {
         session: Option<SessionGuard>,
         /// See [`Claims::is_identified`].
         is_identified: bool,
+        reader: page::PageReader,
     },
     /// An automatic ban refuses it. Contains what it would get otherwise.
     Banned(Ban, Access),
@@ -143,13 +144,14 @@ pub(crate) async fn admit(
         info.trace.refused(&reason.to_string(), rule_of(reason));
     }
     match decision {
-        Decision::Forward { user, basic_user, new_cookie, session, is_identified } => {
+        Decision::Forward { user, basic_user, new_cookie, session, is_identified, reader } => {
             if let Some(name) = user.as_ref().map(|signed_in| &signed_in.user.email).or(basic_user.as_ref()) {
                 info.trace.set_user(name);
             }
             claims.session = session;
             claims.new_cookie = new_cookie;
             claims.is_identified = is_identified;
+            claims.reader = reader;
             let hashes = &control.planned.settings.basic;
             claims.basic = basic_user.and_then(|user| hashes.get(&user).cloned().map(|hash| (user, hash)));
             AccessOutcome::Forward(Request::from_parts(head, body), claims, user)
@@ -411,7 +413,14 @@ async fn check(
                 }
                 _ => None,
             };
-            Decision::Forward { user, basic_user, new_cookie, session: guard, is_identified }
+            // A rule admits strangers, too. It passes a user on only if that user would have access without it.
+            let has_credential = user.is_some() || matches!(result.reason, Reason::Because(_));
+            let reader = if has_credential && !policy.public {
+                page::PageReader::Authorised
+            } else {
+                page::PageReader::Stranger
+            };
+            Decision::Forward { user, basic_user, new_cookie, session: guard, is_identified, reader }
         }
     };
     (decision, result.reason)

@@ -56,6 +56,7 @@ pub(super) async fn check(
     let response = match outcome {
         AccessOutcome::Forward(request, mut claims, user) => {
             exchange.new_cookie = claims.new_cookie.take();
+            exchange.reader = claims.reader;
             exchange.admission = Admission::Admitted { is_identified: claims.is_identified };
             return Continue(Admitted { request, claims, user });
         }

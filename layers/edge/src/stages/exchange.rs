@@ -12,7 +12,7 @@ use crate::{
     client_connection::ClientConnection,
     context::EdgeContext,
     local_service::UntrustedProxy,
-    page::{self, FailedRequest, Page, PageInfo},
+    page::{self, FailedRequest, Page, PageInfo, PageReader},
     request::Host,
     request_log::Trace,
     snapshot::Route,
@@ -41,6 +41,8 @@ pub(super) struct Exchange<'a> {
     /// The probe of a scanner that it is, if it fails.
     pub(super) probe: Option<Probe>,
     pub(super) admission: Admission,
+    /// What its error pages can reveal.
+    pub(super) reader: PageReader,
     /// The cookie that the access check has issued.
     pub(super) new_cookie: Option<HeaderValue>,
 }
@@ -116,7 +118,7 @@ impl<'a> Exchange<'a> {
             .route(&self.host.name)
             .map(|route| route.resource)
             .filter(|id| *id != ResourceId::default());
-        let audience = self.context().gate.audience(resource, &self.languages);
+        let audience = self.context().gate.audience(resource, &self.languages, self.reader);
         let info = PageInfo {
             audience: Some(&audience),
             published: resource.map(|_| (&*self.host.name, &*snapshot.operator)),

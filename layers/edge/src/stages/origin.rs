@@ -45,6 +45,7 @@ pub(super) fn begin<'a>(
         ban_status: BanStatus::default(),
         probe: None,
         admission: Admission::Unchecked,
+        reader: page::PageReader::Stranger,
         new_cookie: None,
     })
 }

@@ -13,6 +13,7 @@ use pangolin_core::{
     model::access::{OIDC_CODE_LIFETIME, OidcSessionKey, RedirectAddress, RedirectKind, oidc_issuer},
     values::{OidcSessionId, cut, feature},
 };
+use pangolin_edge::PageReader;
 use pangolin_identity::oidc_tokens::{Code, IdTokenHint, ScopedCode, Signed as _};
 use pangolin_languages::tr;
 use pangolin_wire::random_bytes;
@@ -31,6 +32,7 @@ use crate::{
         session::with_field,
         unavailable,
     },
+    audience::shown_application,
     clock,
     gate::response::{html, see_other},
     templates::{
@@ -107,7 +109,7 @@ impl Recipient<'_> {
 
 /// The page for a request that is not sent back. It helps the person who has set up the application.
 fn misconfigured(reason: &str) -> Response<String> {
-    let text = format!("{reason}. {}", tr!("Ask an administrator to check its settings for OpenID Connect."));
+    let text = format!("{reason} {}", tr!("Ask an administrator to check its settings for OpenID Connect."));
     message(StatusCode::BAD_REQUEST, tr!("This application can't sign you in"), &text)
 }
 
@@ -177,7 +179,9 @@ impl AccountPages {
             Err(error) if request.login.is_some() || request.form.get("prompt") == "none" => {
                 return to.refuse(&error);
             }
-            Err(error) => return misconfigured(&format!("Its request is invalid: {}", error.description)),
+            Err(error) => {
+                return misconfigured(&tr!("Its request is invalid: {reason}.", reason = error.description));
+            }
         };
         let hint = IdTokenHint::read(request.form.get("id_token_hint"), &state.oidc().keys);
         wanted.subject = hint.filter(|hint| hint.is_verified).map(|hint| hint.sub).or(wanted.subject);
@@ -208,27 +212,30 @@ impl AccountPages {
         issuer: &Issuer,
     ) -> Result<Recipient<'a>, String> {
         let client = state.oidc_client_called(request.form.get("client_id"));
-        let client = client.ok_or("Its client ID is unknown")?;
+        let client = client.ok_or(tr!("Its client ID is unknown."))?;
         if !client.resource.enabled {
-            return Err("It is disabled".to_owned());
+            return Err(tr!("This application is disabled.").to_owned());
         }
-        let requested = field(&request.form, "redirect_uri").ok_or("It has sent no redirect address")?;
+        let requested =
+            field(&request.form, "redirect_uri").ok_or(tr!("It has sent no redirect address."))?;
         let Some(address) = client.spec.redirect(requested) else {
             let requested = cut(requested, 200);
             let reason =
                 format!("{} has not registered the redirect address {requested}", client.resource.host);
             let topic = (client.resource.id, AUTHORIZE);
             self.records.sign_in_refused(topic, &client.spec.client_id, request.peer, &reason);
-            return Err(format!("The redirect address {requested} is not registered for it"));
+            return Err(tr!("The redirect address {address} is not registered for it.", address = requested));
         };
         if client.is_of_other_org(&address) {
-            return Err(format!("The redirect address {requested} belongs to another organisation"));
+            return Err(tr!(
+                "The redirect address {address} belongs to another organisation.",
+                address = requested
+            ));
         }
         let wants_form = wants_form(&request.form);
         if wants_form && address.kind() == RedirectKind::App {
-            return Err(
-                "It has asked for response_mode=form_post, but an app can't receive a form".to_owned()
-            );
+            let reason = "it has asked for response_mode=form_post, but an app can't receive a form";
+            return Err(tr!("Its request is invalid: {reason}.", reason));
         }
         let former = state.setup().former_control_host().filter(|_| uses_former_issuer(&request.form));
         let issuer = former.map_or_else(|| issuer.url.clone(), |host| oidc_issuer(host, request.port()));
@@ -250,6 +257,8 @@ impl AccountPages {
             let reason = format!("no access to {} with OpenID Connect", resource.host);
             self.records.sign_in_refused((resource.id, login.user.id), email, request.peer, &reason);
         }
+        let state = self.cluster.effective_state();
+        let shown_to = |reader| shown_application(&state, resource.id, &resource.host, reader);
         let destination = to.destination(wanted);
         let sign_out_fields = Destination::fields(Some(&destination));
         match (step, wanted.prompt.is_silent) {
@@ -264,14 +273,13 @@ impl AccountPages {
             (Step::SignIn, false) => go_to_sign_in(request, to, wanted),
             (Step::SecondFactor, false) => self.ask_second_factor(request, login, Some(&destination)),
             (Step::NoAccess, false) => {
-                let page = account::no_access(resource.host.as_str(), email, SIGN_OUT, &sign_out_fields);
+                let page =
+                    account::no_access(shown_to(PageReader::Stranger), email, SIGN_OUT, &sign_out_fields);
                 html(StatusCode::FORBIDDEN, page)
             }
             (Step::Confirmation, false) => {
-                let application = crate::audience::application(&self.cluster.effective_state(), resource.id);
                 let page = Confirmation {
-                    host: resource.host.as_str(),
-                    application: application.as_ref(),
+                    application: shown_to(PageReader::Authorised),
                     email,
                     program: (to.address.kind() != RedirectKind::Web).then_some(to.requested),
                     action: CONTINUE,

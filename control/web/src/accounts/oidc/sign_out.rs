@@ -43,7 +43,7 @@ fn kept_fields(form: &Form) -> Result<Vec<(&'static str, String)>, String> {
     let sent = FIELDS.into_iter().filter_map(|(name, limit)| Some((name, limit, field(form, name)?)));
     sent.map(|(name, limit, value)| match value.len() <= limit {
         true => Ok((name, value.to_owned())),
-        false => Err(format!("The parameter {name} is longer than {limit} bytes, the limit.")),
+        false => Err(tr!("The parameter {name} is longer than {limit} bytes, the limit.", name, limit)),
     })
     .collect()
 }
