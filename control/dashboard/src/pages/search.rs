@@ -55,7 +55,16 @@ async fn results(ctx: &PageContext, typed: &str) -> Result<Markup, Failure> {
         result(address, html! { span.face { (glyph(SEARCH)) } }, name, kind)
     };
     let guides: Vec<_> = ctx.dashboard.manual.find(typed).collect();
-    let is_question = typed.contains(' ') && !guides.is_empty();
+    let has_object = !applications.resources.is_empty() || !sites.sites.is_empty();
+    // A plain word is more likely a subject of the manual, unless an application or a site has it in its name.
+    let is_name = !typed.contains(' ') && (has_object || !typed.chars().all(char::is_alphabetic));
+    let is_empty =
+        !has_object && !is_name && people.users.is_empty() && places.is_empty() && guides.is_empty();
+    let explain = other(
+        &text::address("/why", &[("name", typed)]),
+        &format!("Explain the host, site, node or request {typed}"),
+        "Why?",
+    );
     let lists = [
         ("/resources", applications.pagination.total, "applications"),
         ("/people", people.pagination.total, "people"),
@@ -82,12 +91,12 @@ async fn results(ctx: &PageContext, typed: &str) -> Result<Markup, Failure> {
         @for (path, total, noun) in lists { @if total as u64 > EACH_MAX {
             (other(&text::address(path, &[("q", typed)]), &format!("All {} {noun}", text::number(total)), "List"))
         } }
-        @if !is_question {
-            (other(&text::address("/why", &[("name", typed)]), &format!("Explain the host, site, node or request {typed}"), "Why?"))
-        }
+        @if is_name { (explain) }
         @for (page, section) in guides {
             @let name = if section.heading == page.title() { section.heading.clone() } else { format!("{}: {}", page.title(), section.heading) };
             (result(&section.address, html! { span.face { "?" } }, &name, "Manual"))
         }
+        @if is_empty { (other(crate::manual::PATH, "Nothing was found. Open the table of contents", "Manual")) }
+        @if !is_name && (is_empty || !typed.contains(' ')) { (explain) }
     })
 }
