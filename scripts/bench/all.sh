@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Runs the benchmarks for the figures in docs/development/benchmarks.md, and continues after a failure.
-# Needs root and a machine without other load. This takes about 55 minutes on two cores. The runs are shorter than the defaults
+# Needs root and a machine without other load. This takes about an hour on two cores. The runs are shorter than the defaults
 # of each script.
 #
 #     all.sh [--programs DIR] [--only PART,PART...] [--out DIR]
 #
 #     --programs DIR   the directory with the programs of a release build (default: build them)
 #     --only LIST      only these parts: edge, bans, uploads, visitor, line, vpn, hardware, raft, apply, served, access, dns, tunnel, failover, traffic,
-#                      reconnect, storm, witness, dashboard, watching, host-loss
+#                      reconnect, storm, witness, dashboard, watching, idle, host-loss
 #     --out DIR        directory for the log of each run, and for result.json (default: target/bench)
 #
 # The last line is one JSON object with the result of each run. Its verdict is "ok", "missed" (a target) or "failed".
@@ -26,7 +26,7 @@ fi
 # shellcheck source=scripts/bench/programs.sh
 source "$bench/programs.sh"
 
-PARTS=(edge bans uploads visitor line vpn hardware raft apply served access dns tunnel failover traffic reconnect storm witness dashboard watching host-loss)
+PARTS=(edge bans uploads visitor line vpn hardware raft apply served access dns tunnel failover traffic reconnect storm witness dashboard watching idle host-loss)
 parts=("${PARTS[@]}") out="$bench/../../target/bench"
 while [[ $# -gt 0 ]]; do
     case "$1" in
@@ -81,12 +81,13 @@ unset NEWT_BIN
 # Runs that mostly wait, or measure only memory, share the machine. Each has its own cluster.
 for part in "${parts[@]}"; do
     case "$part" in
-        edge) start edge 680 edge.sh --rounds 7 --seconds 2 ;;
+        edge) start edge 490 edge.sh --rounds 5 --seconds 2 ;;
         bans) start bans 170 bans.sh ;;
         uploads) start uploads 400 uploads ;;
         visitor) NEWT_BIN="$newt" start visitor 470 visitor.sh --rounds 3 --seconds 2 ;;
         vpn) start vpn 240 visitor.sh vpn ;;
-        line) NEWT_BIN="$newt" start line 560 visitor.sh line --seconds 2 ;;
+        line) NEWT_BIN="$newt" start line 300 visitor.sh line --seconds 2 --delays 20,80 --losses 0,0.01 \
+            --systems container,wireguard,in-process,newt,wireguard-go ;;
         hardware) start hardware 180 hardware.sh --seconds 10 ;;
         raft) start raft 120 raft.sh --rounds 5 --seconds 1 ;;
         apply) start apply 15 apply ;;
@@ -119,6 +120,7 @@ for part in "${parts[@]}"; do
         witness) for count in 0 1000 10000; do start "witness-$count" 40 witness --seconds 15 --resources "$count"; done ;;
         dashboard) start dashboard 150 dashboard.sh --seconds 10 --kills 2 ;;
         watching) start watching 240 watching.sh ;;
+        idle) start idle 150 idle.sh ;;
         host-loss) start host-loss 400 host-loss.sh ;;
     esac
     finish

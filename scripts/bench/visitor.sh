@@ -10,6 +10,8 @@
 set -euo pipefail
 # shellcheck source=scripts/bench/programs.sh
 source "$(dirname "$0")/programs.sh"
+# shellcheck source=scripts/bench/wireguard-go.sh
+source "$(dirname "$0")/wireguard-go.sh"
 
 # The lock file of rathole 0.5.0 does not build with Rust 1.80 or later. Both versions have the same code for TCP and Noise.
 RATHOLE_VERSION=0.4.8

@@ -1,4 +1,4 @@
-//! Compares the throughput and CPU time of tunnels with wireguard-go of Debian, and with no tunnel. Both ends run in network
+//! Compares the throughput and CPU time of tunnels with wireguard-go, and with no tunnel. Both ends run in network
 //! namespaces, and the runs of the systems alternate.
 
 mod comparison;

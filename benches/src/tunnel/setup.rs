@@ -215,7 +215,7 @@ async fn publish_application(
     Ok(Setup { client, node, site, _servers: Vec::from_iter(application), hosts: Owner::Lab(lab) })
 }
 
-/// Starts nginx, which reaches the application through this tunnel.
+/// Starts nginx with its best usual settings, which reaches the application through this tunnel.
 fn start_nginx(system: system::System, start_application: StartApplication<'_>) -> Result<Setup> {
     let hosts = Hosts::new()?;
     // The start of a tunnel waits for this server.
@@ -224,7 +224,7 @@ fn start_nginx(system: system::System, start_application: StartApplication<'_>) 
     let application = start_application(&hosts.site().network)?;
     let proxy = SocketAddr::new(hosts.node().address, 443);
     let service = SocketAddr::new(tunnel.far_end.ip(), APPLICATION_PORT);
-    let nginx = servers::start_nginx(&host_in(&hosts.node().network), proxy, service)?;
+    let nginx = servers::start_tuned_nginx(&host_in(&hosts.node().network), proxy, service, None)?;
     let mut ends = tunnel.pids().into_iter();
     Ok(Setup {
         client: Client { host: host_in(&hosts.visitor().network), proxy, cookie: None },

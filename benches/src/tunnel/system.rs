@@ -36,7 +36,7 @@ pub(super) enum System {
     Pangolin,
     /// This product, with the in-process TCP of the connector
     InProcess,
-    /// wireguard-go of Debian at both ends
+    /// The wireguard-go in $WIREGUARD_GO_BIN, or else Debian's, at both ends
     WireguardGo,
     /// No tunnel: TCP over the same interfaces
     Plain,
@@ -135,7 +135,8 @@ impl RunningSystem {
     }
 
     fn start_wireguard_go(&mut self, plug: &VirtualHost, interface: &str) -> Result<()> {
-        let mut command = tool("wireguard-go");
+        let mut command =
+            std::env::var_os("WIREGUARD_GO_BIN").map_or_else(|| tool("wireguard-go"), Command::new);
         command.args(["--foreground", interface]).env("LOG_LEVEL", "error");
         self.spawn(plug, interface, command)
             .context("is wireguard-go installed? (Debian: apt-get install wireguard-go)")
