@@ -9,7 +9,7 @@ use crate::Moment;
 /// Largest manifest, in bytes.
 pub const MANIFEST_MAX: usize = 8 * 1024 * 1024;
 
-/// The domains, records, sites and resources of an organisation, in the format of `docs/configuration-files.md`. Secrets are
+/// The domains, records, sites and resources of an organisation, in the format of `/manual/configuration-files`. Secrets are
 /// `{"value": SECRET}`, or `"stored"` to keep the current one.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]

@@ -105,7 +105,7 @@ fn make_optional(schema: &mut Value) {
     keywords.get_mut("additionalProperties").into_iter().for_each(make_optional);
 }
 
-/// Settings of any kind, or changes of them. docs/settings.md lists the fields of each kind.
+/// Settings of any kind, or changes of them. `/manual/settings` lists the fields of each kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct AnySettings(#[serde(deserialize_with = "crate::unique_keys::object")] pub Map<String, Value>);
