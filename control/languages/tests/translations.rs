@@ -90,22 +90,23 @@ fn texts() -> BTreeMap<String, Text> {
     texts
 }
 
-/// Returns the literals of some code that start like a sentence: with a capitalised word and another word. Logs and the reasons
-/// of changes start in lower case, or with `OpenID`.
+/// Returns the literals outside the macros that start like a sentence: with a capitalised word and another word. Logs and the reasons
+/// of changes start in lower case.
 fn sentences(code: &str) -> impl Iterator<Item = String> {
     code.match_indices('"').filter_map(|(at, _)| {
+        let is_translated =
+            ["tr!(", "tr_html!(", "tr_count!("].iter().any(|name| code[..at].trim_end().ends_with(name));
         let (text, _) = literal(&code[at..])?;
         let mut words = text.split(' ');
-        let first = words.next()?;
+        let first = words.next()?.trim_end_matches(',');
         let second = words.next()?.trim_end_matches(['.', ',', ':']);
         let is_word = |word: &str| {
             !word.is_empty() && word.chars().all(|letter| letter.is_alphabetic() || letter == '\'')
         };
-        let is_sentence = first.starts_with(char::is_uppercase)
-            && !first.ends_with("ID")
-            && is_word(first)
-            && is_word(second);
-        is_sentence.then_some(text)
+        let is_capitalised =
+            first.starts_with(char::is_uppercase) && first.matches(char::is_uppercase).count() == 1;
+        let is_sentence = is_capitalised && is_word(first) && is_word(second);
+        (is_sentence && !is_translated).then_some(text)
     })
 }
 
@@ -113,13 +114,13 @@ fn sentences(code: &str) -> impl Iterator<Item = String> {
 #[test]
 fn handlers_have_no_sentence_outside_the_template() {
     assert_eq!(
-        Vec::from_iter(sentences(r#"f("Try again.", "signed in", "Firefox", "Basic realm=x")"#)),
+        Vec::from_iter(sentences(
+            r#"f("Try again.", tr!("Sign in"), "signed in", "Firefox", "Basic realm=x")"#
+        )),
         ["Try again."]
     );
     let texts = texts();
-    let is_known = |sentence: &String| {
-        texts.contains_key(sentence) || texts.values().any(|text| text.plural.as_ref() == Some(sentence))
-    };
+    let is_plural = |sentence: &String| texts.values().any(|text| text.plural.as_ref() == Some(sentence));
     for path in HANDLERS.into_iter().flat_map(|folder| files(Path::new(folder))) {
         if ENGLISH_FILES.iter().any(|name| path.ends_with(name)) {
             continue;
@@ -129,7 +130,7 @@ fn handlers_have_no_sentence_outside_the_template() {
         let code: String =
             code.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")).collect();
         assert_eq!(
-            sentences(&code).find(|sentence| !is_known(sentence)),
+            sentences(&code).find(|sentence| !is_plural(sentence)),
             None,
             "{} lacks tr!",
             path.display()

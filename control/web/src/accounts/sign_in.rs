@@ -238,7 +238,7 @@ impl AccountPages {
             let proof = control_host(&state).map(|host| {
                 self.proofs.sign(proof_scope(host), &Visit::User(proved), clock::now() + PROOF_LIFETIME)
             });
-            return ask_code(destination, proof.unwrap_or_default(), None);
+            return ask_code(&state, request, destination, proof.unwrap_or_default(), None);
         }
         match self.open_session(request, proved, second_factor, destination).await {
             Ok(response) => response,
@@ -267,7 +267,7 @@ impl AccountPages {
                 Some(tr!("That took too long. Enter your password again.")),
             );
         };
-        let again = |error: &str| ask_code(destination, proof.to_owned(), Some(error));
+        let again = |error: &str| ask_code(&state, request, destination, proof.to_owned(), Some(error));
         let factor = match self.second_factor(&state, proved.user, request) {
             Ok(factor) => factor,
             Err(error) => return again(&error),
@@ -334,10 +334,18 @@ pub(super) fn proof_scope(control_host: &HostName) -> Scope<'_> {
     Scope { host: control_host, resource: ResourceId(0), browser: None }
 }
 
-fn ask_code(destination: Option<&Destination>, proof: String, error: Option<&str>) -> Response<String> {
+/// Returns the form for the code. A password alone does not show its reader the names of applications, because it might be stolen.
+fn ask_code(
+    state: &ClusterState,
+    request: &PageRequest,
+    destination: Option<&Destination>,
+    proof: String,
+    error: Option<&str>,
+) -> Response<String> {
     let mut hidden = Destination::fields(destination);
     hidden.push(("proof", proof));
-    let page = account::SecondFactor { action: SIGN_IN_CODE, hidden: &hidden, error }.page();
+    let goal = Destination::goal(destination, state, request.login.as_ref());
+    let page = account::SecondFactor { goal, action: SIGN_IN_CODE, hidden: &hidden, error }.page();
     let status = if error.is_some() { StatusCode::UNAUTHORIZED } else { StatusCode::OK };
     html(status, page)
 }

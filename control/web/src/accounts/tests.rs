@@ -79,6 +79,8 @@ async fn the_messages_of_the_handlers_are_translated() {
         .await;
     let signed_in = browser.send("POST /sign-in email=ada@example.com&password=correct-horse").await;
     browser.cookie = format!("{}={}", cookies::LOGIN, signed_in.cookie());
+    let without_access = browser.send(&format!("GET /sign-in?fresh=1&host={HOST}")).await.text;
+    assert!(without_access.contains(HOST) && !without_access.contains("Wiki"), "{without_access}");
     browser
         .check(&[
             (200, "GET /applications"),

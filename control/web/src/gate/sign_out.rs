@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use form_urlencoded::Serializer;
 use http::{Method, Request, Response, StatusCode};
-use pangolin_edge::{PageReader, SessionState, Visit, Visitor};
+use pangolin_core::{access::Pass, model::access::includes_guest};
+use pangolin_edge::{Gate as _, PageReader, SessionState, Visit, Visitor};
 use pangolin_languages::tr;
 
 use super::{
@@ -54,10 +55,8 @@ impl NodeGate {
                 .finish();
             return see_other(&format!("https://{host}{port}/sign-out?{query}"), None);
         }
-        let reader = match visit {
-            None | Some(Visit::BanPass) => PageReader::Stranger,
-            Some(_) => PageReader::Authorised,
-        };
+        let has_access = visit.as_ref().is_some_and(|visit| self.is_current(visitor, visit));
+        let reader = if has_access { PageReader::Authorised } else { PageReader::Stranger };
         let application = visited(&state, visitor, reader);
         let name = application.name();
         let page = |title: &str, text, button| {
@@ -83,5 +82,23 @@ impl NodeGate {
             page(&unfinished, text, None)
         };
         with_cookies(response, is_post.then(|| cookies::write(cookies::VISIT, "", Some(0))))
+    }
+
+    /// Returns whether the PIN, password, link or code behind a cookie still gives access. The cookie can outlast it.
+    fn is_current(&self, visitor: &Visitor<'_>, visit: &Visit) -> bool {
+        let settings = &visitor.access.settings;
+        match visit {
+            Visit::Pin(generation) => settings.pin.as_ref().is_some_and(|pin| pin.generation == *generation),
+            Visit::Password(generation) => {
+                settings.password.as_ref().is_some_and(|password| password.generation == *generation)
+            }
+            Visit::Link(id) => {
+                matches!(self.link(visitor.resource, id), Pass::Known { until, .. } if until.is_none_or(|until| until > clock::now()))
+            }
+            Visit::Guest(email) => {
+                includes_guest(visitor.access.guests.iter(), email) && !self.is_suspended(email)
+            }
+            Visit::User(_) | Visit::Basic { .. } | Visit::BanPass => false,
+        }
     }
 }

@@ -117,6 +117,9 @@ async fn pages_are_translated_and_name_the_application_only_to_visitors_with_acc
         assert_eq!(page.contains("Wiki"), is_named, "{path}: {page}");
         assert_translated(&page, &[HOST, "Wiki"]);
     }
+    lab.set_pin("483920").await;
+    let page = lab.ask(Method::GET, sign_out::SIGN_OUT_PATH, ORIGIN, (entered.cookie(), "")).await;
+    assert!(!page.text.contains("Wiki"), "a new PIN has ended this visit: {}", page.text);
     for (reader, name) in [(PageReader::Stranger, None), (PageReader::Authorised, Some("Wiki".to_owned()))] {
         assert_eq!(
             lab.gate.audience(Some(lab.resource), "", reader).application.map(|known| known.name),

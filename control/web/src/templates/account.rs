@@ -193,6 +193,8 @@ impl ResetPassword<'_> {
 /// Asks for a code of the authenticator app.
 #[derive(Clone, Copy, Debug)]
 pub struct SecondFactor<'a> {
+    /// What the visitor wants to open.
+    pub goal: Goal<'a>,
     /// Where the form is sent.
     pub action: &'a str,
     /// Its hidden fields.
@@ -206,7 +208,7 @@ impl SecondFactor<'_> {
     #[must_use]
     pub fn page(&self) -> String {
         let content = html! {
-            h1 { (tr!("Enter your code")) }
+            (self.goal.heading(tr!("Enter your code")))
             p { (tr!("Open your authenticator app, and enter the code that it shows for this account.")) }
             form method="post" action=(self.action) {
                 (hidden(self.hidden))
@@ -366,7 +368,7 @@ mod tests {
             [
                 sign_in.page(),
                 ResetPassword { action: evil }.page(),
-                SecondFactor { action: evil, hidden, error }.page(),
+                SecondFactor { goal: Goal::Service(application), action: evil, hidden, error }.page(),
                 use_passkey(&passkey, Goal::Service(application), hidden),
                 former_passkey(&passkey, hidden),
                 replace_passkey(evil, evil, hidden),

@@ -41,7 +41,7 @@ pub struct ResourceSpec {
     #[schemars(extend("x-restore" = "earlier"))]
     #[schemars(title = "Short name", extend("x-group" = "names", "x-sign-in" = true, "x-value" = "NAME"))]
     pub nice_id: Option<Slug>,
-    /// Display name, for lists. The host name stays the same.
+    /// Display name, for lists and the pages of visitors with access. The host name stays the same.
     #[schemars(extend("x-restore" = "earlier"))]
     pub name: String,
     /// The picture in the dashboard and in people's list of applications. `auto`: its own icon, or one that fits the display name.
