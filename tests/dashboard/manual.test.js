@@ -28,6 +28,9 @@ test('the search answers a question', async () => {
   await page.locator('.results a').first().click();
   await page.waitForURL(/\/manual\/limits#/);
   assert.match(await page.innerText(':target + div'), /no limit for its size/);
+  await visit(page, '/search?q=upload');
+  assert.match(await page.locator('.results a').last().innerText(), /Explain the host/);
+  assert.match(await visit(page, '/search?q=zebra marmalade'), /Nothing was found/);
 });
 
 test('each guide has its pictures, and fits on a phone', async () => {

@@ -1,22 +1,27 @@
 //! Ranks the sections of the manual for some words or a question, with BM25: rare words count most, and short sections more than
 //! long ones. A word counts more in a heading, and in the line of the table of contents that leads to the section.
+//! An everyday word also finds the term of the manual, such as "node" for "server".
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pangolin_core::values::sort;
 
-use super::{CONTENTS, Page};
+use super::{CONTENTS, Page, synonyms::SYNONYMS};
 
 /// Most sections for one search.
 const FOUND_MAX: usize = 6;
+/// Most of them from one page, so that one wrong guide does not fill the list.
+const OF_PAGE_MAX: usize = 2;
 /// Further words of a search are ignored.
 const WORDS_MAX: usize = 16;
 
 /// The weights of a word in each place. However often it is in the text, that adds less than `IN_TEXT`.
 const IN_HEADING: f32 = 1.5;
-const IN_CONTENTS: f32 = 1.8;
+const IN_CONTENTS: f32 = 2.5;
 const IN_TITLE: f32 = 0.6;
 const IN_TEXT: f32 = 2.0;
+/// The share of its weight that a synonym has.
+const AS_SYNONYM: f32 = 0.8;
 /// The usual number of words in a section.
 const USUAL_LENGTH: f32 = 90.0;
 
@@ -73,28 +78,53 @@ impl Index {
         }
     }
 
-    /// Returns the best sections. Each has at least half of the words.
+    /// Returns the best sections. Each has at least a third of the words.
     pub(super) fn find(&self, typed: &str) -> Vec<Position> {
         let typed: BTreeSet<String> = stems(typed).take(WORDS_MAX).collect();
         let mut scores: BTreeMap<Position, (f32, usize)> = BTreeMap::new();
-        for sections in typed.iter().filter_map(|stem| self.sections_with(stem)) {
-            let rarity = (self.section_count as f32 / sections.len() as f32).ln_1p();
-            for (position, weight) in sections {
-                let (score, matches) = scores.entry(*position).or_default();
-                (*score, *matches) = (*score + rarity * weight, *matches + 1);
-            }
+        for (position, added) in typed.iter().flat_map(|stem| self.scores(stem)) {
+            let (score, matches) = scores.entry(position).or_default();
+            *score += added;
+            *matches += 1;
         }
         let mut found: Vec<_> =
-            scores.into_iter().filter(|(_, (_, matches))| 2 * matches >= typed.len()).collect();
+            scores.into_iter().filter(|(_, (_, matches))| 3 * matches >= typed.len()).collect();
         // The bits of positive numbers have the same order as the numbers.
         sort::by_key(&mut found, |(_, (score, matches))| !(score * *matches as f32).to_bits());
-        found.into_iter().take(FOUND_MAX).map(|(position, _)| position).collect()
+        let mut counts: BTreeMap<usize, usize> = BTreeMap::new();
+        let has_room = |(page, _): &Position| {
+            let count = counts.entry(*page).or_default();
+            *count += 1;
+            *count <= OF_PAGE_MAX
+        };
+        found.into_iter().map(|(position, _)| position).filter(has_room).take(FOUND_MAX).collect()
+    }
+
+    /// Returns what a word adds to each section that has it or a synonym. The best of these counts.
+    fn scores(&self, stem: &str) -> BTreeMap<Position, f32> {
+        let rows = SYNONYMS.iter().filter(|(typed, _)| stems(typed).any(|known| known == stem));
+        let mut words: Vec<(String, f32)> =
+            rows.flat_map(|(_, terms)| stems(terms)).map(|term| (term, AS_SYNONYM)).collect();
+        let own = if words.is_empty() { self.completed(stem) } else { stem };
+        words.push((own.to_owned(), 1.0));
+        let mut scores: BTreeMap<Position, f32> = BTreeMap::new();
+        for (word, share) in words {
+            let Some(sections) = self.weights.get(&word) else { continue };
+            let rarity = (self.section_count as f32 / sections.len() as f32).ln_1p();
+            for (position, weight) in sections {
+                let score = scores.entry(*position).or_default();
+                *score = score.max(share * rarity * weight);
+            }
+        }
+        scores
     }
 
     /// A word that is not complete yet stands for the first stem that starts with it.
-    fn sections_with(&self, stem: &str) -> Option<&BTreeMap<Position, f32>> {
-        let (known, sections) = self.weights.range(stem.to_owned()..).next()?;
-        known.starts_with(stem).then_some(sections)
+    fn completed<'a>(&'a self, stem: &'a str) -> &'a str {
+        match self.weights.range(stem.to_owned()..).next() {
+            Some((known, _)) if known.starts_with(stem) => known,
+            _ => stem,
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 mod finding;
 pub(super) mod guides;
 mod markdown;
+mod synonyms;
 
 use std::sync::OnceLock;
 

@@ -85,6 +85,12 @@ fn questions_find_their_answer() {
         ("Where are the logs?", "troubleshooting"),
         ("node is down", "nodes#when-nodes-fail"),
         ("locked out", "people#a-password-is-forgotten"),
+        ("put home server app on the internet", "publishing#publish-a-web-application"),
+        ("certificate not issued", "certificates#check-the-state-of-a-certificate"),
+        ("email when something goes down", "alerts#add-a-channel"),
+        ("who changed a setting", "troubleshooting#recent-changes-and-decisions"),
+        ("replace broken VPS", "nodes#replace-a-node"),
+        ("upgrade the agent", "connectors#upgrade-a-connector"),
     ] {
         let found: Vec<&str> =
             MANUAL.find(typed).take(3).map(|(_, section)| section.address.as_str()).collect();

@@ -97,6 +97,6 @@ async fn results(ctx: &PageContext, typed: &str) -> Result<Markup, Failure> {
             (result(&section.address, html! { span.face { "?" } }, &name, "Manual"))
         }
         @if is_empty { (other(crate::manual::PATH, "Nothing was found. Open the table of contents", "Manual")) }
-        @if !is_name && (is_empty || !typed.contains(' ')) { (explain) }
+        @if !is_name && !typed.contains(' ') { (explain) }
     })
 }

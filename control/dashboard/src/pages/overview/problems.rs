@@ -217,7 +217,9 @@ fn group_sign(ctx: &PageContext, first: &Problem, group: &[Problem]) -> Markup {
 
 /// Links to the section of the manual about a problem.
 fn guide(problem: &Problem) -> Markup {
-    html! { a.button href=(crate::manual::guides::for_problem(&problem.kind)) { "Help" span.hidden { " with " (problem.subject.name) } } }
+    html! { a.button href=(crate::manual::guides::for_problem(&problem.kind)) {
+        "Help" @if !problem.subject.name.is_empty() { span.hidden { " with " (problem.subject.name) } }
+    } }
 }
 
 /// Says in words what the shape of the sign shows.
