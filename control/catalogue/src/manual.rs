@@ -17,7 +17,7 @@ fn section(entry: &Entry) -> String {
         Scheme::Tcp => ("tcp", " --public"),
     };
     let basis =
-        entry.tested.as_ref().map_or("Only read".to_owned(), |version| format!("Tested with {version}"));
+        entry.tested.as_ref().map_or("Not tested".to_owned(), |version| format!("Tested with {version}"));
     let mut introduction = vec![format!("{basis} ([manual]({manual})).")];
     introduction.extend(entry.host_header.iter().map(|host| format!("`--app` sets `--host-header {host}`.")));
     introduction.extend(entry.proxy_protocol.map(|version| {

@@ -42,6 +42,7 @@ use pangolin_core::{
 };
 use pangolin_edge::Edge;
 use pangolin_host::task;
+use pangolin_peer::PeerError;
 use pangolin_peer::Service;
 use pangolin_storage::postgres::Postgres;
 use pangolin_wire::{
@@ -213,7 +214,13 @@ impl ApiBackend {
         match timeout(PROBLEMS_TIMEOUT, self.send_to_leader(&AdminRequest::Problems)).await {
             Ok(Ok(AdminResponse::Problems(overview))) => Ok(overview),
             Ok(Ok(_)) => Err(anyhow!("the leader is changing")),
-            Ok(Err(error)) => Err(with_cause(failed("did not send its problems"), error)),
+            Ok(Err(error)) => Err(match error.downcast_ref() {
+                // The text of this error has the number of the node, which people don't know.
+                Some(PeerError::Unreachable { reason, .. }) => {
+                    anyhow!(failed(&format!("can't be reached: {reason}")))
+                }
+                _ => with_cause(failed("did not send its problems"), error),
+            }),
             Err(_) => Err(anyhow!(failed("did not respond"))),
         }
     }

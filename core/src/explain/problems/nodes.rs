@@ -103,8 +103,8 @@ pub(super) fn quorum(situation: &Situation) -> Vec<ClusterProblem> {
         false => (
             format!("only {up} of {voters} voters respond, and {} are necessary", voters / 2 + 1),
             format!(
-                "Start or reconnect {}. Services stay available in the meantime. If the hosts are lost, see `pangolinctl \
-                 recover --help`.",
+                "Start or reconnect {}. Applications stay available in the meantime, but those with a sign-in only for a \
+                 limited time. If the hosts are lost, see `pangolinctl recover --help`.",
                 situation.names_of(missing)
             ),
         ),
@@ -126,7 +126,8 @@ fn cut_off_from_majority(situation: &Situation, others: Vec<NodeId>) -> ClusterP
         ),
         format!(
             "Run `pangolinctl status` on one of them. If it shows a leader, repair the network of {name}. Otherwise, start or \
-             reconnect {others}. Services stay available in the meantime. If the hosts are lost, see `pangolinctl recover --help`."
+             reconnect {others}. Applications stay available in the meantime, but those with a sign-in only for a limited time. If \
+             the hosts are lost, see `pangolinctl recover --help`."
         ),
     );
     ClusterProblem::warning(ProblemKind::Quorum, "cluster", Subject::cluster(), texts).critical_if(true)
