@@ -15,6 +15,7 @@ GROUPS = {
         "wireguard": f"{OWN}, only WireGuard",
         "ssh": "nginx, ssh -R",
         "rathole": "nginx, rathole",
+        "wireguard-go": "nginx, wireguard-go",
     },
     "With a sign-in": {
         "connector": OWN,
