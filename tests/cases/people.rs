@@ -33,8 +33,7 @@ async fn the_control_host_shows_applications_and_signs_people_out() {
             .browser
             .send("POST", &format!("{control}/account/name"), &format!("name=A{character}b"))
             .await;
-        let expected =
-            if is_changed { "Your name was changed" } else { "remove the invisible character U+202" };
+        let expected = if is_changed { "Your name was changed" } else { "contains an invisible character" };
         assert!(page.text.contains(expected), "{page:?}");
     }
 

@@ -14,7 +14,7 @@ const SOURCES: [&str; 2] = ["../web/src", "../languages/src/mails.rs"];
 /// The code that chooses the messages of pages.
 const HANDLERS: [&str; 2] = ["../web/src/accounts", "../web/src/gate"];
 /// The files there whose sentences no visitor reads: they are for the dashboard, identity providers or tests, or stored in sessions.
-const ENGLISH_FILES: [&str; 5] = ["confirmation.rs", "provider_logout.rs", "device.rs", "lab.rs", "tests.rs"];
+const ENGLISH_FILES: [&str; 4] = ["confirmation.rs", "provider_logout.rs", "device.rs", "tests.rs"];
 /// The edge has no translations. Its pages are translated when they are rendered, so all sentences in this file count.
 const EDGE_PAGES: &str = "../../layers/edge/src/page.rs";
 const HEADER: &str = r#"# The English texts. To start a language, copy this file to TAG.po, and fill in the header and the translations.
@@ -122,7 +122,9 @@ fn handlers_have_no_sentence_outside_the_template() {
     let texts = texts();
     let is_plural = |sentence: &String| texts.values().any(|text| text.plural.as_ref() == Some(sentence));
     for path in HANDLERS.into_iter().flat_map(|folder| files(Path::new(folder))) {
-        if ENGLISH_FILES.iter().any(|name| path.ends_with(name)) {
+        if ENGLISH_FILES.iter().any(|name| path.ends_with(name))
+            || path.iter().any(|folder| folder == "tests")
+        {
             continue;
         }
         let code = fs::read_to_string(&path).expect("a file");

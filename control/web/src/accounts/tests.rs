@@ -9,7 +9,7 @@ use pangolin_languages::made_up;
 
 use super::*;
 use crate::{
-    gate::lab::{HOST, Lab, Page},
+    gate::tests::lab::{HOST, Lab, Page},
     templates::made_up::assert_translated,
 };
 

@@ -8,8 +8,6 @@ mod counters;
 pub(crate) mod failures;
 mod guests;
 mod idle;
-#[cfg(test)]
-pub(crate) mod lab;
 mod links;
 mod next_person;
 pub(crate) mod passwords;
@@ -18,7 +16,7 @@ pub mod response;
 mod sign_in;
 mod sign_out;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub mod users;
 pub(crate) mod visit;
 

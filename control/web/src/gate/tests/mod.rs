@@ -1,5 +1,7 @@
 //! Tests the access control of the only node of a cluster, without the edge.
 
+pub(crate) mod lab;
+
 use pangolin_core::{
     Body,
     model::{
@@ -11,10 +13,8 @@ use pangolin_core::{
 use pangolin_languages::made_up;
 use pangolin_test_support::HANG_LIMIT;
 
-use super::{
-    lab::{HOST, Lab},
-    *,
-};
+use self::lab::{HOST, Lab};
+use super::*;
 use crate::templates::made_up::assert_translated;
 
 const LINK: &str = "aaaaaaaaaaaaaaa.0123456789012345678901234567890123456789";

@@ -23,7 +23,7 @@ use pangolin_raft::{Proposal, RaftConfig};
 use pangolin_test_support::HANG_LIMIT;
 use tokio::{runtime::Handle, time::timeout};
 
-use super::*;
+use crate::gate::*;
 
 pub(crate) const HOST: &str = "wiki.lab.example";
 
