@@ -1,4 +1,4 @@
-# Turns a tag such as v0.7.0 into a release of this repository. See docs/downloads.md.
+# Turns a tag such as v0.8.0 into a release of this repository. See docs/downloads.md.
 name: Release
 
 on:

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints the notes of a release, which are its section of CHANGELOG.md. Fails unless the tag, Cargo.toml and CHANGELOG.md name the same version.
 #
-#     notes.sh TAG     such as v0.7.0
+#     notes.sh TAG     such as v0.8.0
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 

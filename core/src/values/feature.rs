@@ -44,8 +44,11 @@ pub const SIXTH: FeatureLevel = FeatureLevel(6);
 /// The level of version 0.7.
 pub const SEVENTH: FeatureLevel = FeatureLevel(7);
 
+/// The level of version 0.8.
+pub const EIGHTH: FeatureLevel = FeatureLevel(8);
+
 /// The highest level that this version supports.
-pub const NEWEST: FeatureLevel = SEVENTH;
+pub const NEWEST: FeatureLevel = EIGHTH;
 
 /// The feature level is higher than this version supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -52,7 +52,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: connector
-          image: registry.example.com/pangolin-connector:0.7.0
+          image: registry.example.com/pangolin-connector:0.8.0
           envFrom:
             - secretRef:
                 name: pangolin-connector
