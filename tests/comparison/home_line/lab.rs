@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::{
     application::{self, ECHO_PORT, HTTP_PORT},
     client::Client,
-    line::{Dropped, Line},
+    line::{Dropped, Line, UPLINK},
     path::{Path, has_http_streams},
     reverse_proxy,
     site::HomeSite,
@@ -35,6 +35,7 @@ use crate::{
 /// Names of hosts.
 pub(super) const CADDY: &str = "caddy";
 pub(super) const DISTANT_VISITOR: &str = "distant-visitor";
+pub(super) const BACKUP_SERVER: &str = "backup-server";
 const VISITOR: &str = "visitor";
 /// The position of the node that joins only in [`Lab::add_fourth_node`], and its region. The other nodes have none.
 pub(super) const FOURTH_NODE: usize = 3;
@@ -72,7 +73,8 @@ impl Lab {
             return None;
         }
         let began = Instant::now();
-        let mut names = vec!["n1", "n2", "n3", "n4", VISITOR, DISTANT_VISITOR, CADDY, Path::Direct.name()];
+        let mut names =
+            vec!["n1", "n2", "n3", "n4", VISITOR, DISTANT_VISITOR, CADDY, BACKUP_SERVER, Path::Direct.name()];
         names.extend(Path::THROUGH_CLUSTER.map(Path::name));
         let network = VirtualNetwork::new(&Vec::from_iter(names.into_iter().map(str::to_owned)));
         let network = network.expect("a network");
@@ -175,10 +177,13 @@ impl Lab {
     }
 
     pub(super) fn drop_packets(&self, dropped: Dropped) {
-        self.direct.drop_packets(dropped);
-        for site in &self.sites {
-            site.line.drop_packets(dropped);
+        for line in self.lines() {
+            line.drop_packets(dropped);
         }
+    }
+
+    pub(super) fn lines(&self) -> impl Iterator<Item = &Line> {
+        std::iter::once(&self.direct).chain(self.sites.iter().map(|site| &site.line))
     }
 
     pub(super) fn change_addresses(&mut self) {
@@ -225,7 +230,7 @@ impl Drop for Lab {
 fn start_line(network: &VirtualNetwork, path: Path, options: LabOptions) -> Line {
     let line = Line::new(network, path);
     if !options.has_fast_lines {
-        line.limit_uplink();
+        line.limit_uplink(UPLINK);
     }
     if let Some(timeout) = options.nat_timeout {
         line.set_nat_timeout(timeout);

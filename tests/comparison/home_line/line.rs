@@ -25,17 +25,19 @@ use crate::{
 
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 /// The uplink of a slow DSL line, in the notation of `tc`.
-const UPLINK: &str = "tbf rate 2mbit burst 4k latency 100ms";
+pub(super) const UPLINK: &str = "tbf rate 2mbit burst 4k latency 100ms";
 const ROUTER_ADDRESS: &str = "192.168.1.1";
 const HOST_ADDRESS: &str = "192.168.1.2";
 /// Distance from a public address to the next one of its line. The test network has fewer hosts.
 const ADDRESS_STEP: u32 = 50;
 
-/// The packets that a router drops in both directions, without an error message.
+/// The packets that a router drops in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dropped {
     Nothing,
     All,
+    /// The router responds with TCP resets and ICMP errors. In the other cases, it sends no error message.
+    AllWithErrors,
     Tcp,
     Udp,
 }
@@ -46,7 +48,7 @@ pub(super) struct Line {
     /// The current public address.
     pub(super) address: Ipv4Addr,
     router: Network,
-    _delay: Wire,
+    delay: Wire,
 }
 
 impl Line {
@@ -56,19 +58,30 @@ impl Line {
         let router = network.plugs[position].network.clone();
         let IpAddr::V4(address) = network.plugs[position].address else { panic!("no IPv4 address") };
         let delay = network.wire(position).expect("a wire");
-        delay.set_quality(Quality { delay: ROUND_TRIP / 2, ..Quality::default() });
 
         let host = with_only_loopback().expect("a network");
         link([(&router, "lan", ROUTER_ADDRESS), (&host, "eth0", HOST_ADDRESS)]);
         ip(&host, &format!("route add default via {ROUTER_ADDRESS}\n"));
         set_kernel_option(&router, "ipv4/ip_forward", 1);
         nft(&router, &router_rules(path));
-        Self { host, address, router, _delay: delay }
+        let line = Self { host, address, router, delay };
+        line.set_round_trip(ROUND_TRIP);
+        line
     }
 
-    pub(super) fn limit_uplink(&self) {
+    pub(super) fn set_round_trip(&self, round_trip: Duration) {
+        self.delay.set_quality(Quality { delay: round_trip / 2, ..Quality::default() });
+    }
+
+    /// Lets the host use Reno for its connections to an address. Unlike BBR, Reno fills every queue.
+    pub(super) fn use_reno_for(&self, address: IpAddr) {
+        ip(&self.host, &format!("route add {address} via {ROUTER_ADDRESS} congctl lock reno\n"));
+    }
+
+    /// Sets the queue of the uplink, in the notation of `tc`.
+    pub(super) fn limit_uplink(&self, queue: &str) {
         let mut command = tool("tc");
-        command.args(["qdisc", "replace", "dev", "eth0", "root"]).args(UPLINK.split(' '));
+        command.args(["qdisc", "replace", "dev", "eth0", "root"]).args(queue.split(' '));
         self.router.enter(&mut command);
         run(command, "", HANG_LIMIT).expect("tc runs").ok("tc").expect("a limit");
     }
@@ -84,6 +97,9 @@ impl Line {
         let rule = match dropped {
             Dropped::Nothing => "accept",
             Dropped::All => "drop",
+            Dropped::AllWithErrors => {
+                "ip protocol tcp reject with tcp reset; add rule ip router fault reject with icmp type net-unreachable"
+            }
             Dropped::Tcp => "ip protocol tcp drop",
             Dropped::Udp => "ip protocol udp drop",
         };

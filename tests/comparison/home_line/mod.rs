@@ -26,6 +26,7 @@ mod results;
 mod reverse_proxy;
 mod routers;
 mod site;
+mod slow_line;
 mod verdict;
 
 use tokio::time::sleep;

@@ -1,4 +1,5 @@
-//! What routers do to a working line: they get a new address, forget idle connections, or drop one protocol.
+//! What routers do to a working line: they get a new address, forget idle connections, drop one protocol, or reset
+//! connections.
 
 use std::time::Duration;
 
@@ -121,4 +122,27 @@ async fn requests_continue_while_tcp_is_dropped() {
 #[ignore = "measures durations"]
 async fn requests_continue_while_udp_is_dropped() {
     compare_without(Dropped::Udp, &Path::THROUGH_CLUSTER).await;
+}
+
+/// The resets end direct connections, so only the paths through the cluster have visitors.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
+async fn nothing_fails_while_the_router_resets_connections_for_20_seconds() {
+    let Some(lab) = Lab::start(LabOptions::default()).await else { return };
+    let mut clients = lab.clients();
+    clients.retain(|client| client.path != Path::Direct);
+    let mut load = Load::new("resets and ICMP errors for 20 s, after about 3 s");
+    load.open_sessions(&clients, 1).await;
+    load.start_typing();
+    load.start_events(&clients);
+    load.request_steadily(&clients);
+    load.start_downloads(&clients, 1).await;
+    sleep(2 * SECOND).await;
+    lab.drop_packets_for(Dropped::AllWithErrors, 20 * SECOND).await;
+    // A download must need more than the bytes that were in the buffers of the node.
+    sleep(10 * SECOND).await;
+
+    let mut verdict = Verdict::default();
+    verdict.require_success(&load.finish().await);
+    verdict.conclude();
 }
