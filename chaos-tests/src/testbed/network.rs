@@ -101,11 +101,7 @@ impl VirtualNetwork {
     /// # Errors
     /// `nft` fails.
     pub fn dropped(&self, table: &str) -> Result<u64> {
-        let mut command = tool("nft");
-        command.args(["-j", "list", "table", "bridge", table]);
-        self.bridge.enter(&mut command);
-        let listed = process::run(command, "", TOOL_TIMEOUT)?.ok("nft list")?;
-        filter::dropped(&listed.stdout)
+        sum_counters(&self.bridge, "bridge", table)
     }
 
     /// Inserts a wire between a host and the bridge.
@@ -202,6 +198,15 @@ pub(super) fn nft(network: &Network, batch: &str) -> Result<()> {
     command.args(["-f", "-"]);
     network.enter(&mut command);
     process::run(command, batch, TOOL_TIMEOUT)?.ok("nft").map(|_| ())
+}
+
+/// Returns the number of packets that the counters in a table of nftables have counted.
+pub(super) fn sum_counters(network: &Network, family: &str, table: &str) -> Result<u64> {
+    let mut command = tool("nft");
+    command.args(["-j", "list", "table", family, table]);
+    network.enter(&mut command);
+    let listed = process::run(command, "", TOOL_TIMEOUT)?.ok("nft list")?;
+    filter::dropped(&listed.stdout)
 }
 
 /// Runs commands of `ip` in a network, one for each line.

@@ -2,6 +2,7 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
+    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -32,7 +33,7 @@ use crate::{
 /// The documented ports.
 const PORTS: Ports = Ports { https: 443, http: 80, dns: 53, peers: 7420, tunnel: 51820 };
 const ZONE: &str = "demo.test";
-/// The name of each site, and the label of its application.
+/// The names of the first sites, and the labels of their applications. Further sites have numbers.
 const SITES: [(&str, &str); 2] = [("home", "web"), ("office", "wiki")];
 /// Time limit for [`RoutedBed::visit`].
 const VISIT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -70,7 +71,7 @@ impl Layout {
 #[derive(Clone, Debug)]
 pub struct RoutedOptions {
     pub layout: Layout,
-    /// The connectors of at most two sites: `home` publishes `web.demo.test`, and `office` publishes `wiki.demo.test`.
+    /// The connectors of the sites: `home` publishes `web.demo.test`, and `office` publishes `wiki.demo.test`.
     pub sites: Vec<Connector>,
     /// Whether the cluster gets [`Family::floating_address`] of both families, with the driver `link`.
     pub floating: bool,
@@ -146,12 +147,14 @@ impl RoutedBed {
 
     async fn add_site(&mut self, connector: &Connector) -> Result<()> {
         let position = self.sites.len();
-        let (name, label) = SITES[position];
+        let numbered = format!("site{}", position + 1);
+        let (name, label) = SITES.get(position).copied().unwrap_or((&numbered, &numbered));
         let mut host = match connector {
             Connector::Newt(_) => Host::default(),
             _ => Host::without_name_servers(),
         };
         host.network = Some(self.network.site(position).clone());
+        host.environment.push(("PANGOLIN_STATUS_FILE".into(), self.status_file(position).into()));
         let mut site = Site::publish_on(&self.cluster, name, label, connector, host).await?;
         // A witness has no tunnels.
         let data_nodes = self.layout.data_nodes();
@@ -159,6 +162,12 @@ impl RoutedBed {
         site.wait_for_tunnels(&self.cluster, START_TIMEOUT).await?;
         self.sites.push(site);
         Ok(())
+    }
+
+    /// Returns the path of the status file that the connector of a site writes.
+    #[must_use]
+    pub fn status_file(&self, site: usize) -> PathBuf {
+        self.cluster.dir().join(format!("status-{site}.json"))
     }
 
     /// Runs `pangolinctl` on a node, with the words of `line` as its arguments and `input` on its standard input.

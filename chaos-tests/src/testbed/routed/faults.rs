@@ -5,8 +5,10 @@ use anyhow::Result;
 use super::network::{Family, RoutedNetwork, UPLINK, add_default_route, public_port};
 use crate::{
     host::Network,
-    testbed::network::{ip, nft},
+    testbed::network::{ip, nft, sum_counters},
 };
+
+const OUTAGE_TABLE: &str = "outage";
 
 /// A port that a firewall closes, for IPv4 and IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,15 +42,50 @@ pub enum NetworkFault {
     RouterFirewall(usize, Port),
     /// The gateway of the site forwards nothing, and reports no error.
     SiteLineLost(usize),
+    /// The gateway of the site does not forward the packets of one node, or of all hosts.
+    SiteOutage(SiteOutage),
 }
 
-/// A table of nftables with one rule that drops packets.
+/// An outage at the gateway of a site, in both directions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SiteOutage {
+    /// Position of the site.
+    pub site: usize,
+    /// Position of the node whose route is interrupted; none = the whole line.
+    pub node: Option<usize>,
+    /// Whether the gateway responds with TCP resets and ICMP errors.
+    pub sends_errors: bool,
+}
+
+impl SiteOutage {
+    fn rules(self) -> String {
+        let mut conditions = vec![String::new()];
+        if let Some(node) = self.node {
+            let ipv4 = Family::V4.node_address(node);
+            let ipv6 = Family::V6.node_address(node);
+            let both = |field| [format!("ip {field} {ipv4}"), format!("ip6 {field} {ipv6}")];
+            conditions = ["saddr", "daddr"].map(both).concat();
+        }
+        let mut rules = String::new();
+        for condition in conditions {
+            if self.sends_errors {
+                rules += &format!("{condition} meta l4proto tcp counter reject with tcp reset\n");
+                rules += &format!("{condition} counter reject with icmpx type no-route\n");
+            } else {
+                rules += &format!("{condition} counter drop\n");
+            }
+        }
+        rules
+    }
+}
+
+/// A table of nftables with rules that drop packets.
 struct Filter<'a> {
     host: &'a Network,
     /// The family and the name.
     table: String,
     hook: &'static str,
-    condition: String,
+    rules: String,
 }
 
 /// How a fault is set and repaired.
@@ -65,9 +102,8 @@ impl RoutedNetwork {
     pub fn inject(&self, fault: NetworkFault) -> Result<()> {
         match self.change(fault) {
             Change::Commands { host, inject, .. } => ip(host, &inject),
-            Change::Filter(Filter { host, table, hook, condition }) => {
-                let chain =
-                    format!("chain fault {{\n type filter hook {hook} priority 0\n {condition} drop\n }}");
+            Change::Filter(Filter { host, table, hook, rules }) => {
+                let chain = format!("chain fault {{\n type filter hook {hook} priority 0\n {rules}\n }}");
                 nft(host, &format!("table {table} {{\n {chain}\n}}\n"))
             }
         }
@@ -82,6 +118,14 @@ impl RoutedNetwork {
             Change::Commands { host, repair, .. } => ip(host, &repair),
             Change::Filter(filter) => nft(filter.host, &format!("delete table {}\n", filter.table)),
         }
+    }
+
+    /// Returns the number of packets that the gateway of a site has not forwarded in its current outage.
+    ///
+    /// # Errors
+    /// `nft` fails, for example because the site has no outage.
+    pub fn lost_packets(&self, site: usize) -> Result<u64> {
+        sum_counters(&self.sites[site].gateway, "inet", OUTAGE_TABLE)
     }
 
     fn change(&self, fault: NetworkFault) -> Change<'_> {
@@ -99,7 +143,7 @@ impl RoutedNetwork {
                     host: self.node(node),
                     table: format!("inet closed_{protocol}_{number}"),
                     hook: "input",
-                    condition: format!("iifname \"eth0\" {protocol} dport {number}"),
+                    rules: format!("iifname \"eth0\" {protocol} dport {number} drop"),
                 })
             }
             NetworkFault::RouterFirewall(node, port) => {
@@ -109,14 +153,17 @@ impl RoutedNetwork {
                     host: &self.switch,
                     table: format!("bridge closed_{node}_{protocol}_{number}"),
                     hook: "forward",
-                    condition: format!("{way} {protocol} dport {number}"),
+                    rules: format!("{way} {protocol} dport {number} drop"),
                 })
             }
-            NetworkFault::SiteLineLost(site) => Change::Filter(Filter {
-                host: &self.sites[site].gateway,
-                table: "inet line_lost".to_owned(),
+            NetworkFault::SiteLineLost(site) => {
+                self.change(NetworkFault::SiteOutage(SiteOutage { site, node: None, sends_errors: false }))
+            }
+            NetworkFault::SiteOutage(outage) => Change::Filter(Filter {
+                host: &self.sites[outage.site].gateway,
+                table: format!("inet {OUTAGE_TABLE}"),
                 hook: "forward",
-                condition: String::new(),
+                rules: outage.rules(),
             }),
         }
     }

@@ -10,6 +10,8 @@
 //!       └── n3 (.13) ──┘                          └─ 192.0.2.130     receiver              2001:db8:22::2
 //! ```
 //!
+//! Further sites have the addresses 198.18.N.2.
+//!
 //! [`RoutedBed`] starts the programs in a [`RoutedNetwork`], which has the [`NetworkFault`]s:
 //!
 //! ```text
@@ -29,7 +31,7 @@ mod network;
 mod receiver;
 
 pub use bed::{Layout, RoutedBed, RoutedOptions, edit_config};
-pub use faults::{NetworkFault, Port};
+pub use faults::{NetworkFault, Port, SiteOutage};
 pub use greeter::{GREETER_PORT, Greeter, read_greeting};
 pub use network::{Family, RoutedNetwork};
 pub use receiver::{Alert, AlertedProblem, Receiver};

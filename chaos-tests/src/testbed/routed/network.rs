@@ -22,14 +22,11 @@ const ROUTER: u8 = 1;
 /// The port of the public bridge that leads to the router.
 pub(super) const UPLINK: &str = "uplink";
 
-const SITE_LINES: [Line; 2] = [
-    Line { interface: "site1", ipv4_prefix: [198, 51, 100], ipv4_start: 0, ipv6_subnet: 0x11 },
-    Line { interface: "site2", ipv4_prefix: [198, 51, 100], ipv4_start: 128, ipv6_subnet: 0x12 },
-];
-const VISITOR_LINE: Line =
-    Line { interface: "visitor", ipv4_prefix: [192, 0, 2], ipv4_start: 0, ipv6_subnet: 0x21 };
-const RECEIVER_LINE: Line =
-    Line { interface: "receiver", ipv4_prefix: [192, 0, 2], ipv4_start: 128, ipv6_subnet: 0x22 };
+/// Maximum number of sites. The IPv6 subnet of the next one would be that of the visitor.
+const SITES_MAX: usize = 16;
+
+const VISITOR_LINE: Line = Line { ipv4_prefix: [192, 0, 2], ipv4_start: 0, ipv6_subnet: 0x21 };
+const RECEIVER_LINE: Line = Line { ipv4_prefix: [192, 0, 2], ipv4_start: 128, ipv6_subnet: 0x22 };
 
 /// IPv4 or IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -77,14 +74,20 @@ impl fmt::Display for Family {
 
 /// A link from the router to one host, with a /25 and a /48. The router has the first address, and the host the second.
 struct Line {
-    /// Name of the interface at the router.
-    interface: &'static str,
     ipv4_prefix: [u8; 3],
     ipv4_start: u8,
     ipv6_subnet: u16,
 }
 
 impl Line {
+    fn of_site(site: u8) -> Self {
+        let ipv6_subnet = 0x11 + u16::from(site);
+        match site {
+            0 | 1 => Self { ipv4_prefix: [198, 51, 100], ipv4_start: site * 128, ipv6_subnet },
+            _ => Self { ipv4_prefix: [198, 18, site], ipv4_start: 0, ipv6_subnet },
+        }
+    }
+
     fn ipv4(&self, number: u8) -> Ipv4Addr {
         let [a, b, c] = self.ipv4_prefix;
         Ipv4Addr::new(a, b, c, self.ipv4_start + number)
@@ -96,10 +99,10 @@ impl Line {
     }
 
     /// Connects a host to the router. The link uses the /64 with the number `network`.
-    fn connect(&self, router: &Network, host: Network, network: u16) -> Result<Network> {
+    fn connect(&self, router: &Network, interface: &str, host: Network, network: u16) -> Result<Network> {
         let near = Addresses { ipv4: self.ipv4(1), ipv4_length: 25, ipv6: self.ipv6(network, 1) };
         let far = Addresses { ipv4: self.ipv4(2), ipv4_length: 25, ipv6: self.ipv6(network, 2) };
-        link(router, self.interface, &near, &host, &far)?;
+        link(router, interface, &near, &host, &far)?;
         Ok(host)
     }
 }
@@ -132,12 +135,12 @@ pub struct RoutedNetwork {
 }
 
 impl RoutedNetwork {
-    /// Creates the network for this number of nodes, and at most two sites.
+    /// Creates the network for this number of nodes, and at most 16 sites.
     ///
     /// # Errors
     /// This process is not root, or `ip` or `nft` fails.
     pub fn new(nodes: usize, sites: usize) -> Result<Self> {
-        ensure!(sites <= SITE_LINES.len(), "the network has lines for {} sites", SITE_LINES.len());
+        ensure!(sites <= SITES_MAX, "the network has lines for {SITES_MAX} sites");
         let switch = with_only_loopback()?;
         for bridge in ["public", "private"] {
             let create = format!("link add {bridge} type bridge forward_delay 0 mcast_snooping 0\n");
@@ -148,12 +151,9 @@ impl RoutedNetwork {
         ip(&router, &configure_public(ROUTER))?;
         Ok(Self {
             nodes: (0..nodes).map(|node| create_node(&switch, node)).collect::<Result<_>>()?,
-            sites: SITE_LINES[..sites]
-                .iter()
-                .map(|line| create_site(&router, line))
-                .collect::<Result<_>>()?,
-            visitor: VISITOR_LINE.connect(&router, with_only_loopback()?, 0)?,
-            receiver: RECEIVER_LINE.connect(&router, with_only_loopback()?, 0)?,
+            sites: (0..sites as u8).map(|site| create_site(&router, site)).collect::<Result<_>>()?,
+            visitor: VISITOR_LINE.connect(&router, "visitor", with_only_loopback()?, 0)?,
+            receiver: RECEIVER_LINE.connect(&router, "receiver", with_only_loopback()?, 0)?,
             switch,
             router,
         })
@@ -275,8 +275,9 @@ fn create_public_host(switch: &Network, port: &str, last: u8) -> Result<Network>
     Ok(host)
 }
 
-fn create_site(router: &Network, line: &Line) -> Result<SiteNetwork> {
-    let gateway = line.connect(router, create_router()?, 1)?;
+fn create_site(router: &Network, site: u8) -> Result<SiteNetwork> {
+    let line = Line::of_site(site);
+    let gateway = line.connect(router, &format!("site{}", site + 1), create_router()?, 1)?;
     ip(router, &format!("route add {}/64 via {}\n", line.ipv6(0, 0), line.ipv6(1, 2)))?;
 
     let host = with_only_loopback()?;
