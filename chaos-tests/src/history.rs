@@ -174,6 +174,8 @@ pub enum EventKind {
     },
     /// A visitor has requested the published page from a node.
     Probe(Probe),
+    /// A visitor or the application has done something with a stored value.
+    Store(StoreEvent),
     /// Resource usage of a node's process.
     Usage(Usage),
     /// The test program or the threads of a node had to wait for a processor. The cluster has not caused such delays.
@@ -243,6 +245,47 @@ pub struct Probe {
     /// Error; none if the visitor got the page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+}
+
+/// An event of the application that stores values, or of its writers. Each path has one writer, which sends one request at a time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "step", rename_all = "snake_case")]
+pub enum StoreEvent {
+    /// A writer sends a PUT or a DELETE. Later writes have higher ids.
+    Sent {
+        /// Id of the write, which is also the value of a PUT.
+        write: OpId,
+        /// The path, which is unique in the run.
+        path: String,
+        /// Whether it is a DELETE.
+        deletes: bool,
+        /// The node and the protocol, for readers.
+        via: String,
+    },
+    /// The application has received a write in full, and has executed it in the same step.
+    Executed {
+        /// Id of the write.
+        write: OpId,
+    },
+    /// The writer has received a response that reports success.
+    Confirmed {
+        /// Id of the write.
+        write: OpId,
+    },
+    /// The writer has closed its connection after its time limit, or has received an error.
+    GivenUp {
+        /// Id of the write.
+        write: OpId,
+        /// Error message.
+        reason: String,
+    },
+    /// The writer has read its path with a GET.
+    Read {
+        /// The path.
+        path: String,
+        /// The write whose value it has received; none if the path has no value.
+        value: Option<OpId>,
+    },
 }
 
 /// Resource usage of a process.
@@ -632,6 +675,7 @@ mod tests {
             EventKind::Effect { node: NodeId(1), target: "ca".into(), fence: 3, revision: None },
             EventKind::DnsAnswer(dns),
             EventKind::Note { text: "x".into() },
+            EventKind::Store(StoreEvent::Executed { write: 5 }),
         ];
         let history = history(all.into_iter().enumerate().map(|(n, what)| (n as u64, what)));
         let mut bytes = Vec::new();

@@ -68,6 +68,13 @@ impl Https {
         Ok(Self { config: Arc::new(config) })
     }
 
+    /// Returns a client whose connections offer only HTTP/2.
+    pub(crate) fn offering_http2(&self) -> Self {
+        let mut config = (*self.config).clone();
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Self { config: Arc::new(config) }
+    }
+
     /// Requests `https://HOST/PATH` from `at`.
     ///
     /// # Errors
@@ -107,9 +114,7 @@ impl Https {
         limit: Duration,
     ) -> Result<Vec<Response>> {
         let exchange = async {
-            let mut config = (*self.config).clone();
-            config.alpn_protocols = vec![b"h2".to_vec()];
-            let stream = Self { config: Arc::new(config) }.connect(at, host).await?;
+            let stream = self.offering_http2().connect(at, host).await?;
             anyhow::ensure!(
                 stream.get_ref().1.alpn_protocol() == Some(b"h2"),
                 "{at} does not support HTTP/2"

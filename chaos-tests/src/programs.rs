@@ -26,6 +26,17 @@ impl Programs {
         Self::within(&build_folder()?)
     }
 
+    /// Replaces the programs of the product by those in a directory, for example with an earlier release.
+    ///
+    /// # Errors
+    /// A program is missing.
+    pub fn use_product_in(&mut self, folder: &Path) -> Result<()> {
+        self.pangolind = program_in(folder, "pangolind")?;
+        self.pangolinctl = program_in(folder, "pangolinctl")?;
+        self.connector = program_in(folder, "pangolin-connector")?;
+        Ok(())
+    }
+
     /// Returns the programs in a directory.
     ///
     /// # Errors

@@ -58,6 +58,33 @@ impl Owner {
         let _: Domain = client.put(&format!("/org/{}/domain", self.org), &domain).await?;
         Ok(())
     }
+
+    /// Publishes an HTTP server of a site as `LABEL.DOMAIN`, and returns this name.
+    ///
+    /// # Errors
+    /// The API returns an error.
+    pub async fn publish(
+        &self,
+        cluster: &Cluster,
+        site_id: SiteId,
+        label: &str,
+        at: SocketAddr,
+    ) -> Result<String> {
+        let org = &self.org;
+        let client = cluster.any_node()?.client().with_deadline(STEP_TIMEOUT);
+        let full_domain = self.host(label);
+        let resource = CreateResource {
+            name: Some(label.to_owned()),
+            nice_id: None,
+            full_domain: Some(full_domain.parse()?),
+            ..CreateResource::default()
+        };
+        let resource: Resource = client.put(&format!("/org/{org}/resource"), &resource).await?;
+        let target =
+            CreateTarget { site_id, ip: at.ip().to_string(), port: at.port(), ..CreateTarget::default() };
+        let _: Target = client.put(&format!("/resource/{}/target", resource.resource_id), &target).await?;
+        Ok(full_domain)
+    }
 }
 
 /// A site with a published backend.
@@ -132,21 +159,7 @@ impl Site {
         let secret = Some(random_secret());
         let site = CreateSite { name: name.to_owned(), newt_id, secret, ..CreateSite::default() };
         let created: CreatedSite = client.put(&format!("/org/{org}/site"), &site).await?;
-        let full_domain = owner.host(label);
-        let resource = CreateResource {
-            name: Some(label.to_owned()),
-            nice_id: None,
-            full_domain: Some(full_domain.parse()?),
-            ..CreateResource::default()
-        };
-        let resource: Resource = client.put(&format!("/org/{org}/resource"), &resource).await?;
-        let target = CreateTarget {
-            site_id: created.site.site_id,
-            ip: at.ip().to_string(),
-            port: at.port(),
-            ..CreateTarget::default()
-        };
-        let _: Target = client.put(&format!("/resource/{}/target", resource.resource_id), &target).await?;
+        let full_domain = owner.publish(cluster, created.site.site_id, label, at).await?;
         cluster.authority().await?;
         let (connector_program, connector_command) = connector.command(cluster, &created)?;
         let mut site = Self {

@@ -10,6 +10,7 @@ pub mod dns_fresh;
 pub mod dns_serves;
 pub mod epoch_grows;
 pub mod in_order;
+pub mod last_write;
 pub mod linearizable;
 pub mod needs_no_service;
 pub mod one_home;
@@ -100,6 +101,9 @@ pub const ALL: &[Invariant] = &[
         description: "a node without a fault always serves visitors",
         check: serves_through::check,
     },
+    last_write::STAYS,
+    last_write::NOT_REPEATED,
+    last_write::NOT_OVERTAKEN,
     Invariant {
         name: "needs-no-service",
         description: "no request of a visitor fails while Postgres or Valkey is killed or stopped",

@@ -1,10 +1,11 @@
-//! The load in a test bed during the faults: clients that write and read, visitors, resolvers, and a monitor of the
-//! nodes. Each runs on its own thread in its own network, and records its results.
+//! The load in a test bed during the faults: clients that write and read, visitors, resolvers, an application that
+//! stores values, and a monitor of the nodes. Each runs on its own thread in its own network, and records its results.
 
 pub mod clients;
 pub mod monitor;
 pub mod problems;
 pub mod rest;
+pub mod store;
 pub mod visitors;
 
 use std::thread::JoinHandle;

@@ -6,6 +6,7 @@ mod figures;
 mod logs;
 mod losses;
 mod options;
+mod outages;
 mod output;
 mod outside;
 mod period;
@@ -26,6 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub use figures::{Figures, quantile};
 pub use options::RunOptions;
+pub use outages::OutageOptions;
 use output::say;
 pub use outside::OutsideOptions;
 pub use profile::Profile;
@@ -34,6 +36,7 @@ use crate::{
     faults,
     history::{EventKind, FORMAT, Header, History},
     invariant_results::{InvariantResults, check_invariants},
+    invariants::last_write,
     leftovers,
     load::{self, clients::Client},
     rng::SeededRng,
@@ -85,6 +88,11 @@ pub async fn run(options: &RunOptions) -> Result<CheckResult> {
         is_outside || options.outside == OutsideOptions::default(),
         "--layouts, --addressing, --roles and --jobs need --profile outside"
     );
+    let is_outages = options.profile == Profile::Outages;
+    ensure!(
+        is_outages || options.outages == OutageOptions::default(),
+        "--outages, --transports and --programs need --profile outages"
+    );
     if matches!(options.profile, Profile::Data | Profile::DataSmoke) {
         return data::run(options).await;
     }
@@ -94,6 +102,9 @@ pub async fn run(options: &RunOptions) -> Result<CheckResult> {
     }
     if is_outside {
         return outside::run(options).await;
+    }
+    if is_outages {
+        return outages::run(options).await;
     }
     if options.list {
         for kind in faults::ALL {
@@ -179,6 +190,8 @@ async fn run_steps(
     };
     let mut bed = TestBed::build(&bed_options, recorder.clone()).await.context("creating the test bed")?;
     say(&format!("created after {:.1} s", recorder.began().elapsed().as_secs_f64()));
+    // The test of `what-if` knows all published names, and has no place for another one.
+    let store = if settings.checks_problems { None } else { Some(load::store::start_in(&bed, seed).await?) };
     let monitor = load::monitor::start(&bed)?;
     let visitors = load::visitors::start(&bed)?;
     let clients = load::clients::start(&bed, &load::clients::Load { seed, ..settings.load.clone() })?;
@@ -206,6 +219,9 @@ async fn run_steps(
     clients.stop()?;
     final_requests(&bed, &settings.load).await?;
     visitors.stop()?;
+    if let Some(store) = store {
+        store.stop()?;
+    }
     lists.stop()?;
     monitor.stop()?;
     record_panics(&bed);
@@ -268,6 +284,8 @@ fn header(options: &RunOptions, seed: u64, kinds: &[&'static faults::Kind]) -> H
     }
     if options.settings().checks_problems {
         expects.extend(["problem-gone", "what-if-agrees"].map(str::to_owned));
+    } else {
+        expects.extend(last_write::ALL.map(|invariant| invariant.name.to_owned()));
     }
     if faults.iter().any(|fault| faults::service_of(fault).is_some()) {
         expects.insert("needs-no-service".to_owned());

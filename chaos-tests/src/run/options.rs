@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use super::{
+    outages::OutageOptions,
     outside::OutsideOptions,
     profile::{Profile, ProfileSettings},
 };
@@ -42,6 +43,8 @@ pub struct RunOptions {
     pub flapping_end: bool,
     #[command(flatten)]
     pub outside: OutsideOptions,
+    #[command(flatten)]
+    pub outages: OutageOptions,
     /// Log filter of the nodes, as for tracing [default: messages for operators]
     #[arg(long)]
     pub log: Option<String>,

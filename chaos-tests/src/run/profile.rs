@@ -23,6 +23,8 @@ pub enum Profile {
     Alerts,
     /// Nodes behind a router: a cut public link, a lost route, a firewall and lost IPv6, judged by a visitor
     Outside,
+    /// Ten sites that store values: 50 outages of their lines with streams, and 50 with WireGuard, in about 7 minutes
+    Outages,
 }
 
 /// Durations of faults, from their first effect.
@@ -87,23 +89,25 @@ impl Profile {
         let checks_problems = false;
         match self {
             // The run ends when every fault has happened: after two minutes, or later on a busy machine.
-            // The profiles for databases, `alerts` and `outside` have their own faults and load.
-            Self::Smoke | Self::Data | Self::DataSmoke | Self::Alerts | Self::Outside => ProfileSettings {
-                nodes: 3,
-                duration: minutes(10),
-                // Longer than an election, and longer than the other nodes need to detect a failed node.
-                fault_durations: FaultDurations {
-                    usual: seconds(2),
-                    killed: seconds(7),
-                    pause: (seconds(2), seconds(4)),
-                    least: Duration::ZERO,
-                },
-                overlapping: false,
-                quiet,
-                checks_problems,
-                load: load(6, 100, 12),
-                requests_min: 1000,
-            },
+            // The profiles for databases, `alerts`, `outside` and `outages` have their own faults and load.
+            Self::Smoke | Self::Data | Self::DataSmoke | Self::Alerts | Self::Outside | Self::Outages => {
+                ProfileSettings {
+                    nodes: 3,
+                    duration: minutes(10),
+                    // Longer than an election, and longer than the other nodes need to detect a failed node.
+                    fault_durations: FaultDurations {
+                        usual: seconds(2),
+                        killed: seconds(7),
+                        pause: (seconds(2), seconds(4)),
+                        least: Duration::ZERO,
+                    },
+                    overlapping: false,
+                    quiet,
+                    checks_problems,
+                    load: load(6, 100, 12),
+                    requests_min: 1000,
+                }
+            }
             Self::Night => ProfileSettings {
                 nodes: 5,
                 duration: minutes(45),
@@ -153,6 +157,7 @@ impl Profile {
             Self::DataSmoke => "data-smoke",
             Self::Alerts => "alerts",
             Self::Outside => "outside",
+            Self::Outages => "outages",
         }
     }
 }
