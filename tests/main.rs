@@ -54,6 +54,7 @@ mod traffic;
 mod units;
 mod upgrade;
 mod vpn;
+mod webdav;
 mod wrong_date;
 
 #[path = "../layers/dns/tests/engine/mod.rs"]
