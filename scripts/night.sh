@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs the tests that take too long for each change, one after the other, and continues after a failure: 2,000 seeds of the
 # simulator, tests that take minutes, the planted bugs, 1,000 leader kills under load, the chaos profiles "night",
-# "problems", "outside" and "data" (root; with Postgres 15 and 18) and "alerts", the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, OpenID Connect with Gitea, oauth2-proxy and Apache, the applications of the catalogue (root), gRPC and other real programs, the example for Kubernetes (root), the dashboard in every
+# "problems", "outside", "outages" and "data" (root; with Postgres 15 and 18) and "alerts", the fuzz targets, the API with Schemathesis, signing in with Keycloak and Chromium, OpenID Connect with Gitea, oauth2-proxy and Apache, the applications of the catalogue (root), gRPC and other real programs, the example for Kubernetes (root), the dashboard in every
 # view, WireGuard in Debian's kernel under QEMU, and the installation of the release packages, archives and containers (root).
 # It also runs the benchmarks (root). This takes several hours on two cores.
 #
 #     night.sh [--quick] [--only PART,PART...] [--out DIR]
 #
 #     --quick        a tenth of each, to test this script
-#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, alerts, outside, data, fuzz, api, sign-in, oidc, catalogue, programs, dashboard, kernel,
+#     --only LIST    only these parts: simulator, tests, planted-bugs, kills, night, problems, alerts, outside, outages, data, fuzz, api, sign-in, oidc, catalogue, programs, dashboard, kernel,
 #                    kubernetes, vpn, comparison, packages, arm, databases, downloads, repository, release, benchmarks
 #     --out DIR      directory for logs, histories and reports (default: target/night)
 #
@@ -17,10 +17,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-seeds=2000 planted=200 kills=1000 minutes=() flapping=(--flapping-end) quiet=600 outside=(--quiet 1800) failovers=200 fuzz=120 out=target/night only=all quick=false
+seeds=2000 planted=200 kills=1000 minutes=() flapping=(--flapping-end) quiet=600 outside=(--quiet 1800) outages=50 failovers=200 fuzz=120 out=target/night only=all quick=false
 while [[ $# -gt 0 ]]; do
     case "$1" in
-        --quick) seeds=200 planted=50 kills=100 minutes=(--minutes 5) flapping=() quiet=60 outside=(--layouts witness --faults "lost-route,site-line" --quiet 180) failovers=20 fuzz=10 quick=true; shift ;;
+        --quick) seeds=200 planted=50 kills=100 minutes=(--minutes 5) flapping=() quiet=60 outside=(--layouts witness --faults "lost-route,site-line" --quiet 180) outages=5 failovers=20 fuzz=10 quick=true; shift ;;
         --only) only="$2"; shift 2 ;;
         --out) out="$2"; shift 2 ;;
         -h | --help) sed -n '2,16s/^# \{0,1\}//p' "$0"; exit 0 ;;
@@ -166,6 +166,13 @@ if wanted outside; then
         part outside "$chaos" run --profile outside "${outside[@]}" --out "$out/outside"
     else
         skip outside "the chaos profile outside needs root"
+    fi
+fi
+if wanted outages; then
+    if [[ $EUID -eq 0 ]]; then
+        part outages "$chaos" run --profile outages --outages "$outages" --out "$out/outages"
+    else
+        skip outages "the chaos profile outages needs root"
     fi
 fi
 if wanted data; then
