@@ -59,6 +59,14 @@ const SIXTH_CHANGES: &str = "site update NAME --streams true
     pending
     resource update NAME --name Temporary --revert-after 1s";
 
+/// Commands that both versions accept from feature level 7 on.
+const SEVENTH_CHANGES: &str = "access set NAME --rule 30\tdeny\tsite\tNAME
+    access oidc NAME --limit-claims
+    settings user NAME@demo.test --given-name Ada --family-name NAME
+    settings org demo --language de --trust-checks true
+    user suspend NAME@demo.test
+    ban block-list list";
+
 /// Creates a rule with the priority 7, moves it to 8, and returns its ID.
 async fn move_rule(client: &Client, name: &str) -> Value {
     let resource = json!({ "fullDomain": format!("rules-{name}.demo.test") });
@@ -163,7 +171,10 @@ async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
     let (mut cluster, release, level) = start_release(test_options(3)).await;
     let current = cluster.programs.clone();
     let clients = [0, 1, 2].map(|node| cluster.nodes[node].client().with_deadline(TIMEOUT));
-    let later_changes = if level < feature::SIXTH { "" } else { SIXTH_CHANGES };
+    let changes =
+        [(feature::THIRD, CHANGES), (feature::SIXTH, SIXTH_CHANGES), (feature::SEVENTH, SEVENTH_CHANGES)];
+    let lines: Vec<&str> =
+        changes.iter().filter(|(first, _)| *first <= level).flat_map(|(_, text)| text.lines()).collect();
     for upgraded in 0..3 {
         cluster.nodes[upgraded].terminate(TIMEOUT).expect("a clean shutdown");
         cluster.nodes[upgraded].set_program(&current.pangolind);
@@ -179,7 +190,7 @@ async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
             .expect("transferred");
         for (node, program) in [(0, &release.join("pangolinctl")), (2, &current.pangolinctl)] {
             let name = format!("x{upgraded}{node}");
-            for line in CHANGES.lines().chain(later_changes.lines()) {
+            for line in &lines {
                 let line = line.replace("NAME", &name);
                 let mut command = Command::new(program);
                 command.current_dir(cluster.dir()).arg("--socket").arg(cluster.nodes[node].socket());

@@ -8,6 +8,7 @@ mod backups;
 mod credentials;
 mod options;
 mod restrictions;
+mod stores;
 
 use std::{
     path::{Path, PathBuf},
@@ -292,15 +293,17 @@ async fn status_recommends_a_new_recovery_key_after_the_upgrade() {
 
 #[tokio::test]
 async fn an_overdue_change_of_an_earlier_release_is_reverted() {
-    let mut cluster = hosts();
-    unpack(&release("0.6.0").join("state.tar.xz"), &cluster.nodes[0].state_dir());
-    cluster.nodes[0].start_ready().await.expect("it starts");
-    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
-    crate::hosts::wait_for("the name from before the change", || async {
-        let list: Value = client.get("/org/other/resources").await.ok()?;
-        (list["resources"][0]["name"] == "Kept").then_some(())
-    })
-    .await;
+    for release in releases().into_iter().filter(|of| *of >= release("0.6.0")) {
+        let mut cluster = hosts();
+        unpack(&release.join("state.tar.xz"), &cluster.nodes[0].state_dir());
+        cluster.nodes[0].start_ready().await.expect("it starts");
+        let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+        crate::hosts::wait_for("the name from before the change", || async {
+            let list: Value = client.get("/org/other/resources").await.ok()?;
+            (list["resources"][0]["name"] == "Kept").then_some(())
+        })
+        .await;
+    }
 }
 
 /// Starts a Postgres with the tables of a release.

@@ -283,7 +283,7 @@ async fn a_rolling_upgrade_loses_no_requests_and_can_be_rolled_back_and_finished
     assert_eq!(steps, [UpgradeStep::Waiting, UpgradeStep::Done, UpgradeStep::UnderWay]);
     let versions: Vec<bool> = mixed.nodes.iter().map(|node| node.version.ends_with("-next")).collect();
     assert_eq!(versions, [false, true, false]);
-    assert_eq!((mixed.feature_level, mixed.common_level), (FeatureLevel(7), FeatureLevel(7)));
+    assert_eq!((mixed.feature_level, mixed.common_level), (FeatureLevel(8), FeatureLevel(8)));
 
     // With both versions, either one can lead, and every node accepts writes.
     for leader in [1, 0] {
@@ -302,10 +302,10 @@ async fn a_rolling_upgrade_loses_no_requests_and_can_be_rolled_back_and_finished
     assert!(succeeded && output.contains("upgrade finish"), "{output}");
     let upgraded = status(&cluster).await;
     assert!(upgraded.nodes.iter().all(|node| node.version.ends_with("-next")), "{upgraded:?}");
-    assert_eq!((upgraded.feature_level, upgraded.common_level), (FeatureLevel(7), FeatureLevel(8)));
+    assert_eq!((upgraded.feature_level, upgraded.common_level), (FeatureLevel(8), FeatureLevel(9)));
 
     // The new features are used only after `upgrade finish`.
-    let refused = "Upgrade needs feature level 8";
+    let refused = "Upgrade needs feature level 9";
     let was_refused = cluster
         .nodes
         .iter()
@@ -319,10 +319,10 @@ async fn a_rolling_upgrade_loses_no_requests_and_can_be_rolled_back_and_finished
         .expect("pangolinctl");
     let stdout = String::from_utf8_lossy(&finish.stdout);
     assert!(finish.status.success(), "{}", String::from_utf8_lossy(&finish.stderr));
-    assert!(stdout.contains("feature level 8"), "{stdout}");
+    assert!(stdout.contains("feature level 9"), "{stdout}");
     wait_for("every node has the new level", || async {
         let finished = status(&cluster).await;
-        (finished.feature_level == FeatureLevel(8) && finished.upgrade.is_none()).then_some(())
+        (finished.feature_level == FeatureLevel(9) && finished.upgrade.is_none()).then_some(())
     })
     .await;
     let (succeeded, output) = upgrader.run(&mut cluster, "rollback", Replacement::Everywhere).await;

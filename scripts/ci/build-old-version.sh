@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the programs of an earlier release, to test upgrades from it, and prints the folder that they are in.
 #
-#     build-old-version.sh [COMMIT]     the commit of the release (default: that of version 0.6.0)
+#     build-old-version.sh [COMMIT]     the commit of the release (default: that of version 0.7.0)
 #
 # The first call takes as long as a development build. Later calls use its result.
 set -euo pipefail
@@ -9,7 +9,7 @@ cd "$(dirname "$0")/../.."
 
 # night.sh sets this for the current version. Releases have their own settings.
 unset CARGO_PROFILE_DEV_OPT_LEVEL
-commit="$(git rev-parse --short=7 "${1:-c9f10a0a}")"
+commit="$(git rev-parse --short=7 "${1:-722c4cac}")"
 folder="$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)/release-$commit"
 if [[ ! -e $folder/done ]]; then
     rm -rf "$folder/source"

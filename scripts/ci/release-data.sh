@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Writes the data of a release for tests/releases.rs: the state directory, backups and Postgres tables of a small cluster,
-# its objects as that release shows them, its OpenAPI document and the options of its programs. Run it once for each release.
+# its objects as that release shows them, its OpenAPI document and the options of its programs. It also stores the state
+# directory after a kill, and with a snapshot. Run it once for each release.
 #
-#     release-data.sh VERSION COMMIT     for example: release-data.sh 0.6.0 c9f10a0a
+#     release-data.sh VERSION COMMIT     for example: release-data.sh 0.7.0 722c4cac
 #
 # If PANGOLIN_RELEASE names a folder with the programs of the release, they are not built. Before you run it for a new release, add
 # the objects and settings that are new. Needs Postgres, Valkey or Redis, NSD, Knot and Pebble.
@@ -127,6 +128,7 @@ certificate own DNS:own.demo.test
 # other hosts, so all servers have loopback addresses.
 create_tenants() {
     ctl backup create
+    ctl backup create --file first.pgb
     # Early, because it revokes all join tokens.
     ctl keyring replace-authority --yes
     ctl org create demo --name "Grüße & Co"
@@ -153,7 +155,14 @@ create_tenants() {
     ctl user create viewer@demo.test
     ctl user update viewer@demo.test --viewer true --local-credentials true
     ctl user create suspended@demo.test
+    # The permanent suspension also changes what the temporary one would revert to.
+    local deadline
+    deadline=$(ctl -o json user suspend suspended@demo.test --revert-after 1h | jq -r .deadline.deadlineId)
     ctl user suspend suspended@demo.test
+    ctl pending revert "$deadline"
+    ctl settings user ann@demo.test --given-name Ann --family-name Müller
+    ctl settings org other --language de
+    ctl settings org demo --trust-checks true
     ctl key create reports --cluster --read-only --user admin@demo.test
     demo provisioning-key create devices --uses 5
 }
@@ -254,7 +263,7 @@ restrict_site() {
     demo resource update draft --enabled false
     demo port close 22222/tcp --resource git-ssh
     demo port update 2222/tcp --resource shell --connections 200
-    demo access oidc board --redirect /callback --role editors --second-factor
+    demo access oidc board --redirect /callback --role editors --second-factor --limit-claims
     demo access set board --skip-org-rules
     repeat_maintenance board
     demo access set lifted --sign-in
@@ -330,6 +339,18 @@ END
     ctl dns secondary add demo.test "127.0.0.1:$(free_port)" --key transfer.demo.test
 }
 
+# A person whom an organisation has invited confirms their address by mail, and keeps their ID at applications.
+confirm_address() {
+    local port
+    port=$(free_port)
+    start_stand_in mail "$port"
+    wait_until ctl mail set "$services:$port" --from mail@demo.test --encryption none
+    demo user invite kim@demo.test
+    ctl settings user kim@demo.test --only-org demo
+    "$people" confirm "$(demo -o json user invite kim@demo.test | jq -r .url)" correct-horse
+    rm cookies
+}
+
 create_access() {
     local provider link
     provider=$(free_port)
@@ -359,7 +380,7 @@ create_access() {
         --rule '50 off method POST'
     # The rule keeps its ID.
     post "/resource/$(resource_id wiki)/rule/50" '{"priority": 60}'
-    demo access set apps --sign-in --device --cluster-rate 900 --rule '10 deny path not /a/*,/b/*'
+    demo access set apps --sign-in --device --cluster-rate 900 --rule '10 deny path not /a/*,/b/*' --rule '20 deny site home'
 
     demo resource create git.demo.test
     demo access set git --user ann@demo.test
@@ -379,7 +400,7 @@ create_oidc_client() {
 }
 
 create_oidc() {
-    create_oidc_client forum --logout-redirect /goodbye
+    create_oidc_client forum --logout-redirect /goodbye --limit-claims
     create_oidc_client chat --backchannel-logout /logout
     # This ends the session. Its logout waits, because the application has no targets.
     demo access oidc chat --user admin@demo.test
@@ -401,6 +422,14 @@ refuse_visitors() {
     ctl settings cluster --scanners ban
     "$stand_ins" location-database > country.mmdb
     ctl location-database add country.mmdb
+
+    local port
+    port=$(free_port)
+    start_stand_in block-list "$port"
+    echo "https://$services:$port/drop.txt?key=list-secret" > list.url
+    wait_until ctl ban block-list add fetched --url-file list.url --interval 1d --roots ca.pem
+    echo 2001:db8:b10c::/48 > networks.txt
+    ctl ban block-list add uploaded networks.txt
 }
 
 # The gateway is disabled again, so that the nodes of tests don't use its port.
@@ -615,7 +644,7 @@ change_temporarily() {
 }
 
 for step in move_control_host create_tenants create_traffic apply_manifest send_pangolin_values connect_site add_spare_connector \
-    create_dns create_access create_oidc refuse_visitors create_private_access create_certificates create_direct_name \
+    create_dns confirm_address create_access create_oidc refuse_visitors create_private_access create_certificates create_direct_name \
     connect_dns_provider connect_dns_webhook supervise_valkey add_floating_address connect_services change_cluster; do
     "$step" >> created.txt
 done
@@ -636,6 +665,7 @@ settings_in() {
     case "$1" in
         /backup-bucket) filter='del(.backupBucket.paused)' ;;
         /crowdsec) filter='{url}' ;;
+        /block-lists) filter='{blockLists: [.blockLists[] | {name, server, intervalSeconds}]}' ;;
         /heartbeat) filter='{server, intervalSeconds}' ;;
         /location-databases) filter='del(.databases[] | .nodes, .missingNodes)' ;;
         # Backups don't contain the file of the location database.
@@ -653,7 +683,7 @@ for path in /orgs /users /api-keys /cluster/{settings,autopilot,proxies} /org/ot
     /org/demo/{manifest/files,device-authorities} /alert-channels /branding /control-aliases /requests/retention /dns/nearest \
     /org/demo/{domains,sites,resources,roles,users,ports,limits,restrictions} /identity-providers /mail-server \
     /dns/{zones,regions,transfer-keys} /dns/zone/{demo,shop}.test/records '/certificates?search='{demo,shop}.test /certificate-issuers \
-    /{backup-bucket,bans,crowdsec,heartbeat,location-databases,oidc-keys} /org/demo/{bans,connectors,rules} $(of_clients) $(of_networks); do
+    /{backup-bucket,bans,block-lists,crowdsec,heartbeat,location-databases,oidc-keys} /org/demo/{bans,connectors,rules} $(of_clients) $(of_networks); do
     data=$(settings_in "$path")
     jq -n --arg path "$path" --argjson data "$data" '{($path): $data}'
 done | jq -S -a -s add > "$out/objects.json"
@@ -662,5 +692,52 @@ sleep 3
 "$postgres/pg_dump" --no-owner --inserts -d "$url" | gzip -9n > "$out/postgres.sql.gz"
 grep -o 'pgr1\.[^ ]*' init.txt | head -n 1 > "$out/recovery.key"
 stop_node
-tar --sort=name --owner=0 --group=0 --numeric-owner -C state -c . | xz -9e > "$out/state.tar.xz"
+
+# pack_state NAME [OPTION...]: stores the state directory. The options are those of tar.
+pack_state() {
+    tar --sort=name --owner=0 --group=0 --numeric-owner "${@:2}" -C state -c . | xz -9e > "$out/$1.tar.xz"
+}
+
+# The node writes its commit mark 50 ms after the last entry, so it is killed with an acknowledged change after the mark.
+# tests/releases/stores.rs fails if the kill was too late. In that case, run this script again.
+record_killed_node() {
+    start_node
+    ctl --org third role create before-the-kill
+    post /org/third/role '{"name": "after-the-mark"}' -X PUT
+    kill -KILL "$node"
+    wait "$node" || true
+    pack_state killed --exclude ./backups
+}
+
+# A node takes a snapshot after 2 MiB of commands. Their encrypted copies in the backups can't be compressed, so those are left out.
+record_snapshot() {
+    local number
+    start_node
+    for number in $(seq 200); do
+        [[ ! -e state/raft/snapshot ]] || break
+        printf '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 1 %d">%30000s</svg>' "$number" "" > large.svg
+        ctl branding set --logo large.svg
+    done
+    ctl branding set --logo logo.svg
+    ctl --org third role create after-the-snapshot
+    stop_node
+    pack_state snapshot --exclude ./backups
+}
+
+# Only a restore creates a practice copy, so its mark is in a separate backup.
+record_practice_copy() {
+    mkdir practice
+    sed "s#$work#&/practice#; /^\[postgres\]/,\$d; s/\"n1\"/\"practice\"/" pangolin.toml > practice/pangolin.toml
+    cd practice
+    "$programs/pangolind" init --config pangolin.toml --restore ../first.pgb --recovery-key-file "$out/recovery.key" --practice
+    start_node
+    wait_until ctl backup create --file practice.pgb
+    install -m 644 practice.pgb "$out"
+    stop_node
+}
+
+pack_state state
+for step in record_killed_node record_snapshot record_practice_copy; do
+    "$step" >> created.txt
+done
 du -sh "$out" && ls -l "$out"

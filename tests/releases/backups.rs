@@ -157,20 +157,25 @@ fn unset_fields(path: &str, shape: &Shape, values: &[&Value], level: FeatureLeve
     unset
 }
 
+/// Returns the paths of the fields that are new at the level of a state, and that none of its objects has.
+fn unset_fields_of_level(state: &ClusterState) -> Vec<String> {
+    let unset = Kind::ALL.iter().flat_map(|kind| {
+        let specs = state.specs().iter().filter(|(key, _)| key.kind() == *kind);
+        let values: Vec<Value> = specs.map(|(_, spec)| spec.without_defaults()).collect();
+        unset_fields(kind.as_str(), kind.shape(), &Vec::from_iter(&values), state.feature_level())
+    });
+    unset.collect()
+}
+
 #[test]
 fn the_data_of_the_sixth_release_contains_every_kind_of_object() {
     let [state, _] = stored_and_replayed(&release("0.6.0"));
     assert_eq!(state.feature_level(), feature::SIXTH);
     assert_complete(&state, &(65..=71).chain(81..=94).collect::<Vec<u8>>());
     assert_has_all_settings(&state, 23);
-    let unset = Kind::ALL.iter().flat_map(|kind| {
-        let specs = state.specs().iter().filter(|(key, _)| key.kind() == *kind);
-        let values: Vec<Value> = specs.map(|(_, spec)| spec.without_defaults()).collect();
-        unset_fields(kind.as_str(), kind.shape(), &Vec::from_iter(&values), feature::SIXTH)
-    });
     // Only operators can set a schedule, so no site declares one.
     let never_set = ["restriction.declared.maintenance.periodEnd", "restriction.declared.maintenance.repeat"];
-    assert_eq!(unset.collect::<Vec<_>>(), never_set);
+    assert_eq!(unset_fields_of_level(&state), never_set);
     let oidc = state.oidc();
     let deadlines = state.deadlines();
     for (what, count) in [
@@ -185,17 +190,39 @@ fn the_data_of_the_sixth_release_contains_every_kind_of_object() {
     }
 }
 
-/// Only this backup has the address, because a node with it would change the interfaces of its host.
 #[test]
-fn a_floating_address_of_the_sixth_release_is_read() {
-    let release = release("0.6.0");
+fn the_data_of_the_seventh_release_contains_every_kind_of_object() {
+    let [state, _] = stored_and_replayed(&release("0.7.0"));
+    assert_eq!(state.feature_level(), feature::SEVENTH);
+    // Section 95 marks a practice copy. Section 96 has withdrawn addresses, which need visitors outside of the nodes' networks.
+    assert_complete(&state, &(65..=71).chain(81..=94).chain([97, 98]).collect::<Vec<u8>>());
+    assert_has_all_settings(&state, 24);
+    assert_eq!(unset_fields_of_level(&state), [""; 0]);
+}
+
+/// Returns the state in a single backup file of a release.
+fn state_in_file(release: &Path, name: &str) -> ClusterState {
     let folder = tempfile::tempdir().expect("a folder");
-    std::fs::copy(release.join("floating.pgb"), folder.path().join("floating.pgb")).expect("copied");
+    std::fs::copy(release.join(name), folder.path().join(name)).expect("copied");
     let place = BackupFolder::new(folder.path().to_owned());
     let files = files_in(&place, None).expect("listed");
     let point = Point::Revision(files[0].1.revision);
-    let state =
-        state_at(&place, &files, Key::Recovery(&recovery_key(&release)), point).expect("a state").state;
-    let known = state.topology().floating_address([192, 0, 2, 100].into()).expect("the address");
-    assert!(matches!(known.driver, FloatingDriver::Hetzner { url: Some(_), .. }), "{known:?}");
+    state_at(&place, &files, Key::Recovery(&recovery_key(release)), point).expect("a state").state
+}
+
+/// Only these backups have the address, because a node with it would change the interfaces of its host.
+#[test]
+fn a_floating_address_of_an_earlier_release_is_read() {
+    for release in releases().into_iter().filter(|of| *of >= release("0.6.0")) {
+        let state = state_in_file(&release, "floating.pgb");
+        let known = state.topology().floating_address([192, 0, 2, 100].into()).expect("the address");
+        assert!(matches!(known.driver, FloatingDriver::Hetzner { url: Some(_), .. }), "{known:?}");
+    }
+}
+
+#[test]
+fn a_practice_copy_of_an_earlier_release_keeps_its_mark() {
+    for release in releases().into_iter().filter(|of| *of >= release("0.7.0")) {
+        assert!(state_in_file(&release, "practice.pgb").is_practice_copy(), "{}", release.display());
+    }
 }

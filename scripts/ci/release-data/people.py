@@ -3,6 +3,7 @@
 
     people.py provider PORT                 runs an OpenID provider that signs in eve@example.com without asking
     people.py account LINK PASSWORD         sets the password, adds a TOTP secret and a passkey, and prints the secret
+    people.py confirm LINK PASSWORD         sets the password, and confirms the address with the link in mail.txt
     people.py sign-in ADDRESS               signs in with the provider that this page offers
     people.py oidc ISSUER ID SECRET URL     signs in to the client of OpenID Connect that has this redirect address
 
@@ -15,6 +16,8 @@ import hmac
 import html
 import http.server
 import json
+import pathlib
+import quopri
 import re
 import ssl
 import subprocess
@@ -73,14 +76,26 @@ def add_totp(control: str) -> str:
     return str(form["secret"])
 
 
+def confirm_address(invitation: str, password: str) -> None:
+    control = origin(invitation)
+    find("Sign out", browse(invitation, {"password": password}))
+    find("A link was sent", browse(f"{control}/account/confirm-address", {}))
+    message = quopri.decodestring(pathlib.Path("mail.txt").read_bytes()).decode()
+    link = control + find(r"/set-password/\S+", message)
+    find("Sign out", browse(link, {"password": password}))
+
+
 def sign_in_to_client(issuer: str, client: str, secret: str, redirect: str) -> None:
-    """Acts as the browser, which is signed in to the cluster, and then as the application."""
+    """Acts as the browser, which is signed in to the cluster, and then as the application, which also refreshes its token."""
     curl = ["curl", "-sSk", "--noproxy", "*", "--connect-to", "::127.0.0.1:"]
-    query = urllib.parse.urlencode({"response_type": "code", "scope": "openid", "client_id": client, "redirect_uri": redirect})
+    query = urllib.parse.urlencode({"response_type": "code", "scope": "openid offline_access", "client_id": client, "redirect_uri": redirect})
     response = run(*curl, "-i", "-b", "cookies", f"{issuer}/authorize?{query}").decode()
     code = urllib.parse.unquote(find(r"[?&]code=([^&\s]*)", response))
     form = urllib.parse.urlencode({"grant_type": "authorization_code", "code": code, "redirect_uri": redirect})
-    find("id_token", run(*curl, "-u", f"{client}:{secret}", "-d", form, f"{issuer}/token").decode())
+    post = [*curl, "-u", f"{client}:{secret}", f"{issuer}/token", "-d"]
+    token = find(r'"refresh_token": ?"([^"]*)"', run(*post, form).decode())
+    form = urllib.parse.urlencode({"grant_type": "refresh_token", "refresh_token": token})
+    find("access_token", run(*post, form).decode())
 
 
 class Provider(http.server.BaseHTTPRequestHandler):
@@ -135,6 +150,8 @@ def main() -> None:
             find("Sign out", browse(link, {"password": password}))
             print(add_totp(origin(link)))
             add_passkey(origin(link))
+        case ["confirm", link, password]:
+            confirm_address(link, password)
         case ["sign-in", address]:
             button = find(r'/sign-in/with/[^"]*', browse(address))
             find("eve@example.com", browse(origin(address) + button))

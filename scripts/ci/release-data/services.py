@@ -2,8 +2,10 @@
 """Stands in for the services that a cluster tests before it stores their settings, and for a location database.
 
     services.py bucket ADDRESS PORT         runs an S3 server with the bucket `backups`, over TLS
+    services.py block-list ADDRESS PORT     serves a block list, over TLS
     services.py crowdsec ADDRESS PORT       runs a Local API of CrowdSec without decisions, over TLS
     services.py dns-webhook ADDRESS PORT    runs a webhook program of external-dns
+    services.py mail ADDRESS PORT           runs a mail server without encryption, which writes the last message to mail.txt
     services.py location-database           prints a database that locates the upper half of IPv4 in Germany
 
 The servers accept any credentials. Run them in the working directory of release-data.sh, which contains the certificate
@@ -12,6 +14,7 @@ services.pem and its key services.key.
 
 import http.server
 import json
+import pathlib
 import socketserver
 import ssl
 import sys
@@ -64,6 +67,24 @@ class CrowdSec(Service):
         self.reply(b'{"new": null, "deleted": null}' if "/stream" in self.path else b"null")
 
 
+class BlockList(Service):
+    def do_GET(self) -> None:
+        self.reply(b"2001:db8:d809::/48 ; SBL1\n")
+
+
+class MailServer(socketserver.StreamRequestHandler):
+    def handle(self) -> None:
+        self.wfile.write(b"220 ready\r\n")
+        for command in self.rfile:
+            if command.upper().startswith(b"DATA"):
+                self.wfile.write(b"354 continue\r\n")
+                message = b""
+                while (line := self.rfile.readline()) not in (b".\r\n", b""):
+                    message += line
+                pathlib.Path("mail.txt").write_bytes(message)
+            self.wfile.write(b"221 closing\r\n" if command.upper().startswith(b"QUIT") else b"250 OK\r\n")
+
+
 class DnsWebhook(Service):
     # The TTL of each name, type and value.
     records: ClassVar[dict[tuple[str, str, str], int]] = {}
@@ -89,7 +110,7 @@ class DnsWebhook(Service):
         self.reply(status=204)
 
 
-def serve(service: type[Service], address: str, port: str, *, has_tls: bool) -> None:
+def serve(service: type[socketserver.StreamRequestHandler], address: str, port: str, *, has_tls: bool) -> None:
     # HTTPServer would ask the system's resolver for the name of the address.
     server = socketserver.ThreadingTCPServer((address, int(port)), service)
     if has_tls:
@@ -132,6 +153,10 @@ def main() -> None:
     match sys.argv[1:]:
         case ["bucket", address, port]:
             serve(Bucket, address, port, has_tls=True)
+        case ["block-list", address, port]:
+            serve(BlockList, address, port, has_tls=True)
+        case ["mail", address, port]:
+            serve(MailServer, address, port, has_tls=False)
         case ["crowdsec", address, port]:
             serve(CrowdSec, address, port, has_tls=True)
         case ["dns-webhook", address, port]:
