@@ -13,7 +13,10 @@ use pangolin_core::{
         cluster::tunnels::TunnelsChange,
         record::Digest,
     },
-    state::credential_list::{MissingProof, RECENT_SIGN_IN},
+    state::{
+        USER_SESSIONS_MAX,
+        credential_list::{MissingProof, RECENT_SIGN_IN},
+    },
     values::{SessionId, feature},
 };
 use serde_json::{Value, json};
@@ -51,7 +54,11 @@ fn corp() -> Key {
 
 impl Lab {
     fn new() -> Self {
-        let mut lab = Self { state: small_cluster(), count: 0 };
+        Self::in_cluster(small_cluster())
+    }
+
+    fn in_cluster(state: ClusterState) -> Self {
+        let mut lab = Self { state, count: 0 };
         lab.set(&Key::Org(slug("lab")), json!({ "name": "Lab" }));
         lab.set(
             &Key::User(ADA),
@@ -361,6 +368,37 @@ fn links_and_proofs_end_with_every_change_of_credentials() {
     assert_eq!(lab.apply(removed(CredentialId::Authenticator)), refused(AccountRefusal::NoCredential));
     lab.apply(removed(CredentialId::Password)).expect("removed");
     assert!(lab.kinds(ADA).is_empty() && lab.sign_in(ADA).is_err());
+}
+
+#[test]
+fn a_session_that_makes_room_ends_no_other_sign_in() {
+    let passkey = SecondFactor::Passkey { id: vec![ADA.0 as u8], signatures: 0 };
+    // The second factor of the oldest session, its age, and whether two simultaneous sign-ins succeed.
+    for (level, factor, age, succeed) in [
+        (feature::SEVENTH, None, 0, false),
+        (feature::EIGHTH, None, 0, true),
+        (feature::EIGHTH, Some(passkey.clone()), DAY, true),
+        // Its signature could open it again.
+        (feature::EIGHTH, Some(passkey), 0, false),
+    ] {
+        let mut state = facts::applied(&facts::beginning());
+        facts::upgrade(&mut state, level);
+        let mut lab = Lab::in_cluster(state);
+        lab.add_passkey(ADA).expect("a passkey");
+        let oldest = lab.opening(ADA, factor.clone());
+        lab.apply(oldest).expect("a session");
+        for _ in 1..USER_SESSIONS_MAX {
+            lab.sign_in(ADA).expect("a session");
+        }
+        let fence = lab.state.account_fence(ADA, lab.state.revision());
+        let results = [(); 2].map(|()| {
+            let body = lab.opening(ADA, None);
+            lab.run(&Command { fence, ..command(NOW + age, body) })
+        });
+        let second = if succeed { Ok(()) } else { refused(AccountRefusal::Changed) };
+        assert_eq!(results, [Ok(()), second], "{level} {factor:?} {age}");
+        assert_eq!(lab.sessions(ADA), USER_SESSIONS_MAX);
+    }
 }
 
 #[test]

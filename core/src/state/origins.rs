@@ -4,7 +4,7 @@
 //! can change, including restores. `grant_origins.rs` records who has created a grant, and `creators.rs` decides what ends with
 //! the rights of this creator.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use imbl::OrdMap;
 
@@ -17,10 +17,13 @@ use super::{
 use crate::{
     model::{
         Actor, Body, Command, Key, Refusal, Spec, UserSpec,
-        access::{AccountChange, Credentials, Grant, PeopleChange, Subject},
+        access::{AccountChange, Credentials, Grant, PeopleChange, Session, Subject},
     },
     values::{Slug, UserId, feature},
 };
+
+/// No challenge of a passkey, and no proof for the form of a code, is valid for longer than this.
+const PROOF_LIFETIME_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns the secrets in credentials. Their use and a new encryption key don't change them.
 fn secrets(credentials: Option<&Credentials>) -> (&str, Option<&[u8]>) {
@@ -237,7 +240,7 @@ impl ClusterState {
         for (key, session, _) in
             added_or_removed(&before.authentication.accounts.sessions, &sessions).filter(|one| !one.2)
         {
-            changed.extend(Some(key.0).filter(|_| session.until > self.time));
+            changed.extend(Some(key.0).filter(|_| self.ends_proofs(session, command)));
             self.authentication.sign_in_methods.sessions.remove(key);
             self.authentication.grants.refresh_tokens.remove(key);
         }
@@ -256,6 +259,17 @@ impl ClusterState {
                 false => drop(self.authentication.grants.accounts.remove(&user)),
             }
         }
+    }
+
+    /// Returns whether the proofs of a user end with a session that this command has removed.
+    ///
+    /// A session that only makes room for a new one withdraws no access, so other sign-ins can continue. The exception is a
+    /// recent one with a second factor, because its proof could otherwise be used again.
+    fn ends_proofs(&self, session: &Session, command: &Command) -> bool {
+        let makes_room = self.feature_level >= feature::EIGHTH
+            && matches!(&command.body, Body::Account(change) if matches!(**change, AccountChange::SessionOpened { .. }));
+        let has_valid_proof = session.factors > 1 && session.created + PROOF_LIFETIME_MAX > self.time;
+        session.until > self.time && (!makes_room || has_valid_proof)
     }
 
     /// Removes the passkeys and own tokens of those users who must not have any.
