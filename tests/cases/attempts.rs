@@ -1,7 +1,9 @@
 //! What a client without an account can cause: wrong secrets, mails, records and warnings all have limits.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use futures_util::future::join_all;
 use pangolin_chaos::cluster::Cluster;
+use pangolin_core::state::USER_SESSIONS_MAX;
 use pangolin_wire::{CreatedAccountLink, Health, MailServerInfo, User};
 use serde_json::json;
 
@@ -10,7 +12,7 @@ use super::{
     accounts::Lab,
     destinations::{PASSWORD, PIN, add_pin, add_provider, start},
 };
-use crate::hosts::{TIMEOUT, external_services::MailServer, pangolinctl, wait_for};
+use crate::hosts::{TIMEOUT, browser::Browser, external_services::MailServer, pangolinctl, wait_for};
 
 #[tokio::test]
 async fn clients_without_an_account_cause_only_limited_work() {
@@ -19,6 +21,29 @@ async fn clients_without_an_account_cause_only_limited_work() {
     a_token_in_place_of_a_user_name_is_not_recorded(&cluster, &lab).await;
     strangers_can_neither_end_an_invitation_nor_choose_the_address_of_a_link(&mut lab, &control).await;
     requests_in_the_name_of_a_provider_fill_no_log(&cluster, &mut lab, &control).await;
+    simultaneous_sign_ins_with_the_right_secret_all_succeed(&cluster, &lab, &control).await;
+}
+
+/// Sends a form from all browsers at once, and expects that each is signed in.
+async fn sign_in_together(browsers: &mut [Browser], url: &str, form: &str) {
+    for (page, _) in join_all(browsers.iter_mut().map(|browser| browser.request("POST", url, form))).await {
+        assert_eq!(page.status, 303, "{page:?}");
+    }
+}
+
+async fn simultaneous_sign_ins_with_the_right_secret_all_succeed(
+    cluster: &Cluster,
+    lab: &Lab,
+    control: &str,
+) {
+    let mut browsers = join_all((0..USER_SESSIONS_MAX + 20).map(|_| Browser::new(cluster))).await;
+    let account = format!("{control}/sign-in");
+    let form = format!("email={}&password={PASSWORD}", lab.user.email);
+    sign_in_together(&mut browsers[..20], &account, &form).await;
+    // The first browsers replace their sessions, and the last ones exceed the limit for sessions.
+    sign_in_together(&mut browsers, &account, &form).await;
+    let pin = format!("{}/.pangolin/sign-in", lab.service);
+    sign_in_together(&mut browsers[..20], &pin, &format!("pin={PIN}")).await;
 }
 
 /// Counts all refusals in the journal, so it is the first step.

@@ -9,10 +9,12 @@ use tokio::sync::oneshot;
 
 use super::HashError;
 
-/// Most callers that wait. With two cores, the first job of the last one waits about 3 s.
-const CALLERS_MAX: usize = 128;
-/// Most waiting jobs of one caller.
-const JOBS_MAX: usize = 64;
+/// Most callers that wait. With two cores, the first job of the last one waits about 20 s.
+const CALLERS_MAX: usize = 1024;
+/// Most waiting jobs of one caller. The people of a large office share one address.
+const JOBS_MAX: usize = 512;
+/// With this many waiting jobs, only callers without one can add one. So a few callers can't keep the others out.
+const CROWDED_JOBS: usize = 2048;
 /// Nice value of the threads, so that requests have priority.
 const NICE: i32 = 10;
 
@@ -79,8 +81,9 @@ impl Pool {
             }
         }
         let has_room = state.queues.len() < CALLERS_MAX;
+        let is_crowded = state.queues.iter().map(|(_, jobs)| jobs.len()).sum::<usize>() >= CROWDED_JOBS;
         match state.queues.iter_mut().find(|(known, _)| *known == caller) {
-            Some((_, jobs)) if jobs.len() < JOBS_MAX => jobs.push_back(job),
+            Some((_, jobs)) if jobs.len() < JOBS_MAX && !is_crowded => jobs.push_back(job),
             None if has_room => state.queues.push_back((caller, VecDeque::from([job]))),
             _ => return Err(HashError::Busy),
         }
@@ -153,6 +156,15 @@ mod tests {
         drop((release, done));
         let order: Vec<usize> = order.iter().collect();
         assert_eq!((&order[..5], order.len()), (&[1, 2, 3, 1, 1][..], JOBS_MAX + 2));
+    }
+
+    #[test]
+    fn a_crowded_pool_accepts_one_job_of_each_further_caller() {
+        let (pool, _release) = occupied(1);
+        let fill = |number| {
+            (0..CROWDED_JOBS).take_while(|_| pool.add(caller(number), Box::new(|| {})).is_ok()).count()
+        };
+        assert_eq!([1, 2, 3, 4, 5, 6].map(fill), [512, 512, 512, 512, 1, 1]);
     }
 
     #[test]

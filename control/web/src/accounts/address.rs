@@ -124,7 +124,7 @@ impl AccountPages {
         }
         let password = match self.hash_new_password(request).await {
             Ok(hash) => hash,
-            Err(error) => return form(Some(&error)),
+            Err(failure) => return failure.show(|error| form(Some(error))),
         };
         let body = Body::People(Box::new(PeopleChange::AddressConfirmed { link, password, session }));
         match self.commit(Some(user.id), "confirmed the address", Some(new_request()), body).await {

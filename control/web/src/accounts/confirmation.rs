@@ -12,7 +12,10 @@ use pangolin_core::{
 };
 use parking_lot::Mutex;
 
-use super::{AccountPages, ChangeFailure, request::PageRequest, sentences::sentence, sign_in::control_host};
+use super::{
+    AccountPages, ChangeFailure, request::PageRequest, sentences::sentence, settings::Failure,
+    sign_in::control_host,
+};
 use crate::{clock, form::Form};
 
 /// Until when each session is confirmed.
@@ -33,6 +36,9 @@ pub enum ConfirmationError {
     /// The cluster refused to record the use of the factor.
     #[error("{}", sentence(.0))]
     Refused(Refusal),
+    /// Too many attempts are waiting at this node.
+    #[error("This server is busy. Try again in a few seconds.")]
+    Busy,
     /// The use of the factor can't be recorded now.
     #[error("The cluster has no leader. Try again.")]
     NoLeader,
@@ -80,8 +86,13 @@ impl AccountPages {
         let request = PageRequest::of_form(form, authority, peer);
         self.factors(user).ok_or(ConfirmationError::NoFactor)?;
         let (factor, proved) = if request.form.find("code").is_some() {
-            let factor = self.second_factor(&state, user, &request).map_err(InvalidValue::new);
-            (factor.map_err(ConfirmationError::Code)?, state.revision())
+            let factor =
+                self.second_factor(&state, user, &request).await.map_err(|failure| match failure {
+                    Failure::Text(error) => ConfirmationError::Code(InvalidValue::new(error)),
+                    Failure::Busy => ConfirmationError::Busy,
+                    Failure::Unavailable => ConfirmationError::NoLeader,
+                })?;
+            (factor, state.revision())
         } else {
             let signed = self.verify_passkey(&request).filter(|(owner, ..)| *owner == user);
             let signed = signed

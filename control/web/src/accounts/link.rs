@@ -101,7 +101,7 @@ impl AccountPages {
         }
         let password = match self.hash_new_password(request).await {
             Ok(hash) => hash,
-            Err(error) => return form(Some(&error)),
+            Err(failure) => return failure.show(|error| form(Some(error))),
         };
         let email = request.form.get("email").trim().to_lowercase();
         if known.is_none() {

@@ -31,7 +31,8 @@ use crate::{
     clock,
     gate::{
         failures::network_of,
-        response::{html, see_other, with_cookies},
+        passwords::NotChecked,
+        response::{busy, busy_text, html, see_other, wait_text, with_cookies},
     },
     seal,
     templates::setup::{self, NewSecondFactor},
@@ -67,8 +68,7 @@ impl AccountPages {
                 let note = remaining_sessions(&before, &self.cluster.effective_state(), login.user.id);
                 self.show_account(request, login, Ok(&format!("{done}{}", note.unwrap_or_default())))
             }
-            Err(Failure::Text(error)) => self.show_account(request, login, Err(&error)),
-            Err(Failure::Unavailable) => unavailable(),
+            Err(failure) => failure.show(|error| self.show_account(request, login, Err(error))),
         }
     }
 
@@ -165,13 +165,11 @@ impl AccountPages {
             let credentials = state.accounts().credentials.get(&login.user.id);
             let current = request.form.get("current");
             let wrong = tr!("Your current password is wrong.");
-            let checked =
-                self.check_password(&login.user.email, request.peer, credentials, current, wrong).await;
-            checked.map_err(Failure::Text)?;
+            self.check_password(&login.user.email, request.peer, credentials, current, wrong).await?;
         } else if state.feature_level() < feature::THIRD {
             return Err(Failure::text(tr!("Ask an administrator for a link with which you set a password.")));
         }
-        let password = self.hash_new_password(request).await.map_err(Failure::Text)?;
+        let password = self.hash_new_password(request).await?;
         let change = AccountChange::PasswordSet { user: login.user.id, password, keep: Some(login.id) };
         self.change_own(request, login, "changed the password", Body::Account(Box::new(change))).await?;
         Ok(match state.has_more_than_a_password(login.user.id) {
@@ -189,24 +187,27 @@ impl AccountPages {
     ///
     /// # Errors
     /// The password is too short, too long or obvious, or this node is busy.
-    pub(super) async fn hash_new_password(&self, request: &PageRequest) -> Result<String, String> {
+    pub(super) async fn hash_new_password(&self, request: &PageRequest) -> Result<String, Failure> {
         let text = request.form.get("password");
         if text.chars().count() < LENGTH_MIN {
-            return Err(tr_count!(
+            return Err(Failure::Text(tr_count!(
                 "The password is too short: use at least {count} character.",
                 "The password is too short: use at least {count} characters.",
                 LENGTH_MIN
-            ));
+            )));
         }
         if text.len() > LENGTH_MAX {
-            return Err(tr!("The password is too long: the limit is {limit} bytes.", limit = LENGTH_MAX));
+            return Err(Failure::Text(tr!(
+                "The password is too long: the limit is {limit} bytes.",
+                limit = LENGTH_MAX
+            )));
         }
         if password::is_obvious(text) {
-            return Err(tr!("This password is too easy to guess: choose another one.").to_owned());
+            return Err(Failure::text(tr!("This password is too easy to guess: choose another one.")));
         }
         password::create(Caller::Network(network_of(request.peer)), text).await.map_err(|error| match error {
-            HashError::Busy => tr!("This server is busy. Try again in a few seconds.").to_owned(),
-            HashError::Invalid(problem) => tr!("Not possible: {problem}.", problem),
+            HashError::Busy => Failure::Busy,
+            HashError::Invalid(problem) => Failure::Text(tr!("Not possible: {problem}.", problem)),
         })
     }
 
@@ -286,7 +287,7 @@ impl AccountPages {
         let removed = async {
             // After the loss of the phone, a passkey or a recovery code has opened the session.
             if request.form.find("code").is_some() || self.need_proof(login).is_err() {
-                self.second_factor(&state, user, request).map_err(Failure::Text)?;
+                self.second_factor(&state, user, request).await?;
             }
             let current = state.accounts().sessions.get(&(user, login.id)).ok_or(Failure::Unavailable)?;
             self.replace_authenticator(request, login, current, None).await
@@ -324,6 +325,8 @@ fn random<const LENGTH: usize>() -> Option<[u8; LENGTH]> {
 /// Why an action was not possible.
 pub(super) enum Failure {
     Text(String),
+    /// Too many passwords are waiting at this node.
+    Busy,
     Unavailable,
 }
 
@@ -336,6 +339,24 @@ impl Failure {
     pub(super) fn text(text: &str) -> Self {
         Self::Text(text.to_owned())
     }
+
+    /// Returns the response. `form` returns the page of the action with an error.
+    pub(super) fn show(self, form: impl FnOnce(&str) -> Response<String>) -> Response<String> {
+        match self {
+            Self::Text(error) => form(&error),
+            Self::Busy => busy(form(busy_text())),
+            Self::Unavailable => unavailable(),
+        }
+    }
+}
+
+impl From<NotChecked> for Failure {
+    fn from(reason: NotChecked) -> Self {
+        match reason {
+            NotChecked::Wait(wait) => Self::Text(wait_text(wait)),
+            NotChecked::Busy => Self::Busy,
+        }
+    }
 }
 
 impl From<ChangeFailure> for Failure {
@@ -344,5 +365,21 @@ impl From<ChangeFailure> for Failure {
             ChangeFailure::Refused(refusal) => Self::Text(sentence(&refusal)),
             ChangeFailure::Unavailable => Self::Unavailable,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::header::RETRY_AFTER;
+
+    use super::*;
+
+    #[test]
+    fn a_full_queue_shows_the_form_with_status_503() {
+        let form = |error: &str| html(StatusCode::UNAUTHORIZED, error.to_owned());
+        let response = Failure::from(NotChecked::Busy).show(form);
+        assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(response.headers()[RETRY_AFTER], "2");
+        assert_eq!(response.body(), busy_text());
     }
 }

@@ -6,7 +6,8 @@ use http::{Response, StatusCode};
 use pangolin_core::{
     ClusterState, HostName, Refusal, ResourceId, Revision, UserId,
     access::principal,
-    model::access::{Credentials, SecondFactor, Totp},
+    model::access::{AccountRefusal, Credentials, SecondFactor, Totp},
+    state::USER_SESSIONS_MAX,
     values::SessionId,
 };
 use pangolin_edge::{PasswordCheck, UserVisit, Visit};
@@ -19,14 +20,15 @@ use super::{
     request::{Destination, Login, PageRequest},
     sentences::sentence,
     session::{SIGNED_OUT, new_id, with_field},
+    settings::Failure,
     unavailable,
 };
 use crate::{
     APPLY_TIMEOUT, clock,
     gate::{
         failures::{Protected, digest_of},
-        passwords::Attempt,
-        response::{html, wait_text},
+        passwords::{Attempt, NotChecked},
+        response::html,
         visit::Scope,
     },
     seal,
@@ -35,6 +37,8 @@ use crate::{
 
 /// How long people can take to enter the code after the password.
 const PROOF_LIFETIME: Duration = Duration::from_secs(10 * 60);
+/// How often a sign-in is repeated because a session of its user has ended meanwhile. It is enough if all of them end one by one.
+const PROOF_RENEWALS_MAX: usize = USER_SESSIONS_MAX + 1;
 
 /// The message for a code that has opened a session before.
 fn code_used() -> &'static str {
@@ -154,7 +158,7 @@ impl AccountPages {
         credentials: Option<&Credentials>,
         password: &str,
         wrong: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let attempt = Attempt {
             protected: Protected::Account(digest_of(email)),
             client,
@@ -166,9 +170,9 @@ impl AccountPages {
         let hash = credentials.filter(|known| known.has_password()).map(|known| known.password.as_str());
         match self.passwords.check(attempt, hash, password).await {
             PasswordCheck::Correct => Ok(()),
-            PasswordCheck::Wrong => Err(wrong.to_owned()),
-            PasswordCheck::Wait(wait) => Err(wait_text(wait)),
-            PasswordCheck::Busy => Err(tr!("This server is busy. Try again in a few seconds.").to_owned()),
+            PasswordCheck::Wrong => Err(Failure::text(wrong)),
+            PasswordCheck::Wait(wait) => Err(NotChecked::Wait(wait).into()),
+            PasswordCheck::Busy => Err(Failure::Busy),
         }
     }
 
@@ -178,19 +182,30 @@ impl AccountPages {
         let email = request.form.get("email");
         let password = request.form.get("password");
         let state = self.cluster.effective_state();
-        let known = state.user_with_email(email);
-        let known = known.and_then(|user| Some((user.id, state.accounts().credentials.get(&user.id)?)));
+        let known = account_with_email(&state, email);
         let credentials = known.map(|(_, credentials)| credentials);
         let wrong = tr!("Wrong email address or password.");
-        if let Err(error) = self.check_password(email, request.peer, credentials, password, wrong).await {
-            return self.ask_password(request, destination.as_ref(), Some(&error));
+        let form = |error: &str| self.ask_password(request, destination.as_ref(), Some(error));
+        if let Err(failure) = self.check_password(email, request.peer, credentials, password, wrong).await {
+            return failure.show(form);
         }
-        match known {
-            Some((user, _)) => {
-                self.after_password(request, user, state.revision(), destination.as_ref()).await
+        let Some((user, checked)) = known else { return form(wrong) };
+        // Any session that ends also ends the earlier proofs of its user. But the password proves the user for as long as it is unchanged.
+        for _ in 0..PROOF_RENEWALS_MAX {
+            let state = self.cluster.effective_state();
+            let is_unchanged = account_with_email(&state, email)
+                .is_some_and(|(owner, current)| owner == user && current.password == checked.password);
+            if !is_unchanged {
+                break;
             }
-            None => self.ask_password(request, destination.as_ref(), None),
+            let proved = UserVisit { user, session: new_id(), revision: state.revision() };
+            match self.use_proof(request, proved, None, destination.as_ref()).await {
+                Ok(response) => return response,
+                Err(ChangeFailure::Refused(Refusal::Account(AccountRefusal::Changed))) => {}
+                Err(failure) => return Failure::from(failure).show(form),
+            }
         }
+        form(&sentence(&AccountRefusal::Changed.into()))
     }
 
     /// Continues after the user has entered or set the password at a revision: asks for a code, or opens a session.
@@ -230,6 +245,19 @@ impl AccountPages {
         second_factor: Option<SecondFactor>,
         destination: Option<&Destination>,
     ) -> Response<String> {
+        self.use_proof(request, proved, second_factor, destination).await.unwrap_or_else(|failure| {
+            Failure::from(failure).show(|error| self.ask_password(request, destination, Some(error)))
+        })
+    }
+
+    /// Asks for the code if the second factor is missing, and otherwise opens the session.
+    async fn use_proof(
+        &self,
+        request: &PageRequest,
+        proved: UserVisit,
+        second_factor: Option<SecondFactor>,
+        destination: Option<&Destination>,
+    ) -> Result<Response<String>, ChangeFailure> {
         let state = self.cluster.effective_state();
         if state.authentication().has_authenticator(proved.user)
             && second_factor.is_none()
@@ -238,15 +266,9 @@ impl AccountPages {
             let proof = control_host(&state).map(|host| {
                 self.proofs.sign(proof_scope(host), &Visit::User(proved), clock::now() + PROOF_LIFETIME)
             });
-            return ask_code(&state, request, destination, proof.unwrap_or_default(), None);
+            return Ok(ask_code(&state, request, destination, proof.unwrap_or_default(), None));
         }
-        match self.open_session(request, proved, second_factor, destination).await {
-            Ok(response) => response,
-            Err(ChangeFailure::Refused(refusal)) => {
-                self.ask_password(request, destination, Some(&sentence(&refusal)))
-            }
-            Err(ChangeFailure::Unavailable) => unavailable(),
-        }
+        self.open_session(request, proved, second_factor, destination).await
     }
 
     /// Checks the code of the second factor.
@@ -268,9 +290,9 @@ impl AccountPages {
             );
         };
         let again = |error: &str| ask_code(&state, request, destination, proof.to_owned(), Some(error));
-        let factor = match self.second_factor(&state, proved.user, request) {
+        let factor = match self.second_factor(&state, proved.user, request).await {
             Ok(factor) => factor,
-            Err(error) => return again(&error),
+            Err(failure) => return failure.show(again),
         };
         match self.open_session(request, proved, Some(factor), destination).await {
             Ok(response) => response,
@@ -283,12 +305,12 @@ impl AccountPages {
     }
 
     /// Checks the TOTP code or the recovery code of a form.
-    pub(super) fn second_factor(
+    pub(super) async fn second_factor(
         &self,
         state: &ClusterState,
         user: UserId,
         request: &PageRequest,
-    ) -> Result<SecondFactor, String> {
+    ) -> Result<SecondFactor, Failure> {
         let attempt = Attempt {
             protected: Protected::SecondFactor(user),
             client: request.peer,
@@ -313,8 +335,8 @@ impl AccountPages {
             error = code_used();
             (step > known.last_step).then_some(SecondFactor::Totp(step))
         };
-        let found = self.passwords.check_code(attempt, check).map_err(wait_text)?;
-        found.ok_or_else(|| error.to_owned())
+        let found = self.passwords.check_code(attempt, check).await?;
+        found.ok_or_else(|| Failure::text(error))
     }
 
     fn totp_step(&self, user: UserId, known: &Totp, code: &str) -> Option<u64> {
@@ -323,6 +345,11 @@ impl AccountPages {
             .map_err(|error| tracing::warn!(%user, %error, "can't decrypt the secret of a second factor"));
         totp::check(&secret.ok()?, code, clock::now().0 / 1000)
     }
+}
+
+fn account_with_email<'a>(state: &'a ClusterState, email: &str) -> Option<(UserId, &'a Credentials)> {
+    let user = state.user_with_email(email)?.id;
+    Some((user, state.accounts().credentials.get(&user)?))
 }
 
 pub(super) fn control_host(state: &ClusterState) -> Option<&HostName> {

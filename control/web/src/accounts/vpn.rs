@@ -19,7 +19,7 @@ use super::{
     overview::dashboard,
     request::{Destination, Login, PageRequest},
     settings::Failure,
-    unavailable, vpn_networks,
+    vpn_networks,
 };
 use crate::{
     gate::response::html,
@@ -85,10 +85,7 @@ impl AccountPages {
             "remove" => self.remove_credential(request, login).await.map(show),
             _ => Err(Failure::text(tr!("Press one of the buttons."))),
         };
-        result.unwrap_or_else(|failure| match failure {
-            Failure::Text(error) => self.show_devices(request, login, Err(&error)),
-            Failure::Unavailable => unavailable(),
-        })
+        result.unwrap_or_else(|failure| failure.show(|error| self.show_devices(request, login, Err(error))))
     }
 
     /// Returns for each application in the VPN whether the limit of its organisation has ended a session.

@@ -61,7 +61,7 @@ struct Count {
 /// An attempt that was added to a counter.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Added {
-    counter: Counter,
+    pub(super) counter: Counter,
     before: Count,
     after: Count,
 }

@@ -3,8 +3,12 @@
 //!
 //! An attempt must pass up to three limits: that of its client at the service or account, that of its client at all of
 //! them, and that of all clients at the service or account.
+//!
+//! An attempt counts from the start of its check, so parallel guesses get no additional tries. But only failures refuse other
+//! attempts: while a limit is used up by checks that still run, further attempts wait for their results.
 
 use std::{
+    collections::HashMap,
     net::{IpAddr, Ipv6Addr},
     time::{Duration, Instant},
 };
@@ -13,6 +17,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use pangolin_core::values::is_locally_translated;
 use pangolin_core::{ResourceId, UserId, access::FAILURES_MAX};
 use pangolin_edge::{RecentMap, client_network};
+use tokio::sync::watch;
 
 use super::counters::{Added, Counter, Counters, Rule};
 
@@ -73,16 +78,27 @@ pub(crate) fn network_of(client: IpAddr) -> IpAddr {
 #[derive(Debug)]
 pub(super) struct Counted(Vec<Added>);
 
+/// Why an attempt can't start now.
+#[derive(Debug)]
+pub(super) enum NotAdmitted {
+    /// Failures have used up a limit, so the client has to wait for this time.
+    Refused(Duration),
+    /// It depends on checks that still run. The receiver reports when that might have changed.
+    Undecided(watch::Receiver<usize>),
+}
+
 /// Counts failed attempts.
 pub(super) struct Failures {
     pub(super) counters: Counters,
     /// Clients that have succeeded at a service or account. The failures of others don't delay them there.
     known: RecentMap<(Protected, IpAddr), ()>,
+    /// The number of running checks of each counter that has some.
+    running: HashMap<Counter, watch::Sender<usize>>,
 }
 
 impl Default for Failures {
     fn default() -> Self {
-        Self { counters: Counters::default(), known: RecentMap::new(KNOWN_MAX) }
+        Self { counters: Counters::default(), known: RecentMap::new(KNOWN_MAX), running: HashMap::new() }
     }
 }
 
@@ -105,13 +121,13 @@ impl Failures {
     /// Checks whether a client can make an attempt, and returns the counters for [`Failures::count`].
     ///
     /// # Errors
-    /// For how long the client has to wait.
+    /// A limit is used up.
     pub(super) fn admit(
         &self,
         now: Instant,
         protected: Protected,
         client: IpAddr,
-    ) -> Result<Vec<Counter>, Duration> {
+    ) -> Result<Vec<Counter>, NotAdmitted> {
         let own = own_counters(protected, client);
         let is_known = self.known.get(&(protected, client_network(client))).is_some();
         let counters = &self.counters;
@@ -130,9 +146,25 @@ impl Failures {
             Counters::counter(rule, address)
         });
         let shared = everywhere.chain(of_all_clients.map(|rule| Counters::counter(rule, protected)));
-        let all: Vec<Counter> = own.into_iter().chain(shared).collect();
-        let wait = all.iter().map(|counter| counters.wait(now, *counter)).max().unwrap_or_default();
-        if wait.is_zero() { Ok(all) } else { Err(wait) }
+        let all: Vec<Counter> = own.iter().copied().chain(shared).collect();
+        let mut wait = Duration::ZERO;
+        let mut undecided = None;
+        for counter in &all {
+            let own_wait = counters.wait(now, *counter);
+            if own_wait.is_zero() {
+                continue;
+            }
+            // A success of this client also exempts it from the shared limits.
+            let exempting = own.iter().filter(|_| !own.contains(counter));
+            match [counter].into_iter().chain(exempting).find_map(|counter| self.running.get(counter)) {
+                Some(running) => undecided = undecided.or(Some(running)),
+                None => wait = wait.max(own_wait),
+            }
+        }
+        if !wait.is_zero() {
+            return Err(NotAdmitted::Refused(wait));
+        }
+        undecided.map_or(Ok(all), |running| Err(NotAdmitted::Undecided(running.subscribe())))
     }
 
     /// Counts an attempt as failed.
@@ -140,7 +172,29 @@ impl Failures {
         Counted(admitted.into_iter().map(|counter| self.counters.add(now, counter)).collect())
     }
 
-    /// Admits and counts an attempt.
+    /// Notes that the check of an attempt runs, until [`Failures::end_check`].
+    pub(super) fn start_check(&mut self, counted: &Counted) {
+        for added in &counted.0 {
+            self.running.entry(added.counter).or_default().send_if_modified(|running| {
+                *running += 1;
+                // A further check lets nobody in, so the waiting attempts are not woken.
+                false
+            });
+        }
+    }
+
+    /// Notes that a check has ended, and wakes the attempts that wait for it.
+    pub(super) fn end_check(&mut self, counted: &Counted) {
+        for added in &counted.0 {
+            let Some(running) = self.running.get(&added.counter) else { continue };
+            running.send_modify(|running| *running -= 1);
+            if *running.borrow() == 0 {
+                self.running.remove(&added.counter);
+            }
+        }
+    }
+
+    /// Admits and counts an attempt that needs no check.
     ///
     /// # Errors
     /// For how long the client has to wait.
@@ -150,7 +204,12 @@ impl Failures {
         protected: Protected,
         client: IpAddr,
     ) -> Result<Counted, Duration> {
-        self.admit(now, protected, client).map(|admitted| self.count(now, admitted))
+        match self.admit(now, protected, client) {
+            Ok(admitted) => Ok(self.count(now, admitted)),
+            Err(NotAdmitted::Refused(wait)) => Err(wait),
+            // Such attempts share no counter with checks.
+            Err(NotAdmitted::Undecided(_)) => Err(Duration::ZERO),
+        }
     }
 
     /// Confirms that an attempt has failed, so that the other nodes count it too.
@@ -272,7 +331,7 @@ mod tests {
         let now = Instant::now();
         checked(&mut failures, now, 10, |_| (account(0), client(0)));
         checked(&mut failures, now, 60_000, |n| (account(n + 1), client(n + 1)));
-        assert_eq!(failures.admit(now, account(0), client(0)), Err(15 * SECOND));
+        assert_eq!(failures.begin(now, account(0), client(0)).err(), Some(15 * SECOND));
     }
 
     #[test]
@@ -303,6 +362,30 @@ mod tests {
         succeed(&mut failures, now, account(0), client(1));
         assert!(failures.admit(now, account(200), client(1)).is_err(), "a success restores no attempts");
         assert_eq!(checked(&mut failures, now, 100, |_| (account(0), client(1))), 10);
+    }
+
+    #[test]
+    fn only_failures_refuse_an_attempt() {
+        let mut failures = Failures::default();
+        let now = Instant::now();
+        // Other clients use up the further attempts at this account.
+        checked(&mut failures, now, 2000, |n| (account(1), client(n % 20 + 2)));
+        let running = [(); 2].map(|()| {
+            let counted = failures.begin(now, account(1), client(1)).expect("a first attempt");
+            failures.start_check(&counted);
+            counted
+        });
+        let Err(NotAdmitted::Undecided(ended)) = failures.admit(now, account(1), client(1)) else {
+            panic!("a success would exempt this client");
+        };
+        assert!(matches!(failures.admit(now, account(1), client(2)), Err(NotAdmitted::Refused(_))));
+        assert_eq!(ended.has_changed().ok(), Some(false));
+        failures.succeeded(&running[0], account(1), client(1));
+        failures.end_check(&running[0]);
+        assert_eq!(ended.has_changed().ok(), Some(true));
+        assert!(failures.admit(now, account(1), client(1)).is_ok());
+        failures.end_check(&running[1]);
+        assert!(failures.running.is_empty());
     }
 
     #[test]

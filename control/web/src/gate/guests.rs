@@ -20,8 +20,9 @@ use tracing::warn;
 use super::{
     NodeGate,
     failures::Protected,
+    passwords::NotChecked,
     records::printable,
-    response::{html, message, retry_after, wait_text, with_cookies},
+    response::{busy, busy_text, html, message, retry_after, wait_text, with_cookies},
     users::browser_digest,
     visit::Scope,
     visited,
@@ -80,7 +81,7 @@ impl NodeGate {
     }
 
     /// Checks the code that a guest has entered.
-    pub(super) fn check_code(
+    pub(super) async fn check_code(
         &self,
         visitor: &Visitor<'_>,
         request: &Request<Bytes>,
@@ -95,7 +96,7 @@ impl NodeGate {
             verify_slices_are_equal(right.as_bytes(), code.as_bytes()).is_ok() && !self.is_suspended(email)
         };
         let attempt = self.attempt(visitor, Some(email), "wrong code");
-        match self.passwords.check_code(attempt, || ends(clock::now()).into_iter().find(is_right)) {
+        match self.passwords.check_code(attempt, || ends(clock::now()).into_iter().find(is_right)).await {
             Ok(Some(_)) => {}
             Ok(None) => {
                 let error = tr!(
@@ -103,7 +104,10 @@ impl NodeGate {
                 );
                 return self.code_page(visitor, StatusCode::UNAUTHORIZED, email, path, Some(error));
             }
-            Err(wait) => return self.wait_page(visitor, email, path, wait),
+            Err(NotChecked::Wait(wait)) => return self.wait_page(visitor, email, path, wait),
+            Err(NotChecked::Busy) => {
+                return busy(self.code_page(visitor, StatusCode::OK, email, path, Some(busy_text())));
+            }
         }
         self.passwords.allow_another_mail(Protected::GuestCodes(visitor.resource), visitor.source);
         self.records.signed_in(email, visitor.source, &format!("with a code for {}", visitor.host));

@@ -19,6 +19,7 @@ mod sign_out;
 pub(crate) mod tests;
 pub mod users;
 pub(crate) mod visit;
+mod waiting;
 
 use std::{
     convert::Infallible,

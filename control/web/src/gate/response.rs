@@ -13,6 +13,8 @@ use crate::templates::{ShownApplication, Way, add_operator, security_policy, vis
 /// Longest path with its query to which a visitor returns after signing in, in bytes. Encoded, it fits into addresses and
 /// forms.
 pub(crate) const PATH_MAX: usize = 16 * 1024;
+/// When a client can try again after a full queue. In this time, a node checks at least 100 passwords.
+const BUSY_WAIT: Duration = Duration::from_secs(2);
 
 /// Returns a page.
 pub fn html(status: StatusCode, page: String) -> Response<String> {
@@ -138,6 +140,17 @@ pub(super) fn needs_device(
 pub(crate) fn retry_after(mut response: Response<String>, wait: Duration) -> Response<String> {
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(wait.as_secs().max(1)));
     response
+}
+
+/// Turns a page into the response for a request that was not handled, because a queue is full.
+pub(crate) fn busy(mut page: Response<String>) -> Response<String> {
+    *page.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    retry_after(page, BUSY_WAIT)
+}
+
+/// The message for a visitor whose request found a full queue.
+pub(crate) fn busy_text() -> &'static str {
+    tr!("This server is busy. Try again in a few seconds.")
 }
 
 /// Redirects to a path of the same host, whatever the path contains.

@@ -1,7 +1,5 @@
 //! The page where people enter a PIN, a shared password, or the email address of a guest.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use pangolin_core::{ClusterState, access::PlannedAccess};
@@ -10,7 +8,7 @@ use pangolin_languages::tr;
 
 use super::{
     NodeGate,
-    response::{PATH_MAX, html, other_site, redirect, refused, retry_after, see_other, wait_text},
+    response::{PATH_MAX, busy, busy_text, html, other_site, redirect, retry_after, see_other, wait_text},
     users,
     visit::LIFETIME,
     visited,
@@ -102,7 +100,7 @@ impl NodeGate {
         if let Some(email) = form.find("email").filter(|_| !visitor.access.guests.is_empty()) {
             let email: String = email.trim().to_lowercase().chars().take(EMAIL_MAX).collect();
             return match form.find("code") {
-                Some(code) => self.check_code(visitor, request, &email, path, code),
+                Some(code) => self.check_code(visitor, request, &email, path, code).await,
                 None => self.send_code(visitor, request, &email, path),
             };
         }
@@ -134,8 +132,7 @@ impl NodeGate {
                 retry_after(response, wait)
             }
             PasswordCheck::Busy => {
-                let response = refused(visitor, StatusCode::SERVICE_UNAVAILABLE);
-                retry_after(response, Duration::from_secs(2))
+                busy(page(state, visitor, StatusCode::OK, path, Some((field, busy_text()))))
             }
         }
     }
