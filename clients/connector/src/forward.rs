@@ -5,7 +5,7 @@ use std::{
     io,
     net::{IpAddr, Ipv4Addr},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use pangolin_host::{
@@ -31,6 +31,8 @@ use crate::{
 
 /// Timeout for connecting to a target.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A target that accepts a connection after this time has probably lost the first attempt.
+const LATE_CONNECTION: Duration = Duration::from_millis(500);
 /// Timeout for a node that requests the reason of a failed connection.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most flows to networks that receive a refusal at the limit, at the same time. Others are reset.
@@ -184,6 +186,7 @@ async fn forward_stream(
     reasons: &Reasons,
     stop: &CancellationToken,
 ) -> io::Result<()> {
+    let began = Instant::now();
     let connecting = async { connect::tcp(resolve(&target.host, target.port).await?, CONNECT_TIMEOUT).await };
     let connecting = timeout(CONNECT_TIMEOUT, connecting);
     let connected = stop.run_until_cancelled(connecting).await.unwrap_or_else(|| Ok(Err(stopped())));
@@ -197,6 +200,13 @@ async fn forward_stream(
         }
     };
     reasons.forget(port);
+    // The target would execute a request that its visitor has given up meanwhile.
+    if began.elapsed() > LATE_CONNECTION
+        && let Err(error) = stream.undelivered()
+        && error.kind() == io::ErrorKind::ConnectionReset
+    {
+        return Err(error);
+    }
     let carried = stop.run_until_cancelled(carry(&mut stream, &mut connection, CarryLimits::default())).await;
     match carried.ok_or_else(stopped)?.end {
         End::Complete => Ok(()),

@@ -30,6 +30,8 @@ const DELIVERY_PAUSE_MIN: Duration = Duration::from_millis(1);
 const LINGER: Duration = Duration::from_secs(30);
 /// The same if these bytes can be complete. The edge no longer knows such a connection, so its limits don't apply.
 const LINGER_IF_COMPLETE: Duration = Duration::from_secs(3600);
+/// How long after they were received the bytes of an abandoned request are still delivered. A client can send and close at once.
+const ABANDONED_LINGER: Duration = Duration::from_millis(250);
 /// Time until the next check if nothing is to be checked.
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -42,6 +44,13 @@ pub struct CarryLimits<'a> {
     pub blocked: Option<Duration>,
     /// Where it is counted while one side does not read.
     pub stalls: Option<StallAccount<'a>>,
+}
+
+/// What happens to the waiting bytes of `near` if it is reset while `far` has not ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AfterReset {
+    Deliver,
+    Discard,
 }
 
 /// How a connection has ended.
@@ -80,12 +89,29 @@ pub struct Carried {
 /// response of a server that rejects an upload, and is then reset. Both are also reset at a limit, if the future is dropped, and
 /// if the process is killed.
 pub async fn carry(near: &mut dyn ByteStream, far: &mut dyn ByteStream, limits: CarryLimits<'_>) -> Carried {
+    transfer(near, far, limits, AfterReset::Deliver).await
+}
+
+/// Like [`carry`], for HTTP. If `near` is reset, it has given up its request. So its waiting bytes are discarded, because the
+/// target could otherwise execute them after a later request.
+pub async fn carry_requests(near: &mut dyn ByteStream, far: &mut dyn ByteStream) -> Carried {
+    transfer(near, far, CarryLimits::default(), AfterReset::Discard).await
+}
+
+async fn transfer(
+    near: &mut dyn ByteStream,
+    far: &mut dyn ByteStream,
+    limits: CarryLimits<'_>,
+    after_reset: AfterReset,
+) -> Carried {
     let now = Instant::now();
     let mut transfer = Transfer {
         near: Side::new(near),
         far: Side::new(far),
         limits,
+        after_reset,
         moved_at: now,
+        near_sent_at: now,
         stall: None,
         needs_reset: true,
     };
@@ -112,6 +138,8 @@ struct Side<'a> {
     stream: &'a mut dyn ByteStream,
     input: Input,
     has_sent: bool,
+    /// Set by each read of bytes.
+    has_new_bytes: bool,
     /// Bytes from this side that the other stream has not accepted yet.
     waiting: Bytes,
     /// Since when the other stream accepts nothing.
@@ -132,6 +160,7 @@ impl<'a> Side<'a> {
             stream,
             input: Input::Open,
             has_sent: false,
+            has_new_bytes: false,
             waiting: Bytes::new(),
             blocked_since: None,
             needs_flush: false,
@@ -205,6 +234,7 @@ impl<'a> Side<'a> {
                 }
                 Poll::Ready(Ok(())) => {
                     self.has_sent = true;
+                    self.has_new_bytes = true;
                     let mut rest = buffer.filled();
                     let sent = to.poll_write_all(cx, &mut rest, has_written);
                     self.waiting = Bytes::copy_from_slice(rest);
@@ -287,13 +317,29 @@ struct Transfer<'a> {
     limits: CarryLimits<'a>,
     /// Time of the last progress.
     moved_at: Instant,
+    after_reset: AfterReset,
+    /// When bytes of `near` were last passed on. Only for [`AfterReset::Discard`].
+    near_sent_at: Instant,
     stall: Option<StallPermit>,
     needs_reset: bool,
 }
 
 impl Transfer<'_> {
     fn poll(&mut self, cx: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<End> {
-        let has_changed = self.near.forward(cx, &mut self.far) | self.far.forward(cx, &mut self.near);
+        if self.discards() && self.near.blocked_since.is_some() {
+            // A read would show the reset only after all waiting bytes.
+            self.near.check();
+            if self.near.input == Input::Open
+                && let Some((error, _)) = self.near.failure.take()
+            {
+                return Poll::Ready(End::NearFailed(error));
+            }
+        }
+        let has_near_changed = self.near.forward(cx, &mut self.far);
+        if has_near_changed && self.discards() && std::mem::take(&mut self.near.has_new_bytes) {
+            self.near_sent_at = Instant::now();
+        }
+        let has_changed = has_near_changed | self.far.forward(cx, &mut self.near);
         let mut is_due = has_changed && self.is_closing();
         loop {
             let now = Instant::now();
@@ -310,6 +356,15 @@ impl Transfer<'_> {
             ready!(timer.as_mut().poll(cx));
             is_due = true;
         }
+    }
+
+    fn discards(&self) -> bool {
+        self.after_reset == AfterReset::Discard && self.far.input == Input::Open
+    }
+
+    /// Returns when the undelivered bytes are discarded, if `near` has abandoned them.
+    fn discard_at(&self) -> Option<Instant> {
+        (self.discards() && self.near.input == Input::Broken).then(|| self.near_sent_at + ABANDONED_LINGER)
     }
 
     /// Returns whether the connection only waits for the delivery of its last bytes.
@@ -329,7 +384,8 @@ impl Transfer<'_> {
         } else {
             CHECK_INTERVAL
         };
-        self.limits.idle.map_or(now + pause, |idle| (now + pause).min(self.moved_at + idle))
+        let idle_at = self.limits.idle.map(|idle| self.moved_at + idle);
+        idle_at.into_iter().chain(self.discard_at()).fold(now + pause, Instant::min)
     }
 
     /// Checks the streams and the limits. Returns the end if the connection has one.
@@ -357,7 +413,7 @@ impl Transfer<'_> {
             let can_be_complete = error.kind() == io::ErrorKind::BrokenPipe && !is_refused;
             has_failed |= without_progress >= if can_be_complete { LINGER_IF_COMPLETE } else { LINGER };
         }
-        if has_failed {
+        if has_failed || self.discard_at().is_some_and(|at| now >= at) {
             return self.first_failure();
         }
         if self.have_both_ended() && self.near.undelivered == 0 && self.far.undelivered == 0 {

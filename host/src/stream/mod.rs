@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio_rustls::{client, server};
 
 pub use self::{
-    carry::{Carried, CarryLimits, End, carry},
+    carry::{Carried, CarryLimits, End, carry, carry_requests},
     kernel::KernelStream,
     pace::Pace,
 };

@@ -12,6 +12,7 @@
 //!
 //! The edge only knows its plan and the dialer, but not tunnels, relays, the leader or the log.
 
+mod abandoned;
 mod accept;
 mod access;
 mod balance;

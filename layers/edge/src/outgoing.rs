@@ -57,17 +57,26 @@ pub(crate) struct OutgoingRequest<'a> {
     host: &'a HeaderValue,
     pub(crate) fields: HeaderMap,
     body: OutgoingBody,
-    /// Whether a target might have received it.
-    was_sent: bool,
+    last_copy: LastCopy,
     pub(crate) progress: Arc<Progress>,
     pub(crate) grpc: bool,
     /// The number in the cookie for load balancing.
     pub(crate) cookie: Option<u64>,
 }
 
+/// What is known about the last attempt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LastCopy {
+    /// There was none, or it has had no effect.
+    Unsent,
+    /// It might have arrived, and it might still arrive.
+    InTransit,
+    /// The target has ended it without a usable response.
+    EndedByTarget,
+}
+
 enum OutgoingBody {
     Empty,
-    /// Can be repeated if the method is idempotent (RFC 9110 §9.2.2), or the target has not processed it.
     Replay(Replay),
     /// Can only be sent again if no part of it was sent.
     Once(Option<Box<ClientBody>>),
@@ -103,8 +112,11 @@ impl<'a> OutgoingRequest<'a> {
         let grpc = headers::is_grpc(&fields);
         let method = head.method;
         let host = &client.host.value;
-        let empty = OutgoingBody::Empty;
-        (Self { method, path, host, fields, body: empty, was_sent: false, progress, grpc, cookie }, body)
+        let last_copy = LastCopy::Unsent;
+        (
+            Self { method, path, host, fields, body: OutgoingBody::Empty, last_copy, progress, grpc, cookie },
+            body,
+        )
     }
 
     /// Fails if the client does not send the whole of a small body.
@@ -119,37 +131,52 @@ impl<'a> OutgoingRequest<'a> {
         Ok(())
     }
 
-    /// Returns whether the request can be repeated although a target might have received it.
-    pub(crate) fn repeatable(&self) -> bool {
+    /// Returns whether the method only reads (RFC 9110 §9.2.1).
+    pub(crate) fn is_safe(&self) -> bool {
+        self.method.is_safe()
+    }
+
+    /// Returns whether the body can be sent from its start.
+    fn has_whole_body(&self) -> bool {
         match &self.body {
-            OutgoingBody::Empty => self.method.is_idempotent(),
-            OutgoingBody::Replay(replay) => self.method.is_idempotent() && replay.is_whole(),
-            OutgoingBody::Once(_) => false,
+            OutgoingBody::Empty => true,
+            OutgoingBody::Replay(replay) => replay.is_whole(),
+            OutgoingBody::Once(body) => body.is_some(),
         }
     }
 
-    /// Returns a function with the result of [`Self::repeatable`], which changes while a large body is sent.
+    /// Returns a function that says whether another copy can be sent while this one is in transit. That changes while a large body
+    /// is sent.
     pub(crate) fn watch_repeatable(&self) -> impl Fn() -> bool + use<> {
-        let is_repeatable = self.repeatable();
+        let is_safe = self.is_safe();
         let replay = match &self.body {
             OutgoingBody::Replay(replay) => Some(replay.clone()),
             OutgoingBody::Empty | OutgoingBody::Once(_) => None,
         };
-        move || is_repeatable && replay.as_ref().is_none_or(Replay::is_whole)
+        move || is_safe && replay.as_ref().is_none_or(Replay::is_whole)
     }
 
     /// Returns which connections with earlier requests this one can use.
     pub(crate) fn reuse(&self) -> Reuse {
-        let repeatable = match &self.body {
-            OutgoingBody::Replay(replay) => self.method.is_idempotent() && replay.fits(),
-            OutgoingBody::Empty | OutgoingBody::Once(_) => self.repeatable(),
+        let fits = match &self.body {
+            OutgoingBody::Empty => true,
+            OutgoingBody::Replay(replay) => replay.fits(),
+            OutgoingBody::Once(_) => false,
         };
-        if repeatable { Reuse::All } else { Reuse::Safe }
+        if self.is_safe() && fits { Reuse::All } else { Reuse::Safe }
     }
 
-    /// Returns whether the request can be sent now: either it was never sent, or it can be repeated.
+    /// Returns whether the request can be sent now.
+    ///
+    /// Idempotence (RFC 9110 §9.2.2) is not enough while a copy is in transit: if that arrives after a later write of the visitor, it
+    /// undoes this write.
     pub(crate) fn can_be_sent(&self) -> bool {
-        !self.was_sent || self.repeatable()
+        let is_allowed = match self.last_copy {
+            LastCopy::Unsent => true,
+            LastCopy::InTransit => self.is_safe(),
+            LastCopy::EndedByTarget => self.method.is_idempotent(),
+        };
+        is_allowed && self.has_whole_body()
     }
 
     /// Returns the request for one target. None if it can't be sent again.
@@ -158,7 +185,7 @@ impl<'a> OutgoingRequest<'a> {
         changes: Option<&'b RequestChanges>,
     ) -> Option<(RequestHead<'b>, UpstreamBody)> {
         self.can_be_sent().then_some(())?;
-        self.was_sent = true;
+        self.last_copy = LastCopy::InTransit;
         let body = match &mut self.body {
             OutgoingBody::Empty => UpstreamBody::Empty,
             OutgoingBody::Replay(replay) => UpstreamBody::Replay(replay.reader()?),
@@ -177,7 +204,7 @@ impl<'a> OutgoingRequest<'a> {
             (UpstreamBody::Once(body), OutgoingBody::Once(slot)) => *slot = Some(body),
             _ => return self.note_unprocessed(),
         }
-        self.was_sent = false;
+        self.last_copy = LastCopy::Unsent;
     }
 
     /// Keeps the beginning of any body, because an HTTP/2 target can refuse a request that is already on its way.
@@ -191,10 +218,11 @@ impl<'a> OutgoingRequest<'a> {
 
     /// Records that the last attempt had no effect.
     pub(crate) fn note_unprocessed(&mut self) {
-        self.was_sent = match &self.body {
-            OutgoingBody::Empty => false,
-            OutgoingBody::Replay(replay) => !replay.is_whole(),
-            OutgoingBody::Once(_) => true,
-        };
+        self.last_copy = LastCopy::Unsent;
+    }
+
+    /// Records that the target itself has ended the last attempt, so that no part of it arrives later.
+    pub(crate) fn note_ended_by_target(&mut self) {
+        self.last_copy = LastCopy::EndedByTarget;
     }
 }

@@ -492,6 +492,7 @@ impl TargetPool {
             is_retired: AtomicBool::new(false),
             is_single_use,
             stream: std::sync::OnceLock::new(),
+            shared_reset: Default::default(),
             active_request: Mutex::default(),
             born: Instant::now(),
             requests: self.counters.path(self.target.site, via),

@@ -13,6 +13,7 @@ use pangolin_host::connections::Permit;
 use tokio::time::sleep;
 
 use crate::{
+    abandoned::Unanswered,
     access::{SignedIn, open::OpenRequest},
     balance::{TargetCondition, hash_address},
     body::EdgeBody,
@@ -33,7 +34,7 @@ use crate::{
     snapshot::Route,
     sticky, upgrade,
     upstream::Protocol,
-    upstream_connection::{ActiveRequest, UpstreamConnection},
+    upstream_connection::ActiveRequest,
 };
 
 /// The client of a request.
@@ -133,9 +134,10 @@ pub(crate) async fn forward(
             Err(failure) => failure,
             Ok(mut lease) => {
                 client.open.trace.reached(lease.upstream.via);
-                let _sending = Sending { open: client.open, upstream: Arc::clone(&lease.upstream) };
+                let unanswered = Unanswered::begin(&lease.upstream, protocol, &outgoing);
                 match exchange(context, &mut lease, &mut outgoing, protocol, route.changes(index)).await {
                     Exchange::Answered(mut response) => {
+                        unanswered.end();
                         if let Some(changes) = route.changes(index) {
                             changes.restore_prefix(response.headers_mut(), &client.host.value);
                         }
@@ -233,20 +235,6 @@ pub(crate) async fn forward(
             return Err(page.into());
         }
         bump(&context.counters.retries);
-    }
-}
-
-/// A request without a response. If its access is withdrawn, the bytes that have not reached the site are discarded.
-struct Sending<'a> {
-    open: &'a OpenRequest,
-    upstream: Arc<UpstreamConnection>,
-}
-
-impl Drop for Sending<'_> {
-    fn drop(&mut self) {
-        if self.open.is_withdrawn() {
-            self.upstream.reset();
-        }
     }
 }
 
@@ -400,7 +388,7 @@ async fn exchange(
         sent = lease.send(head, body) => Some(sent),
         () = async {
             upstream.lost.wait().await;
-            // Other requests wait, because the path might return.
+            // Writes wait, because the path might return and deliver them.
             if !is_repeatable() {
                 Box::pin(upstream.failure()).await;
             }
@@ -410,6 +398,11 @@ async fn exchange(
     let asked_at = waiting.end();
     let via = lease.upstream.via;
     let reused = lease.reused;
+    if let Some(Err(error)) = &sent
+        && error.is_from_target()
+    {
+        outgoing.note_ended_by_target();
+    }
     let reason = match sent {
         Some(Ok(response)) => {
             // A proxy in front of the target responds like this if its backend is unavailable (RFC 9110 §15.6.3 to
@@ -441,7 +434,7 @@ async fn exchange(
             reason
         }
         Some(Err(SendError::Invalid(error))) => return Exchange::Invalid(error.to_string()),
-        Some(Err(SendError::Broken { reason, .. }))
+        Some(Err(SendError::Broken { reason, .. } | SendError::Closed(reason)))
             if !reused
                 && lease.pool.needs_upgrade.load(Relaxed)
                 && !outgoing.fields.contains_key(header::UPGRADE) =>
@@ -450,18 +443,12 @@ async fn exchange(
             lease.pool.note_abandoned();
             return Exchange::Refused(reason);
         }
+        Some(Err(SendError::Closed(reason))) => note_broken(lease, protocol, &reason),
         Some(Err(SendError::Broken { reason, unsent })) => {
-            tracing::debug!(%via, reused, error = reason, "connection broke before a response");
-            unsent.into_iter().for_each(|body| outgoing.restore(body));
-            let reason = format!("the connection broke before a response: {reason}");
-            if !reused && !upstream.lost.is_set() {
-                // A target that only supports HTTP/2 still works for other requests.
-                match protocol.is_fallback(&lease.pool.target) {
-                    true => lease.pool.note_problem(Some(page::NO_UPGRADE.status), &reason),
-                    false => lease.pool.note_failure(Some(page::BROKEN.status), &reason),
-                }
+            if let Some(body) = unsent {
+                outgoing.restore(body);
             }
-            reason
+            note_broken(lease, protocol, &reason)
         }
         None => {
             tracing::debug!(%via, "connection lost before a response");
@@ -469,6 +456,21 @@ async fn exchange(
         }
     };
     Exchange::Broken(reason)
+}
+
+/// Records that a connection has ended before a response. Returns the reason for the log.
+fn note_broken(lease: &Lease, protocol: Protocol, error: &str) -> String {
+    tracing::debug!(via = %lease.upstream.via, reused = lease.reused, error, "connection broke before a response");
+    let reason = format!("the connection broke before a response: {error}");
+    if !lease.reused && !lease.upstream.lost.is_set() {
+        if protocol.is_fallback(&lease.pool.target) {
+            // A target that only supports HTTP/2 still works for other requests.
+            lease.pool.note_problem(Some(page::NO_UPGRADE.status), &reason);
+        } else {
+            lease.pool.note_failure(Some(page::BROKEN.status), &reason);
+        }
+    }
+    reason
 }
 
 /// Converts the target's response to the response for the client.

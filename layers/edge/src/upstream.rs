@@ -15,6 +15,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::task::TaskTracker;
 
 use crate::{
+    abandoned::ResettableStream,
     dial::{BoxedDatagrams, BoxedIo, DialError, Dialed, Dialer, TargetError, Via},
     http1, http2,
     old_tls::FirstBytes,
@@ -194,6 +195,7 @@ impl Connector {
         io: BoxedIo,
         upstream: Arc<UpstreamConnection>,
     ) -> Result<Sender2, h2::Error> {
+        let io = Box::new(ResettableStream::new(io, Arc::clone(&upstream)));
         http2::Connection::start(io, upstream, &self.tasks).await
     }
 }

@@ -12,6 +12,7 @@ use std::{
 use parking_lot::Mutex;
 
 use crate::{
+    abandoned::ResetRequest,
     dial::{BoxedIo, Via},
     http1::{self, ExchangeError, SharedStream},
     progress::Progress,
@@ -43,6 +44,8 @@ pub(crate) struct UpstreamConnection {
     pub(crate) is_single_use: bool,
     /// The stream of an HTTP/1.1 connection.
     pub(crate) stream: OnceLock<Weak<SharedStream>>,
+    /// Ends an HTTP/2 connection.
+    pub(crate) shared_reset: ResetRequest,
     /// The request on an HTTP/1.1 connection.
     pub(crate) active_request: Mutex<Option<ActiveRequest>>,
     pub(crate) born: Instant,
@@ -53,6 +56,8 @@ pub(crate) struct UpstreamConnection {
 impl UpstreamConnection {
     /// Starts HTTP/1.1.
     pub(crate) fn start_http1(&self, io: BoxedIo) -> Sender1 {
+        // The kernel of a node that was killed would still deliver its requests.
+        io.reset_at_crash();
         let connection = Box::new(http1::Connection::new(io));
         self.stream.get_or_init(|| Arc::downgrade(connection.stream()));
         connection

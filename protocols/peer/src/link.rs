@@ -310,6 +310,8 @@ impl Link {
         loop {
             let reason = match self.dial(shared, Lane::Bulk).await {
                 Ok(stream) => {
+                    // When it ends, its relayed requests have failed, so the kernel must not deliver them later.
+                    let _ = stream.get_ref().0.set_zero_linger();
                     let (client, requests) = BulkClient::new(self.node);
                     self.bulk.send_replace(LaneState::Up(client));
                     let began = Instant::now();

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use pangolin_core::{NodeId, SiteId, TargetId, model::record::Method, plan::is_routed};
 use pangolin_edge::{DialError, Via};
-use pangolin_host::stream::{CarryLimits, End, carry};
+use pangolin_host::stream::{CarryLimits, End, carry, carry_requests};
 use pangolin_peer::{Handler, PeerStream, Refusal};
 use pangolin_raft::EffectiveCluster;
 use pangolin_tunnel::{network::NETWORK_PORT, reason::REASON_PORT, streams::FlowClass};
@@ -53,25 +53,30 @@ impl RelayHandler {
                     check_target(&self.cluster, &header, false).await?;
                 }
             }
-            // The header has no class, so a relayed WebSocket counts as requests.
-            let is_tcp = self
-                .cluster
-                .effective_state()
-                .target_at(header.site, header.port)
-                .is_some_and(|target| target.method == Method::Tcp);
-            let class =
-                if is_tcp || header.port == NETWORK_PORT { FlowClass::Session } else { FlowClass::Requests };
-            self.direct.connect(header.site, header.port, class).await
+            let class = self.class_of(&header);
+            Ok((self.direct.connect(header.site, header.port, class).await?, class))
         };
-        let mut target = match connect.await {
-            Ok(target) => target,
+        let (mut target, class) = match connect.await {
+            Ok(connected) => connected,
             Err(error) => return refuse(&mut stream, &error).await,
         };
         accept(&mut stream).await?;
-        match carry(&mut stream, &mut target, CarryLimits::default()).await.end {
+        let carried = match class {
+            FlowClass::Requests => carry_requests(&mut stream, &mut target).await,
+            FlowClass::Session => carry(&mut stream, &mut target, CarryLimits::default()).await,
+        };
+        match carried.end {
             End::Complete => Ok(()),
             end => Err(end.into()),
         }
+    }
+
+    /// The header has no class, so a relayed WebSocket counts as requests.
+    fn class_of(&self, header: &RelayHeader) -> FlowClass {
+        let state = self.cluster.effective_state();
+        let is_tcp =
+            state.target_at(header.site, header.port).is_some_and(|target| target.method == Method::Tcp);
+        if is_tcp || header.port == NETWORK_PORT { FlowClass::Session } else { FlowClass::Requests }
     }
 }
 

@@ -72,11 +72,20 @@ pub(crate) enum SendError {
     Reset(String),
     /// The target runs, but this response can't be used.
     Invalid(InvalidResponse),
+    /// The target has closed the connection in order.
+    Closed(String),
     Broken {
         reason: String,
         /// The body, if nothing was sent.
         unsent: Option<UpstreamBody>,
     },
+}
+
+impl SendError {
+    /// Returns whether the target has ended the exchange. After any other error, the request might still be on its way.
+    pub(crate) fn is_from_target(&self) -> bool {
+        matches!(self, Self::Closed(_) | Self::Reset(_) | Self::Invalid(_))
+    }
 }
 
 impl TargetPool {
@@ -114,6 +123,7 @@ impl Lease {
                     ExchangeError::Invalid(error) if !self.reused && error != InvalidResponse::Protocol => {
                         SendError::Invalid(error)
                     }
+                    ExchangeError::Closed => SendError::Closed(error.to_string()),
                     error => SendError::Broken { reason: error.to_string(), unsent: None },
                 })
             }

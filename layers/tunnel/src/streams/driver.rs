@@ -19,10 +19,11 @@ use tokio::{
 use super::{
     StreamError,
     frame::{Decoder, Kind},
-    handle::{Connection, LATE_AFTER, Stream, TransportState},
+    handle::{Connection, Stream, TransportState},
     replay::Replay,
     table::{Effects, Opened, Role},
 };
+use crate::slow_line;
 
 /// Number of TLS records that are read before their readers are woken, so that these get large pieces.
 const READS_MAX: usize = 16;
@@ -37,6 +38,8 @@ const BUSY_TIME: Duration = Duration::from_secs(2);
 /// While streams are open, the connector asks for a response after this time without a frame. Only it can open another transport,
 /// and it notices a new address only by sending.
 const PING_AFTER: Duration = Duration::from_millis(750);
+/// While streams are open, a longer pause between two frames is an outage: a ping would have had its response.
+const OUTAGE_AFTER: Duration = PING_AFTER.saturating_add(BUSY_TICK.saturating_mul(2));
 /// Each side sends a frame after this time without one, at its next tick. Some routers forget a connection after 30 seconds.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(20);
 /// A connection fails if nothing arrives for this time, in any transport. A stream whose reader pauses is not affected.
@@ -119,6 +122,7 @@ impl Driver {
         }
         table.is_broken = false;
         table.waiting_since = None;
+        table.hold();
         drop(table);
         self.replay.rewind(position);
         self.received_at = Instant::now();
@@ -182,6 +186,10 @@ impl Driver {
                 return Err(StreamError::Closed);
             }
             let mut table = self.connection.table.lock();
+            if now > self.received_at + slow_line::extend(OUTAGE_AFTER, self.connection.counters.round_trip())
+            {
+                table.hold();
+            }
             table.received += length as u64;
             while let Some(piece) = self.decoder.next_piece(&mut input)? {
                 table.receive(piece, &mut self.effects)?;
@@ -278,7 +286,7 @@ impl Driver {
         if !table.has_output() && (table.owes_response || now >= self.sent_at + keepalive_after) {
             table.send(Kind::Keepalive, 0, 0);
         }
-        let is_late = table.waiting_since.is_some_and(|since| now > since + LATE_AFTER);
+        let is_late = table.waiting_since.is_some_and(|since| now > since + self.connection.late_after());
         drop(table);
         if is_late {
             self.set_working(false);

@@ -194,6 +194,10 @@ impl Stream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let entry = self.entry(table)?;
+        if entry.is_held {
+            entry.reader = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
         if !entry.received.is_empty() {
             let count = entry.received.pop(buffer.remaining(), |bytes| buffer.put_slice(bytes));
             entry.window.record_read(count);

@@ -60,6 +60,8 @@ pub(super) struct Entry {
     /// Whether the other side has reset it, or the connection has ended. The received bytes can still be read.
     pub(super) is_reset: bool,
     pub(super) resets_on_drop: bool,
+    /// Whether it has received bytes during a [hold](Table::hold). They can't be read yet.
+    pub(super) is_held: bool,
     /// Whether its handle was dropped, and it only sends its last bytes.
     is_orphan: bool,
     /// Whether it is in [`Table::senders`].
@@ -83,6 +85,7 @@ impl Entry {
             idle_ticks: 0,
             is_reset: false,
             resets_on_drop: false,
+            is_held: false,
             is_orphan: false,
             is_scheduled: false,
             reader: None,
@@ -100,6 +103,10 @@ impl Entry {
     }
 
     fn fail(&mut self, woken: &mut Vec<Waker>) {
+        if std::mem::take(&mut self.is_held) {
+            self.received = ByteQueue::default();
+            self.has_received_end = false;
+        }
         self.is_reset = true;
         self.unsent = ByteQueue::default();
         woken.extend(self.reader.take());
@@ -152,6 +159,8 @@ pub(super) struct Table {
     pub(super) owes_response: bool,
     /// Since when this side expects a frame.
     pub(super) waiting_since: Option<Instant>,
+    /// The position whose confirmation ends the [hold](Self::hold).
+    hold_until: Option<u64>,
     /// Set while the driver has nothing to send.
     pub(super) driver: Option<Waker>,
 }
@@ -178,6 +187,7 @@ impl Table {
             is_closed: false,
             owes_response: false,
             waiting_since: None,
+            hold_until: None,
             driver: None,
         }
     }
@@ -212,6 +222,25 @@ impl Table {
         if self.can_resume && self.waiting_since.is_none() {
             self.send(Kind::Keepalive, 0, ASKS_FOR_RESPONSE);
             self.waiting_since = Some(Instant::now());
+        }
+    }
+
+    /// Keeps the next received bytes from their readers for one round trip. The connector calls this after an outage.
+    ///
+    /// Bytes that have waited for the line can be a request that the node has given up meanwhile, or whose node has ended. Its reset
+    /// only follows them. But that arrives before the node confirms a frame that is sent now, and discards the held bytes.
+    pub(super) fn hold(&mut self) {
+        if self.role == Role::Connector && self.can_resume && !self.streams.is_empty() {
+            self.send(Kind::Keepalive, 0, ASKS_FOR_RESPONSE);
+            self.hold_until = Some(self.sent + self.control.len() as u64);
+        }
+    }
+
+    fn end_hold(&mut self, woken: &mut Vec<Waker>) {
+        self.hold_until = None;
+        for entry in self.streams.values_mut().filter(|entry| entry.is_held) {
+            entry.is_held = false;
+            woken.extend(entry.reader.take());
         }
     }
 
@@ -309,7 +338,10 @@ impl Table {
     pub(super) fn close(&mut self, woken: &mut Vec<Waker>) {
         self.is_closed = true;
         let open = self.streams.values_mut().filter(|entry| {
-            !entry.has_received_end || entry.sending != Sending::Ended || entry.sent_until > self.confirmed
+            entry.is_held
+                || !entry.has_received_end
+                || entry.sending != Sending::Ended
+                || entry.sent_until > self.confirmed
         });
         open.for_each(|entry| entry.fail(woken));
     }
@@ -324,6 +356,7 @@ impl Table {
                 if let Some(entry) = self.streams.get_mut(&id).filter(|entry| !entry.is_reset) {
                     entry.window.record_received(bytes.len())?;
                     entry.received.push(bytes);
+                    entry.is_held = self.hold_until.is_some();
                     effects.woken.extend(entry.reader.take());
                     if entry.is_orphan {
                         self.reset(id);
@@ -342,9 +375,16 @@ impl Table {
                 }
                 Ok(())
             }
-            (Kind::Received, _) => self.confirm(u64::from(header.id) << 32 | header.value as u64),
+            (Kind::Received, _) => {
+                self.confirm(u64::from(header.id) << 32 | header.value as u64)?;
+                if self.hold_until.is_some_and(|position| self.confirmed >= position) {
+                    self.end_hold(&mut effects.woken);
+                }
+                Ok(())
+            }
             (Kind::Open, Role::Connector) => self.receive_open(header, effects),
             (Kind::Retire, Role::Connector) => {
+                self.end_hold(&mut effects.woken);
                 self.is_closed = true;
                 Ok(())
             }
@@ -450,6 +490,8 @@ impl Table {
     /// Returns the next frames. Their data is at most `limit` bytes long.
     pub(super) fn fill(&mut self, limit: usize, woken: &mut Vec<Waker>) -> Vec<u8> {
         let mut batch = Vec::new();
+        // Resets come before the confirmation that ends a hold.
+        batch.append(&mut self.control);
         if self.can_resume && self.reported < self.received {
             self.reported = self.received;
             put_header(
@@ -459,7 +501,6 @@ impl Table {
                 self.received as u32 as usize,
             );
         }
-        batch.append(&mut self.control);
         let data_before = self.data_until;
         self.senders.begin_batch();
         while batch.len() + HEADER < limit
