@@ -15,6 +15,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use crate::line;
+
 /// Time for an attempt.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// When an attempt is repeated within this time, in milliseconds. A line that loses packets must not look like a blocked port.
@@ -28,7 +30,12 @@ pub(crate) async fn run(attempts: Vec<Attempt>, allowed: BTreeSet<IpAddr>) -> Ve
         if !allowed.contains(&attempt.address().ip()) || !has_route(attempt.address()) {
             return AttemptResult::Untried;
         }
-        timeout(TIMEOUT, make(attempt)).await.map_or(AttemptResult::Timeout, result_of)
+        match timeout(TIMEOUT, make(attempt)).await {
+            Ok(result) => result_of(result),
+            // The node does not wait longer for the result.
+            Err(_) if line::is_slow() => AttemptResult::Untried,
+            Err(_) => AttemptResult::Timeout,
+        }
     };
     join_all(attempts.into_iter().take(ATTEMPTS_MAX).map(run_one)).await
 }

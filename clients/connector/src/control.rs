@@ -35,7 +35,7 @@ use crate::{
     desired::DesiredState,
     distances::{Distances, has_changed, ping_results},
     endpoint::{ControlServer, retry_delay},
-    inquiries, now,
+    inquiries, line, now,
     sign_in::{SignedIn, Socket},
     status::{ClockOffset, ConnectorStatus, ControlStatus, Status},
 };
@@ -365,7 +365,9 @@ impl<'a> ControlSession<'a> {
     /// When the node counts as failed if it sends nothing.
     fn deadline(&self) -> Instant {
         match self.tunnel_lost_at {
-            Some(tunnel_lost_at) if tunnel_lost_at >= self.last_received => tunnel_lost_at + PROBE_TIMEOUT,
+            Some(tunnel_lost_at) if tunnel_lost_at >= self.last_received => {
+                tunnel_lost_at + line::extend(PROBE_TIMEOUT)
+            }
             _ => self.last_received + self.timing.idle_timeout,
         }
     }

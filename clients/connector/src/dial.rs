@@ -16,7 +16,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use crate::endpoint::ControlServer;
+use crate::{endpoint::ControlServer, line};
 
 /// Timeout for each address. A reachable host responds within a round trip.
 pub(crate) const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -172,11 +172,12 @@ pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
 
 /// Opens a TCP connection to a server of the cluster.
 pub(crate) async fn server(server: &ControlServer) -> io::Result<TcpStream> {
-    match &server.proxy {
-        Some(proxy) => proxy.connect(server).await,
-        None if server.addresses.is_empty() => tcp(&server.endpoint.host, server.endpoint.port).await,
-        None => connect::tcp(server.addresses.clone(), ADDRESS_TIMEOUT).await,
-    }
+    let addresses = match &server.proxy {
+        Some(proxy) => return proxy.connect(server).await,
+        None if server.addresses.is_empty() => resolve(&server.endpoint.host, server.endpoint.port).await?,
+        None => server.addresses.clone(),
+    };
+    connect::tcp(addresses, line::extend(ADDRESS_TIMEOUT)).await.inspect_err(line::record_failure)
 }
 
 /// Returns the addresses of a name.

@@ -34,6 +34,7 @@ pub mod fuzz;
 mod inquiries;
 pub mod key;
 mod learned;
+mod line;
 mod networks;
 pub mod options;
 pub mod over_tls;

@@ -26,7 +26,7 @@ use crate::{
     dial::{self, Tls},
     endpoint::ControlServer,
     key::Secret,
-    now,
+    line, now,
     status::ClockOffset,
 };
 
@@ -222,7 +222,7 @@ pub(crate) async fn issuer(
 }
 
 async fn with_timeout<T>(step: &'static str, future: impl Future<Output = T>) -> Result<T, SignInError> {
-    timeout(STEP_TIMEOUT, Box::pin(future)).await.map_err(|_| SignInError::Timeout(step))
+    timeout(line::extend(STEP_TIMEOUT), Box::pin(future)).await.map_err(|_| SignInError::Timeout(step))
 }
 
 async fn connect(server: &ControlServer, tls: &Tls) -> Result<BoxConnection, SignInError> {

@@ -35,6 +35,7 @@ use crate::{
     desired::DesiredState,
     distances::Distances,
     forward::Flows,
+    line,
     networks::NetworkPolicy,
     now,
     over_tls::{Transport, Transports},
@@ -221,7 +222,11 @@ impl Tunnels {
                     streams.update(&nodes, is_alive, |node| wanted_streams(node, &desired, &transports));
                 }
                 self.update_status(&desired, &nodes, &closing, &seen, &transports, &streams);
-                self.distances.send_replace(tunnels.round_trips());
+                let round_trips = tunnels.round_trips();
+                if !round_trips.is_empty() {
+                    line::record_round_trip(tunnels.slow_round_trip());
+                }
+                self.distances.send_replace(round_trips);
                 if nodes != current {
                     let ids: Vec<u64> = nodes.iter().map(|node| node.node.0).collect();
                     tracing::info!(nodes = ?ids, "selected nodes for tunnels");

@@ -1,6 +1,6 @@
 //! Interface that the node implements for the edge: connections to targets.
 
-use std::{fmt, io};
+use std::{fmt, io, time::Duration};
 
 use futures_util::future::BoxFuture;
 use pangolin_core::model::{legacy::texts::target_fault, observation::TargetFault};
@@ -200,6 +200,12 @@ pub trait Dialer: Send + Sync + 'static {
     fn reason(&self, target: &RouteTarget, via: Via) -> BoxFuture<'_, Option<String>> {
         let _ = (target, via);
         Box::pin(std::future::ready(None))
+    }
+
+    /// Returns how much longer than usual a connection to `target` can take, because the line of its site is slow.
+    fn extra_time(&self, target: &RouteTarget) -> Duration {
+        let _ = target;
+        Duration::ZERO
     }
 
     /// Returns the state of the line to the site of `target`.

@@ -23,7 +23,7 @@ use crate::{
     upstream_tls::UpstreamTls,
 };
 
-/// Timeout of the dialer: enough for one lost packet, and short enough to try another path.
+/// Timeout of the dialer: enough for one lost packet, and short enough to try another path. A slow line extends it.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of the TLS handshake with a target.
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -104,13 +104,16 @@ impl Connector {
         target: &RouteTarget,
         protocol: Protocol,
     ) -> Result<Dialed, DialError> {
-        let dialed = timeout(DIAL_TIMEOUT, dial).await.unwrap_or_else(|_| {
-            Err(DialError::timed_out(format!("no connection within {} s", DIAL_TIMEOUT.as_secs())))
+        let extra_time = self.dialer.extra_time(target);
+        let limit = DIAL_TIMEOUT + extra_time;
+        let dialed = timeout(limit, dial).await.unwrap_or_else(|_| {
+            Err(DialError::timed_out(format!("no connection within {} s", limit.as_secs())))
         })?;
         let Dialed { io, via } = dialed;
         let io = if target.method == Method::Https {
-            let secured = self.secure(&target.host, target.verification.as_deref(), protocol, io).await;
-            secured.map_err(|error| DialError::tls(via, error))?
+            let secured =
+                self.handshake(&target.host, target.verification.as_deref(), protocol, io, extra_time).await;
+            Box::new(secured.map_err(|error| DialError::tls(via, error))?)
         } else {
             io
         };
@@ -145,15 +148,20 @@ impl Connector {
         protocol: Protocol,
         io: BoxedIo,
     ) -> Result<BoxedIo, TargetError> {
-        Ok(Box::new(self.handshake(host, verification, protocol, io).await?))
+        Ok(Box::new(self.handshake(host, verification, protocol, io, Duration::ZERO).await?))
     }
 
     /// Returns whether an `https` target says in its handshake that it supports HTTP/1.1.
     pub(crate) async fn offers_http1(&self, target: &RouteTarget) -> bool {
-        let Ok(Ok(Dialed { io, .. })) = timeout(DIAL_TIMEOUT, self.dialer.dial(target, &[])).await else {
+        let extra_time = self.dialer.extra_time(target);
+        let Ok(Ok(Dialed { io, .. })) =
+            timeout(DIAL_TIMEOUT + extra_time, self.dialer.dial(target, &[])).await
+        else {
             return false;
         };
-        let stream = self.handshake(&target.host, target.verification.as_deref(), Protocol::Http1, io).await;
+        let stream = self
+            .handshake(&target.host, target.verification.as_deref(), Protocol::Http1, io, extra_time)
+            .await;
         stream.is_ok_and(|stream| stream.get_ref().1.alpn_protocol().is_some())
     }
 
@@ -163,16 +171,18 @@ impl Connector {
         verification: Option<&Verification>,
         protocol: Protocol,
         io: BoxedIo,
+        extra_time: Duration,
     ) -> Result<TlsStream<FirstBytes<BoxedIo>>, TargetError> {
         let host = verification.map_or(host, |verification| &verification.name);
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| TargetError::other(format!("{host:?} is not a valid TLS server name")))?;
         let config = self.tls.config(protocol, verification).map_err(TargetError::other)?;
         let connecting = TlsConnector::from(config).connect(name, FirstBytes::new(io));
-        match timeout(TLS_TIMEOUT, connecting.into_fallible()).await {
+        let limit = TLS_TIMEOUT + extra_time;
+        match timeout(limit, connecting.into_fallible()).await {
             Err(_) => Err(TargetError::other(format!(
                 "no TLS handshake with the target within {} s",
-                TLS_TIMEOUT.as_secs()
+                limit.as_secs()
             ))),
             Ok(Err((error, io))) => Err(match io.old_version() {
                 Some(version) => TargetError::other(format!(

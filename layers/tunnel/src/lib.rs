@@ -26,6 +26,7 @@ mod packet;
 mod probe;
 pub mod reason;
 pub mod site;
+pub mod slow_line;
 mod stack;
 mod stream;
 pub mod streams;

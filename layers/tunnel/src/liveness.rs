@@ -5,6 +5,9 @@
 //! would add to its load. A full line can lose several probes in a row, so received data extends this time, up to
 //! [`WITHOUT_PROBES_MAX`], or up to [`ONLY_STREAMS_MAX`] if it arrives in streams.
 //!
+//! On a [slow line](crate::slow_line), these times grow with the round trip. A site reports it in its probes. For others, the node
+//! measures it with a test after a connection has timed out ([`Liveness::peers_to_measure`]).
+//!
 //! A site can report that a tunnel is *closing* ([`Liveness::set_closing`]). Its flows continue, but it no longer counts as alive for
 //! others, so that new flows use another one.
 //!
@@ -28,7 +31,10 @@ use std::{
 use pangolin_core::{Timestamp, model::observation::Reachability};
 use tokio_util::sync::CancellationToken;
 
-use crate::probe::{Activity, IDLE_PAUSE, PROBE_INTERVAL, PROBE_LIFETIME};
+use crate::{
+    probe::{Activity, IDLE_PAUSE, PROBE_INTERVAL, PROBE_LIFETIME},
+    slow_line::{self, SlowLine},
+};
 
 /// How long received data shows that a tunnel without probes is alive: Newt's ping interval of 15 s, plus time for one
 /// late ping and for [`COUNTER_INTERVAL`].
@@ -142,13 +148,19 @@ struct Entry {
     is_proved: bool,
     /// Number of consecutive connection tests without a response.
     failed_tests: u32,
+    line: SlowLine,
+    /// Whether the peer has reported a round trip since it was last measured here.
+    reports_round_trip: bool,
+    /// Whether a connection has timed out since the last measurement began.
+    has_timed_out: bool,
     seen: Reachability,
 }
 
 impl Entry {
     /// How long a probe shows that the tunnel is alive.
     fn lifetime(&self) -> Duration {
-        (self.probe_interval * LOST_PROBES_MAX).max(PROBE_LIFETIME)
+        let usual = (self.probe_interval * LOST_PROBES_MAX).max(PROBE_LIFETIME);
+        slow_line::extend(usual, self.line.round_trip())
     }
 
     fn record_probe(&mut self, now: Instant) {
@@ -174,6 +186,7 @@ impl Entry {
     /// Whether packets of the peer arrive.
     fn is_receiving(&self, now: Instant) -> bool {
         let lifetime = if self.responds { RESPONDING_LIFETIME } else { DATA_LIFETIME };
+        let lifetime = slow_line::extend(lifetime, self.line.round_trip());
         self.expiry().or(self.last_data.map(|at| at + lifetime)).is_some_and(|end| now <= end)
     }
 
@@ -216,6 +229,9 @@ impl<K: Ord + Copy> Liveness<K> {
             closing_since: None,
             is_proved: false,
             failed_tests: 0,
+            line: SlowLine::default(),
+            reports_round_trip: false,
+            has_timed_out: false,
             seen,
         };
         self.0.insert(id, entry);
@@ -364,7 +380,46 @@ impl<K: Ord + Copy> Liveness<K> {
     pub(crate) fn record_timeout(&mut self, id: K) {
         if let Some(entry) = self.0.get_mut(&id) {
             entry.is_proved = false;
+            entry.has_timed_out = true;
         }
+    }
+
+    /// Returns at most `limit` peers whose line might be slow, or no longer be. The caller must measure their round trips.
+    pub(crate) fn peers_to_measure(&mut self, now: Instant, limit: usize) -> Vec<K> {
+        let due = self.0.iter_mut().filter(|(_, entry)| {
+            (entry.has_timed_out || entry.line.is_outdated(now))
+                && !entry.reports_round_trip
+                && entry.is_receiving(now)
+                && entry.last_test.is_none_or(|at| now.saturating_duration_since(at) >= PROOF_INTERVAL)
+        });
+        let ids = due.take(limit).map(|(id, entry)| {
+            entry.last_test = Some(now);
+            entry.has_timed_out = false;
+            *id
+        });
+        ids.collect()
+    }
+
+    /// Records a round trip that this side has measured.
+    pub(crate) fn record_round_trip(&mut self, id: K, round_trip: Duration, now: Instant) {
+        if let Some(entry) = self.0.get_mut(&id).filter(|entry| !entry.reports_round_trip) {
+            entry.line.record(round_trip, now);
+        }
+    }
+
+    /// Records the round trip in a probe. A peer that stops reporting one has a fast line again.
+    pub(crate) fn record_reported_round_trip(&mut self, id: K, round_trip: Option<Duration>, now: Instant) {
+        if let Some(entry) =
+            self.0.get_mut(&id).filter(|entry| entry.reports_round_trip || round_trip.is_some())
+        {
+            entry.reports_round_trip = round_trip.is_some();
+            entry.line.record(round_trip.unwrap_or_default(), now);
+        }
+    }
+
+    /// Returns the round trip of a slow line, otherwise zero.
+    pub(crate) fn round_trip(&self, id: K) -> Duration {
+        self.0.get(&id).map_or(Duration::ZERO, |entry| entry.line.round_trip())
     }
 
     /// Records that a connection to a peer has worked.
@@ -517,6 +572,41 @@ impl<K: Ord + Copy> Liveness<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_line_can_lose_probes_for_longer_until_it_is_fast_again() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut liveness = Liveness::new();
+        liveness.add(1, Timestamp(0));
+        liveness.record_probe(1, start, Timestamp(0));
+        liveness.record_reported_round_trip(1, Some(Duration::from_secs(3)), start);
+        assert!(liveness.is_receiving(1, at(7000)) && !liveness.is_receiving(1, at(7001)));
+        liveness.record_reported_round_trip(1, None, start);
+        assert!(!liveness.is_receiving(1, at(1001)));
+    }
+
+    #[test]
+    fn a_peer_that_reports_no_round_trip_is_measured_after_a_timeout_and_while_it_is_slow() {
+        let start = Instant::now();
+        let mut liveness = Liveness::new();
+        liveness.add(1, Timestamp(0));
+        let mut measured = Vec::new();
+        for second in 0..40 {
+            let now = start + Duration::from_secs(second);
+            liveness.record_probe(1, now, Timestamp(0));
+            liveness.record_reported_round_trip(1, None, now);
+            if second == 3 {
+                liveness.record_timeout(1);
+            }
+            if !liveness.peers_to_measure(now, 1).is_empty() {
+                let round_trip = Duration::from_millis(if second < 20 { 3000 } else { 20 });
+                liveness.record_round_trip(1, round_trip, now);
+                measured.push((second, liveness.round_trip(1).as_secs()));
+            }
+        }
+        assert_eq!(measured, [(3, 3), (14, 3), (25, 0)]);
+    }
 
     #[test]
     fn only_busy_streams_keep_a_tunnel_without_probes_alive_for_long() {

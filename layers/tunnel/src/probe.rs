@@ -5,6 +5,8 @@
 //! sequence number (32 bits, big-endian). The shortage is here because a connector without descriptors can't open a control socket. Versions
 //! before 0.6 send zero for the shortage and the activity, and ignore both. Nodes before 0.7 ignore that a tunnel is closing.
 //!
+//! A site never asks for a pause on a [slow line](crate::slow_line). It sends its round trip instead of the activity.
+//!
 //! Longer probes test whether packets of that size arrive. A response is
 //! as long as its request, so it can't be used for amplification.
 
@@ -45,6 +47,22 @@ pub(crate) fn is_closing(bytes: &[u8]) -> bool {
 /// Lets an encoded request ask for that.
 pub(crate) fn mark_closing(bytes: &mut [u8; LEN]) {
     bytes[CLOSING] = 1;
+}
+
+/// The smallest value at [`ACTIVITY`] that is a round trip, and the unit of these values.
+const ROUND_TRIP_FIRST: u8 = 16;
+const ROUND_TRIP_UNIT: Duration = Duration::from_millis(25);
+
+/// Returns the round trip in an encoded request of a site with a slow line.
+pub(crate) fn round_trip_in(bytes: &[u8]) -> Option<Duration> {
+    let units = *bytes.get(ACTIVITY).filter(|value| **value >= ROUND_TRIP_FIRST)?;
+    Some(ROUND_TRIP_UNIT * u32::from(units))
+}
+
+/// Writes the round trip of a slow line into an encoded request.
+pub(crate) fn write_round_trip(bytes: &mut [u8; LEN], round_trip: Duration) {
+    let units = round_trip.as_millis().div_ceil(ROUND_TRIP_UNIT.as_millis());
+    bytes[ACTIVITY] = u8::try_from(units).unwrap_or(u8::MAX).max(ROUND_TRIP_FIRST);
 }
 
 /// How both sides agree on a pause.

@@ -21,6 +21,7 @@ use pangolin_edge::{
 use pangolin_peer::{PeerStream, Service};
 use pangolin_tunnel::{
     reason::{self, REASON_PORT},
+    slow_line,
     streams::FlowClass,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -144,6 +145,10 @@ impl Dialer for NodeDialer {
         })
     }
 
+    fn extra_time(&self, target: &RouteTarget) -> Duration {
+        self.extend(Duration::ZERO, target.site)
+    }
+
     fn line(&self, target: &RouteTarget) -> SiteLine {
         let site = target.site;
         if self.direct.local_sites.nodes(site).is_some() {
@@ -203,6 +208,17 @@ impl NodeDialer {
             self.note_interruption(site);
         }
         connected.map_err(|failure| failure.unwrap_or_else(|| no_tunnel(site)))
+    }
+
+    /// Extends a time limit for the line of a site. Without its own tunnel, this node leaves the limit to the relaying one.
+    fn extend(&self, limit: Duration, site: SiteId) -> Duration {
+        if self.direct.local_sites.nodes(site).is_some() {
+            return limit;
+        }
+        slow_line::extend(
+            limit,
+            self.direct.tunnel.slow_round_trip(site).unwrap_or(slow_line::ROUND_TRIP_MAX),
+        )
     }
 
     /// Fails if the connector might still send a connection at this port to the earlier address of a target.
@@ -289,7 +305,7 @@ impl NodeDialer {
             write_header(&mut stream, header).await?;
             anyhow::Ok((read_response(&mut stream).await?, stream))
         };
-        match timeout(RELAY_TIMEOUT, open).await {
+        match timeout(self.extend(RELAY_TIMEOUT, header.site), open).await {
             Err(_) => Err(DialError::at(via, "no answer from the relaying node")),
             Ok(Err(error)) => Err(DialError::at(via, error.to_string())),
             Ok(Ok((RelayResponse::Refused(reason), _))) => Err(DialError::at(via, reason)),

@@ -1,6 +1,6 @@
 //! The loop of one control socket: passes events to its [`Session`] and executes the returned actions.
 
-use std::{future::Future, net::IpAddr, pin::Pin, sync::Arc, time::Duration};
+use std::{future::Future, io, net::IpAddr, pin::Pin, sync::Arc, time::Duration};
 
 use futures_util::{SinkExt as _, StreamExt as _};
 use pangolin_core::{
@@ -58,6 +58,8 @@ const TICKS_PER_PING: u32 = 3;
 const WAITING_INTERVAL: Duration = Duration::from_secs(1);
 /// The same for a connector that might have been restarted, and waits for the end of its own earlier tunnels.
 const RESTART_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval for checking whether a socket that was reset has a replacement.
+const REPLACEMENT_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum frames per minute. A connector with a hundred targets sends about 200 when all its checks restart.
 const FRAMES_PER_MINUTE: u32 = 600;
 /// A connector that accepts no data for this time is treated as disconnected.
@@ -118,15 +120,22 @@ struct End {
     reason: String,
     /// Whether to try the closing handshake.
     handshake: bool,
+    /// Whether the connection was reset, and not closed.
+    is_reset: bool,
 }
 
 impl End {
     fn new(code: CloseCode, reason: impl Into<String>) -> Self {
-        Self { code, reason: reason.into(), handshake: true }
+        Self { code, reason: reason.into(), handshake: true, is_reset: false }
     }
 
     fn broken(reason: impl Into<String>) -> Self {
-        Self { code: CloseCode::Abnormal, reason: reason.into(), handshake: false }
+        Self { code: CloseCode::Abnormal, reason: reason.into(), handshake: false, is_reset: false }
+    }
+
+    fn failed(error: &WsError) -> Self {
+        let is_reset = matches!(error, WsError::Io(error) if error.kind() == io::ErrorKind::ConnectionReset);
+        Self { is_reset, ..Self::broken(error.to_string()) }
     }
 }
 
@@ -194,10 +203,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.guard.attach();
         tracing::debug!(site = %self.site, "control socket open");
         let end = self.serve().await;
+        if end.is_reset && self.session.is_active() && !self.session.is_newt() {
+            self.wait_for_replacement().await;
+        }
         self.guard.detach();
         tracing::info!(site = %self.site, reason = end.reason, "control socket closed");
         if end.handshake {
             self.close(end).await;
+        }
+    }
+
+    /// Keeps a socket attached after a reset, like one that only does not respond. Some routers reset all connections during an
+    /// outage, and requests wait for a site only while it has a socket. The kernel of a connector that has ended closes it instead.
+    async fn wait_for_replacement(&mut self) {
+        let deadline = self.last_received + IDLE_TIMEOUT;
+        while Instant::now() < deadline
+            && self.site_control.connectors(self.site).iter().filter(|seen| seen.active).count() < 2
+            && self.check_credential().await.is_ok()
+        {
+            if let Ok(None | Some(SocketCommand::Close(_))) =
+                timeout(REPLACEMENT_INTERVAL, self.commands.recv()).await
+            {
+                return;
+            }
         }
     }
 
@@ -377,7 +405,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             Some(Err(error @ (WsError::Protocol(_) | WsError::Utf8(_)))) => {
                 return Err(End::new(CloseCode::Protocol, error.to_string()));
             }
-            Some(Err(error)) => return Err(End::broken(error.to_string())),
+            Some(Err(error)) => return Err(End::failed(&error)),
             None => return Err(End::broken("the connector closed the connection")),
         };
         self.last_received = Instant::now();
@@ -580,7 +608,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     async fn send(&mut self, message: Message) -> Result<(), End> {
         match timeout(WRITE_TIMEOUT, self.ws.send(message)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(End::broken(error.to_string())),
+            Ok(Err(error)) => Err(End::failed(&error)),
             Err(_) => Err(End::broken("the connector does not accept data")),
         }
     }

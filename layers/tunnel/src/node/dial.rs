@@ -20,6 +20,7 @@ use crate::{
     error::DialError,
     liveness::{FlowGuard, Pace},
     packet::UDP_OVERHEAD,
+    slow_line,
     stack::Stack,
     stream::{TunnelDatagrams, TunnelStream, prefer_bbr, with_timers},
     streams::{FlowClass, LATE_AFTER},
@@ -44,6 +45,8 @@ struct NewFlow {
     guard: FlowGuard,
     /// Whether no probe has arrived since a pause, so that the tunnel might have failed during it.
     was_idle: bool,
+    /// Zero unless the line is slow.
+    round_trip: Duration,
 }
 
 impl TunnelLayer {
@@ -51,7 +54,7 @@ impl TunnelLayer {
     ///
     /// # Errors
     /// Fails immediately if the site has no live tunnel to this node. Otherwise it fails when the connector rejects the
-    /// connection or does not respond within `timeout`.
+    /// connection or does not respond within `timeout`, which is extended for a slow line.
     pub async fn dial_tcp(
         &self,
         site: SiteId,
@@ -72,10 +75,11 @@ impl TunnelLayer {
         class: FlowClass,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
-        let NewFlow { address, guard, was_idle } = self.begin_flow(site)?;
+        let NewFlow { address, guard, was_idle, round_trip } = self.begin_flow(site)?;
+        let timeout = slow_line::extend(timeout, round_trip);
         let result = tokio::select! {
             result = self.connect_flow(site, address, port, class, timeout) => result,
-            () = self.wait_until_dead(site), if was_idle => Err(DialError::NotConnected(site)),
+            () = self.wait_until_dead(site), if was_idle || !round_trip.is_zero() => Err(DialError::NotConnected(site)),
         };
         match &result {
             // A stream does not show that the firewall of this host passes connections in WireGuard.
@@ -84,6 +88,13 @@ impl TunnelLayer {
             Ok(_) | Err(_) => {}
         }
         result.map(|stream| stream.with_guard(guard))
+    }
+
+    /// Returns the round trip to a site with a slow line, otherwise zero. None if it has no live tunnel to this node.
+    #[must_use]
+    pub fn slow_round_trip(&self, site: SiteId) -> Option<Duration> {
+        let state = self.0.state.lock();
+        state.liveness.is_alive(site).then(|| state.liveness.round_trip(site))
     }
 
     /// Whether the probes of a site are paused, because its tunnel is idle. It might have failed in the last few seconds.
@@ -120,7 +131,7 @@ impl TunnelLayer {
             opened
         };
         let in_wireguard = async {
-            let _ = tokio::time::timeout(LATE_AFTER.min(timeout), unusable.notified()).await;
+            let _ = tokio::time::timeout(connection.late_after().min(timeout), unusable.notified()).await;
             Box::pin(self.connect_tcp(site, address, port, timeout.saturating_sub(started.elapsed()))).await
         };
         tokio::select! {
@@ -203,6 +214,7 @@ impl TunnelLayer {
         let address = state.sites.get(&site).ok_or(DialError::UnknownSite(site))?.address;
         let guard = state.liveness.flow_guard(site).ok_or(DialError::NotConnected(site))?;
         let pace = state.liveness.pace(site);
+        let round_trip = state.liveness.round_trip(site);
         if pace == Pace::Paused {
             state.liveness.wake(site, Instant::now());
             drop(state);
@@ -211,7 +223,7 @@ impl TunnelLayer {
                 tracing::debug!(%site, %error, "failed to wake an idle tunnel");
             }
         }
-        Ok(NewFlow { address, guard, was_idle: pace != Pace::Frequent })
+        Ok(NewFlow { address, guard, was_idle: pace != Pace::Frequent, round_trip })
     }
 
     async fn wait_until_dead(&self, site: SiteId) {

@@ -58,6 +58,7 @@ struct Received {
     probe: Option<Probe>,
     shortage: Option<Shortage>,
     activity: Activity,
+    round_trip: Option<Duration>,
     is_closing: bool,
 }
 
@@ -69,6 +70,7 @@ impl Received {
             probe: Probe::decode(bytes),
             shortage: Probe::shortage_in(bytes),
             activity: Activity::of(bytes),
+            round_trip: probe::round_trip_in(bytes),
             is_closing: probe::is_closing(bytes),
         }
     }
@@ -184,6 +186,9 @@ impl TunnelLayer {
         }
         let now = Instant::now();
         state.shortages.extend(received.shortage.map(|shortage| (site, (shortage, now))));
+        if received.length == probe::LEN {
+            state.liveness.record_reported_round_trip(site, received.round_trip, now);
+        }
         if state.liveness.record_probe(site, now, clock::now()) {
             tracing::info!(%site, "tunnel is alive");
             self.0.seen.send_replace(state.liveness.seen());

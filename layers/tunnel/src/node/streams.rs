@@ -14,7 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_tungstenite::{WebSocketStream, tungstenite::protocol};
 use tokio_util::sync::CancellationToken;
 
-use super::TunnelLayer;
+use super::{State, TunnelLayer};
+use crate::slow_line;
 use crate::streams::{
     self, CONNECTIONS, CarriedFlows, Connection, ConnectionId, FlowClass, Greeting, Role, StreamCounters,
     StreamError, StreamSocket, Transport, TransportIo, websocket_limits,
@@ -80,11 +81,12 @@ impl SiteStreams {
 
     fn check(&mut self, now: Instant) {
         let received = self.counters.received();
+        let limit = slow_line::extend(STALLED_AFTER, self.counters.round_trip());
         if std::mem::replace(&mut self.received, received) != received || self.ready.is_empty() {
             self.received_at = now;
             self.is_stalled = false;
-        } else if now - self.received_at >= STALLED_AFTER {
-            self.is_stalled |= self.ready.iter().any(|ready| ready.connection.waited() >= STALLED_AFTER);
+        } else if now - self.received_at >= limit {
+            self.is_stalled |= self.ready.iter().any(|ready| ready.connection.waited() >= limit);
         }
     }
 }
@@ -169,7 +171,10 @@ impl TunnelLayer {
     pub(super) fn report_streams(&self) {
         let now = Instant::now();
         let mut current = StreamUse::default();
-        for (site, streams) in &mut self.0.state.lock().streams {
+        let mut state = self.0.state.lock();
+        let State { streams: by_site, liveness, .. } = &mut *state;
+        for (site, streams) in by_site {
+            streams.counters.set_round_trip(liveness.round_trip(*site));
             streams.check(now);
             if streams.is_stalled {
                 current.stalled.insert(*site);
@@ -177,6 +182,7 @@ impl TunnelLayer {
                 current.used.insert(*site);
             }
         }
+        drop(state);
         if *self.0.stream_use.borrow() != current {
             self.0.stream_use.send_replace(current);
         }

@@ -255,6 +255,12 @@ impl SiteTunnels {
         self.round_trips.lock().measured()
     }
 
+    /// Returns the round trip of the site's line while that is [slow](crate::slow_line), otherwise zero.
+    #[must_use]
+    pub fn slow_round_trip(&self) -> Duration {
+        self.round_trips.lock().slow
+    }
+
     /// Time since WireGuard at `endpoint` last replied to a handshake; none if it never did. The node might be too busy
     /// for a tunnel, but its datagrams arrive.
     #[must_use]

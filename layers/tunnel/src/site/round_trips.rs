@@ -21,6 +21,8 @@ pub(super) struct RoundTrips {
     /// When each probe was sent; none after its response.
     sent: VecDeque<Option<Instant>>,
     measured: BTreeMap<NodeId, Duration>,
+    /// The round trip of the tunnel that has responded last if its line is slow, otherwise zero.
+    pub(super) slow: Duration,
 }
 
 impl RoundTrips {

@@ -271,6 +271,13 @@ impl SiteTask {
         }
         let round_trip =
             if is_size_test { None } else { self.round_trips.lock().record_response(node, sequence, now) };
+        if let Some(round_trip) = round_trip {
+            self.liveness.record_round_trip(node, round_trip, now);
+            if let Some(counters) = self.stream_counters.lock().get(&node) {
+                counters.set_round_trip(self.liveness.round_trip(node));
+            }
+            self.round_trips.lock().slow = self.liveness.round_trip(node);
+        }
         let begins_pause = match round_trip {
             Some(round_trip) => path.pauses.record_response(Activity::of(payload), round_trip, now),
             None if path.pauses.is_paused(now) => return,
@@ -437,7 +444,11 @@ impl SiteTask {
         let sequence = self.round_trips.lock().record_probe(now);
         let shortage = self.last_shortage.lock().filter(|(_, at)| at.elapsed() < SHORTAGE_LIFETIME);
         let mut request = Probe::Request(sequence).encode_with(shortage.map(|(shortage, _)| shortage));
-        if self.has_pauses && self.paths.get(&node.node).is_some_and(|path| path.pauses.can_pause(now)) {
+        let round_trip = self.liveness.round_trip(node.node);
+        if !round_trip.is_zero() {
+            probe::write_round_trip(&mut request, round_trip);
+        } else if self.has_pauses && self.paths.get(&node.node).is_some_and(|path| path.pauses.can_pause(now))
+        {
             Activity::Idle.write_to(&mut request);
         }
         if self.tunnel_use.lock().closing.contains(&node.node) {

@@ -21,6 +21,7 @@ use super::{
     frame::Kind,
     table::{Entry, Role, Sending, Table, WRITE_MAX},
 };
+use crate::slow_line;
 
 /// A connection that has not responded for this time gets no new streams, and the connector opens another transport for it.
 /// It might have lost packets, or its path.
@@ -101,6 +102,11 @@ impl Connection {
         self.table.lock().waiting_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
+    /// Returns [`LATE_AFTER`] for the line of this connection.
+    pub(crate) fn late_after(&self) -> Duration {
+        slow_line::extend(LATE_AFTER, self.counters.round_trip())
+    }
+
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.table, &other.table)
     }
@@ -113,7 +119,7 @@ impl Connection {
     /// Returns the load; none if the connection is not ready for a stream.
     pub(crate) fn load(&self, class: FlowClass) -> Option<Load> {
         let table = self.table.lock();
-        let is_late = table.waiting_since.is_some_and(|since| since.elapsed() > LATE_AFTER);
+        let is_late = table.waiting_since.is_some_and(|since| since.elapsed() > self.late_after());
         let has_growth = table.growth > 0;
         let has_sessions = table.sessions > 0;
         let streams = table.streams.len();

@@ -30,9 +30,12 @@ mod window;
 use std::{
     io,
     sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    time::Duration,
 };
 
 use pangolin_host::stream::KernelStream;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::driver::fuzz;
@@ -97,16 +100,29 @@ impl CarriedFlows {
     }
 }
 
-/// The traffic of all stream connections of a tunnel.
+/// The traffic of all stream connections of a tunnel, and what they know about its line.
 #[derive(Debug, Default)]
 pub(crate) struct StreamCounters {
     received: AtomicU64,
     sent: AtomicU64,
     accepted: AtomicU64,
     working: AtomicUsize,
+    /// The round trip of a slow line, in milliseconds.
+    round_trip: AtomicU64,
+    /// When the other side has last closed a transport in order.
+    closed_at: Mutex<Option<Instant>>,
 }
 
 impl StreamCounters {
+    /// Returns the round trip of the tunnel if its line is slow, otherwise zero.
+    pub(crate) fn round_trip(&self) -> Duration {
+        Duration::from_millis(self.round_trip.load(Relaxed))
+    }
+
+    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+        self.round_trip.store(round_trip.as_millis().try_into().unwrap_or(u64::MAX), Relaxed);
+    }
+
     /// Returns the bytes of all received frames.
     pub(crate) fn received(&self) -> u64 {
         self.received.load(Relaxed)

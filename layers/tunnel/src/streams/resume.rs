@@ -8,7 +8,7 @@ use std::{io, time::Duration};
 use tokio::{
     io::{AsyncBufRead, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     sync::mpsc,
-    time::timeout,
+    time::{Instant, timeout, timeout_at},
 };
 
 use super::{
@@ -17,14 +17,15 @@ use super::{
     handle::{Connection, Stream},
     table::Role,
 };
+use crate::slow_line;
 
-/// How long a node waits for a new transport after the old one was closed or reset. The connector has probably ended, and
-/// visitors must learn that soon.
+/// How long a node waits for a new transport after the old one was closed. The connector has probably ended, and visitors must learn
+/// that soon.
 const RESUME_AFTER_CLOSE: Duration = Duration::from_secs(5);
-/// The same at the connector. Some routers reset all connections at the start of an outage.
-const RESUME_AT_CONNECTOR: Duration = Duration::from_secs(60);
-/// Time for the greeting, and for the positions.
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same after a reset, and at the connector. Some routers reset all connections during an outage.
+const RESUME_AFTER_RESET: Duration = Duration::from_secs(60);
+/// Time for the greeting, and for the positions. It allows for a slow line.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The position with which a node refuses to resume.
 const FORGOTTEN: u64 = u64::MAX;
 
@@ -82,14 +83,18 @@ pub(crate) async fn drive<S>(
 where
     S: AsyncBufRead + AsyncWrite + Unpin,
 {
-    let is_node = connection.table.lock().role == Role::Node;
-    let patience = if is_node { RESUME_AFTER_CLOSE } else { RESUME_AT_CONNECTOR };
-    let mut driver = Driver::new(connection);
+    let mut driver = Driver::new(connection.clone());
     loop {
         let mut next = tokio::select! {
             ended = driver.run(&mut io, &mut accept) => match ended {
-                Err(error @ (StreamError::Io(_) | StreamError::Closed)) if driver.begin_waiting() => {
-                    timeout(patience, transports.recv()).await.ok().flatten().ok_or(error)?
+                Err(error @ (StreamError::Io(_) | StreamError::Closed)) => {
+                    if !matches!(&error, StreamError::Io(error) if error.kind() == io::ErrorKind::ConnectionReset) {
+                        *connection.counters.closed_at.lock() = Some(Instant::now());
+                    }
+                    if !driver.begin_waiting() {
+                        return Err(error);
+                    }
+                    next_transport(&connection, &mut transports).await.ok_or(error)?
                 }
                 ended => return ended,
             },
@@ -102,6 +107,23 @@ where
             Ok(_) | Err(_) => driver.ask_for_transport(),
         }
     }
+}
+
+/// Waits for the replacement of a transport that has failed just now.
+async fn next_transport<S>(connection: &Connection, transports: &mut mpsc::Receiver<S>) -> Option<S> {
+    let failed_at = Instant::now();
+    let is_node = connection.table.lock().role == Role::Node;
+    let patience = slow_line::extend(RESUME_AFTER_CLOSE, connection.counters.round_trip());
+    if let Ok(next) = timeout(patience, transports.recv()).await {
+        return next;
+    }
+    // The kernel of a killed connector resets the sockets with unread bytes, and closes the others.
+    let has_ended =
+        connection.counters.closed_at.lock().is_some_and(|at| at + RESUME_AFTER_CLOSE > failed_at);
+    if is_node && has_ended {
+        return None;
+    }
+    timeout_at(failed_at + RESUME_AFTER_RESET, transports.recv()).await.ok()?
 }
 
 async fn exchange_positions(

@@ -12,7 +12,7 @@ use pangolin_http::BoxConnection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_tungstenite::{
     WebSocketStream,
-    tungstenite::{Message, protocol::WebSocketConfig},
+    tungstenite::{self, Message, protocol::WebSocketConfig},
 };
 
 /// Maximum length of a message, in bytes. A batch of frames needs half of it.
@@ -56,7 +56,7 @@ impl AsyncRead for WebSocketBytes {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         while this.unread.is_empty() {
-            match ready!(this.socket.poll_next_unpin(cx)).transpose().map_err(io::Error::other)? {
+            match ready!(this.socket.poll_next_unpin(cx)).transpose().map_err(into_io)? {
                 Some(Message::Binary(bytes)) => this.unread = bytes,
                 Some(Message::Ping(_) | Message::Pong(_)) => {}
                 Some(Message::Close(_)) | None => return Poll::Ready(Ok(())),
@@ -87,13 +87,13 @@ impl AsyncWrite for WebSocketBytes {
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let socket = &mut self.get_mut().socket;
-        ready!(socket.poll_ready_unpin(cx)).map_err(io::Error::other)?;
+        ready!(socket.poll_ready_unpin(cx)).map_err(into_io)?;
         let length = pieces.iter().map(|piece| piece.len()).sum::<usize>().min(MESSAGE_MAX);
         let mut message = Vec::with_capacity(length);
         for piece in pieces {
             message.extend_from_slice(&piece[..piece.len().min(length - message.len())]);
         }
-        socket.start_send_unpin(Message::Binary(message.into())).map_err(io::Error::other)?;
+        socket.start_send_unpin(Message::Binary(message.into())).map_err(into_io)?;
         Poll::Ready(Ok(length))
     }
 
@@ -102,10 +102,18 @@ impl AsyncWrite for WebSocketBytes {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().socket.poll_flush_unpin(cx).map_err(io::Error::other)
+        self.get_mut().socket.poll_flush_unpin(cx).map_err(into_io)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().socket.poll_close_unpin(cx).map_err(io::Error::other)
+        self.get_mut().socket.poll_close_unpin(cx).map_err(into_io)
+    }
+}
+
+/// Keeps the kind of an error of the connection, which tells a reset from a close.
+fn into_io(error: tungstenite::Error) -> io::Error {
+    match error {
+        tungstenite::Error::Io(error) => error,
+        error => io::Error::other(error),
     }
 }
