@@ -17,7 +17,7 @@ pub enum TargetCondition {
     Healthy,
     /// It has no health check, or none has finished yet.
     Unknown,
-    /// Its health checks or connections to it fail. It is only used if there is no better target.
+    /// Its health checks, its probes or connections to it fail. It is only used if there is no better target.
     Unhealthy,
     /// No node has a live tunnel to its site.
     Unreachable,

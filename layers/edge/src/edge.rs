@@ -403,7 +403,7 @@ impl Edge {
     /// Records that the caller has stopped waiting for a probe, so that the target counts as failed.
     pub fn note_timeout(&self, target: TargetId, reason: &str) {
         if let Some(pool) = self.0.pools.lock().get(target) {
-            pool.note_problem(Some(http::StatusCode::GATEWAY_TIMEOUT), reason);
+            pool.note_failed_probe(Some(http::StatusCode::GATEWAY_TIMEOUT), reason);
         }
     }
 

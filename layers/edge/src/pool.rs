@@ -5,6 +5,7 @@
 
 mod lease;
 mod private;
+mod probes;
 mod responses;
 
 use std::{
@@ -238,9 +239,14 @@ impl TargetPool {
 
     /// Returns the current state of the target.
     pub(crate) fn condition(&self) -> TargetCondition {
-        let record = self.record.lock();
         let now = Instant::now();
-        TargetCondition::of(self.reachable.load(Relaxed), record.health(now), record.is_ejected(now))
+        let is_suspect = self.responses.lock().probes.advise_against(now);
+        let record = self.record.lock();
+        TargetCondition::of(
+            self.reachable.load(Relaxed),
+            record.health(now),
+            is_suspect || record.is_ejected(now),
+        )
     }
 
     /// Returns how long the target still gets no traffic because connections to it failed.
@@ -313,7 +319,9 @@ impl TargetPool {
 
     /// Forgets a problem from before this time.
     pub(crate) fn forget_problem(&self, before: Instant) {
-        self.problem.lock().take_if(|problem| problem.at < before);
+        if self.problem.lock().take_if(|problem| problem.at < before).is_some() {
+            self.responses.lock().probes.forget();
+        }
         self.abandoned.lock().take_if(|at| *at < before);
     }
 
@@ -324,6 +332,7 @@ impl TargetPool {
             record.record_success(Instant::now());
             *self.problem.lock() = None;
             *self.abandoned.lock() = None;
+            self.responses.lock().probes.forget();
             self.marked.store(record.is_marked(), Relaxed);
         }
     }

@@ -16,10 +16,11 @@ use pangolin_core::{
 use pangolin_http::fields::{might_be_response, read_status};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use crate::{
+    balance::TargetCondition,
     dial::{Cause, Dialed, TargetError},
     http1,
     pool::TargetPool,
@@ -28,8 +29,10 @@ use crate::{
 
 /// How long a server of HTTP/2 that has already responded can take to show an error for its page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(8);
-/// A visitor who leaves after waiting this long for a response causes a probe.
+/// A visitor who leaves after waiting this long for a response causes a probe. If there is another target, waiting is enough.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2);
+/// Interval at which a waiting request looks at the result of that probe.
+const HANG_CHECK: Duration = Duration::from_secs(1);
 /// A connector accepts a connection before its target does, and closes it within this time if the target does not.
 const REFUSAL_WAIT: Duration = Duration::from_millis(2500);
 /// The start of an HTTP/2 connection, with empty settings (RFC 9113 §3.4).
@@ -100,6 +103,18 @@ impl Waiting {
         Self { pool: Arc::clone(pool), since: Some(Instant::now()) }
     }
 
+    /// Causes a probe if the target responds to nobody. Ends when a probe has failed, and one of the `targets` is better.
+    pub(crate) async fn until_target_hangs(&self, targets: &[Arc<TargetPool>]) {
+        sleep(ABANDONED_AFTER).await;
+        if self.pool.served_at() < self.since {
+            self.pool.note_abandoned();
+        }
+        let works = |other: &Arc<TargetPool>| other.condition() <= TargetCondition::Unknown;
+        while !(self.pool.has_failed_probe() && targets.iter().any(works)) {
+            sleep(HANG_CHECK).await;
+        }
+    }
+
     /// Ends the waiting with a result. Returns its start.
     pub(crate) fn end(mut self) -> Option<Instant> {
         self.since.take()
@@ -121,7 +136,8 @@ pub(crate) async fn probe_pool(
     request: ProbeRequest<'_>,
     ProbeHistory { has_failed, serves_elsewhere }: ProbeHistory,
 ) -> ProbeResult {
-    let began = Instant::now();
+    let running = pool.begin_probe();
+    let began = running.began;
     let mut lost_paths = pool.lost_during_probe();
     let mut found = loop {
         // A connection on a lost path would wait in vain.
@@ -161,13 +177,16 @@ pub(crate) async fn probe_pool(
         Err(Failure::Certain(reason) | Failure::Unanswered(reason)) => ProbeResult::Fails(reason),
         Err(Failure::Offline) => ProbeResult::Unknown,
     };
+    if result == ProbeResult::Works {
+        running.pass();
+    }
     match &result {
         ProbeResult::Fails(TargetError { reason, .. }) => {
             let known = pool
                 .problem()
                 .map(|problem| problem.status.and_then(|status| StatusCode::from_u16(status).ok()));
             let usual = (pool.target.method != Method::Tcp).then_some(StatusCode::BAD_GATEWAY);
-            pool.note_problem(known.unwrap_or(usual), reason);
+            pool.note_failed_probe(known.unwrap_or(usual), reason);
         }
         // Otherwise, only some requests fail, and their reason remains useful.
         ProbeResult::Works if has_failed => pool.forget_problem(began),

@@ -1,6 +1,7 @@
 //! Proxies one request to a target, with retries.
 
 use std::{
+    future::pending,
     net::IpAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Instant,
@@ -30,7 +31,7 @@ use crate::{
     request::{Host, path_of},
     request_body::RequestBody,
     retry::{PathFailure, RetryAction, RetryState},
-    routing::{self, RequestChanges},
+    routing,
     snapshot::Route,
     sticky, upgrade,
     upstream::Protocol,
@@ -135,7 +136,7 @@ pub(crate) async fn forward(
             Ok(mut lease) => {
                 client.open.trace.reached(lease.upstream.via);
                 let unanswered = Unanswered::begin(&lease.upstream, protocol, &outgoing);
-                match exchange(context, &mut lease, &mut outgoing, protocol, route.changes(index)).await {
+                match exchange(context, &mut lease, &mut outgoing, protocol, route, index).await {
                     Exchange::Answered(mut response) => {
                         unanswered.end();
                         if let Some(changes) = route.changes(index) {
@@ -160,6 +161,10 @@ pub(crate) async fn forward(
                         pool.note_problem(Some(page::TIMED_OUT.status), &reason);
                         return Err(FailedRequest::new(page::TIMED_OUT, reason));
                     }
+                    Exchange::Hangs => (
+                        retries.target_failed(Instant::now(), index),
+                        FailedRequest::new(page::TIMED_OUT, "the target does not respond"),
+                    ),
                     Exchange::NoBody => return Err(page::NO_BODY.into()),
                     Exchange::Invalid(reason) | Exchange::Refused(reason)
                         if outgoing.can_be_sent()
@@ -362,6 +367,8 @@ enum Exchange {
     Refused(String),
     NotProcessed(String),
     TimedOut,
+    /// The target responds to nothing, while another one works.
+    Hangs,
     /// The client did not send the whole request.
     NoBody,
 }
@@ -372,14 +379,15 @@ async fn exchange(
     lease: &mut Lease,
     outgoing: &mut OutgoingRequest<'_>,
     protocol: Protocol,
-    changes: Option<&RequestChanges>,
+    route: &Route,
+    index: usize,
 ) -> Exchange {
     if protocol == Protocol::Http2 {
         outgoing.keep_body();
     }
     let is_repeatable = outgoing.watch_repeatable();
     let progress = Arc::clone(&outgoing.progress);
-    let Some((head, body)) = outgoing.attempt(changes) else { return Exchange::NoBody };
+    let Some((head, body)) = outgoing.attempt(route.changes(index)) else { return Exchange::NoBody };
     progress.sent();
     let upstream = Arc::clone(&lease.upstream);
     let waiting = Waiting::for_target(&lease.pool);
@@ -393,6 +401,12 @@ async fn exchange(
                 Box::pin(upstream.failure()).await;
             }
         } => None,
+        () = async {
+            Box::pin(waiting.until_target_hangs(&route.targets)).await;
+            if !is_repeatable() {
+                pending::<()>().await;
+            }
+        }, if route.targets.len() > 1 => return Exchange::Hangs,
         () = progress.unanswered(context.limits.response_timeout) => return Exchange::TimedOut,
     };
     let asked_at = waiting.end();

@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use pangolin_core::model::observation::LastSuccess;
 
+use super::probes::Probes;
+
 /// A response that needs this long to begin is slow.
 pub const SLOW_AFTER: Duration = Duration::from_secs(5);
 /// How long a successful response is recent.
@@ -19,11 +21,13 @@ pub(crate) struct Responses {
     /// Only one since the target was last healthy.
     success: Option<Instant>,
     server_error: Option<Instant>,
+    pub(super) probes: Probes,
 }
 
 impl Responses {
     pub(super) fn add(&mut self, now: Instant, is_server_error: bool, asked_at: Option<Instant>) {
         self.any = Some(now);
+        self.probes.forget();
         *if is_server_error { &mut self.server_error } else { &mut self.success } = Some(now);
         if asked_at.is_some_and(|at| now - at >= SLOW_AFTER) {
             self.slow = Some(now);
