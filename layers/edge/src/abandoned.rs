@@ -48,9 +48,11 @@ impl Unanswered {
         Self { upstream: Some(Arc::clone(upstream)), resets_shared }
     }
 
-    /// Records that the target has responded.
-    pub(crate) fn end(mut self) {
-        self.upstream = None;
+    /// Ends the attempt. Call it while the connection is still open.
+    pub(crate) fn end(mut self, has_response: bool) {
+        if has_response {
+            self.upstream = None;
+        }
     }
 }
 

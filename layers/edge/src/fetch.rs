@@ -114,8 +114,9 @@ impl PageFetcher {
         let context = self.0.upgrade()?;
         let whole = Arc::clone(context.snapshot.load().route(request.host)?);
         let path = routing::normalize(PathAndQuery::try_from(request.path).ok()?);
-        let (rule, route) = whole.for_path(path.path());
-        if let Some((rule, redirect)) = rule.zip(route.redirect.as_ref()) {
+        let of_path = whole.for_path(path.path());
+        let route = of_path.map_or(&whole, |(_, route)| route);
+        if let Some(((rule, _), redirect)) = of_path.zip(route.redirect.as_ref()) {
             return Some(routing::redirect(redirect, rule, &path)?.map(|_| Vec::new()));
         }
         let name = request.host.replace('*', "www");

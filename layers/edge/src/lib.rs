@@ -28,6 +28,7 @@ mod connection_auth;
 mod context;
 mod cookies;
 mod counters;
+mod course;
 mod dial;
 mod early_response;
 mod edge;

@@ -53,7 +53,7 @@ impl RequestHead<'_> {
 /// A request to targets. It can be sent as often as its method and body allow.
 pub(crate) struct OutgoingRequest<'a> {
     method: Method,
-    path: PathAndQuery,
+    pub(crate) path: PathAndQuery,
     host: &'a HeaderValue,
     pub(crate) fields: HeaderMap,
     body: OutgoingBody,

@@ -3,24 +3,26 @@
 use std::{
     future::pending,
     net::IpAddr,
+    ops::ControlFlow::{Break, Continue},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Instant,
 };
 
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::upgrade::OnUpgrade;
-use pangolin_core::model::{observation::TargetHealth, traffic::Balancing};
+use pangolin_core::model::traffic::Balancing;
 use pangolin_host::connections::Permit;
 use tokio::time::sleep;
 
 use crate::{
     abandoned::Unanswered,
     access::{SignedIn, open::OpenRequest},
-    balance::{TargetCondition, hash_address},
+    balance::{Selector, TargetCondition, hash_address},
     body::EdgeBody,
     connection_auth::{self, ClientLink, Http1Required},
     context::EdgeContext,
     counters::bump,
+    course::{Course, Update},
     dial::{Cause, DialError, Via},
     headers::{self, ClientFields},
     outgoing::OutgoingRequest,
@@ -31,7 +33,6 @@ use crate::{
     request::{Host, path_of},
     request_body::RequestBody,
     retry::{PathFailure, RetryAction, RetryState},
-    routing,
     snapshot::Route,
     sticky, upgrade,
     upstream::Protocol,
@@ -62,30 +63,14 @@ pub(crate) struct ClientInfo<'a> {
 /// Sends a request to a target of `route`. Returns its response, or the error page to show.
 pub(crate) async fn forward(
     context: &Arc<EdgeContext>,
-    route: &Route,
+    route: &Arc<Route>,
     mut request: Request<RequestBody>,
     client: &ClientInfo<'_>,
 ) -> Result<Response<EdgeBody>, FailedRequest> {
-    let mut path = path_of(request.uri());
-    let whole = route;
-    let mut route = route;
-    if !whole.paths.is_empty() {
-        path = routing::normalize(path);
-        let (rule, of_path) = whole.for_path(path.path());
-        if let Some((rule, redirect)) = rule.zip(of_path.redirect.as_ref()) {
-            return routing::redirect(redirect, rule, &path).ok_or_else(|| page::NO_PATH.into());
-        }
-        route = of_path;
-    }
-    if route.targets.is_empty() {
-        let page = if route.paths.is_empty() { page::NO_TARGET } else { page::NO_PATH };
-        return Err(page.into());
-    }
-    if client.needs_healthy_target
-        && route.targets.iter().all(|pool| pool.health() == TargetHealth::Unhealthy)
-    {
-        return Err(FailedRequest::new(page::UNREACHABLE, "the health checks of all targets fail"));
-    }
+    let (mut course, path) = match Course::select(route, path_of(request.uri()), client) {
+        Continue(selected) => selected,
+        Break(end) => return end,
+    };
     let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| {
         request.version() == Version::HTTP_11 && headers::wanted_upgrade(request.headers()).is_some()
     });
@@ -95,18 +80,15 @@ pub(crate) async fn forward(
     if let Some(body) = body {
         outgoing.set_body(body).await.map_err(|_| page::NO_BODY)?;
     }
-    whole.request_fields.apply(&mut outgoing.fields);
+    course.set_fields(&mut outgoing);
     let has_credentials = connection_auth::has_credentials(&outgoing.fields);
     let claim = (has_credentials || connection == ClientLink::Http1 && client.owner.has_connections())
         .then(|| Claim::new(client.owner, client.forwarded, has_credentials));
-    let (key, new_cookie) = match route.balancing {
-        Balancing::Cookie => outgoing.cookie.map_or_else(fresh_cookie, |number| (number, None)),
-        _ => (hash_address(client.source), None),
-    };
-    let selector = route.selector(|| key);
+    let (mut selector, mut new_cookie) = selector_for(course.route(), &outgoing, client);
     let mut retries = RetryState::default();
     let active_request = ActiveRequest { source: client.source, progress: Arc::clone(&outgoing.progress) };
     loop {
+        let route = &Arc::clone(course.route());
         let Some(index) = route.choose(&retries.failed_targets, selector) else {
             return Err(page::NO_TARGET.into());
         };
@@ -116,7 +98,7 @@ pub(crate) async fn forward(
         client.open.trace.set_target(&pool.target);
         let needs_http2 = outgoing.grpc || pool.needs_http2.load(Relaxed);
         let protocol = Protocol::of(pool.target.method, needs_http2, upgrade.is_some());
-        let next = match acquire(
+        let acquired = acquire(
             context,
             pool,
             WantedConnection {
@@ -124,21 +106,35 @@ pub(crate) async fn forward(
                 reuse: if upgrade.is_some() { Reuse::Session } else { outgoing.reuse() },
                 claim: claim.as_ref(),
                 waits_for_site: !client.needs_healthy_target,
+                is_outdated: &|| course.is_outdated(context, client),
             },
             &mut retries,
             index,
             route,
             &active_request,
         )
-        .await
-        {
+        .await;
+        match course.update(context, client, &mut outgoing) {
+            Break(end) => return end,
+            Continue(Update::SameRoute) => {}
+            Continue(Update::NewRoute) => {
+                if let Ok(lease) = acquired {
+                    lease.release();
+                }
+                (selector, new_cookie) = selector_for(course.route(), &outgoing, client);
+                retries.restart();
+                continue;
+            }
+        }
+        let next = match acquired {
             Err(failure) => failure,
             Ok(mut lease) => {
                 client.open.trace.reached(lease.upstream.via);
                 let unanswered = Unanswered::begin(&lease.upstream, protocol, &outgoing);
-                match exchange(context, &mut lease, &mut outgoing, protocol, route, index).await {
+                let exchanged = exchange(context, &mut lease, &mut outgoing, protocol, route, index).await;
+                unanswered.end(matches!(exchanged, Exchange::Answered(_)));
+                match exchanged {
                     Exchange::Answered(mut response) => {
-                        unanswered.end();
                         if let Some(changes) = route.changes(index) {
                             changes.restore_prefix(response.headers_mut(), &client.host.value);
                         }
@@ -233,12 +229,6 @@ pub(crate) async fn forward(
             (RetryAction::Immediately, _) => {}
             (RetryAction::After(pause), _) => Box::pin(sleep(pause)).await,
         }
-        // The request might have waited for its site.
-        let maintenance = context.snapshot.load().maintenance.get(&whole.resource).cloned();
-        if let Some(page) = maintenance.as_deref().and_then(page::active_maintenance) {
-            client.open.trace.in_maintenance();
-            return Err(page.into());
-        }
         bump(&context.counters.retries);
     }
 }
@@ -251,6 +241,19 @@ fn private_target(route: &Route, claim: &Claim, chosen: usize, retries: &RetrySt
             && !retries.failed_targets.contains(index)
             && condition(*index) <= condition(chosen)
     })
+}
+
+/// Returns how to select the target of a request, and the cookie that keeps a new browser there.
+fn selector_for(
+    route: &Route,
+    outgoing: &OutgoingRequest<'_>,
+    client: &ClientInfo<'_>,
+) -> (Selector, Option<HeaderValue>) {
+    let (key, new_cookie) = match route.balancing {
+        Balancing::Cookie => outgoing.cookie.map_or_else(fresh_cookie, |number| (number, None)),
+        _ => (hash_address(client.source), None),
+    };
+    (route.selector(|| key), new_cookie)
 }
 
 /// Returns a random number for a new browser, with the cookie that stores it.
@@ -266,13 +269,15 @@ struct WantedConnection<'a> {
     claim: Option<&'a Claim>,
     /// Whether the request waits while the line of the site is interrupted. Otherwise, a maintenance page is better.
     waits_for_site: bool,
+    /// Returns whether the request has another route by now, which ends this wait.
+    is_outdated: &'a (dyn Fn() -> bool + Sync),
 }
 
 /// Returns a connection to a target, or how to continue without one.
 async fn acquire(
     context: &Arc<EdgeContext>,
     pool: &Arc<TargetPool>,
-    WantedConnection { protocol, reuse, claim, waits_for_site }: WantedConnection<'_>,
+    WantedConnection { protocol, reuse, claim, waits_for_site, is_outdated }: WantedConnection<'_>,
     retries: &mut RetryState,
     index: usize,
     route: &Route,
@@ -309,7 +314,7 @@ async fn acquire(
     };
     if next == RetryAction::GiveUp
         && waits_for_site
-        && Box::pin(retries.wait_for_site(context.connector.dialer(), &route.targets)).await
+        && Box::pin(retries.wait_for_site(context.connector.dialer(), &route.targets, is_outdated)).await
     {
         return Err((RetryAction::Immediately, problem));
     }

@@ -84,12 +84,22 @@ impl RetryState {
     }
 
     /// Continues after [`RetryAction::GiveUp`] for a path, if the site of one of the `targets` is only interrupted or slow. Returns
-    /// whether the attempts begin again.
-    pub(crate) async fn wait_for_site(&mut self, dialer: &dyn Dialer, targets: &[Arc<TargetPool>]) -> bool {
+    /// whether the attempts begin again. The wait also ends when `is_outdated` says that these are no longer the targets.
+    pub(crate) async fn wait_for_site(
+        &mut self,
+        dialer: &dyn Dialer,
+        targets: &[Arc<TargetPool>],
+        is_outdated: &(dyn Fn() -> bool + Sync),
+    ) -> bool {
         let failed_at = self.first_failure.unwrap_or_else(Instant::now);
-        let has_returned = self.site_wait.wait(dialer, targets, failed_at).await;
-        *self = Self { new_only: true, site_wait: std::mem::take(&mut self.site_wait), ..Self::default() };
+        let has_returned = self.site_wait.wait(dialer, targets, failed_at, is_outdated).await;
+        self.restart();
         has_returned
+    }
+
+    /// Forgets the failed targets and paths. The limit for waiting remains.
+    pub(crate) fn restart(&mut self) {
+        *self = Self { new_only: true, site_wait: std::mem::take(&mut self.site_wait), ..Self::default() };
     }
 
     fn next(&mut self, now: Instant) -> RetryAction {

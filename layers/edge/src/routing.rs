@@ -123,6 +123,10 @@ impl RequestChanges {
 #[derive(Debug)]
 pub(crate) struct SetFields(Box<[(HeaderName, HeaderValue)]>);
 
+/// The fields that [`SetFields`] has removed.
+#[derive(Default)]
+pub(crate) struct ReplacedFields(Vec<(HeaderName, HeaderValue)>);
+
 impl SetFields {
     pub(crate) fn of(planned: &[HeaderField]) -> Self {
         let field = |field: &HeaderField| {
@@ -130,6 +134,27 @@ impl SetFields {
             Some((name, HeaderValue::from_str(&field.value).ok()?))
         };
         Self(planned.iter().filter_map(field).collect())
+    }
+
+    /// Like [`Self::apply`]. Returns what is needed to undo it.
+    pub(crate) fn apply_for_now(&self, headers: &mut HeaderMap) -> ReplacedFields {
+        let mut replaced = Vec::new();
+        for (name, _) in &self.0 {
+            replaced.extend(headers.get_all(name).iter().map(|value| (name.clone(), value.clone())));
+            headers.remove(name);
+        }
+        self.apply(headers);
+        ReplacedFields(replaced)
+    }
+
+    /// Undoes [`Self::apply_for_now`].
+    pub(crate) fn undo(&self, headers: &mut HeaderMap, replaced: ReplacedFields) {
+        for (name, _) in &self.0 {
+            headers.remove(name);
+        }
+        for (name, value) in replaced.0 {
+            headers.append(name, value);
+        }
     }
 
     /// Replaces fields with the same names. Removes fields whose new value is empty.

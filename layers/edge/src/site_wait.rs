@@ -45,12 +45,16 @@ impl SiteWait {
         dialer: &dyn Dialer,
         targets: &[Arc<TargetPool>],
         failed_at: Instant,
+        is_outdated: &(dyn Fn() -> bool + Sync),
     ) -> bool {
         let Some(_place) = targets.first().and_then(|pool| pool.begin_waiting()) else { return false };
         loop {
             let line = targets.iter().map(|pool| dialer.line(&pool.target)).max().unwrap_or(SiteLine::Down);
             let next = self.next(line, failed_at, Instant::now());
-            // The request must not reach a target that was removed meanwhile.
+            if next != Next::GiveUp && is_outdated() {
+                return true;
+            }
+            // The connection must not reach a target that was removed meanwhile.
             if next == Next::GiveUp || targets.iter().any(|pool| pool.is_closed()) {
                 return false;
             }

@@ -96,10 +96,9 @@ impl Route {
         self.access.as_ref()?.devices.as_ref()
     }
 
-    /// Returns the route for a normalized path, with its rule.
-    pub(crate) fn for_path(&self, path: &str) -> (Option<&PathRule>, &Self) {
-        let fitting = self.paths.iter().find(|(rule, _)| rule.rest(path).is_some());
-        fitting.map_or((None, self), |(rule, route)| (Some(rule), &**route))
+    /// Returns the route for a normalized path, with its rule. None if this route applies.
+    pub(crate) fn for_path(&self, path: &str) -> Option<&(PathRule, Arc<Self>)> {
+        self.paths.iter().find(|(rule, _)| rule.rest(path).is_some())
     }
 
     /// Returns the changes of requests to a target, by index.

@@ -8,6 +8,7 @@ pub(crate) mod claims;
 pub(crate) mod client;
 pub(crate) mod cluster_rate;
 pub(crate) mod control;
+mod current_user;
 pub(crate) mod device;
 pub(crate) mod open;
 pub(crate) mod personal_token;
@@ -44,7 +45,11 @@ use tokio::time::timeout;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::client::fuzz;
-pub(crate) use self::{claims::RequestInfo, client::clean_set_cookies, user_fields::add_user_fields};
+pub(crate) use self::{
+    claims::RequestInfo,
+    client::clean_set_cookies,
+    user_fields::{add_user_fields, remove_user_fields},
+};
 use crate::{
     body::EdgeBody,
     context::EdgeContext,

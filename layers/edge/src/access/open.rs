@@ -27,9 +27,11 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
 
 use super::{
+    SignedIn,
     banned::public_control,
     claims::{Claims, Proof},
     control::AccessControl,
+    current_user::current_user,
     now, rule_of,
     target_watch::TargetWatch,
 };
@@ -40,7 +42,7 @@ use crate::{
     gate::{Gate, GateVersion, PlaceQuery},
     request::is_multiplexed,
     request_log::Trace,
-    snapshot::Snapshot,
+    snapshot::{Route, Snapshot},
 };
 
 /// Pause between two rounds of checks. A request ends in the first or second round after a change.
@@ -70,6 +72,23 @@ impl OpenRequest {
 
     pub(crate) fn stall_account<'a>(&self, limiter: &'a Arc<StallLimiter>) -> StallAccount<'a> {
         limiter.account(self.claims.resource, self.claims.source)
+    }
+
+    /// Repeats the access check with the current `route` of the request, and returns its user. The error is recorded.
+    pub(crate) fn current_user(
+        &self,
+        gate: &dyn Gate,
+        route: &Route,
+        request_id: &str,
+    ) -> Result<Option<SignedIn>, Reason> {
+        let Some(control) = &route.access else { return Ok(None) };
+        current_user(gate, control, &self.claims, request_id)
+            .inspect_err(|reason| self.record_refusal(*reason))
+    }
+
+    fn record_refusal(&self, reason: Reason) {
+        tracing::info!(host = self.claims.host.name, %reason, "access withdrawn, closing a request");
+        self.trace.refused(&format!("the access was withdrawn: {reason}"), rule_of(reason));
     }
 
     pub(crate) fn is_withdrawn(&self) -> bool {
@@ -251,8 +270,7 @@ impl Round<'_> {
                 .and_then(|()| target.check(self.gate, self.version, &request.trace))
         };
         if let Err(reason) = checked {
-            tracing::info!(host = request.claims.host.name, %reason, "access withdrawn, closing a request");
-            request.trace.refused(&format!("the access was withdrawn: {reason}"), rule_of(reason));
+            request.record_refusal(reason);
             request.withdraw();
         }
     }

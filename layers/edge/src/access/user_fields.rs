@@ -31,6 +31,13 @@ pub(crate) fn add_user_fields(headers: &mut HeaderMap, user: &SignedInUser, asse
     }
 }
 
+/// Removes the fields of [`add_user_fields`].
+pub(crate) fn remove_user_fields(headers: &mut HeaderMap) {
+    for name in [USER, USER_EMAIL, USER_NAME, USER_ROLE, USER_ASSERTION] {
+        headers.remove(name);
+    }
+}
+
 /// Joins names of roles with commas. A name with a comma is left out, because services would read it as several roles.
 fn role_list(names: &[String]) -> String {
     let names: Vec<&str> = names.iter().map(String::as_str).filter(|name| !name.contains(',')).collect();

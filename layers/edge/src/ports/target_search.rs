@@ -58,7 +58,8 @@ impl<'a> TargetSearch<'a> {
     ) -> bool {
         let dialer = self.context.connector.dialer();
         self.wait_for_retry(index, error).await
-            || (!error.by_target() && Box::pin(self.retries.wait_for_site(dialer, &self.route.targets)).await)
+            || (!error.by_target()
+                && Box::pin(self.retries.wait_for_site(dialer, &self.route.targets, &|| false)).await)
     }
 
     /// Records a failure and waits before the next attempt. Returns false if there is nothing left to try.
