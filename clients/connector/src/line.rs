@@ -33,7 +33,8 @@ pub(crate) fn record_failure(error: &io::Error) {
     }
 }
 
-fn round_trip() -> Duration {
+/// Returns the round trip of a slow line, otherwise zero.
+pub(crate) fn round_trip() -> Duration {
     if FIRST_TIMEOUTS.load(Relaxed) == TIMEOUTS_MAX {
         return ROUND_TRIP_MAX;
     }

@@ -7,12 +7,13 @@ use pangolin_core::{
     model::{observation::Reachability, record::TunnelKey},
 };
 use pangolin_http::Backoff;
-use pangolin_tunnel::site::SiteNode;
+use pangolin_tunnel::{site::SiteNode, slow_line};
 
 use crate::{
     access::Access,
     delay::connector_delay,
     desired::DesiredState,
+    line,
     tls_link::TlsLink,
     udp_endpoints::{EndpointNames, UdpEndpoint, with_route},
 };
@@ -68,6 +69,8 @@ pub struct TransportState {
     pub failures: u32,
     /// Whether the tunnel has used TLS when it was last alive. Then UDP gets no priority, because it is probably still blocked.
     pub was_over_tls: bool,
+    /// The round trip of a slow line, otherwise zero.
+    pub round_trip: Duration,
 }
 
 impl TransportState {
@@ -113,7 +116,7 @@ fn udp_silent_since(dead: Timestamp, last_reply: Option<Timestamp>) -> Timestamp
 pub fn next_transport(state: &TransportState, now: Timestamp) -> Transport {
     let has_priority = !state.was_over_tls || state.failures > 0;
     let udp_first = if has_priority { state.with_backoff(UDP_PRIORITY_TIME) } else { Duration::ZERO };
-    let tls_timeout = state.with_backoff(TLS_TIMEOUT);
+    let tls_timeout = slow_line::extend(state.with_backoff(TLS_TIMEOUT), state.round_trip);
     let link_is_ready = state.open_since.is_some_and(|open_since| now.since(open_since) > udp_first);
     match state.transport {
         Transport::Udp if !state.alive() && link_is_ready && state.unchanged_for(now) > udp_first => {
@@ -289,6 +292,7 @@ impl Transports {
                 timeout: self.udp.timeout(self.timeout),
                 failures: selected.failures,
                 was_over_tls: selected.was_over_tls,
+                round_trip: line::round_trip(),
             };
             if state.alive() {
                 selected.was_over_tls = selected.transport == Transport::Tls;
@@ -350,6 +354,7 @@ mod tests {
             timeout: UDP_TIMEOUT,
             failures: 0,
             was_over_tls: false,
+            round_trip: Duration::ZERO,
         }
     }
 

@@ -37,8 +37,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream, client, server};
 use super::{Role, StreamError};
 use crate::key::SecretKey;
 
-/// Time for the handshake and both proofs, which need two round trips.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for the handshake and both proofs, which need two round trips, also on a slow line.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The version of the frames in 0.6, for ALPN.
 const PROTOCOL: &[u8] = b"pangolin-streams/1";
 /// The version in which a connection can continue in another transport, and that has the second proof.
