@@ -170,3 +170,18 @@ async fn a_side_can_be_silent_for_longer_than_it_can_stop_reading() {
     while target.write_all(&[0; 1 << 16]).await.is_ok() {}
     assert!(matches!(carrying.await.expect("no panic"), End::Idle));
 }
+
+#[tokio::test]
+async fn a_request_that_is_reset_while_it_waits_is_discarded() {
+    let (mut client, mut near) = connection().await;
+    // Like a line that is interrupted, it accepts only the beginning.
+    let (mut target, mut far) = duplex(4);
+    let carrying = tokio::spawn(async move { carry_requests(&mut near, &mut far).await });
+    client.write_all(b"DELETE /file").await.expect("written");
+    target.read_exact(&mut [0]).await.expect("the first byte");
+    reset(client);
+    assert!(matches!(carrying.await.expect("no panic").end, End::NearFailed(_)));
+    let mut rest = Vec::new();
+    target.read_to_end(&mut rest).await.expect("read");
+    assert!(rest.len() <= 4, "{rest:?}");
+}

@@ -57,6 +57,8 @@ pub(crate) struct TestGate {
     pub(crate) tokens: Mutex<BTreeMap<String, u64>>,
     pub(crate) new_tokens: Mutex<BTreeMap<String, u64>>,
     pub(crate) is_guest_suspended: AtomicBool,
+    /// Users no longer have the role `editors`.
+    pub(crate) has_lost_role: AtomicBool,
     /// The people of devices, by key.
     pub(crate) devices: Mutex<BTreeMap<Digest, String>>,
 }
@@ -112,7 +114,9 @@ impl Gate for TestGate {
                 email: email.to_owned(),
                 name: name.to_owned(),
                 roles: Vec::new(),
-                role_names: vec!["editors".to_owned(), "admins".to_owned()],
+                role_names: ["editors", "admins"].map(str::to_owned)
+                    [self.has_lost_role.load(Relaxed).into()..]
+                    .to_vec(),
                 factors: 1,
                 until: Timestamp(u64::MAX),
             }))

@@ -186,7 +186,7 @@ async fn failed_dials_are_retried_for_any_method() {
 }
 
 #[tokio::test]
-async fn a_started_put_is_repeated_and_a_post_is_not() {
+async fn a_put_is_repeated_if_the_target_closes_the_connection_and_a_post_is_not() {
     let one = Target::start("a", TargetProtocol::Http1).await;
     let two = Target::start("b", TargetProtocol::Http1).await;
     for (method, size, status) in [("PUT", 1000, 200), ("POST", 1000, 502), ("PUT", 1_000_000, 502)] {

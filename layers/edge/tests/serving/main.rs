@@ -13,6 +13,7 @@ mod http3;
 mod http3_client;
 mod http_rules;
 mod lab;
+mod late_requests;
 mod lifecycle;
 mod maintenance;
 mod networks;

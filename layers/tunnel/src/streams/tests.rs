@@ -312,3 +312,54 @@ async fn sessions_share_a_connection_that_requests_avoid() {
     sleep(SECOND).await;
     assert!(first.node.load(Requests) < second.node.load(Requests));
 }
+
+#[tokio::test(start_paused = true)]
+async fn bytes_that_were_reset_during_an_outage_are_never_read() {
+    for is_closed in [false, true] {
+        let mut pair = Pair::start();
+        let mut abandoned = pair.open().await;
+        let mut waiting = pair.open().await;
+        if is_closed {
+            pair.line.task.abort();
+        } else {
+            pair.line.is_cut.cancel();
+        }
+        // The long one separates the first request from its reset.
+        abandoned.near.write_all(b"DELETE").await.unwrap();
+        waiting.near.write_all(&vec![1; WINDOW_MIN]).await.unwrap();
+        let reading = tokio::spawn(async move { abandoned.far.read(&mut [0]).await });
+        sleep(2 * SECOND).await;
+        abandoned.near.reset();
+        drop(abandoned.near);
+        pair.resume().await;
+        assert_eq!(reading.await.unwrap().unwrap_err().kind(), ErrorKind::ConnectionReset);
+        waiting.far.read_exact(&mut vec![0; WINDOW_MIN]).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_bytes_of_a_node_that_has_ended_during_an_outage_are_never_read() {
+    let (near, mut from_node) = duplex(1000);
+    let (far, mut from_connector) = duplex(1000);
+    let node = Connection::new(Role::Node, true, Arc::default());
+    let node_task = tokio::spawn(drive(BufReader::new(near), node.clone(), mpsc::channel(1).1, |_, _| {}));
+    let (sender, mut accepted) = mpsc::unbounded_channel();
+    let connector = Connection::new(Role::Connector, true, Arc::default());
+    tokio::spawn(drive(BufReader::new(far), connector, mpsc::channel(1).1, move |_, stream: Stream| {
+        stream.accept();
+        let _ = sender.send(stream);
+    }));
+    let mut request = tokio::select! {
+        opened = node.open(PORT, Requests) => opened.unwrap().unwrap(),
+        _ = copy_bidirectional(&mut from_node, &mut from_connector) => unreachable!("the line stays open"),
+    };
+    request.write_all(b"DELETE").await.unwrap();
+    sleep(5 * SECOND).await;
+    node_task.abort();
+    // The kernel of the node delivers them.
+    tokio::io::copy(&mut from_node, &mut from_connector).await.unwrap();
+    sleep(SECOND).await;
+    drop(from_connector);
+    let read = accepted.recv().await.unwrap().read(&mut [0]).await;
+    assert_eq!(read.unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
