@@ -15,11 +15,15 @@ use tokio::{
     time::{Instant, Sleep, sleep_until},
 };
 
-use super::ByteStream;
+use super::{ByteStream, Pace};
 use crate::stalls::{StallAccount, StallPermit};
 
 /// Most bytes of one read. They are on the stack, so an idle connection has no buffer.
 const READ_MAX: usize = 64 << 10;
+/// Most bytes of one read for a slow receiver. What it does not accept stays in memory.
+const SLOW_READ_MAX: usize = 16 << 10;
+/// Between them, a read has one of this many parts of [`Pace::recent`].
+const READ_PARTS: usize = 8;
 /// Number of reads after which other tasks can run.
 const READS_MAX: usize = 16;
 /// Interval for checking the streams, while a read would not show their failure.
@@ -142,6 +146,8 @@ struct Side<'a> {
     has_new_bytes: bool,
     /// Bytes from this side that the other stream has not accepted yet.
     waiting: Bytes,
+    /// Of the bytes from this side.
+    pace: Pace,
     /// Since when the other stream accepts nothing.
     blocked_since: Option<Instant>,
     needs_flush: bool,
@@ -162,6 +168,7 @@ impl<'a> Side<'a> {
             has_sent: false,
             has_new_bytes: false,
             waiting: Bytes::new(),
+            pace: Pace::new(Instant::now().into_std()),
             blocked_since: None,
             needs_flush: false,
             undelivered: 0,
@@ -199,6 +206,7 @@ impl<'a> Side<'a> {
         has_written: &mut bool,
     ) -> Poll<io::Result<()>> {
         let mut space = [MaybeUninit::uninit(); READ_MAX];
+        let now = Instant::now().into_std();
         for _ in 0..READS_MAX {
             match self.input {
                 Input::Open => {}
@@ -220,7 +228,8 @@ impl<'a> Side<'a> {
             ready!(sent)?;
             self.waiting = Bytes::new();
 
-            let mut buffer = ReadBuf::uninit(&mut space);
+            let size = (self.pace.recent(now) / READ_PARTS).clamp(SLOW_READ_MAX, READ_MAX);
+            let mut buffer = ReadBuf::uninit(&mut space[..size]);
             match Pin::new(&mut *self.stream).poll_read(cx, &mut buffer) {
                 Poll::Pending => return to.poll_flush(cx),
                 Poll::Ready(Ok(())) if buffer.filled().is_empty() => self.input = Input::Ending,
@@ -235,6 +244,7 @@ impl<'a> Side<'a> {
                 Poll::Ready(Ok(())) => {
                     self.has_sent = true;
                     self.has_new_bytes = true;
+                    self.pace.record(buffer.filled().len());
                     let mut rest = buffer.filled();
                     let sent = to.poll_write_all(cx, &mut rest, has_written);
                     self.waiting = Bytes::copy_from_slice(rest);

@@ -14,7 +14,10 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{ByteStream, short_queue::ShortQueue};
+use super::{
+    ByteStream,
+    short_queue::{QueueGoal, ShortQueue},
+};
 
 /// Number of probes of a closed window that can be lost in a row. The kernel sends one every two minutes at least.
 const LOST_PROBES_MAX: u8 = 2;
@@ -59,7 +62,13 @@ impl KernelStream {
     /// Lets only a few milliseconds of data wait in the kernel. This is for a connection that carries many flows, so that a
     /// small one does not wait behind large ones.
     pub fn keep_queue_short(&mut self) {
-        self.short_queue = Some(Box::new(ShortQueue::new()));
+        self.short_queue = Some(Box::new(ShortQueue::new(QueueGoal::Delay)));
+    }
+
+    /// Lets few bytes wait in the kernel while the receiver is slow.
+    #[must_use]
+    pub fn with_paced_queue(self) -> Self {
+        Self { short_queue: Some(Box::new(ShortQueue::new(QueueGoal::Memory))), ..self }
     }
 
     /// Returns the socket, for its addresses and options.

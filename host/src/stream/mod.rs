@@ -7,9 +7,11 @@
 //! This is enough for one rule on every part of the path: an orderly end means that every byte was delivered, and any other
 //! end is a reset.
 
+mod budget;
 mod carry;
 mod kernel;
 mod pace;
+mod portion;
 mod short_queue;
 
 use std::io;
@@ -18,9 +20,11 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio_rustls::{client, server};
 
 pub use self::{
+    budget::{BudgetShare, BufferBudget},
     carry::{Carried, CarryLimits, End, carry, carry_requests},
     kernel::KernelStream,
     pace::Pace,
+    portion::Portion,
 };
 
 /// A connection whose failure can be passed on. A read returns the end of the stream only if the peer has sent it.

@@ -36,13 +36,18 @@ impl Pace {
 
     /// Returns the number of bytes for the next write.
     pub fn portion(&mut self, now: Instant) -> usize {
+        (self.recent(now) / PARTS).clamp(PORTION_MIN, PORTION_MAX)
+    }
+
+    /// Returns the number of bytes that the connection has recently accepted in a quarter of a second.
+    pub fn recent(&mut self, now: Instant) -> usize {
         let periods = now.saturating_duration_since(self.period_start).as_millis() / PERIOD.as_millis();
         if periods > 0 {
             self.previous =
                 std::mem::take(&mut self.current) / usize::try_from(periods).unwrap_or(usize::MAX);
             self.period_start = now;
         }
-        (self.current.max(self.previous) / PARTS).clamp(PORTION_MIN, PORTION_MAX)
+        self.current.max(self.previous)
     }
 }
 

@@ -19,6 +19,7 @@ mod fragments;
 pub mod fuzz;
 pub mod gateway;
 mod key;
+mod lag;
 mod liveness;
 pub mod network;
 mod node;

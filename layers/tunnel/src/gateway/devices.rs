@@ -33,7 +33,7 @@ use crate::{
     counters,
     packet::{self, FlowKey},
     stack::{Accepted, ConnectionRequest, Queues, SWEEP_INTERVAL, Stack, UdpFlow},
-    tcp::{Budget, DEVICE_TIMERS, Settings},
+    tcp::{DEVICE_TIMERS, Settings},
     wireguard::PacketSink,
 };
 
@@ -133,7 +133,7 @@ impl Devices {
         let (out, packets) = mpsc::channel(OUT_QUEUE);
         let (flows, new_flows) = mpsc::unbounded_channel();
         let limiter = ConnectionLimiter::new(FLOWS_MAX, DEVICE_FLOWS_MAX);
-        let settings = Settings { mtu: VPN_MTU, budget: Budget::default(), timers: DEVICE_TIMERS };
+        let settings = Settings { timers: DEVICE_TIMERS, ..Settings::for_sites(VPN_MTU) };
         let shared = Shared {
             range,
             by_address: RwLock::default(),

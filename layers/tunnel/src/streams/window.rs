@@ -1,12 +1,17 @@
 //! Decides how many bytes the other side can send in a stream. Pure.
 //!
 //! A window starts small. It doubles if the sender has used all of it and the reader has nothing left, so only the round trip
-//! limits the speed. It shrinks again if the reader is slow or the sender is idle, because the streams of a connection share
-//! the memory for growth.
+//! limits the speed. It shrinks again if the reader is slow or the sender is idle, because all streams share the memory for
+//! growth. The window of a reader that lets bytes wait shrinks even below its first size.
+
+use std::time::Duration;
+
+use pangolin_host::stream::{BudgetShare, BufferBudget};
 
 use super::StreamError;
+use crate::lag::{Lag, withheld};
 
-/// The first and smallest window, in bytes.
+/// The first window, in bytes. Only that of a slow reader is smaller.
 pub(super) const WINDOW_MIN: usize = 128 << 10;
 /// The largest window. Three quarters of it are in transit, which is 300 Mbit/s with a round trip of 80 ms.
 pub(super) const WINDOW_MAX: usize = 4 << 20;
@@ -14,6 +19,8 @@ pub(super) const WINDOW_MAX: usize = 4 << 20;
 pub(super) const GROWTH_MAX: usize = 16 << 20;
 /// The sender gets new credit when one of this many parts of the window was read.
 const CREDIT_PARTS: usize = 4;
+/// The shortest time between two calls of [`Window::grant_rest`], which are the clock of a window.
+const TICK: Duration = Duration::from_millis(250);
 
 /// The window of a receiver. Its size is the sum of the sender's credit, the unread bytes, and those that were read since the
 /// last credit. `growth` is always the sum of [`Window::growth`] for the connection.
@@ -23,25 +30,44 @@ pub(super) struct Window {
     read: usize,
     received_since_growth: usize,
     is_too_small: bool,
+    /// The part of `size` above [`WINDOW_MIN`].
+    share: BudgetShare,
+    lag: Lag,
+    now: Duration,
 }
 
 impl Window {
     pub(super) fn new() -> Self {
-        Self { size: WINDOW_MIN, credit: WINDOW_MIN, read: 0, received_since_growth: 0, is_too_small: false }
+        Self::with_budget(BufferBudget::of_process())
+    }
+
+    fn with_budget(budget: &BufferBudget) -> Self {
+        Self {
+            size: WINDOW_MIN,
+            credit: WINDOW_MIN,
+            read: 0,
+            received_since_growth: 0,
+            is_too_small: false,
+            share: budget.share(),
+            lag: Lag::default(),
+            now: Duration::ZERO,
+        }
     }
 
     pub(super) fn growth(&self) -> usize {
-        self.size - WINDOW_MIN
+        self.share.bytes()
     }
 
     pub(super) fn record_received(&mut self, bytes: usize) -> Result<(), StreamError> {
         self.credit = self.credit.checked_sub(bytes).ok_or(StreamError::Protocol("data without credit"))?;
         self.received_since_growth = self.received_since_growth.saturating_add(bytes);
+        self.lag.record_unread(self.unread(), self.now);
         Ok(())
     }
 
     pub(super) fn record_read(&mut self, bytes: usize) {
         self.read += bytes;
+        self.lag.record_read(bytes, self.unread(), self.now);
     }
 
     /// Records that the sender has no credit left. That means nothing until it can have received the last growth.
@@ -55,8 +81,7 @@ impl Window {
             return Err(StreamError::Protocol("more credit returned than granted"));
         }
         self.credit -= bytes;
-        self.size -= bytes;
-        *growth -= bytes;
+        self.resize(self.size - bytes, growth);
         Ok(())
     }
 
@@ -69,7 +94,8 @@ impl Window {
     /// Returns the credit for fewer bytes, too. So a sender detects that a very slow reader makes progress, and an idle one
     /// can return all growth.
     pub(super) fn grant_rest(&mut self, growth: &mut usize) -> usize {
-        if self.unread() > 0 || self.growth() > 0 { self.grant(growth) } else { 0 }
+        self.now += TICK;
+        if self.unread() > 0 || self.size != WINDOW_MIN { self.grant(growth) } else { 0 }
     }
 
     fn unread(&self) -> usize {
@@ -78,27 +104,40 @@ impl Window {
 
     fn grant(&mut self, growth: &mut usize) -> usize {
         let unread = self.unread();
-        let mut granted = std::mem::take(&mut self.read);
-        if unread == 0 && std::mem::take(&mut self.is_too_small) {
-            let more = self.size.min(WINDOW_MAX - self.size).min(GROWTH_MAX - *growth);
-            self.size += more;
+        let read = std::mem::take(&mut self.read);
+        let is_too_small = unread == 0 && std::mem::take(&mut self.is_too_small);
+        let wanted = if self.lag.is_slow(self.now) {
+            self.size - withheld(self.size, unread, read)
+        } else if self.size < WINDOW_MIN {
+            // Without a read, a paused reader would look like one that has become fast.
+            if unread == 0 { WINDOW_MIN } else { self.size }
+        } else if is_too_small {
             self.received_since_growth = 0;
-            *growth += more;
-            granted += more;
+            self.size + self.size.min(WINDOW_MAX - self.size).min(GROWTH_MAX - *growth)
         } else if unread > self.size / 2 {
-            let less = self.growth().min(granted / 2);
-            self.size -= less;
-            *growth -= less;
-            granted -= less;
-        }
+            self.size - self.growth().min(read / 2)
+        } else {
+            self.size
+        };
+        let before = self.size;
+        self.resize(wanted, growth);
+        let granted = read + self.size - before;
         self.credit += granted;
         granted
+    }
+
+    /// Changes the size, as far as the budget allows.
+    fn resize(&mut self, wanted: usize, growth: &mut usize) {
+        *growth -= self.growth();
+        self.size = wanted.min(WINDOW_MIN) + self.share.resize(wanted.saturating_sub(WINDOW_MIN));
+        *growth += self.growth();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lag::SLOW_WINDOW;
 
     /// The sender uses all its credit, and the reader reads everything.
     fn round_trip(window: &mut Window, growth: &mut usize) {
@@ -112,7 +151,8 @@ mod tests {
     #[test]
     fn windows_grow_within_the_limit_of_their_connection() {
         let mut growth = 0;
-        let mut windows = [(); 6].map(|()| Window::new());
+        let budget = BufferBudget::new(usize::MAX);
+        let mut windows = [(); 6].map(|()| Window::with_budget(&budget));
         for window in &mut windows {
             (0..5).for_each(|_| round_trip(window, &mut growth));
         }
@@ -126,17 +166,39 @@ mod tests {
     }
 
     #[test]
-    fn the_window_of_a_slow_reader_shrinks() {
+    fn the_windows_of_all_connections_share_one_budget() {
+        let budget = BufferBudget::new(8 << 20);
+        let mut windows = [(); 100].map(|()| Window::with_budget(&budget));
+        for window in &mut windows {
+            let mut growth = 0;
+            (0..5).for_each(|_| round_trip(window, &mut growth));
+        }
+        assert_eq!(windows[0].credit, WINDOW_MIN + (1 << 20));
+        assert!(windows.iter().map(|window| window.credit - WINDOW_MIN).sum::<usize>() <= 8 << 20);
+        drop(windows);
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn the_window_of_a_reader_shrinks_while_it_is_slow() {
         let mut growth = 0;
-        let mut window = Window::new();
+        let budget = BufferBudget::new(usize::MAX);
+        let mut window = Window::with_budget(&budget);
         (0..5).for_each(|_| round_trip(&mut window, &mut growth));
         for _ in 0..1000 {
             window.record_received(window.credit).unwrap();
             window.record_blocked();
-            window.record_read(16 << 10);
+            window.record_read(8 << 10);
             assert!(window.grant_rest(&mut growth) > 0);
         }
-        assert_eq!(growth, 0);
+        assert_eq!((growth, budget.used(), window.size), (0, 0, SLOW_WINDOW));
         window.record_received(window.credit + 1).unwrap_err();
+
+        window.record_read(window.unread());
+        for _ in 0..10 {
+            window.grant_rest(&mut growth);
+            round_trip(&mut window, &mut growth);
+        }
+        assert_eq!(window.credit, WINDOW_MAX);
     }
 }

@@ -9,7 +9,7 @@
 //! # How the parts work together
 //!
 //! [`Connection`] handles the handshake, resets and keepalives, and has a [`Sender`] and a [`Receiver`]. Each of these
-//! stores its data in a [`buffer`], which grows within the [`Budget`] of the stack. The sender asks [`recovery`] which
+//! stores its data in a [`buffer`], which grows within the [`BufferBudget`]. The sender asks [`recovery`] which
 //! segments are lost, and when it can send. For the second question, `recovery` asks [`congestion`]. Both use the
 //! estimates of [`round_trip`]. [`timers`] defines when a connection without responses fails.
 //!
@@ -38,12 +38,10 @@ mod timers;
 use std::{io, time::Duration};
 
 use bytes::BytesMut;
+use pangolin_host::stream::BufferBudget;
 use smoltcp::wire::{TcpControl, TcpRepr, TcpSeqNumber};
 
-pub(crate) use self::{
-    buffer::Budget,
-    timers::{DEVICE_TIMERS, SITE_TIMERS, Timers},
-};
+pub(crate) use self::timers::{DEVICE_TIMERS, SITE_TIMERS, Timers};
 use self::{receiver::Receiver, sender::Sender};
 use crate::packet::{self, FlowKey, TCP_OVERHEAD};
 
@@ -105,14 +103,14 @@ struct Handshake {
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) mtu: u16,
-    pub(crate) budget: Budget,
+    pub(crate) budget: BufferBudget,
     pub(crate) timers: Timers,
 }
 
 impl Settings {
     /// Returns those of a node or a connector.
     pub(crate) fn for_sites(mtu: u16) -> Self {
-        Self { mtu, budget: Budget::default(), timers: SITE_TIMERS }
+        Self { mtu, budget: BufferBudget::of_process().clone(), timers: SITE_TIMERS }
     }
 }
 

@@ -5,7 +5,10 @@
 
 use std::{ops::Range, time::Duration};
 
-use super::buffer::{Budget, Buffer};
+use pangolin_host::stream::BufferBudget;
+
+use super::buffer::Buffer;
+use crate::lag::{Lag, withheld};
 
 /// How long the acknowledgement of a single segment waits for a response that can carry it.
 const ACK_DELAY: Duration = Duration::from_millis(10);
@@ -15,8 +18,9 @@ const UNACKNOWLEDGED_MAX: u32 = 16;
 const SEPARATE_ACKS: u32 = 4;
 /// Maximum number of blocks after gaps. Segments that would add another one are dropped.
 const BLOCKS_MAX: usize = 512;
-/// The other side gets an update when the window has moved by this many bytes.
-const WINDOW_STEP: u64 = 32 << 10;
+/// The other side gets an update when the window has moved by this many bytes, or by one of this many parts of a small one.
+const WINDOW_STEP: usize = 32 << 10;
+const WINDOW_STEP_PARTS: usize = 4;
 /// A sender with less room than this might wait for an update.
 const WINDOW_CLOSED: u64 = 2 << 10;
 /// The update that opens a closed window is repeated after pauses that double from the first to the last value. If it
@@ -56,10 +60,11 @@ pub(super) struct Receiver {
     /// The bytes that the application has read in the current round trip, and when that ends.
     consumed: usize,
     period_end: Duration,
+    lag: Lag,
 }
 
 impl Receiver {
-    pub(super) fn new(budget: &Budget) -> Self {
+    pub(super) fn new(budget: &BufferBudget) -> Self {
         let buffer = Buffer::new(budget);
         Self {
             announced: buffer.end_max(),
@@ -73,6 +78,7 @@ impl Receiver {
             repetition: None,
             consumed: 0,
             period_end: Duration::ZERO,
+            lag: Lag::default(),
         }
     }
 
@@ -109,6 +115,7 @@ impl Receiver {
         if !new.is_empty() && self.add_block(new.clone()) {
             self.repetition = None;
             self.buffer.put(new.start, &data[(new.start - offset) as usize..(new.end - offset) as usize]);
+            self.lag.record_unread(self.readable().len(), now);
         }
         // A FIN is ignored if it is before data that has arrived, or beyond the window or an earlier FIN.
         if is_last && (self.buffer.end()..=limit).contains(&end) && self.add_block(end..end) {
@@ -185,7 +192,7 @@ impl Receiver {
     /// Removes data that the application has read. The window grows only as far as its speed needs.
     ///
     /// The window allows one buffer of data in each round trip. So the buffer grows to [`WINDOW_ROUND_TRIPS`] times
-    /// what the application has read in one round trip. A slow reader keeps a small buffer.
+    /// what the application has read in one round trip. The buffer of a slow reader shrinks.
     pub(super) fn consume(&mut self, length: usize, round_trip: Duration, now: Duration) {
         self.buffer.remove_before(self.buffer.start() + length as u64);
         if now >= self.period_end {
@@ -193,8 +200,15 @@ impl Receiver {
             self.period_end = now + round_trip.max(ROUND_TRIP_MIN);
         }
         self.consumed += length;
-        self.buffer.grow_to(self.consumed.saturating_mul(WINDOW_ROUND_TRIPS));
-        if self.buffer.end_max() >= self.announced + WINDOW_STEP && !self.has_ended() {
+        let unread = self.readable().len();
+        self.lag.record_read(length, unread, now);
+        if self.lag.is_slow(now) {
+            self.buffer.withhold(withheld(self.buffer.limit(), unread, length));
+        } else {
+            self.buffer.grow_to(self.consumed.saturating_mul(WINDOW_ROUND_TRIPS));
+        }
+        let step = WINDOW_STEP.min(self.buffer.limit() / WINDOW_STEP_PARTS);
+        if self.buffer.end_max() >= self.announced + step as u64 && !self.has_ended() {
             if self.announced < self.complete + WINDOW_CLOSED {
                 self.repetition = Some(Repetition { at: now + FIRST_REPETITION, pause: FIRST_REPETITION });
             }

@@ -4,8 +4,10 @@ use std::{ops::Range, time::Duration};
 
 use smoltcp::wire::TcpControl;
 
+use pangolin_host::stream::BufferBudget;
+
 use super::{
-    buffer::{Budget, Buffer, LIMIT_MIN},
+    buffer::{Buffer, LIMIT_MIN},
     recovery::Recovery,
 };
 
@@ -34,7 +36,7 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub(super) fn new(budget: &Budget, window_probe_interval: Duration) -> Self {
+    pub(super) fn new(budget: &BufferBudget, window_probe_interval: Duration) -> Self {
         Self {
             buffer: Buffer::new(budget),
             recovery: Recovery::default(),

@@ -117,7 +117,7 @@ impl Simulation {
             [(State::Connecting, 1, -9000, lengths[0]), (State::Listening, 2, i32::MAX - 9000, lengths[1])]
         {
             let key = FlowKey { local: address(host), remote: address(3 - host) };
-            let settings = Settings { timers: self.timers, ..Settings::for_sites(1280) };
+            let settings = Settings { mtu: 1280, timers: self.timers, budget: BufferBudget::new(64 << 20) };
             let connection = Connection::new(state, key, origin, &settings, self.now);
             self.ends.push(End { connection, length, written: 0, read: 0, reads_from: Duration::ZERO });
         }
@@ -279,6 +279,26 @@ fn a_lost_response_is_repeated_within_few_round_trips() {
     assert_eq!(simulation.ends[0].read, 0);
     simulation.run(MS * 100);
     assert_eq!(simulation.ends[0].read, 5000);
+}
+
+#[test]
+fn the_buffer_of_a_reader_shrinks_while_it_is_slow() {
+    let mut simulation = downloads(line(50.0, 80, 0.0), 1);
+    let limit = |simulation: &Simulation| simulation.ends[1].connection.receiver.buffer.limit();
+    assert!(limit(&simulation) > 1 << 20);
+    simulation.ends[1].reads_from = Duration::MAX;
+    for _ in 0..200 {
+        simulation.run(MS * 300);
+        let reader = &mut simulation.ends[1];
+        let length = reader.connection.readable().unwrap().unwrap().len().min(16 << 10);
+        reader.connection.consume(length, simulation.now);
+        reader.read += length;
+    }
+    assert_eq!(limit(&simulation), crate::lag::SLOW_WINDOW);
+
+    simulation.ends[1].reads_from = Duration::ZERO;
+    simulation.run(SECOND * 5);
+    assert!(simulation.run(SECOND) > 40.0);
 }
 
 #[test]

@@ -37,9 +37,13 @@ use crate::{
 const STREAMS_MAX: usize = 2048;
 const STREAMS_YAMUX: usize = 2 * STREAMS_MAX;
 
-/// Most unread bytes of all streams together: 256 KiB for each one, and the same again for fast streams over long
-/// distances.
-const WINDOW_MAX: usize = STREAMS_YAMUX * 256 * 1024 + 256 * 1024 * 1024;
+/// The first window of each stream, which yamux does not let us change, in bytes.
+const STREAM_WINDOW: usize = 256 << 10;
+/// Most bytes by which the windows of all streams grow, for fast streams over long distances: enough for 1 Gbit/s over 130 ms.
+/// yamux never shrinks a window, so a reader that becomes slow keeps its part.
+const GROWTH_MAX: usize = 32 << 20;
+/// Most unread bytes of all streams together.
+const WINDOW_MAX: usize = STREAMS_YAMUX * STREAM_WINDOW + GROWTH_MAX;
 
 /// Size of the buffer that combines header and body of a frame before encryption.
 const WRITE_BUFFER: usize = 32 * 1024;
