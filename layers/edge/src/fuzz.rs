@@ -39,9 +39,11 @@ pub fn client_hello(bytes: &[u8]) {
     }
 }
 
-/// Parses a request: the first line is its target, and each further line a header field. Also parses the bytes as a response.
+/// Parses a request: the first line is its target, and each further line a header field. Also parses the bytes as a response, and
+/// as frames of HTTP/2.
 pub fn request(bytes: &[u8]) {
     crate::http1::fuzz(bytes);
+    crate::http2_input::fuzz(bytes);
     let mut lines = bytes.split(|byte| *byte == b'\n');
     let Ok(uri) = Uri::try_from(lines.next().unwrap_or_default()) else { return };
     let mut headers = HeaderMap::new();

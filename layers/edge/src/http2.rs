@@ -3,21 +3,31 @@
 use std::{
     future::poll_fn,
     pin::Pin,
-    sync::Arc,
-    task::{Context, Poll, Waker, ready},
-    time::Duration,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll, Waker},
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use h2::{Reason, RecvStream, SendStream, client};
+use h2::{Reason, SendStream, client};
 use http::{Method, Request, Response, header};
 use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::BodyExt as _;
+use pangolin_host::stream::BufferBudget;
 use tokio::time::timeout;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::{
-    dial::BoxedIo, early_response::ReadToEnd, pool::SendError, request_body::UpstreamBody,
+    backlog::Backlog,
+    dial::BoxedIo,
+    early_response::ReadToEnd,
+    http2_input::{Gate, Inbox, Input, UNLIMITED},
+    http2_window::{ResponseWindow, StreamWindow, WINDOW_MAX},
+    pool::SendError,
+    request_body::UpstreamBody,
     upstream_connection::UpstreamConnection,
 };
 
@@ -27,20 +37,71 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const CHECKS_MISSED_MAX: u32 = 6;
 /// How long requests wait for the limits of a new connection before they share it.
 const SETTINGS_WAIT: Duration = Duration::from_secs(1);
-/// Most requests on one connection, even if the target allows more. They share its window.
+/// Most requests on one connection, even if the target allows more.
 const STREAMS_MAX: usize = 100;
-/// Most cancelled requests whose late frames are ignored instead of counted as errors.
+/// Most cancelled requests whose late frames are ignored. Later ones only get another reset.
 const CANCELLED_MAX: usize = 1024;
 /// Maximum size of a response's header section, in bytes.
 const HEAD_MAX: u32 = 256 * 1024;
-/// Flow control window of each stream, in bytes: enough for 100 Mbit/s over 80 ms.
-const STREAM_WINDOW: u32 = 1 << 20;
-/// The same for each connection. Data that stalled clients do not read counts here, and must leave enough for others.
-const CONNECTION_WINDOW: u32 = 64 << 20;
+/// Flow control window of the connection, in bytes. Only the windows of the streams limit the target, so that paused visitors can't
+/// stop the others.
+const CONNECTION_WINDOW: u32 = (2 * STREAMS_MAX * WINDOW_MAX) as u32;
+/// After this number of cancelled requests, a connection gets no new ones. Many servers take some hundreds for an attack, and end
+/// the connection with the requests of all visitors.
+const RETIRE_AFTER_CANCELLED: usize = 100;
 
 /// A connection to a target. It ends after all its clones and requests.
 #[derive(Clone)]
-pub(crate) struct Connection(client::SendRequest<Bytes>);
+pub(crate) struct Connection {
+    sender: client::SendRequest<Bytes>,
+    input: Arc<Input>,
+    window: Arc<ResponseWindow>,
+    cancelled: Arc<AtomicUsize>,
+}
+
+/// Exchanges the frames of a connection.
+struct Driver {
+    connection: client::Connection<Gate<ReadToEnd<BoxedIo>>, Bytes>,
+    input: Arc<Input>,
+    window: Arc<ResponseWindow>,
+    /// The window of each stream in the last SETTINGS frame.
+    announced: u32,
+}
+
+impl Driver {
+    /// Is ready when the connection has ended.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        loop {
+            if Pin::new(&mut self.connection).poll(cx).is_ready() {
+                return Poll::Ready(());
+            }
+            self.input.end_turn();
+            if self.window.size() == self.announced || !self.send_settings() {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Announces the window. Returns false while the previous settings are not acknowledged.
+    fn send_settings(&mut self) -> bool {
+        let size = self.window.size();
+        let is_sent = self.connection.set_initial_window_size(size).is_ok();
+        if is_sent {
+            self.announced = size;
+        }
+        is_sent
+    }
+
+    /// Runs until the connection ends, or the target stops responding.
+    async fn run(mut self) {
+        let mut missed = 0;
+        while missed < CHECKS_MISSED_MAX
+            && timeout(CHECK_INTERVAL, poll_fn(|cx| self.poll(cx))).await.is_err()
+        {
+            missed = if self.send_settings() { 0 } else { missed + 1 };
+        }
+    }
+}
 
 impl Connection {
     /// Starts HTTP/2 with prior knowledge. If the target does not respond to that, the first request fails.
@@ -49,42 +110,45 @@ impl Connection {
         upstream: Arc<UpstreamConnection>,
         tasks: &TaskTracker,
     ) -> Result<Self, h2::Error> {
-        let (sender, mut connection) = client::Builder::new()
+        let input = Arc::<Input>::default();
+        let window = ResponseWindow::new(BufferBudget::of_process());
+        let announced = window.size();
+        let (sender, connection) = client::Builder::new()
             .enable_push(false)
             .initial_max_send_streams(0)
             .max_concurrent_reset_streams(CANCELLED_MAX)
+            .max_local_error_reset_streams(None)
+            .data_frame_budget(UNLIMITED)
             .max_header_list_size(HEAD_MAX)
-            .initial_window_size(STREAM_WINDOW)
+            .initial_window_size(announced)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .handshake(ReadToEnd::new(io))
+            .handshake(Gate::of_target(ReadToEnd::new(io), &input))
             .await?;
-        let has_ended = poll_fn(|cx| match Pin::new(&mut connection).poll(cx) {
-            Poll::Pending if connection.max_concurrent_send_streams() == 0 => Poll::Pending,
+        let mut driver =
+            Driver { connection, input: Arc::clone(&input), window: Arc::clone(&window), announced };
+        let has_ended = poll_fn(|cx| match driver.poll(cx) {
+            Poll::Pending if driver.connection.max_concurrent_send_streams() == 0 => Poll::Pending,
             polled => Poll::Ready(polled.is_ready()),
         });
         if timeout(SETTINGS_WAIT, has_ended).await != Ok(true) {
             tasks.spawn(async move {
                 let _open = upstream;
-                let mut missed = 0;
-                while missed < CHECKS_MISSED_MAX && timeout(CHECK_INTERVAL, &mut connection).await.is_err() {
-                    // This changes nothing, and fails while the previous settings are not acknowledged.
-                    missed = connection.set_initial_window_size(STREAM_WINDOW).map_or(missed + 1, |()| 0);
-                }
+                driver.run().await;
             });
         }
-        Ok(Self(sender))
+        Ok(Self { sender, input, window, cancelled: Arc::default() })
     }
 
-    /// Returns whether it has ended, or the target has sent GOAWAY.
+    /// Returns whether it accepts no more requests: it has ended, the target has sent GOAWAY, or too many were cancelled.
     pub(crate) fn is_closed(&self) -> bool {
-        matches!(self.0.clone().poll_ready(&mut Context::from_waker(Waker::noop())), Poll::Ready(Err(_)))
+        let polled = self.sender.clone().poll_ready(&mut Context::from_waker(Waker::noop()));
+        matches!(polled, Poll::Ready(Err(_))) || self.cancelled.load(Relaxed) >= RETIRE_AFTER_CANCELLED
     }
 
-    /// Returns how many requests can be open without waiting for each other.
+    /// Returns how many requests can be open without waiting for each other, or exceeding the budget of their windows.
     pub(crate) fn streams_max(&self) -> usize {
-        Some(self.0.current_max_send_streams())
-            .filter(|limit| (1..STREAMS_MAX).contains(limit))
-            .unwrap_or(STREAMS_MAX)
+        let of_target = Some(self.sender.current_max_send_streams()).filter(|limit| *limit > 0);
+        of_target.unwrap_or(STREAMS_MAX).min(STREAMS_MAX).min(self.window.streams_max().max(1))
     }
 
     /// Sends a request, and waits for the beginning of its response.
@@ -97,20 +161,52 @@ impl Connection {
         if let Some(length) = body.size_hint().exact().filter(|length| needs_length || *length > 0) {
             request.headers_mut().entry(header::CONTENT_LENGTH).or_insert(length.into());
         }
-        let sent = self.0.clone().send_request(request, body.is_end_stream());
+        let sent = self.sender.clone().send_request(request, body.is_end_stream());
         let (response, stream) = match sent {
             Ok(sent) => sent,
             Err(error) => return Err(send_error(&error, Some(body))),
         };
         let upload =
             (!body.is_end_stream()).then(|| AbortOnDropHandle::new(tokio::spawn(upload(body, stream))));
-        let (mut head, stream) = response.await.map_err(|error| send_error(&error, None))?.into_parts();
+        let window = self.window.open();
+        let mut cancellation = Cancellation(Some(Arc::clone(&self.cancelled)));
+        let (mut head, stream) = match response.await {
+            Ok(response) => response.into_parts(),
+            Err(error) => {
+                cancellation.note_error(&error);
+                return Err(send_error(&error, None));
+            }
+        };
         // The server sets the version that the client uses.
         head.version = http::Version::default();
         let length =
             head.headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let rest = if stream.is_end_stream() { Some(0) } else { length };
-        Ok(Response::from_parts(head, ResponseBody { stream, rest, upload }))
+        let inbox = Inbox::new(stream, &self.input);
+        Ok(Response::from_parts(head, ResponseBody { inbox, window, cancellation, rest, upload }))
+    }
+}
+
+/// Counts a request as cancelled when it is dropped, unless the target has ended it.
+struct Cancellation(Option<Arc<AtomicUsize>>);
+
+impl Cancellation {
+    fn note_end(&mut self) {
+        self.0 = None;
+    }
+
+    fn note_error(&mut self, error: &h2::Error) {
+        if error.is_remote() {
+            self.note_end();
+        }
+    }
+}
+
+impl Drop for Cancellation {
+    fn drop(&mut self) {
+        if let Some(cancelled) = &self.0 {
+            cancelled.fetch_add(1, Relaxed);
+        }
     }
 }
 
@@ -129,6 +225,7 @@ fn send_error(error: &h2::Error, unsent: Option<UpstreamBody>) -> SendError {
 
 /// Sends the body of a request, until the target resets the stream. Resets it if the client fails.
 async fn upload(mut body: UpstreamBody, mut stream: SendStream<Bytes>) -> Option<()> {
+    let mut backlog = Backlog::default();
     while !body.is_end_stream() {
         let frame = tokio::select! {
             biased;
@@ -145,23 +242,22 @@ async fn upload(mut body: UpstreamBody, mut stream: SendStream<Bytes>) -> Option
             }
             None => break,
         };
-        // h2 buffers any amount, so each piece waits until the previous one is on its way.
-        stream.reserve_capacity(1);
-        while stream.capacity() == 0 {
-            poll_fn(|cx| stream.poll_capacity(cx)).await?.ok()?;
-        }
         // Tomcat takes small frames that are not the last one for an attack.
         if body.is_end_stream() {
             return stream.send_data(data, true).ok();
         }
-        stream.send_data(data, false).ok()?;
+        stream.send_data(backlog.track(data), false).ok()?;
+        // A reset drops the waiting pieces.
+        poll_fn(|cx| backlog.poll_room(cx)).await;
     }
     stream.send_data(Bytes::new(), true).ok()
 }
 
 /// The body of a response. Dropping it before its end cancels the request.
 pub(crate) struct ResponseBody {
-    stream: RecvStream,
+    inbox: Inbox,
+    window: StreamWindow,
+    cancellation: Cancellation,
     /// Number of bytes that are still missing.
     rest: Option<u64>,
     upload: Option<AbortOnDropHandle<Option<()>>>,
@@ -172,21 +268,22 @@ impl ResponseBody {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let frame = match ready!(self.stream.poll_data(cx)) {
-            Some(Ok(data)) => {
-                // This fails only after the end of the stream.
-                let _ = self.stream.flow_control().release_capacity(data.len());
-                self.rest = self.rest.map(|rest| rest.saturating_sub(data.len() as u64));
-                Ok(Some(Frame::data(data)))
+        let polled = self.inbox.poll_frame(cx);
+        match &polled {
+            Poll::Pending => self.window.record_wait(Instant::now()),
+            Poll::Ready(Some(Ok(frame))) => {
+                let length = frame.data_ref().map_or(0, Bytes::len);
+                self.window.record_read(length);
+                self.rest = self.rest.map(|rest| rest.saturating_sub(length as u64));
             }
-            Some(Err(error)) => Err(error),
-            None => ready!(self.stream.poll_trailers(cx)).map(|trailers| trailers.map(Frame::trailers)),
-        };
-        Poll::Ready(frame.transpose())
+            Poll::Ready(Some(Err(error))) => self.cancellation.note_error(error),
+            Poll::Ready(None) => {}
+        }
+        polled
     }
 
     pub(crate) fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
+        self.inbox.is_end_stream()
     }
 
     pub(crate) fn size_hint(&self) -> SizeHint {
@@ -197,7 +294,11 @@ impl ResponseBody {
 impl Drop for ResponseBody {
     /// An upload can last longer than its response.
     fn drop(&mut self) {
-        if let Some(upload) = self.upload.take().filter(|_| self.is_end_stream()) {
+        if !self.is_end_stream() {
+            return;
+        }
+        self.cancellation.note_end();
+        if let Some(upload) = self.upload.take() {
             drop(upload.detach());
         }
     }

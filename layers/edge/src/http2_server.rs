@@ -5,7 +5,7 @@ use std::{
     future::{pending, poll_fn},
     pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
@@ -22,6 +22,7 @@ use tokio::{
 };
 
 use crate::{
+    backlog::Backlog,
     body::EdgeBody,
     client_connection::ClientConnection,
     config::PING_INTERVAL,
@@ -29,15 +30,15 @@ use crate::{
     connection_auth::Http1Required,
     context::EdgeContext,
     headers,
+    http2_input::{Gate, Inbox, Input, UNLIMITED},
     request_body::{BodyError, RequestBody},
     response_head,
     signal::{Signal, seldom},
     windows::{Decision, Protocol, Regulator, Uploads, Windows},
 };
 
-/// Most requests that a client can cancel before the edge has started them. Only more than that is a flood: a client of
-/// gRPC cancels all its calls at once, also those that have waited for a stream.
-const CANCELLED_MAX: usize = 1024;
+/// Most reset streams whose late frames are ignored. Later ones only get another reset.
+const RESET_MAX: usize = 256;
 
 /// The connection of a visitor.
 pub(crate) struct Server<'a> {
@@ -54,13 +55,17 @@ impl Server<'_> {
     pub(crate) async fn run(mut self, io: impl AsyncRead + AsyncWrite + Unpin) -> Result<(), h2::Error> {
         let limits = &self.context.limits;
         let first = Windows::new(Protocol::Http2);
+        let input = Arc::<Input>::default();
         let mut connection = Builder::new()
             .max_concurrent_streams(limits.streams_per_connection)
-            .max_pending_accept_reset_streams(CANCELLED_MAX)
+            .max_concurrent_reset_streams(RESET_MAX)
+            .max_pending_accept_reset_streams(UNLIMITED)
+            .max_local_error_reset_streams(None)
+            .data_frame_budget(UNLIMITED)
             .max_header_list_size(limits.header_list_size())
             .initial_window_size(first.stream())
             .initial_connection_window_size(first.connection())
-            .handshake(io)
+            .handshake(Gate::of_visitor(io, &input))
             .await?;
         let uploads = Arc::clone(self.regulator.uploads());
         // The caller detects a client that is gone much earlier.
@@ -75,7 +80,7 @@ impl Server<'_> {
             if pinging.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Ok(()));
             }
-            self.poll_connection(&mut connection, &mut stream_window, cx)
+            self.poll_connection(&mut connection, &input, &mut stream_window, cx)
         })
         .await
     }
@@ -83,14 +88,16 @@ impl Server<'_> {
     fn poll_connection(
         &mut self,
         connection: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
+        input: &Arc<Input>,
         stream_window: &mut StreamWindow,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), h2::Error>> {
         loop {
             while let Poll::Ready(next) = connection.poll_accept(cx) {
                 let Some((request, respond)) = next.transpose()? else { return Poll::Ready(Ok(())) };
-                self.spawn(request, respond);
+                self.spawn(request, respond, input);
             }
+            input.end_turn();
             // This fails until the client has acknowledged the previous settings.
             if stream_window.announced < stream_window.wanted
                 && connection.set_initial_window_size(stream_window.wanted).is_ok()
@@ -111,12 +118,20 @@ impl Server<'_> {
         }
     }
 
-    fn spawn(&self, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
+    fn spawn(&self, request: Request<RecvStream>, mut respond: SendResponse<Bytes>, input: &Arc<Input>) {
+        // So a flood of requests that are cancelled immediately reaches no target.
+        if respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
+            return;
+        }
         // h2 has checked that all such fields are equal, and checks the body against them.
         let length =
             request.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-        let request =
-            request.map(|stream| self.regulator.uploads().track(Http2Body { stream, left: length }));
+        let request = request.map(|stream| {
+            if stream.is_end_stream() {
+                return RequestBody::Empty;
+            }
+            self.regulator.uploads().track(Http2Body { inbox: Inbox::new(stream, input), left: length })
+        });
         self.context.connections.spawn(serve_request(Arc::clone(&self.client), request, respond));
     }
 }
@@ -169,6 +184,7 @@ async fn serve_request(
 }
 
 async fn send_body(stream: &mut SendStream<Bytes>, body: &mut EdgeBody) -> Result<(), BodyError> {
+    let mut backlog = Backlog::default();
     loop {
         let next = poll_fn(|cx| match stream.poll_reset(cx)? {
             Poll::Ready(reason) => Poll::Ready(Some(Err(h2::Error::from(reason).into()))),
@@ -183,29 +199,17 @@ async fn send_body(stream: &mut SendStream<Bytes>, body: &mut EdgeBody) -> Resul
             }
             None => return Ok(stream.send_data(Bytes::new(), true)?),
         };
-        if !data.is_empty() {
-            // h2 buffers any amount, so each piece waits until the previous one is on its way.
-            stream.reserve_capacity(1);
-            tokio::select! {
-                biased;
-                room = poll_fn(|cx| poll_room(stream, cx)) => room?,
-                () = body.withdrawn() => return Err("the request was ended while its client did not read".into()),
-            }
+        if body.is_end_stream() {
+            return Ok(stream.send_data(data, true)?);
         }
-        let is_last = body.is_end_stream();
-        stream.send_data(data, is_last)?;
-        if is_last {
-            return Ok(());
+        stream.send_data(backlog.track(data), false)?;
+        // A reset drops the waiting pieces.
+        tokio::select! {
+            biased;
+            () = poll_fn(|cx| backlog.poll_room(cx)) => {}
+            () = body.withdrawn() => return Err("the request was ended while its client did not read".into()),
         }
     }
-}
-
-/// Is ready when the client accepts more of a response.
-fn poll_room(stream: &mut SendStream<Bytes>, cx: &mut Context<'_>) -> Poll<Result<(), BodyError>> {
-    while stream.capacity() == 0 {
-        ready!(stream.poll_capacity(cx)).ok_or("the stream was reset")??;
-    }
-    Poll::Ready(Ok(()))
 }
 
 /// Passes on the code with which a target has reset its stream, because gRPC derives a status from it.
@@ -217,7 +221,7 @@ fn reset_reason(error: &(dyn Error + 'static)) -> Reason {
 
 /// The body of a request.
 struct Http2Body {
-    stream: RecvStream,
+    inbox: Inbox,
     /// Number of bytes that must still arrive, if the request has declared a length.
     left: Option<u64>,
 }
@@ -230,18 +234,15 @@ impl Body for Http2Body {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let Some(data) = ready!(self.stream.poll_data(cx)).transpose()? else {
-            let trailers = ready!(self.stream.poll_trailers(cx))?;
-            return Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))));
-        };
-        // This fails only after the end of the stream.
-        let _ = self.stream.flow_control().release_capacity(data.len());
-        self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
-        Poll::Ready(Some(Ok(Frame::data(data))))
+        let frame = ready!(self.inbox.poll_frame(cx)).transpose()?;
+        if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
+            self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
+        }
+        Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
+        self.inbox.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

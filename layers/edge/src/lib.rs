@@ -15,6 +15,7 @@
 mod abandoned;
 mod accept;
 mod access;
+mod backlog;
 mod balance;
 mod bans;
 mod body;
@@ -43,7 +44,9 @@ mod health_record;
 mod hello;
 mod http1;
 mod http2;
+mod http2_input;
 mod http2_server;
+mod http2_window;
 mod http3;
 mod languages;
 mod listen;

@@ -24,6 +24,7 @@ mod ports;
 mod probes;
 mod proxying;
 mod routing;
+mod shared_connections;
 mod tls;
 mod untidy;
 mod uploads;
