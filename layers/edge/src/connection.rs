@@ -339,6 +339,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for ClientStream<T> {
 impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.protect_http10();
+        // Otherwise, rustls would collect 64 KiB for a slow client.
+        ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         let written = Pin::new(&mut self.io).poll_write(cx, buf);
         self.activity.wrote(written)
     }
@@ -376,6 +378,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.protect_http10();
+        ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         let written = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
         self.activity.wrote(written)
     }

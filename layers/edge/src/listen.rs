@@ -99,14 +99,9 @@ pub(crate) fn is_gone(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset)
 }
 
-/// Most bytes that wait in the kernel for the window of a client. By default, they are megabytes, and the socket of a slow reader
-/// would accept nothing for so long that it counted as stalled.
-const UNSENT_MAX: u32 = 256 << 10;
-
 /// Sends small responses without delay, and detects clients that have disappeared. Errors do not matter.
 pub(crate) fn prepare(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
-    let _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_MAX);
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_IDLE)
         .with_interval(KEEPALIVE_INTERVAL)

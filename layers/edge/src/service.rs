@@ -26,6 +26,7 @@ use tokio_rustls::LazyConfigAcceptor;
 
 use crate::{
     access::port::PortClient,
+    backlog::PacedBody,
     body::RunningRequest,
     client_address,
     client_connection::{Accepted, ClientConnection, TlsSession},
@@ -168,7 +169,9 @@ pub(crate) async fn serve_http(
         let client = Arc::clone(&client);
         // Boxed, because hyper and Tokio move the future several times.
         Box::pin(async move {
-            Ok::<_, Infallible>(stages::answer(&client, request.map(RequestBody::Hyper)).await)
+            Ok::<_, Infallible>(
+                stages::answer(&client, request.map(RequestBody::Hyper)).await.map(PacedBody::new),
+            )
         })
     });
     let connection = http1_builder(&context).serve_connection(TokioIo::new(io), service).with_upgrades();

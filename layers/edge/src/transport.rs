@@ -29,7 +29,7 @@ pub(crate) enum Transport {
 
 impl Transport {
     pub(crate) fn tcp(socket: TcpStream) -> Self {
-        Self::Tcp(KernelStream::new(socket))
+        Self::Tcp(KernelStream::new(socket).with_paced_queue())
     }
 
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {

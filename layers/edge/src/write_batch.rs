@@ -23,12 +23,15 @@ struct Batch<T> {
     io: T,
     bytes: BytesMut,
     needs_flush: bool,
+    /// Whether it was sent, but the client has not accepted all of it. It then gets no more bytes.
+    is_waiting: bool,
 }
 
 impl<T: AsyncWrite + Unpin> WriteBatch<T> {
     /// Returns two copies.
     pub(crate) fn pair(io: T) -> (Self, Self) {
-        let batch = Arc::new(Mutex::new(Batch { io, bytes: BytesMut::new(), needs_flush: false }));
+        let batch =
+            Arc::new(Mutex::new(Batch { io, bytes: BytesMut::new(), needs_flush: false, is_waiting: false }));
         (Self(Arc::clone(&batch)), Self(batch))
     }
 
@@ -47,6 +50,7 @@ impl<T: AsyncWrite + Unpin> Batch<T> {
         if !self.needs_flush {
             return Poll::Ready(Ok(()));
         }
+        self.is_waiting = true;
         while !self.bytes.is_empty() {
             match ready!(Pin::new(&mut self.io).poll_write(cx, &self.bytes))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -56,6 +60,7 @@ impl<T: AsyncWrite + Unpin> Batch<T> {
         self.bytes = BytesMut::new();
         ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         self.needs_flush = false;
+        self.is_waiting = false;
         Poll::Ready(Ok(()))
     }
 }
@@ -77,7 +82,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for WriteBatch<T> {
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut batch = self.0.lock();
-        if batch.bytes.len() >= BATCH_MAX {
+        if batch.is_waiting || batch.bytes.len() >= BATCH_MAX {
             ready!(batch.poll_send(cx))?;
         }
         if batch.bytes.is_empty() {

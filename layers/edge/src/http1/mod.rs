@@ -13,11 +13,13 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker, ready},
+    time::Instant,
 };
 
 use bytes::{Bytes, BytesMut};
 use http::{Method, Response};
 use http_body::{Frame, SizeHint};
+use pangolin_host::stream::{BufferBudget, Portion};
 use tokio::task::JoinHandle;
 
 #[cfg(any(test, fuzzing))]
@@ -29,9 +31,11 @@ use crate::{
     upstream_connection::UpstreamConnection,
 };
 
-/// Sizes of one read, in bytes. Between them, the size follows that of the previous read.
+/// Sizes of one read, in bytes. Between them, the size follows that of the previous read, and the speed of the visitor.
 const READ_MIN: usize = 8 * 1024;
 const READ_MAX: usize = 256 * 1024;
+/// The buffer is replaced if it is more than this many times as large as the speed needs.
+const SHRINK_FACTOR: usize = 2;
 
 /// Why an exchange with a target has failed.
 #[derive(Debug, thiserror::Error)]
@@ -54,8 +58,9 @@ pub(crate) struct Connection {
     /// What was received but not decoded.
     input: BytesMut,
     read_size: usize,
-    /// Whether `input` has more memory than an idle connection should keep.
-    is_large: bool,
+    portion: Portion,
+    /// The size of the allocation of `input`.
+    capacity: usize,
     /// None while a request waits for its response.
     body: Option<BodyDecoder>,
     /// Whether another request can follow the current one.
@@ -70,7 +75,8 @@ impl Connection {
             stream: Arc::new(SharedStream::new(io)),
             input: BytesMut::new(),
             read_size: READ_MIN,
-            is_large: false,
+            portion: Portion::new(READ_MAX, BufferBudget::of_process(), Instant::now()),
+            capacity: 0,
             body: Some(BodyDecoder::Length(0)),
             is_persistent: true,
             upload: None,
@@ -152,17 +158,30 @@ impl Connection {
     }
 
     fn poll_read(&mut self, cx: &Context<'_>) -> Poll<Result<usize, ExchangeError>> {
+        let previous = self.read_size;
+        if previous > READ_MIN {
+            self.read_size = previous.min(self.portion.size(Instant::now()));
+        }
+        // Reads would continue to fill the large buffer of a visitor who has become slow.
+        if self.input.is_empty()
+            && self.capacity > self.read_size * SHRINK_FACTOR
+            && self.read_size < previous
+        {
+            self.input = BytesMut::new();
+            self.capacity = 0;
+        }
         // The same memory for each response is more likely to be in the processor's cache.
         let is_reclaimed = self.input.is_empty() && self.input.try_reclaim(self.read_size);
         if !is_reclaimed && self.input.capacity() - self.input.len() < READ_MIN / 2 {
             self.input.reserve(self.read_size);
-            self.is_large |= self.input.capacity() > READ_MIN;
+            self.capacity = self.capacity.max(self.input.capacity());
         }
         let read = match ready!(self.stream.poll_read(cx, &mut self.input)) {
             // Many servers end TLS without `close_notify`. Lengths and chunks still show that a body is incomplete.
             Err(ExchangeError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
             read => read?,
         };
+        self.portion.record(read);
         self.read_size = read.saturating_mul(4).clamp(READ_MIN, READ_MAX);
         Poll::Ready(Ok(read))
     }
@@ -172,8 +191,10 @@ impl Connection {
         // Bytes after a response would become the response to the next visitor.
         self.is_persistent &= self.is_end_stream() && self.input.is_empty();
         self.read_size = READ_MIN;
-        if std::mem::take(&mut self.is_large) {
+        self.portion.release();
+        if self.capacity > READ_MIN {
             self.input = BytesMut::new();
+            self.capacity = 0;
         }
         self.is_persistent
     }

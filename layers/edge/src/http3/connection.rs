@@ -8,7 +8,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_host::connections::Permit;
+use pangolin_host::{connections::Permit, stream::BufferBudget};
+use parking_lot::Mutex;
 use quinn::Incoming;
 use rustls::pki_types::CertificateDer;
 use tokio::{
@@ -19,6 +20,7 @@ use tokio_util::task::TaskTracker;
 
 use super::{
     request,
+    send_window::SendWindow,
     streams::{EXCESSIVE_LOAD, NO_ERROR, REQUEST_REJECTED, Streams},
     tls::Handshake,
 };
@@ -36,7 +38,7 @@ use crate::{
 /// After this number of requests, the client must open another connection. h3 and quinn keep some bytes for each stream
 /// that was reset, until the connection ends.
 const REQUESTS_MAX: u32 = 10_000;
-/// How often to check the address of the client.
+/// How often to check the address of the client, and whether its send window can shrink.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a client can delay an acknowledgement by default (RFC 9000 §18.2).
 const ACK_DELAY: Duration = Duration::from_millis(25);
@@ -58,6 +60,7 @@ pub(super) struct Connection {
     pub(super) requests: TaskTracker,
     pub(super) uploads: Arc<Uploads>,
     quic: quinn::Connection,
+    send_window: Mutex<SendWindow>,
     /// The address of the client during the handshake.
     address: IpAddr,
     activity: Arc<Activity>,
@@ -136,6 +139,7 @@ async fn open(
         requests: TaskTracker::new(),
         uploads: Arc::clone(regulator.uploads()),
         quic,
+        send_window: Mutex::new(SendWindow::new(BufferBudget::of_process())),
         address: peer.ip(),
         activity,
     };
@@ -143,6 +147,11 @@ async fn open(
 }
 
 impl Connection {
+    /// Records the bytes of a response that are sent next.
+    pub(super) fn note_sending(&self, bytes: usize) {
+        self.send_window.lock().update(&self.quic, bytes);
+    }
+
     /// Starts a task for each request, until the connection must not accept further ones.
     async fn accept_requests(self: &Arc<Self>, server: &mut Server) {
         let mut accepted = 0;
@@ -216,6 +225,7 @@ impl Connection {
     async fn moved(&self) {
         while !self.has_moved() {
             sleep(ADDRESS_INTERVAL).await;
+            self.note_sending(0);
         }
     }
 }

@@ -7,6 +7,7 @@ mod connection;
 mod frames;
 mod listener;
 mod request;
+mod send_window;
 mod streams;
 mod tls;
 

@@ -85,12 +85,12 @@ async fn exchange(
     if response.extensions().get::<Http1Required>().is_some() {
         return Err(VERSION_FALLBACK);
     }
-    send(&mut sender, response).await.ok_or(INTERNAL_ERROR)?;
+    send(connection, &mut sender, response).await.ok_or(INTERNAL_ERROR)?;
     Ok(Some(sender))
 }
 
 /// Sends a response. None if its body or the stream breaks.
-async fn send(sender: &mut Sender, response: Response<EdgeBody>) -> Option<()> {
+async fn send(connection: &Connection, sender: &mut Sender, response: Response<EdgeBody>) -> Option<()> {
     let (mut head, mut body) = response.into_parts();
     response_head::complete(&mut head.headers, &body);
     sender.send_response(Response::from_parts(head, ())).await.ok()?;
@@ -98,11 +98,14 @@ async fn send(sender: &mut Sender, response: Response<EdgeBody>) -> Option<()> {
         let Some(frame) = body.frame().await.transpose().ok()? else { return Some(()) };
         match frame.into_data() {
             Ok(data) if data.is_empty() => {}
-            Ok(data) => tokio::select! {
-                biased;
-                sent = sender.send_data(data) => sent.ok()?,
-                () = body.withdrawn() => return None,
-            },
+            Ok(data) => {
+                connection.note_sending(data.len());
+                tokio::select! {
+                    biased;
+                    sent = sender.send_data(data) => sent.ok()?,
+                    () = body.withdrawn() => return None,
+                }
+            }
             Err(frame) => {
                 let mut trailers = frame.into_trailers().ok()?;
                 headers::clean_response(&mut trailers, false);

@@ -21,6 +21,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
+use super::send_window::SEND_WINDOW_MIN;
 use crate::{
     access::device::AnyCertificate,
     config::PING_INTERVAL,
@@ -33,8 +34,6 @@ use crate::{
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Clients need three unidirectional streams, and can open some of unknown types (RFC 9114 §6.2).
 const UNIDIRECTIONAL_MAX: u32 = 16;
-/// Maximum number of bytes that a client has not acknowledged: enough for 160 Mbit/s over 100 ms.
-const SEND_WINDOW: u64 = 2 << 20;
 /// Maximum number of clients that wait for their handshake to begin, and of the bytes that each one has sent by then.
 const BACKLOG: usize = 1024;
 const BACKLOG_BYTES: u64 = 32 * 1024;
@@ -76,7 +75,7 @@ impl Handshake {
             .max_concurrent_uni_streams(UNIDIRECTIONAL_MAX.into())
             .stream_receive_window(windows.stream().into())
             .receive_window(windows.connection().into())
-            .send_window(SEND_WINDOW)
+            .send_window(SEND_WINDOW_MIN as u64)
             .keep_alive_interval(Some(PING_INTERVAL))
             .max_idle_timeout(IdleTimeout::try_from(SILENCE_MAX).ok())
             .datagram_receive_buffer_size(None);
