@@ -62,6 +62,8 @@ enum Command {
     Bans(edge::bans::Options),
     /// Compare the uploads of a distant visitor with Caddy, and measure the memory of stalled ones; needs root
     Uploads,
+    /// Measure the memory of a node with 1,000 slow downloads through a connector, and its CPU time for fast ones
+    Downloads(edge::downloads::Options),
     /// Compare the throughput and CPU time of tunnels with wireguard-go; needs root
     Tunnel(tunnel::Options),
     /// Compare requests through a node and a tunnel with nginx in front of wireguard-go, rathole and ssh; needs root
@@ -140,6 +142,7 @@ fn run(command: Command) -> Result<bool> {
             Command::Edge(options) => edge::run(&options).await,
             Command::Bans(options) => edge::bans::run(&options).await,
             Command::Uploads => edge::uploads::run().await,
+            Command::Downloads(options) => edge::downloads::run(&options).await,
             Command::Visitor(options) => tunnel::visitor::run(&options).await,
             Command::Vpn => tunnel::vpn::run().await,
             Command::Line(options) => tunnel::line::run(&options).await,

@@ -9,10 +9,22 @@ use anyhow::{Context, Result};
 /// # Errors
 /// There is no such process.
 pub(crate) fn resident_mb(pid: u32) -> Result<f64> {
+    status_mb(pid, "VmRSS:")
+}
+
+/// Returns the `RssAnon` of a process in MB of 1024 KiB: its memory without the pages of files.
+///
+/// # Errors
+/// There is no such process.
+pub(crate) fn anonymous_mb(pid: u32) -> Result<f64> {
+    status_mb(pid, "RssAnon:")
+}
+
+fn status_mb(pid: u32, field: &str) -> Result<f64> {
     let path = format!("/proc/{pid}/status");
     let status = std::fs::read_to_string(&path).with_context(|| format!("can't read {path}"))?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
-    let kib: f64 = kib.context("VmRSS is missing")?.trim().parse()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB"));
+    let kib: f64 = kib.with_context(|| format!("{path} has no {field}"))?.trim().parse()?;
     Ok(crate::sample::round(kib / 1024.0))
 }
 

@@ -6,7 +6,7 @@
 #     all.sh [--programs DIR] [--only PART,PART...] [--out DIR]
 #
 #     --programs DIR   the directory with the programs of a release build (default: build them)
-#     --only LIST      only these parts: edge, bans, uploads, visitor, line, vpn, hardware, raft, apply, served, access, dns, tunnel, failover, traffic,
+#     --only LIST      only these parts: edge, bans, uploads, downloads, visitor, line, vpn, hardware, raft, apply, served, access, dns, tunnel, failover, traffic,
 #                      reconnect, storm, witness, dashboard, watching, idle, host-loss
 #     --out DIR        directory for the log of each run, and for result.json (default: target/bench)
 #
@@ -26,7 +26,7 @@ fi
 # shellcheck source=scripts/bench/programs.sh
 source "$bench/programs.sh"
 
-PARTS=(edge bans uploads visitor line vpn hardware raft apply served access dns tunnel failover traffic reconnect storm witness dashboard watching idle host-loss)
+PARTS=(edge bans uploads downloads visitor line vpn hardware raft apply served access dns tunnel failover traffic reconnect storm witness dashboard watching idle host-loss)
 parts=("${PARTS[@]}") out="$bench/../../target/bench"
 while [[ $# -gt 0 ]]; do
     case "$1" in
@@ -84,6 +84,7 @@ for part in "${parts[@]}"; do
         edge) start edge 490 edge.sh --rounds 5 --seconds 2 ;;
         bans) start bans 170 bans.sh ;;
         uploads) start uploads 400 uploads ;;
+        downloads) start downloads 400 downloads ;;
         visitor) NEWT_BIN="$newt" start visitor 470 visitor.sh --rounds 3 --seconds 2 ;;
         vpn) start vpn 240 visitor.sh vpn ;;
         line) NEWT_BIN="$newt" start line 300 visitor.sh line --seconds 2 --delays 20,80 --losses 0,0.01 \

@@ -4,6 +4,8 @@
 
 pub(crate) mod bans;
 pub(crate) mod client;
+mod downloader;
+pub(crate) mod downloads;
 pub(crate) mod http3;
 mod memory;
 pub(crate) mod oauth2_proxy;
