@@ -144,9 +144,10 @@ fn leave_reason(error: &anyhow::Error, file: &Path) {
 fn run(verb: Verb) -> anyhow::Result<()> {
     match verb {
         Verb::Run(file) => {
+            // The defaults of the configuration depend on this limit.
+            pangolin_host::descriptors::raise_limit();
             let config = Config::load(&file.config)?;
             start_log(&config)?;
-            pangolin_host::descriptors::raise_limit();
             if !config.forwarded_addresses.is_empty() {
                 info!(
                     public = ?config.forwarded_addresses, listen = %config.peer_listen.ip(),

@@ -20,7 +20,7 @@ const VISIT_MAX: Duration = Duration::from_secs(3);
 const REFUSAL_MAX: Duration = Duration::from_secs(20);
 
 /// Returns the most memory that a process has used, in KiB.
-fn peak_memory(pid: u32) -> u64 {
+pub(crate) fn peak_memory(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the node runs");
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
     peak.expect("a peak").parse().expect("a number")

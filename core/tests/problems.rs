@@ -357,6 +357,23 @@ fn faults_of_nodes_are_found() {
             Works,
         ),
         (
+            "a limit of a node, and one of a later version",
+            |lab| {
+                let reached = |name: &str| pangolin_core::model::capacity::ReachedLimit {
+                    name: name.to_owned(),
+                    scope: pangolin_core::model::capacity::LimitScope::Node,
+                    value: Some(1024),
+                    client: Some([192, 0, 2, 7].into()),
+                };
+                lab.report(2).reached_limits = vec![reached("connections_per_address"), reached("later")];
+            },
+            &[
+                "warning: n2 refuses connections: it has reached its limit of 1024 connections in use from one address; the last \
+               refused client is 192.0.2.7. If that address is a proxy",
+            ],
+            Works,
+        ),
+        (
             "a firewall in the tunnel",
             |lab| lab.report(2).dropped_probes = Some("wg7".to_owned()),
             &[

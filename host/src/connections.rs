@@ -32,13 +32,6 @@ pub fn client_network(address: IpAddr) -> IpAddr {
     visitor_network(address).addr()
 }
 
-impl Permit {
-    /// Returns the client address for limits: an IPv4 address or an IPv6 /64.
-    pub fn source(&self) -> IpAddr {
-        self.network
-    }
-}
-
 impl ConnectionLimiter {
     /// Returns a limiter without connections.
     #[must_use]
@@ -49,11 +42,6 @@ impl ConnectionLimiter {
     /// Counts a connection, unless that exceeds a limit.
     pub fn admit(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
         self.admit_within(address, self.total, self.per_address)
-    }
-
-    /// The same for a proxy, which can use the whole limit because it has the connections of many clients.
-    pub fn admit_proxy(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
-        self.admit_within(address, self.total, self.total)
     }
 
     /// The same with other limits.

@@ -7,22 +7,19 @@ use std::{
     io,
     os::fd::AsRawFd,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::{Duration, Instant},
 };
 
-use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::refusals::{Limit, LimitRefusal};
 
 /// The soft limit is not raised above this, the default of `fs.nr_open`.
 const LIMIT_MAX: u64 = 1 << 20;
 /// The reserve is one of this many parts of the limit, but at most [`RESERVE_MAX`].
 const RESERVE_PARTS: u64 = 4;
 const RESERVE_MAX: u64 = 512;
-/// How long a shortage is reported after the last refused connection.
-pub const SHORTAGE_LIFETIME: Duration = Duration::from_secs(60);
 
 static LIMIT: AtomicU64 = AtomicU64::new(LIMIT_MAX);
-static LAST_REFUSAL: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Raises the soft limit of this process to the hard one. Call it at the start of a service: the usual soft limit is 1,024.
 pub fn raise_limit() {
@@ -54,11 +51,11 @@ pub fn admit(socket: &impl AsRawFd) -> io::Result<()> {
     if u64::from(socket.as_raw_fd().unsigned_abs()) < usable() {
         return Ok(());
     }
-    *LAST_REFUSAL.lock() = Some(Instant::now());
+    refusal().record();
     Err(io::Error::other(format!("the limit of {} open files is reached", limit())))
 }
 
-/// Returns the limit if [`admit`] has recently refused a socket.
-pub fn shortage() -> Option<u64> {
-    LAST_REFUSAL.lock().filter(|at| at.elapsed() < SHORTAGE_LIFETIME).map(|_| limit())
+/// Returns a refusal at this limit.
+pub fn refusal() -> LimitRefusal {
+    LimitRefusal::at(Limit::OpenFiles).value(limit())
 }

@@ -7,6 +7,7 @@ pub mod connections;
 pub mod descriptors;
 pub mod memory;
 mod name;
+pub mod refusals;
 pub mod stalls;
 pub mod stream;
 pub mod task;

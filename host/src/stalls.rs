@@ -5,7 +5,10 @@ use std::{collections::HashMap, hash::Hash, net::IpAddr, sync::Arc, time::Durati
 use pangolin_core::ResourceId;
 use parking_lot::Mutex;
 
-use crate::connections::client_network;
+use crate::{
+    connections::client_network,
+    refusals::{Limit, LimitRefusal, LimitScope},
+};
 
 /// One resource can use one of this many parts of the limit.
 const RESOURCE_PARTS: usize = 2;
@@ -46,8 +49,9 @@ impl StallLimiter {
         self.counts.lock().total
     }
 
-    /// Counts a stalled connection that has exceeded a limit of its caller.
+    /// Counts a connection that is reset because others need the memory of its stalled uploads.
     pub fn count_reset(&self) {
+        LimitRefusal::at(Limit::UploadMemory).record();
         self.counts.lock().refused += 1;
     }
 
@@ -78,13 +82,20 @@ impl StallAccount<'_> {
     fn admit(self) -> Option<StallPermit> {
         let Self { limiter, resource, client } = self;
         let mut counts = limiter.counts.lock();
-        let has_room =
-            |count: Option<&usize>, parts| count.is_none_or(|count| *count < limiter.limit / parts);
-        if counts.total >= limiter.limit
-            || !has_room(counts.by_resource.get(&resource), RESOURCE_PARTS)
-            || !has_room(counts.by_client.get(&client), CLIENT_PARTS)
-        {
+        let is_full =
+            |count: Option<&usize>, parts| count.is_some_and(|count| *count >= limiter.limit / parts);
+        let at_part = |parts| LimitRefusal::at(Limit::StalledConnections).value(limiter.limit / parts);
+        let refusal = if counts.total >= limiter.limit {
+            Some(at_part(1))
+        } else if is_full(counts.by_resource.get(&resource), RESOURCE_PARTS) {
+            Some(at_part(RESOURCE_PARTS).scope(LimitScope::Resource(resource)))
+        } else {
+            is_full(counts.by_client.get(&client), CLIENT_PARTS).then(|| at_part(CLIENT_PARTS).client(client))
+        };
+        if let Some(refusal) = refusal {
             counts.refused += 1;
+            drop(counts);
+            refusal.record();
             return None;
         }
         counts.total += 1;

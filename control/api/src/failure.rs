@@ -4,6 +4,7 @@ use pangolin_core::{
     NameError, Object, Refusal,
     model::{BatchRefusal, Fault, InvalidSetting, Key, access::AccountRefusal, problems::Remedy},
 };
+use pangolin_host::refusals::{Limit, LimitRefusal};
 use pangolin_raft::ProposeError;
 use pangolin_wire::{Code, endpoints::ParameterError, limits::Busy};
 
@@ -227,6 +228,7 @@ impl From<NameError> for ApiFailure {
 
 impl From<Busy> for ApiFailure {
     fn from(busy: Busy) -> Self {
+        LimitRefusal::at(Limit::LargeRequests).record();
         Self { reason: Some("busy"), ..Self::new(Code::Behind, busy.to_string()) }
             .hint("Repeat the request, or use another node.")
     }

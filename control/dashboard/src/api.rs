@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, header};
 use pangolin_core::Revision;
+use pangolin_host::refusals::{Limit, LimitRefusal};
 use pangolin_wire::{
     BASE_PATH, Code, DeadlineInfo, Envelope, Failure, MessageAdvice, REQUEST_ID_HEADER, REVISION_HEADER,
     UNTIL_SERVED_HEADER, endpoints::Endpoint, read_json,
@@ -106,6 +107,12 @@ pub(super) fn failure(code: Code, message: impl Into<String>) -> Failure {
         advice: Vec::new(),
         request_id: None,
     }
+}
+
+/// Records that a large form has found no slot, and returns the failure.
+pub(super) fn busy_failure(busy: pangolin_wire::limits::Busy) -> Failure {
+    LimitRefusal::at(Limit::LargeRequests).record();
+    failure(Code::Behind, busy.to_string())
 }
 
 /// Returns an error that a form shows at a field.

@@ -15,7 +15,11 @@ use std::{
 use http::{Response, header, request::Parts};
 use pangolin_core::{Actor, NodeId, UserId, state::rights::Rights};
 use pangolin_edge::EdgeBody;
-use pangolin_host::{clock::next_beat, task};
+use pangolin_host::{
+    clock::next_beat,
+    refusals::{Limit, LimitRefusal},
+    task,
+};
 use pangolin_web::form::Form;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -126,6 +130,7 @@ fn open(
     let group = usize::from(rights.cluster.is_some());
     let mut open = dashboard.streams[group].open.lock();
     if open.values().sum::<usize>() >= STREAMS_MAX || open.get(&session.0) >= Some(&USER_STREAMS_MAX) {
+        LimitRefusal::at(Limit::LivePages).record();
         return Err("No updates, because too many pages are open.");
     }
     *open.entry(session.0).or_default() += 1;

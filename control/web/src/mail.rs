@@ -6,6 +6,7 @@ use pangolin_core::{
     ClusterState,
     model::{Key, MailOAuth, MailSpec, access::MailEncryption, observation::SignInService},
 };
+use pangolin_host::refusals::{Limit, LimitRefusal};
 use pangolin_identity::mail::{ComposeError, Encryption, Mail, MailError, MailServer, OAuth, Outgoing};
 use pangolin_peer::keys::{Keyring, KeyringError};
 use tokio::{sync::Semaphore, time::sleep};
@@ -51,7 +52,10 @@ pub async fn send(
     health: &SignInHealth,
     mail: &Mail<'_>,
 ) -> Result<(), DeliveryError> {
-    let _permit = PENDING.try_acquire().map_err(|_| DeliveryError::Busy)?;
+    let Ok(_permit) = PENDING.try_acquire() else {
+        LimitRefusal::at(Limit::WaitingMails).value(PENDING_MAX).record();
+        return Err(DeliveryError::Busy);
+    };
     let outgoing = prepare(state, keyring, mail)?;
     let mut pauses = PAUSES.into_iter();
     loop {

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod alerts;
 pub mod block_lists;
+pub mod capacity;
 pub mod certificates;
 pub mod check_failure;
 pub mod cluster;

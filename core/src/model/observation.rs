@@ -227,7 +227,7 @@ pub struct Report {
     pub gateway: Option<Result<BTreeSet<SocketAddr>, String>>,
     /// Name of the tunnel interface, if the host drops the responses to connections through it.
     pub dropped_connections: Option<String>,
-    /// Its limit of open files, if it has recently refused connections because of it.
+    /// Its limit of open files, if it has recently refused connections because of it. Version 0.7 knows no `reached_limits`.
     pub reached_file_limit: Option<u64>,
     /// Sites whose connectors have recently refused connections, according to their probes.
     pub full_connectors: BTreeMap<SiteId, Shortage>,
@@ -275,6 +275,8 @@ pub struct Report {
     pub block_lists: BTreeMap<Slug, super::block_lists::BlockListSeen>,
     /// The targets that have refused the proxy in a test of this node, and in each repetition since then.
     pub refused_pages: BTreeMap<TargetId, super::first_page::FirstPage>,
+    /// The limits at which it has recently refused visitors.
+    pub reached_limits: Vec<super::capacity::ReachedLimit>,
 }
 
 /// The networks that a spare connector would carry after a takeover.
@@ -477,6 +479,7 @@ impl Report {
             site_networks: BTreeMap::new(),
             block_lists: BTreeMap::new(),
             refused_pages: BTreeMap::new(),
+            reached_limits: Vec::new(),
             ..self
         }
     }

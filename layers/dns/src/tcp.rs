@@ -8,7 +8,11 @@ use std::{
 };
 
 use bytes::{Buf, BytesMut};
-use pangolin_host::{arrivals::ArrivalKind, connections::Permit};
+use pangolin_host::{
+    arrivals::ArrivalKind,
+    connections::Permit,
+    refusals::{Limit, LimitRefusal},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -96,6 +100,7 @@ fn accept(
 ) {
     let mut tally = Tally::default();
     let Some(permit) = shared.connections.admit(Network::first_address(client.ip())) else {
+        LimitRefusal::at(Limit::DnsConnections).client(client.ip()).record();
         tally.tcp_refused += 1;
         shared.counters.add(&mut tally);
         return;

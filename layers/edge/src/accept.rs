@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use pangolin_host::{arrivals::ArrivalKind, connections::Permit, descriptors};
+use pangolin_host::{arrivals::ArrivalKind, descriptors};
 use socket2::Socket;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -14,6 +14,7 @@ use tokio::{
 };
 
 use crate::{
+    admission::{ClientPermit, Peer},
     context::EdgeContext,
     counters::bump,
     listen::{ACCEPT_PAUSE, is_gone, prepare},
@@ -60,11 +61,23 @@ pub(crate) async fn accept(
 }
 
 /// Returns the permit for a connection of a client or trusted proxy, or counts it as refused.
-pub(crate) fn admit_client(context: &EdgeContext, client: IpAddr) -> Option<Permit> {
-    let permit = match context.snapshot.load().proxies.source(client) {
-        None => context.limiter.admit(client),
-        Some(_) => context.limiter.admit_proxy(client),
-    };
+pub(crate) fn admit_client(context: &EdgeContext, client: IpAddr) -> Option<ClientPermit> {
+    count_refusal(context, context.admission.admit(peer_at(context, client)))
+}
+
+/// Does the same for a connection to HTTPS over TCP, which can use the reserve for the control host.
+pub(crate) fn admit_https(context: &EdgeContext, peer: Peer) -> Option<ClientPermit> {
+    count_refusal(context, context.admission.admit_https(peer))
+}
+
+pub(crate) fn peer_at(context: &EdgeContext, address: IpAddr) -> Peer {
+    match context.snapshot.load().proxies.source(address) {
+        None => Peer::Client(address),
+        Some(_) => Peer::Proxy(address),
+    }
+}
+
+fn count_refusal(context: &EdgeContext, permit: Option<ClientPermit>) -> Option<ClientPermit> {
     if permit.is_none() {
         bump(&context.counters.refused_connections);
     }
@@ -74,11 +87,12 @@ pub(crate) fn admit_client(context: &EdgeContext, client: IpAddr) -> Option<Perm
 fn admit(context: &Arc<EdgeContext>, stream: TcpStream, peer: SocketAddr, scheme: Scheme) {
     context.arrivals.note_connection(&stream, ArrivalKind::Connection, peer);
     if descriptors::admit(&stream).is_err() {
-        return bump(&context.counters.refused_connections);
+        return context.admission.note_lack_of_files();
     }
     let permit = match scheme {
-        Scheme::Traefik => context.limiter.admit_proxy(peer.ip()),
-        Scheme::Https | Scheme::Http { .. } => admit_client(context, peer.ip()),
+        Scheme::Traefik => admit_https(context, Peer::Proxy(peer.ip())),
+        Scheme::Https => admit_https(context, peer_at(context, peer.ip())),
+        Scheme::Http { .. } => admit_client(context, peer.ip()),
     };
     let Some(permit) = permit else { return };
     prepare(&stream);
@@ -98,7 +112,7 @@ async fn serve(
     stream: TcpStream,
     peer: SocketAddr,
     scheme: Scheme,
-    permit: Permit,
+    permit: ClientPermit,
 ) {
     match scheme {
         Scheme::Https => Box::pin(service::serve_tls(context, stream, peer, permit)).await,

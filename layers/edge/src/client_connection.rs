@@ -3,12 +3,11 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use pangolin_core::ResourceId;
-use pangolin_host::connections::Permit;
 use rustls::pki_types::CertificateDer;
 
 use crate::{
-    access::device::ClientChain, connection::Activity, context::EdgeContext, headers::ClientFields,
-    pool::Owner, traefik::Origin,
+    access::device::ClientChain, admission::ClientPermit, connection::Activity, context::EdgeContext,
+    headers::ClientFields, pool::Owner, traefik::Origin,
 };
 
 /// Most addresses in [`EdgeContext::recent_peers`]: more than a node has itself.
@@ -32,7 +31,7 @@ pub(crate) struct ClientConnection {
     /// The certificates that the client has sent.
     pub(crate) chain: Option<Arc<ClientChain>>,
     pub(crate) activity: Arc<Activity>,
-    pub(crate) permit: Arc<Permit>,
+    pub(crate) permit: Arc<ClientPermit>,
     pub(crate) owner: Arc<Owner>,
 }
 
@@ -41,7 +40,7 @@ pub(crate) struct Accepted {
     pub(crate) peer: SocketAddr,
     /// The address that targets receive. For a VPN device, this is the one inside the tunnel, because it can forge `peer`.
     pub(crate) proven: SocketAddr,
-    pub(crate) permit: Permit,
+    pub(crate) permit: ClientPermit,
     pub(crate) origin: Origin,
     /// Whether responses can announce HTTP/3.
     pub(crate) can_use_http3: bool,

@@ -2,7 +2,21 @@
 
 use std::{net::SocketAddr, time::Duration};
 
+use pangolin_host::{descriptors, memory};
+
 use crate::page::RenderPage;
+
+/// Bytes of the host's memory for each connection of a client. One needs about 50 KiB with TLS, so more than half is left for the
+/// buffers of transfers and for the rest of the node.
+const MEMORY_PER_CONNECTION: u64 = 120 * 1024;
+/// Open files for each 100 connections: two for each, and one for each in the reserve and for each that is being closed.
+const FILES_PER_100_CONNECTIONS: u64 = 225;
+/// One address, and the requests that wait for one target, can have one of this many parts of the connections.
+const SHARE_PARTS: usize = 8;
+/// But at least this many, which is enough for an office behind one address.
+const SHARE_MIN: usize = 1024;
+/// The sessions with one target leave one of this many parts of the connections for other visitors.
+const SESSION_FREE_PARTS: usize = 4;
 
 /// Interval between pings to HTTP/2 and HTTP/3 clients.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(20);
@@ -28,12 +42,14 @@ pub struct EdgeConfig {
 /// Limits of an edge. Bodies are streamed and have no size limit.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Maximum number of client connections on all listeners. One needs about 50 KiB with TLS, so the default, 8192,
-    /// uses less than half a gigabyte.
+    /// Maximum number of client connections on all listeners. The default follows from the memory and the open files.
     pub connections: usize,
-    /// Maximum number of client connections from one IPv4 address or one IPv6 /64. The default, 1024, is enough for
-    /// an office behind one address, but prevents one client from using all connections.
+    /// Maximum number of client connections from one IPv4 address or one IPv6 /64, so that one client can't use all.
     pub connections_per_address: usize,
+    /// Maximum number of requests that wait for one target, so that a target that does not respond can't use up the memory.
+    pub requests_per_target: usize,
+    /// Maximum number of WebSockets, running responses and slow uploads of one target that don't count for that limit.
+    pub sessions_per_target: usize,
     /// Maximum size of a request's header section, in bytes. Default 96 KiB: browsers send up to 64 KiB, mostly
     /// cookies.
     pub header_bytes: usize,
@@ -72,7 +88,26 @@ pub struct Limits {
     pub shutdown_grace: Duration,
 }
 
+/// Returns the most connections of clients for which the process has open files.
+pub(crate) fn connections_for_open_files() -> usize {
+    usize::try_from(descriptors::usable() * 100 / FILES_PER_100_CONNECTIONS).unwrap_or(usize::MAX)
+}
+
 impl Limits {
+    /// Sets the limit of connections, as far as the open files allow, and the limits that follow from it.
+    #[must_use]
+    pub fn with_connections(self, wanted: usize) -> Self {
+        let connections = wanted.min(connections_for_open_files());
+        let share = (connections / SHARE_PARTS).max(SHARE_MIN);
+        Self {
+            connections,
+            connections_per_address: share,
+            requests_per_target: share,
+            sessions_per_target: connections - connections / SESSION_FREE_PARTS,
+            ..self
+        }
+    }
+
     /// Returns the size limit of a header section for HTTP/2 and HTTP/3, which add 32 bytes for each field
     /// (RFC 9113 §6.5.2, RFC 9114 §4.2.2). Each cookie can be a field.
     pub(crate) fn header_list_size(&self) -> u32 {
@@ -83,9 +118,12 @@ impl Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self {
-            connections: 8192,
-            connections_per_address: 1024,
+        let connections = usize::try_from(memory::total() / MEMORY_PER_CONNECTION).unwrap_or(usize::MAX);
+        let limits = Self {
+            connections: 0,
+            connections_per_address: 0,
+            requests_per_target: 0,
+            sessions_per_target: 0,
             header_bytes: 96 * 1024,
             header_count: 256,
             handshake_timeout: Duration::from_secs(10),
@@ -100,6 +138,7 @@ impl Default for Limits {
             stalled_after: Duration::from_secs(10),
             window_budget: 256 * 1024 * 1024,
             shutdown_grace: Duration::from_secs(10),
-        }
+        };
+        limits.with_connections(connections)
     }
 }

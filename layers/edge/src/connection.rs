@@ -5,7 +5,10 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicU32, AtomicU64,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     task::{Context, Poll, ready},
     time::{Duration, Instant},
@@ -22,7 +25,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{config::RESPONSE_WAIT, loose_query::QueryEscaper, transport::Transport};
+use crate::{admission::IdleQueue, config::RESPONSE_WAIT, loose_query::QueryEscaper, transport::Transport};
 
 /// Value of `head_since` while no byte of the next request has arrived.
 const NEVER: u64 = u64::MAX;
@@ -30,11 +33,17 @@ const NEVER: u64 = u64::MAX;
 /// A client accepts this many bytes without reading them, with the default windows of TCP and HTTP/2.
 const BUFFERED_BY_CLIENT: u64 = 65_535;
 
+/// A new connection is not closed to make room for this time, so that it can complete its handshake and send a request.
+const FIRST_REQUEST_WAIT: Duration = Duration::from_secs(2);
+
 /// Activity on one client connection. Times are milliseconds since it was accepted.
 pub(crate) struct Activity {
     accepted: Instant,
     running: AtomicU32,
     idle_since: AtomicU64,
+    /// Whether a request has ended.
+    was_used: AtomicBool,
+    queue: IdleQueue,
     /// When the first byte of the next request arrived.
     head_since: AtomicU64,
     /// The length of the body of the current request, for the [`QueryEscaper`].
@@ -67,12 +76,14 @@ pub(crate) enum TimeoutStatus {
 }
 
 impl Activity {
-    pub(crate) fn new(accepted: Instant) -> Self {
+    pub(crate) fn new(accepted: Instant, queue: IdleQueue) -> Self {
         let now = u64::try_from(accepted.elapsed().as_millis()).unwrap_or(NEVER - 1);
         Self {
             accepted,
             running: AtomicU32::new(0),
             idle_since: AtomicU64::new(now),
+            was_used: AtomicBool::new(false),
+            queue,
             head_since: AtomicU64::new(NEVER),
             body_length: Mutex::new(BodyLength::Expected),
             written: AtomicU64::new(0),
@@ -137,7 +148,23 @@ impl Activity {
 
     pub(crate) fn end(&self) {
         self.idle_since.store(self.now(), Relaxed);
-        self.running.fetch_sub(1, Relaxed);
+        self.was_used.store(true, Relaxed);
+        if self.running.fetch_sub(1, SeqCst) == 1 {
+            self.queue.join();
+        }
+    }
+
+    /// Returns the time from which it can be closed to make room. None while it has a request or a session.
+    pub(crate) fn replaceable_at(&self) -> Option<Instant> {
+        if self.running.load(SeqCst) > 0 {
+            return None;
+        }
+        let wait = if self.was_used.load(Relaxed) { Duration::ZERO } else { FIRST_REQUEST_WAIT };
+        Some(self.accepted + Duration::from_millis(self.idle_since.load(Relaxed)) + wait)
+    }
+
+    pub(crate) fn queue(&self) -> &IdleQueue {
+        &self.queue
     }
 
     /// Records where an HTTP/1 request ends.
@@ -397,7 +424,7 @@ mod tests {
 
     fn activity(age: u64) -> Activity {
         let accepted = Instant::now().checked_sub(Duration::from_secs(age)).expect("an earlier instant");
-        let activity = Activity::new(accepted);
+        let activity = Activity::new(accepted, IdleQueue::default());
         activity.idle_since.store(0, Relaxed);
         activity
     }

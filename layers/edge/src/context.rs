@@ -5,12 +5,13 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body::Body as _;
-use pangolin_host::{connections::ConnectionLimiter, stalls::StallLimiter};
+use pangolin_host::stalls::StallLimiter;
 use rustls::ServerConfig;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     access::{cluster_rate::ClusterRates, open::OpenRequests, port::PortChanges, rate::RateLimits},
+    admission::ClientAdmission,
     bans::Bans,
     body::EdgeBody,
     compression::Compressors,
@@ -49,7 +50,7 @@ pub(crate) struct EdgeContext {
     pub(crate) compressors: Compressors,
     pub(crate) counters: Arc<Counters>,
     pub(crate) requests: Arc<RequestQueue>,
-    pub(crate) limiter: Arc<ConnectionLimiter>,
+    pub(crate) admission: ClientAdmission,
     pub(crate) relayed_flows: RelayedFlows,
     pub(crate) stalls: Arc<StallLimiter>,
     pub(crate) window_budget: WindowBudget,

@@ -31,6 +31,10 @@ pub struct EdgeCounters {
     pub active_connections: u64,
     /// Client connections that were rejected because of a limit.
     pub refused_connections: u64,
+    /// Idle client connections that were closed to make room for new ones.
+    pub replaced_connections: u64,
+    /// The limit of client connections.
+    pub connection_limit: u64,
     /// Failed TLS handshakes, including those with unknown server names.
     pub failed_handshakes: u64,
     /// Requests that arrived over HTTP/3.
@@ -46,6 +50,7 @@ pub(crate) struct Counters {
     pub(crate) upstream_errors: AtomicU64,
     pub(crate) retries: AtomicU64,
     pub(crate) refused_connections: AtomicU64,
+    pub(crate) replaced_connections: AtomicU64,
     pub(crate) failed_handshakes: AtomicU64,
     pub(crate) http3_requests: AtomicU64,
     paths: Mutex<BTreeMap<(SiteId, Via), Arc<AtomicU64>>>,
@@ -62,7 +67,12 @@ impl Counters {
         Arc::clone(self.paths.lock().entry((site, via)).or_default())
     }
 
-    pub(crate) fn read(&self, active_connections: u64, has_http3: bool) -> EdgeCounters {
+    pub(crate) fn read(
+        &self,
+        active_connections: u64,
+        connection_limit: u64,
+        has_http3: bool,
+    ) -> EdgeCounters {
         let mut by_class = [0; 5];
         for (sum, counter) in by_class.iter_mut().zip(&self.by_class) {
             *sum = counter.load(Relaxed);
@@ -75,6 +85,8 @@ impl Counters {
             paths: self.paths.lock().iter().map(|(key, n)| (*key, n.load(Relaxed))).collect(),
             active_connections,
             refused_connections: self.refused_connections.load(Relaxed),
+            replaced_connections: self.replaced_connections.load(Relaxed),
+            connection_limit,
             failed_handshakes: self.failed_handshakes.load(Relaxed),
             http3_requests: self.http3_requests.load(Relaxed),
             has_http3,

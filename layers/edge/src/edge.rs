@@ -15,9 +15,7 @@ use pangolin_core::{
     model::{observation::TargetHealth, traffic::PortKind},
     plan::{EdgePlan, Verification},
 };
-use pangolin_host::{
-    arrivals::Arrivals, clock::next_beat, connections::ConnectionLimiter, stalls::StallLimiter, task,
-};
+use pangolin_host::{arrivals::Arrivals, clock::next_beat, stalls::StallLimiter, task};
 use pangolin_peer::keys::IssuedCertificate;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, server::NoServerSessionStorage};
@@ -37,6 +35,7 @@ use crate::{
         open::{self, OpenRequests},
         rate::RateLimits,
     },
+    admission::ClientAdmission,
     balance::TargetCondition,
     bans::Bans,
     certificates::{LoadedCertificates, OpenKey, parse_key_pair},
@@ -51,6 +50,7 @@ use crate::{
     http3::{self, Http3},
     listen,
     local_service::LocalService,
+    pool::TargetLimits,
     pool::TargetProblem,
     ports::{
         OpenPorts,
@@ -182,6 +182,8 @@ impl BoundEdge {
         let floating = FloatingListeners::new(self.local_addrs());
         let limits = self.config.limits;
         let (traefik, for_traefik) = self.traefik.unzip();
+        let counters = Arc::default();
+        let pools = Pools::new(TargetLimits::of(&limits));
         let context = Arc::new(EdgeContext {
             snapshot: self.snapshot,
             proofs: Proofs::default(),
@@ -196,9 +198,9 @@ impl BoundEdge {
             open: OpenRequests::default(),
             port_changes: Default::default(),
             compressors: Compressors::default(),
-            counters: Arc::default(),
+            admission: ClientAdmission::new(&limits, &counters),
+            counters,
             requests: Arc::default(),
-            limiter: ConnectionLimiter::new(limits.connections, limits.connections_per_address),
             relayed_flows: Default::default(),
             stalls: StallLimiter::new(limits.stalled_connections, limits.stalled_after),
             window_budget: Default::default(),
@@ -219,7 +221,7 @@ impl BoundEdge {
         let control = Arc::new(Control {
             context,
             tickets: self.tickets,
-            pools: Mutex::default(),
+            pools: Mutex::new(pools),
             open_ports: OpenPorts::new(self.https.iter().map(|(address, _)| *address)),
             floating: Mutex::new(floating),
             loaded: Mutex::default(),
@@ -518,7 +520,8 @@ impl Edge {
     #[must_use]
     pub fn counters(&self) -> EdgeCounters {
         let context = &self.0.context;
-        context.counters.read(context.limiter.open() as u64, context.http3.is_listening())
+        let open = context.admission.open() as u64;
+        context.counters.read(open, context.limits.connections as u64, context.http3.is_listening())
     }
 }
 

@@ -15,6 +15,7 @@
 mod abandoned;
 mod accept;
 mod access;
+mod admission;
 mod backlog;
 mod balance;
 mod bans;
@@ -51,6 +52,7 @@ mod http3;
 mod languages;
 mod listen;
 mod local_service;
+mod log_rate;
 mod logo;
 mod loose_query;
 pub mod network;

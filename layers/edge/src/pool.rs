@@ -4,6 +4,7 @@
 //! the target and outlives snapshots. Connections that a target might have authenticated are never shared ([`private`]).
 
 mod lease;
+mod places;
 mod private;
 mod probes;
 mod responses;
@@ -22,16 +23,19 @@ use std::{
 
 use http::StatusCode;
 use pangolin_core::{NodeId, model::observation::TargetHealth, plan::RouteTarget};
+use pangolin_host::refusals::{Limit, LimitRefusal, LimitScope};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
 pub use self::responses::SLOW_AFTER;
 pub(crate) use self::{
     lease::{Lease, SendError},
+    places::{Place, TargetLimits},
     private::{Claim, Owner},
 };
 use self::{
     lease::{Sender, StreamGuard},
+    places::{Places, Usage},
     private::PrivateConnections,
     responses::Responses,
 };
@@ -47,9 +51,6 @@ use crate::{
     upstream_connection::{ActiveRequest, UpstreamConnection},
 };
 
-/// Maximum number of connections to one target. More requests are rejected, so that a target that does not respond
-/// can't exhaust the edge's memory.
-const OPEN_MAX: usize = 1024;
 /// Maximum number of idle HTTP/1.1 connections.
 const IDLE_MAX: usize = 256;
 /// How long to keep them. Many servers close idle connections after 5 s. If the edge closes them first, no request
@@ -145,7 +146,8 @@ pub(crate) struct TargetPool {
     closed: AtomicBool,
     /// When the address of the target has last changed.
     moved_at: Option<Instant>,
-    open: Arc<AtomicUsize>,
+    limits: TargetLimits,
+    places: Arc<Places>,
     idle: Mutex<Vec<IdleConnection>>,
     shared: Mutex<Vec<Arc<SharedConnection>>>,
     private: PrivateConnections,
@@ -186,7 +188,12 @@ struct Outage {
 const OUTAGE_MEMORY: Duration = Duration::from_secs(60);
 
 impl TargetPool {
-    pub(crate) fn new(target: RouteTarget, counters: Arc<Counters>, used: UsedTargets) -> Self {
+    pub(crate) fn new(
+        target: RouteTarget,
+        counters: Arc<Counters>,
+        used: UsedTargets,
+        limits: TargetLimits,
+    ) -> Self {
         Self {
             target,
             counters,
@@ -204,7 +211,8 @@ impl TargetPool {
             waiting: Arc::default(),
             closed: AtomicBool::new(false),
             moved_at: None,
-            open: Arc::default(),
+            limits,
+            places: Arc::default(),
             idle: Mutex::default(),
             shared: Mutex::default(),
             private: PrivateConnections::default(),
@@ -398,7 +406,29 @@ impl TargetPool {
     pub(crate) fn begin_waiting(&self) -> Option<RunningGuard> {
         let before = self.waiting.fetch_add(1, Relaxed);
         let guard = RunningGuard(Arc::clone(&self.waiting));
-        (before < OPEN_MAX).then_some(guard)
+        if before >= self.limits.requests {
+            self.record_refusal(LimitRefusal::at(Limit::WaitingRequests).value(self.limits.requests));
+            return None;
+        }
+        Some(guard)
+    }
+
+    fn record_refusal(&self, refusal: LimitRefusal) {
+        refusal.scope(LimitScope::Target(self.target.id)).record();
+    }
+
+    /// Checks that there is room for another connection. At the limit for requests, an idle connection makes room.
+    fn make_room(&self, is_session: bool) -> Result<(), AcquireError> {
+        let Err(refusal) = self.places.check(self.limits, is_session) else { return Ok(()) };
+        let close_shared = || {
+            let mut idle = self.idle.lock();
+            (!idle.is_empty()).then(|| idle.remove(0)).is_some()
+        };
+        if !is_session && (close_shared() || self.private.close_oldest()) {
+            return Ok(());
+        }
+        self.record_refusal(refusal);
+        Err(AcquireError::Busy)
     }
 
     /// Returns a connection for one request. `claim` is none if the request can't use a private connection.
@@ -469,9 +499,7 @@ impl TargetPool {
         exclude: &[NodeId],
         is_session: bool,
     ) -> Result<(crate::dial::BoxedIo, Arc<UpstreamConnection>), AcquireError> {
-        if self.open.load(Relaxed) >= OPEN_MAX {
-            return Err(AcquireError::Busy);
-        }
+        self.make_room(is_session)?;
         let is_single_use = self.is_moving();
         let mut lost = self.lost();
         let own = connector.own_node();
@@ -494,7 +522,6 @@ impl TargetPool {
         };
         let Dialed { io, via } = dialed.map_err(AcquireError::Dial)?;
         *self.outage.lock() = None;
-        self.open.fetch_add(1, Relaxed);
         let upstream = Arc::new(UpstreamConnection {
             via,
             lost: Signal::default(),
@@ -505,7 +532,7 @@ impl TargetPool {
             active_request: Mutex::default(),
             born: Instant::now(),
             requests: self.counters.path(self.target.site, via),
-            open: Arc::clone(&self.open),
+            place: self.places.add(if is_session { Usage::Session } else { Usage::Request }),
         });
         self.upstreams.lock().push(Arc::downgrade(&upstream));
         // The path might have been lost before this connection was in the list.
@@ -592,7 +619,7 @@ impl TargetPool {
     }
 
     fn put_idle(&self, sender: Sender1, upstream: Arc<UpstreamConnection>, reused: bool) {
-        *upstream.active_request.lock() = None;
+        end_request(&upstream);
         let now = Instant::now();
         if self.closed.load(Relaxed) || !upstream.accepts_requests(now) {
             return;
@@ -604,7 +631,7 @@ impl TargetPool {
         }
     }
 
-    /// Removes connections that have been idle for too long.
+    /// Removes connections that have been idle for too long, and finds the slow uploads.
     pub(crate) fn sweep(&self, now: Instant) {
         self.idle.lock().retain(|idle| {
             now.saturating_duration_since(idle.since) <= IDLE_TIME && !idle.sender.is_closed()
@@ -615,7 +642,13 @@ impl TargetPool {
             !shared.sender.is_closed() && (busy || used)
         });
         self.private.sweep();
-        self.upstreams.lock().retain(|upstream| upstream.strong_count() > 0);
+        self.upstreams.lock().retain(|upstream| {
+            let Some(upstream) = upstream.upgrade() else { return false };
+            if let Some(request) = &*upstream.active_request.lock() {
+                upstream.place.note_waiting(request.progress.stalled().0 == Side::Client);
+            }
+            true
+        });
     }
 
     /// Closes connections that clients have stalled, so that the target can serve other requests. Each address keeps
@@ -633,7 +666,9 @@ impl TargetPool {
         });
         let (upstreams, stalled): (Vec<_>, Vec<_>) = stalled.unzip();
         for index in excess_stalled(&stalled, limit) {
-            tracing::info!(target_id = %self.target.id, client = %stalled[index].source, "closed a stalled request");
+            self.record_refusal(
+                LimitRefusal::at(Limit::StalledPerAddress).value(limit).client(stalled[index].source),
+            );
             upstreams[index].revoke();
         }
     }
@@ -685,6 +720,12 @@ impl TargetPool {
         *outage = Some(Outage { since, seen: now });
         now.saturating_duration_since(since)
     }
+}
+
+/// Records that a connection is idle again.
+fn end_request(upstream: &UpstreamConnection) {
+    *upstream.active_request.lock() = None;
+    upstream.place.set(Usage::Request);
 }
 
 /// A request without progress.

@@ -11,12 +11,12 @@ use std::{
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::upgrade::OnUpgrade;
 use pangolin_core::model::traffic::Balancing;
-use pangolin_host::connections::Permit;
 use tokio::time::sleep;
 
 use crate::{
     abandoned::Unanswered,
     access::{SignedIn, open::OpenRequest},
+    admission::ClientPermit,
     balance::{Selector, TargetCondition, hash_address},
     body::EdgeBody,
     connection_auth::{self, ClientLink, Http1Required},
@@ -25,6 +25,7 @@ use crate::{
     course::{Course, Update},
     dial::{Cause, DialError, Via},
     headers::{self, ClientFields},
+    log_rate::log_limited,
     outgoing::OutgoingRequest,
     page::{self, FailedRequest},
     pool::{AcquireError, Claim, Lease, Owner, Reuse, SendError, TargetPool},
@@ -44,7 +45,7 @@ pub(crate) struct ClientInfo<'a> {
     pub(crate) fields: &'a ClientFields,
     pub(crate) host: &'a Host,
     pub(crate) request_id: &'a HeaderValue,
-    pub(crate) permit: &'a Arc<Permit>,
+    pub(crate) permit: &'a Arc<ClientPermit>,
     /// The client address for limits: an IPv4 address or an IPv6 /64.
     pub(crate) source: IpAddr,
     /// The user, if one is signed in.
@@ -174,7 +175,8 @@ pub(crate) async fn forward(
                     }
                     Exchange::Invalid(reason) => return Err(FailedRequest::new(page::BROKEN, reason)),
                     Exchange::Refused(reason) => {
-                        tracing::info!(
+                        log_limited!(
+                            info,
                             request = client.request_id.to_str().unwrap_or_default(),
                             reason,
                             "the target refused a request"

@@ -7,7 +7,6 @@ use std::{
     pin::{Pin, pin},
     sync::Arc,
     task::Poll,
-    time::Instant,
 };
 
 use bytes::Bytes;
@@ -15,7 +14,6 @@ use http::Request;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use pangolin_core::model::routing::ClientSource;
-use pangolin_host::connections::Permit;
 use rustls::server::Acceptor;
 use tokio::{
     io::AsyncWriteExt,
@@ -25,7 +23,9 @@ use tokio::{
 use tokio_rustls::LazyConfigAcceptor;
 
 use crate::{
+    accept::admit_https,
     access::port::PortClient,
+    admission::{ClientPermit, Peer},
     backlog::PacedBody,
     body::RunningRequest,
     client_address,
@@ -57,7 +57,7 @@ pub(crate) async fn serve_tls(
     context: Arc<EdgeContext>,
     mut stream: TcpStream,
     mut peer: SocketAddr,
-    mut permit: Permit,
+    mut permit: ClientPermit,
 ) {
     let source = context.snapshot.load().proxies.source(peer.ip());
     if source == Some(ClientSource::ProxyProtocol) {
@@ -68,10 +68,8 @@ pub(crate) async fn serve_tls(
             return;
         };
         if let Some(client) = client {
-            let Some(own) = context.limiter.admit(client.ip()) else {
-                bump(&context.counters.refused_connections);
-                return;
-            };
+            drop(permit);
+            let Some(own) = admit_https(&context, Peer::Client(client.ip())) else { return };
             (peer, permit) = (client, own);
         }
     }
@@ -83,14 +81,24 @@ pub(crate) async fn serve_transport(
     context: Arc<EdgeContext>,
     stream: Transport,
     peer: SocketAddr,
-    permit: Permit,
+    permit: ClientPermit,
 ) {
     let origin = if matches!(stream, Transport::Traefik(_)) { Origin::Passthrough } else { Origin::Direct };
     let only = if let Transport::Vpn(stream) = &stream { Some(stream.client.resource) } else { None };
-    let outcome = match accept_tls(&context, stream, peer).await {
+    let outcome = tokio::select! {
+        biased;
+        outcome = accept_tls(&context, stream, peer, &permit) => outcome,
+        () = permit.activity().retired() => return,
+    };
+    let outcome = match outcome {
         HandshakeOutcome::Traefik { .. } if only.is_some() => HandshakeOutcome::Refused,
         HandshakeOutcome::Passthrough { client, .. }
             if only.is_some_and(|only| only != client.port.route.resource) =>
+        {
+            HandshakeOutcome::Refused
+        }
+        HandshakeOutcome::Traefik { .. } | HandshakeOutcome::Passthrough { .. }
+            if !permit.admit_to_application() =>
         {
             HandshakeOutcome::Refused
         }
@@ -101,6 +109,7 @@ pub(crate) async fn serve_transport(
             Box::pin(serve_http(context, stream, peer, permit, origin, was_asked)).await;
         }
         HandshakeOutcome::Traefik { stream, address } => {
+            permit.begin_session();
             // Requests on these connections come back from Traefik, so the shutdown waits for them there.
             context.background.clone().spawn(async move {
                 let _permit = permit;
@@ -108,6 +117,7 @@ pub(crate) async fn serve_transport(
             });
         }
         HandshakeOutcome::Passthrough { client, incoming } => {
+            permit.begin_session();
             // These connections can last for days, so they must not delay the shutdown.
             context.background.clone().spawn(async move {
                 let _permit = permit;
@@ -125,7 +135,7 @@ pub(crate) async fn serve_http(
     context: Arc<EdgeContext>,
     stream: Box<ClientTls>,
     peer: SocketAddr,
-    permit: Permit,
+    permit: ClientPermit,
     origin: Origin,
     was_asked: bool,
 ) {
@@ -136,7 +146,7 @@ pub(crate) async fn serve_http(
         was_asked,
         chain: session.peer_certificates(),
     };
-    let activity = Arc::new(Activity::new(Instant::now()));
+    let activity = Arc::clone(permit.activity());
     let (is_direct, profile) = match stream.get_ref().0.inner() {
         Transport::Tcp(stream) => {
             (origin == Origin::Direct && http3::is_direct(&context, stream.socket()), None)
@@ -183,10 +193,9 @@ pub(crate) async fn serve_plain(
     context: Arc<EdgeContext>,
     stream: Transport,
     https_port: u16,
-    permit: Permit,
+    permit: ClientPermit,
 ) {
-    let _permit = permit;
-    let activity = Arc::new(Activity::new(Instant::now()));
+    let activity = Arc::clone(permit.activity());
     let io = TokioIo::new(ClientStream::new(stream, |stream| stream, Arc::clone(&activity), true));
     let service = service_fn(|request: Request<Incoming>| {
         activity.note_length(&request);
@@ -232,7 +241,7 @@ enum HandshakeOutcome {
         stream: PrefixedStream<Transport>,
         address: SocketAddr,
     },
-    /// TLS passthrough, but the client is not allowed, or there are too many connections.
+    /// There are too many connections, or the client is not allowed at a port with TLS passthrough.
     Refused,
     /// No request follows: another node has tested the port, or an authority has validated a name.
     Empty,
@@ -240,7 +249,12 @@ enum HandshakeOutcome {
 }
 
 /// Completes the TLS handshake, unless the server name belongs to a port with TLS passthrough, or to Traefik.
-async fn accept_tls(context: &EdgeContext, mut stream: Transport, peer: SocketAddr) -> HandshakeOutcome {
+async fn accept_tls(
+    context: &EdgeContext,
+    mut stream: Transport,
+    peer: SocketAddr,
+    permit: &ClientPermit,
+) -> HandshakeOutcome {
     let deadline = tokio::time::Instant::now() + context.limits.handshake_timeout;
     if let Transport::Tcp(tcp) = &stream
         && matches!(timeout_at(deadline, tcp.socket().peek(&mut [0])).await, Ok(Ok(0)))
@@ -270,7 +284,7 @@ async fn accept_tls(context: &EdgeContext, mut stream: Transport, peer: SocketAd
         }
         prefix = hello.bytes;
     }
-    handshake(context, PrefixedStream::new(prefix, stream), deadline)
+    handshake(context, PrefixedStream::new(prefix, stream), deadline, permit)
         .await
         .unwrap_or(HandshakeOutcome::Failed)
 }
@@ -280,6 +294,7 @@ async fn handshake(
     context: &EdgeContext,
     stream: PrefixedStream<Transport>,
     deadline: tokio::time::Instant,
+    permit: &ClientPermit,
 ) -> Option<HandshakeOutcome> {
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream);
     let Ok(Ok(mut start)) = timeout_at(deadline, hello).await else { return None };
@@ -291,6 +306,9 @@ async fn handshake(
         Some(name) => {
             let snapshot = context.snapshot.load();
             let name = name.to_ascii_lowercase();
+            if !snapshot.is_control_host(&name) && !permit.admit_to_application() {
+                return Some(HandshakeOutcome::Refused);
+            }
             // A wildcard never serves the control host.
             let route = snapshot.route(&name).filter(|_| !snapshot.is_control_host(&name));
             (

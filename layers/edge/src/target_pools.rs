@@ -12,7 +12,10 @@ use pangolin_core::{
 };
 use parking_lot::Mutex;
 
-use crate::{counters::Counters, pool::TargetPool};
+use crate::{
+    counters::Counters,
+    pool::{TargetLimits, TargetPool},
+};
 
 /// The targets that have had a connection or a problem. Their pools add them.
 pub(crate) type UsedTargets = Arc<Mutex<BTreeSet<TargetId>>>;
@@ -30,6 +33,7 @@ struct PlannedPool {
 pub(crate) struct Pools {
     by_id: BTreeMap<TargetId, PlannedPool>,
     used: UsedTargets,
+    limits: TargetLimits,
     /// The routes of the last plan, and the targets of its ports.
     routes: SharedMap<HostName, Route>,
     port_targets: Vec<TargetId>,
@@ -39,6 +43,10 @@ pub(crate) struct Pools {
 }
 
 impl Pools {
+    pub(crate) fn new(limits: TargetLimits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
     /// Keeps the pools of unchanged targets, creates new ones, and closes those of removed or changed targets. Active
     /// requests can finish.
     pub(crate) fn update(&mut self, plan: &EdgePlan, counters: &Arc<Counters>) {
@@ -70,7 +78,12 @@ impl Pools {
         let pool = match known.map(|known| &known.pool) {
             Some(pool) if pool.target == *target => Arc::clone(pool),
             changed => {
-                let mut new = TargetPool::new(target.clone(), Arc::clone(counters), Arc::clone(&self.used));
+                let mut new = TargetPool::new(
+                    target.clone(),
+                    Arc::clone(counters),
+                    Arc::clone(&self.used),
+                    self.limits,
+                );
                 if let Some(former) = changed {
                     new.follow(former);
                 }

@@ -4,14 +4,12 @@ use std::sync::Arc;
 
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use pangolin_host::{
-    connections::Permit,
-    stream::{ByteStream as _, CarryLimits, End, KernelStream, carry},
-};
+use pangolin_host::stream::{ByteStream as _, CarryLimits, End, KernelStream, carry};
 use pangolin_http::{BoundConnection, ChannelBinding};
 
 use crate::{
     access::open::OpenRequest,
+    admission::ClientPermit,
     connection::ClientStream,
     context::EdgeContext,
     pool::Lease,
@@ -26,8 +24,9 @@ pub(crate) fn join(
     client: OnUpgrade,
     lease: Lease,
     open: Arc<OpenRequest>,
-    permit: Arc<Permit>,
+    permit: Arc<ClientPermit>,
 ) {
+    permit.begin_session();
     let close = context.close.clone();
     let stalls = Arc::clone(&context.stalls);
     // A silent WebSocket needs almost no memory, and can stay.

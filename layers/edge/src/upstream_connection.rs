@@ -4,7 +4,7 @@ use std::{
     net::IpAddr,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -15,6 +15,7 @@ use crate::{
     abandoned::ResetRequest,
     dial::{BoxedIo, Via},
     http1::{self, ExchangeError, SharedStream},
+    pool::Place,
     progress::Progress,
     signal::Signal,
     upstream::Sender1,
@@ -50,7 +51,7 @@ pub(crate) struct UpstreamConnection {
     pub(crate) active_request: Mutex<Option<ActiveRequest>>,
     pub(crate) born: Instant,
     pub(crate) requests: Arc<AtomicU64>,
-    pub(crate) open: Arc<AtomicUsize>,
+    pub(crate) place: Place,
 }
 
 impl UpstreamConnection {
@@ -91,11 +92,5 @@ impl UpstreamConnection {
             && !self.is_retired.load(Relaxed)
             && !self.is_single_use
             && (self.via == Via::Local || now.saturating_duration_since(self.born) < RELAY_AGE)
-    }
-}
-
-impl Drop for UpstreamConnection {
-    fn drop(&mut self) {
-        self.open.fetch_sub(1, Relaxed);
     }
 }

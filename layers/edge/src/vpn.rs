@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use crate::{
     Edge,
     access::port::PortClient,
+    admission::{ClientPermit, Peer},
     context::EdgeContext,
     counters::bump,
     ports::{IncomingConnection, ReturnPath, proxy_connection, proxy_datagrams},
@@ -47,9 +48,9 @@ pub(crate) struct VpnStream {
 enum Destination {
     Port(PortClient),
     /// Each request is checked.
-    Https(Permit),
+    Https(ClientPermit),
     /// Redirects to this HTTPS port.
-    Http(Permit, u16),
+    Http(ClientPermit, u16),
 }
 
 /// A flow that the edge has admitted.
@@ -72,7 +73,7 @@ impl Edge {
         let context = Arc::clone(self.context());
         let port = context.snapshot.load().port_of(resource.id, kind).cloned();
         let is_https = |number| [443, https_port].contains(&number);
-        let permit = || context.limiter.admit((*client.address.ip()).into());
+        let permit = || context.admission.admit(Peer::Client((*client.address.ip()).into()));
         let destination = match (port, kind) {
             _ if context.stop.is_cancelled() => None,
             (Some(port), _) => {

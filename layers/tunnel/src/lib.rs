@@ -27,6 +27,7 @@ mod packet;
 mod probe;
 pub mod reason;
 pub mod site;
+mod site_udp_limit;
 pub mod slow_line;
 mod stack;
 mod stream;

@@ -192,9 +192,9 @@ impl Link {
         client.request(service, body, asked, limit, || self.control.borrow().reason()).await
     }
 
-    pub(crate) async fn open(&self, service: Service) -> Result<PeerStream, PeerError> {
+    pub(crate) async fn open(&self, service: Service, limit: usize) -> Result<PeerStream, PeerError> {
         let client = self.client(&self.bulk, Instant::now() + FIRST_CONNECTION).await?;
-        client.open(service).await
+        client.open(service, limit).await
     }
 
     /// The client of a lane. Waits only before the first connection attempt has ended.

@@ -195,7 +195,20 @@ impl Peers {
     /// # Errors
     /// The node is unknown or unreachable, or has too many open streams.
     pub async fn open(&self, to: NodeId, service: Service) -> Result<PeerStream, PeerError> {
-        self.link(to)?.open(service).await
+        self.open_within(to, service, crate::bulk::STREAMS_MAX).await
+    }
+
+    /// Opens a byte stream as [`Self::open`] does, unless `limit` streams to that node are open.
+    ///
+    /// # Errors
+    /// The same as there.
+    pub async fn open_within(
+        &self,
+        to: NodeId,
+        service: Service,
+        limit: usize,
+    ) -> Result<PeerStream, PeerError> {
+        self.link(to)?.open(service, limit).await
     }
 
     /// Whether the other nodes respond. Does not contain nodes without a connection attempt.

@@ -47,6 +47,18 @@ const INTERFACE_MAX: usize = 15;
 impl EdgeSection {
     fn limits(&self) -> Result<Limits, (&'static str, String)> {
         let mut limits = Limits::default();
+        if let Some(connections) = self.connections {
+            limits = limits.with_connections(connections.get());
+        }
+        for (value, limit) in [
+            (self.connections_per_address, &mut limits.connections_per_address),
+            (self.requests_per_target, &mut limits.requests_per_target),
+            (self.sessions_per_target, &mut limits.sessions_per_target),
+        ] {
+            if let Some(value) = value {
+                *limit = value.get();
+            }
+        }
         for (key, seconds, limit) in [
             ("edge.request_timeout", self.request_timeout, &mut limits.request_timeout),
             ("edge.response_timeout", self.response_timeout, &mut limits.response_timeout),

@@ -2,7 +2,7 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
-    num::NonZeroU16,
+    num::{NonZeroU16, NonZeroUsize},
     path::PathBuf,
     time::Duration,
 };
@@ -98,6 +98,15 @@ pub(super) struct EdgeSection {
     pub(super) http3: Option<bool>,
     /// The HTTPS port for visitors, if [a web server](web-server.md) forwards it. Default: port of `edge.https`.
     pub(super) public_port: Option<NonZeroU16>,
+    /// [Connections of visitors](connections.md#how-many-connections), as far as the open files allow. At the limit, the longest idle
+    /// one is closed. Default: from the memory of the host.
+    pub(super) connections: Option<NonZeroUsize>,
+    /// Those from one client address (IPv6: /64). Default: from `edge.connections`.
+    pub(super) connections_per_address: Option<NonZeroUsize>,
+    /// Requests that wait for the response of one target. Further ones get 503. Default: from `edge.connections`.
+    pub(super) requests_per_target: Option<NonZeroUsize>,
+    /// WebSockets, running responses and slow uploads of one target, in addition to those requests. Default: from `edge.connections`.
+    pub(super) sessions_per_target: Option<NonZeroUsize>,
     /// Seconds that a client can pause within a request, before it gets 408. HTTP/2 requests of unknown length, such as gRPC
     /// streams, use `edge.stream_timeout`.
     pub(super) request_timeout: Option<u32>,
@@ -300,12 +309,13 @@ impl V1 {
             https: Some(config.https.clone()),
             http: Some(config.http.clone()),
             http3: Some(config.http3),
-            public_port: self.edge.public_port,
             request_timeout: seconds(config.edge_limits.request_timeout),
             response_timeout: seconds(config.edge_limits.response_timeout),
             stream_timeout: seconds(config.edge_limits.stream_timeout),
             stalled_per_address: Some(config.edge_limits.stalled_per_address),
             stalled_connections: Some(config.edge_limits.stalled_connections),
+            // The other defaults are not written down, so that they continue to follow the host and `edge.https`.
+            ..self.edge
         };
         self.dns.listen = Some(config.dns.clone());
         self.dns.watch_delegation = Some(config.watch_delegation);

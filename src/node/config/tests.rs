@@ -22,6 +22,25 @@ fn a_name_and_an_address_are_sufficient() {
 }
 
 #[test]
+fn limits_of_the_edge_follow_its_connections_unless_they_are_set() {
+    let limits = |keys: &str| {
+        let limits = parse(&format!("{MINIMAL}[edge]\n{keys}")).ok()?.edge_limits;
+        Some([
+            limits.connections,
+            limits.connections_per_address,
+            limits.requests_per_target,
+            limits.sessions_per_target,
+        ])
+    };
+    assert_eq!(limits("connections = 8192"), Some([8192, 1024, 1024, 6144]));
+    assert_eq!(limits("connections = 32000"), Some([32_000, 4000, 4000, 24_000]));
+    let all =
+        "connections = 9\nconnections_per_address = 8\nrequests_per_target = 7\nsessions_per_target = 6";
+    assert_eq!(limits(all), Some([9, 8, 7, 6]));
+    assert_eq!(limits("connections = 0"), None);
+}
+
+#[test]
 fn timeouts_of_the_edge_are_seconds() {
     let config = parse(&format!("{MINIMAL}[edge]\nresponse_timeout = 7\n")).expect("a configuration");
     assert_eq!(config.edge_limits.response_timeout, Duration::from_secs(7));

@@ -7,6 +7,7 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use pangolin_core::{SiteId, TokenId};
 use pangolin_edge::EdgeBody;
+use pangolin_host::refusals::{Limit, LimitRefusal};
 use tokio_util::io::ReaderStream;
 
 use super::Packages;
@@ -57,6 +58,7 @@ impl Packages {
             .downloads
             .clone()
             .try_acquire_owned()
+            .inspect_err(|_| LimitRefusal::at(Limit::PackageDownloads).value(super::DOWNLOADS_MAX).record())
             .map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, "too many downloads"))?;
         let file =
             self.open(sha256).await.ok_or((StatusCode::NOT_FOUND, "this node does not have the package"))?;

@@ -13,12 +13,14 @@ use futures_util::{
 use pangolin_core::{
     NodeId, SiteId, Timestamp,
     plan::{EdgePlan, RouteTarget},
+    values::feature,
 };
 use pangolin_edge::{
     BoxedDatagrams, DialError, Dialed, Dialer, INTERRUPTION_MAX, SiteLine, Via,
     network::{NetworkDestination, NetworkError},
 };
-use pangolin_peer::{PeerStream, Service};
+use pangolin_host::refusals::{Limit, LimitRefusal};
+use pangolin_peer::{PeerError, PeerStream, Service};
 use pangolin_tunnel::{
     reason::{self, REASON_PORT},
     slow_line,
@@ -49,6 +51,11 @@ const MOVE_TIMEOUT: Duration = Duration::from_millis(1500);
 const MOVE_CHECK: Duration = Duration::from_millis(50);
 /// The end of a control socket can be reported this much later than that of the tunnel.
 const REPORT_DELAY: Duration = Duration::from_millis(500);
+
+/// Most connections that this node relays through one other node. The other streams between them are left for the cluster.
+const RELAYED_MAX: usize = 16_000;
+/// The same while the cluster can have nodes of version 0.7, which close the whole connection at twice as many.
+const RELAYED_MAX_BEFORE_EIGHTH: usize = 2048;
 
 /// Connects to targets for the edge.
 pub struct NodeDialer {
@@ -300,8 +307,14 @@ impl NodeDialer {
         header: &RelayHeader,
     ) -> Result<PeerStream, DialError> {
         let via = Via::Relay(node);
+        let is_upgraded = self.ctx.cluster.effective_state().feature_level() >= feature::EIGHTH;
+        let limit = if is_upgraded { RELAYED_MAX } else { RELAYED_MAX_BEFORE_EIGHTH };
         let open = async {
-            let mut stream = self.ctx.peers.open(node, service).await?;
+            let opened = self.ctx.peers.open_within(node, service, limit).await;
+            if matches!(opened, Err(PeerError::Busy { .. })) {
+                LimitRefusal::at(Limit::RelayedConnections).value(limit).record();
+            }
+            let mut stream = opened?;
             write_header(&mut stream, header).await?;
             anyhow::Ok((read_response(&mut stream).await?, stream))
         };

@@ -7,7 +7,10 @@ use pangolin_edge::{
     BoxedIo, Cause, Datagrams, DialError, Dialed,
     network::{NetworkDestination, NetworkError},
 };
-use pangolin_host::stream::ByteStream as _;
+use pangolin_host::{
+    refusals::{Limit, LimitRefusal, LimitScope},
+    stream::ByteStream as _,
+};
 use pangolin_tunnel::network::{
     self, NETWORK_PORT, NetworkRefusal, NetworkRequest, RESPONSE_TIMEOUT, RefusalKind, read_datagram,
     write_datagram,
@@ -43,7 +46,12 @@ pub(super) async fn open(
     let response = network::open(&mut dialed.io, NetworkRequest { resource, to, is_udp });
     let error = match timeout(RESPONSE_TIMEOUT + TRAVEL_TIMEOUT, response).await {
         Ok(Ok(())) => return Ok(dialed),
-        Ok(Err(refusal)) => refusal_error(refusal),
+        Ok(Err(refusal)) => {
+            if matches!(refusal.kind, RefusalKind::Busy) {
+                LimitRefusal::at(Limit::ConnectorNetworkFlows).scope(LimitScope::Resource(resource)).record();
+            }
+            refusal_error(refusal)
+        }
         Err(_) => NetworkError::Temporary("the connector did not respond in time".into()),
     };
     // After an orderly end, each attempt of a port scan would keep a port of the tunnel for a minute.

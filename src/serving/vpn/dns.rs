@@ -5,7 +5,10 @@ use std::{io, sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use pangolin_core::{model::access::profile_id, plan::vpn::gateway_answer};
 use pangolin_dns::{DeviceQuery, Resolvers, Transport};
-use pangolin_host::connections::ConnectionLimiter;
+use pangolin_host::{
+    connections::ConnectionLimiter,
+    refusals::{Limit, LimitRefusal},
+};
 use pangolin_tunnel::{
     TunnelStream,
     gateway::{Device, DeviceDatagrams, FlowKind, NewFlow, admit_with_reserve},
@@ -101,8 +104,12 @@ impl DeviceDns {
         if private.is_some() && query.is_for_address() {
             return query.reply(private);
         }
-        let _permit =
-            admit_with_reserve(&self.forwarded, device.address, FORWARDED_MAX, DEVICE_FORWARDED_MAX)?;
+        let Some(_permit) =
+            admit_with_reserve(&self.forwarded, device.address, FORWARDED_MAX, DEVICE_FORWARDED_MAX)
+        else {
+            LimitRefusal::at(Limit::VpnQueries).client(device.address).record();
+            return None;
+        };
         query.forward(&self.resolvers, transport, private).await
     }
 }

@@ -8,6 +8,7 @@ use pangolin_edge::{
 };
 use pangolin_host::{
     connections::{ConnectionLimiter, Permit},
+    refusals::{Limit, LimitRefusal},
     stream::ByteStream as _,
 };
 use pangolin_tunnel::gateway::{DeviceDatagrams, FlowKind, admit_with_reserve};
@@ -45,8 +46,12 @@ impl AttemptLimiter {
         let deadline = Instant::now() + TURN_TIMEOUT;
         loop {
             let permit = admit_with_reserve(&self.attempts, device, ATTEMPTS_MAX, DEVICE_ATTEMPTS_MAX);
-            if permit.is_some() || Instant::now() >= deadline {
+            if permit.is_some() {
                 return permit;
+            }
+            if Instant::now() >= deadline {
+                LimitRefusal::at(Limit::NetworkAttempts).client(device).record();
+                return None;
             }
             sleep(TURN_CHECK).await;
         }

@@ -68,6 +68,20 @@ impl Traffic {
             self.stacks.dropped_queries,
         )?;
         page.gauge(
+            "pangolin_edge_connection_limit",
+            "The limit of client connections, from `edge.connections` or from the memory and the open files.",
+            self.edge.connection_limit as f64,
+        )?;
+        page.counters(
+            "pangolin_refusals_total",
+            "Connections, requests and flows that this node has refused at a limit.",
+            &["limit"],
+            pangolin_host::refusals::totals()
+                .into_iter()
+                .map(|(limit, count)| (vec![limit.name()], count))
+                .collect(),
+        )?;
+        page.gauge(
             "pangolin_edge_stalled_connections",
             "Responses and connections whose receiver does not read.",
             self.stalled as f64,
@@ -189,6 +203,11 @@ fn edge(page: &Page, state: &ClusterState, edge: &EdgeCounters) -> Result<(), pr
             "pangolin_edge_refused_connections_total",
             "Client connections that were rejected because of a limit.",
             edge.refused_connections,
+        ),
+        (
+            "pangolin_edge_replaced_connections_total",
+            "Idle client connections that were closed to make room for new ones.",
+            edge.replaced_connections,
         ),
         (
             "pangolin_edge_failed_handshakes_total",

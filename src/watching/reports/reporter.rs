@@ -21,7 +21,10 @@ use pangolin_core::{
     },
     values::{CollectMap, codec, feature},
 };
-use pangolin_host::task;
+use pangolin_host::{
+    refusals::{self, Limit},
+    task,
+};
 use pangolin_peer::{Peers, Service};
 use pangolin_raft::Cluster;
 use pangolin_storage::DiskSpace;
@@ -101,6 +104,8 @@ impl Reporter {
             let failing = failing_targets.borrow_and_update().clone();
             let check_failures =
                 reported_failures(&known, &connector_failures.borrow(), &own_failures.borrow());
+            let reached_limits = refusals::recent();
+            let open_files = reached_limits.iter().find(|reached| reached.name == Limit::OpenFiles.name());
             let report = Report {
                 at: clock::steady(),
                 clock: clock::now(),
@@ -114,7 +119,8 @@ impl Reporter {
                 dropped_probes: dropped_probes.borrow().clone(),
                 dropped_connections: dropped_connections.borrow().clone(),
                 full_connectors: full_connectors.borrow().clone(),
-                reached_file_limit: pangolin_host::descriptors::shortage(),
+                reached_file_limit: open_files.and_then(|reached| reached.value),
+                reached_limits,
                 sockets: sockets.borrow_and_update().clone(),
                 targets: known,
                 stopping: self.stopping.is_cancelled(),

@@ -30,7 +30,7 @@ impl Values {
         let body = tokio::time::timeout(TIMEOUT, receive(body, limit, &ctx.dashboard.large_forms)).await;
         let body = body.map_err(|_| failure(Code::RequestTimeout, "the form did not arrive in time"))?;
         body.map_err(|error| match error {
-            BodyError::Busy(busy) => failure(Code::Behind, busy.to_string()),
+            BodyError::Busy(busy) => crate::api::busy_failure(busy),
             BodyError::TooLarge if limit == REQUEST_BODY_MAX => failure(
                 Code::TooLarge,
                 format!("only administrators can send a form with more than {} KiB", limit >> 10),

@@ -122,7 +122,7 @@ fn guide_of(kind: ProblemKind) -> &'static str {
         ProblemKind::BlockList => "block-lists#if-a-download-fails",
         ProblemKind::BlockedPort => "outside-checks#problems",
         ProblemKind::Blueprint => "blueprints#mistakes",
-        ProblemKind::Capacity => "requirements#open-connections",
+        ProblemKind::Capacity => "problems#limits-that-refuse-visitors",
         ProblemKind::Certificate => "certificates#check-the-state-of-a-certificate",
         ProblemKind::Clock => "nodes#after-a-wrong-date",
         ProblemKind::ClosedPort => "ports#ports-of-other-programs",

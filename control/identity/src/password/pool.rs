@@ -4,6 +4,7 @@
 
 use std::{collections::VecDeque, net::IpAddr, num::NonZero, sync::LazyLock, thread};
 
+use pangolin_host::refusals::{Limit, LimitRefusal};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -85,7 +86,10 @@ impl Pool {
         match state.queues.iter_mut().find(|(known, _)| *known == caller) {
             Some((_, jobs)) if jobs.len() < JOBS_MAX && !is_crowded => jobs.push_back(job),
             None if has_room => state.queues.push_back((caller, VecDeque::from([job]))),
-            _ => return Err(HashError::Busy),
+            _ => {
+                LimitRefusal::at(Limit::PasswordChecks).record();
+                return Err(HashError::Busy);
+            }
         }
         Ok(())
     }

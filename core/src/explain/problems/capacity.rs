@@ -1,39 +1,80 @@
-//! Nodes and connectors that refuse connections because they have reached a limit.
+//! Nodes and connectors that refuse visitors because they have reached a limit.
 
 use std::collections::BTreeMap;
 
 use super::Situation;
 use crate::{
     model::{
+        capacity::{Limit, LimitDescription, LimitScope, RAISE_FILE_LIMIT, ReachedLimit},
         observation::Shortage,
         problems::{ClusterProblem, ProblemKind},
     },
-    state::changes::Record as _,
-    values::{CollectMap, SiteId},
+    state::{ClusterState, changes::Record as _},
+    values::{CollectMap, NodeId, SiteId},
 };
 
-/// What to do about a limit of open files.
-const RAISE_LIMIT: &str = "Raise the hard limit there, with `LimitNOFILE=` in the systemd unit or `ulimits` for a container, and restart it.";
-
 pub(super) fn shortages(situation: &Situation) -> Vec<ClusterProblem> {
+    let mut problems: BTreeMap<String, ClusterProblem> = BTreeMap::new();
+    for (node, report) in situation.reports() {
+        let open_files = report.reached_file_limit.map(|value| ReachedLimit {
+            name: Limit::OpenFiles.name().to_owned(),
+            scope: LimitScope::Node,
+            value: Some(value),
+            client: None,
+        });
+        let reached = report.reached_limits.iter().chain(&open_files);
+        // One problem is enough for a resource, even if several nodes refuse its visitors.
+        for problem in reached.filter_map(|reached| at_node(&situation.state, node, reached)) {
+            problems.entry(problem.id.clone()).or_insert(problem);
+        }
+    }
+    problems.into_values().chain(at_connectors(situation)).collect()
+}
+
+/// Returns the problem of a limit. None if the limit is that of a later version, or if its object was deleted.
+fn at_node(state: &ClusterState, id: NodeId, reached: &ReachedLimit) -> Option<ClusterProblem> {
+    let node = state.nodes().get(&id)?;
+    let limit = Limit::named(&reached.name)?;
+    let LimitDescription { severity, refused, unit, remedy } = limit.description();
+    let resource = match reached.scope {
+        LimitScope::Node => None,
+        LimitScope::Resource(id) => Some(state.resources().get(&id)?),
+        LimitScope::Target(id) => Some(state.resources().get(&state.targets().get(&id)?.resource)?),
+    };
+    let mut summary = format!("{} refuses {refused}", node.spec.name);
+    let mut cause = match reached.value {
+        Some(value) => format!("it has reached its limit of {value} {unit}"),
+        None => format!("it has reached the limit of {unit}"),
+    };
+    if let Some(client) = reached.client {
+        cause += &format!("; the last refused client is {client}");
+    }
+    let (key, subject) = match resource {
+        Some(resource) => {
+            summary += &format!(" for {}", resource.host);
+            (format!("resource:{}:{}", resource.id, limit.name()), resource.subject(state))
+        }
+        None if limit == Limit::OpenFiles => (format!("node:{id}"), node.subject(state)),
+        None => (format!("node:{id}:{}", limit.name()), node.subject(state)),
+    };
+    let problem =
+        ClusterProblem::warning(ProblemKind::Capacity, key, subject, (summary, cause, remedy.to_owned()));
+    Some(ClusterProblem {
+        severity,
+        degrades: resource.iter().map(|resource| resource.id).collect(),
+        ..problem
+    })
+}
+
+fn at_connectors(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
-    let nodes = situation.reports().filter_map(|(id, report)| {
-        let node = state.nodes().get(&id)?;
-        let limit = report.reached_file_limit?;
-        let texts = (
-            format!("{} refuses connections", node.spec.name),
-            format!("it has reached its limit of {limit} open files"),
-            RAISE_LIMIT.to_owned(),
-        );
-        Some(ClusterProblem::warning(ProblemKind::Capacity, format!("node:{id}"), node.subject(state), texts))
-    });
     let sites = full_connectors(situation).into_iter().filter_map(|(id, shortage)| {
         let site = state.sites().get(&id)?;
         let connectors = situation.seen.connectors(id, |node| !situation.responds(node), situation.now);
         let active = connectors.iter().find(|connector| connector.active);
         let host = active.map(|connector| format!(" at {}", connector.address.ip())).unwrap_or_default();
         let (cause, remedy) = match shortage {
-            Shortage::OpenFiles => ("it has reached its limit of open files", RAISE_LIMIT),
+            Shortage::OpenFiles => ("it has reached its limit of open files", RAISE_FILE_LIMIT),
             Shortage::Connections => (
                 "it has the highest possible number of connections",
                 "Move some targets to another site, with its own connector.",
@@ -44,7 +85,7 @@ pub(super) fn shortages(situation: &Situation) -> Vec<ClusterProblem> {
         let texts = (summary, cause.to_owned(), remedy.to_owned());
         Some(ClusterProblem::warning(ProblemKind::Capacity, format!("site:{id}"), site.subject(state), texts))
     });
-    nodes.chain(sites).map(|problem| problem.critical_if(true)).collect()
+    sites.map(|problem| problem.critical_if(true)).collect()
 }
 
 /// Returns what to do about a failing target of a site if a shortage explains the failure.

@@ -119,7 +119,7 @@ kinds! {
     Vpn = "vpn",
     /// A site has spare connectors, but only one of its connectors is connected, or a spare does not allow a network.
     Spare = "spare",
-    /// A node or a connector refuses connections, because it has reached a limit.
+    /// A node or a connector refuses visitors, because it has reached a limit.
     Capacity = "capacity",
     /// A floating address does not work, or could not move.
     Floating = "floating",

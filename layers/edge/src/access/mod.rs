@@ -54,6 +54,7 @@ use crate::{
     body::EdgeBody,
     context::EdgeContext,
     gate::{Gate, OWN_PATHS, PasswordCheck, SessionGuard, SignedInUser, Visit, Visitor},
+    log_rate::log_limited,
     page,
     request::{Refusal, path_of},
     request_body::RequestBody,
@@ -167,7 +168,7 @@ pub(crate) async fn admit(
             AccessOutcome::Respond(banned::response(context, &visitor, info, client, &ban, &access))
         }
         Decision::TooLong => {
-            tracing::info!(request = visitor.request_id, host = host.as_str(), %reason, "request rejected");
+            log_limited!(info, request = visitor.request_id, host = host.as_str(), %reason, "request rejected");
             let text = format!("This address can't be checked: {reason}.");
             AccessOutcome::Respond(page::refusal(StatusCode::URI_TOO_LONG, &text))
         }
@@ -195,7 +196,7 @@ pub(crate) async fn admit(
                 // Most visits begin like this, so it is not worth an info message.
                 tracing::debug!(request, host = host.as_str(), status, %reason, "sign-in required");
             } else {
-                tracing::info!(request, host = host.as_str(), status, %reason, "access refused");
+                log_limited!(info, request, host = host.as_str(), status, %reason, "access refused");
             }
             if refused == Refused::SIGN_IN
                 && has_page

@@ -18,7 +18,7 @@ use pangolin_core::{
     },
     model::traffic::PortKind,
 };
-use pangolin_host::{clock::now, connections::Permit, udp_flows::UdpPermit};
+use pangolin_host::{clock::now, udp_flows::UdpPermit};
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
@@ -26,8 +26,15 @@ use tokio::{
 
 use super::{open::INTERVAL, rule_of, target_watch::TargetWatch};
 use crate::{
-    SessionState, context::EdgeContext, network::FlowFailure, ports::PortPermit, request_log::Trace,
-    snapshot::Port, stages::ban, vpn::VpnClient,
+    SessionState,
+    admission::{ClientPermit, Peer},
+    context::EdgeContext,
+    network::FlowFailure,
+    ports::PortPermit,
+    request_log::Trace,
+    snapshot::Port,
+    stages::ban,
+    vpn::VpnClient,
 };
 
 /// Without any change, flows are checked at multiples of this time, for rules about times and for the grace time.
@@ -178,11 +185,12 @@ impl PortClient {
     }
 
     /// Also counts a connection for the limits of the whole edge.
-    pub(crate) fn with_permit(self, context: &EdgeContext, source: IpAddr) -> Option<(Self, Permit)> {
-        let Some(permit) = context.limiter.admit(source) else {
+    pub(crate) fn with_permit(self, context: &EdgeContext, source: IpAddr) -> Option<(Self, ClientPermit)> {
+        let Some(permit) = context.admission.admit(Peer::Client(source)) else {
             self.trace.refused(TOO_MANY, None);
             return None;
         };
+        permit.begin_session();
         Some((self, permit))
     }
 

@@ -1,14 +1,9 @@
 //! Serves one HTTP/3 connection: its handshake, its requests, and its end.
 
-use std::{
-    future::poll_fn,
-    net::IpAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{future::poll_fn, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use pangolin_host::{connections::Permit, stream::BufferBudget};
+use pangolin_host::stream::BufferBudget;
 use parking_lot::Mutex;
 use quinn::Incoming;
 use rustls::pki_types::CertificateDer;
@@ -26,6 +21,7 @@ use super::{
 };
 use crate::{
     accept::admit_client,
+    admission::ClientPermit,
     body::RunningRequest,
     client_connection::{Accepted, ClientConnection, TlsSession},
     connection::{Activity, LINGER, TimeoutStatus},
@@ -47,7 +43,7 @@ type Server = h3::server::Connection<Streams, Bytes>;
 
 /// What a client occupies during its handshake.
 pub(super) enum Admission {
-    Validated(Permit),
+    Validated(ClientPermit),
     /// The address might be forged.
     Unvalidated(OwnedSemaphorePermit),
 }
@@ -119,7 +115,7 @@ async fn open(
     let chain = quic.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
     let chain = chain.as_deref().map(Vec::as_slice);
     let tls = TlsSession { name: handshake.name(), was_asked: handshake.asks(), chain };
-    let activity = Arc::new(Activity::new(Instant::now()));
+    let activity = Arc::clone(permit.activity());
     let regulator = Regulator::new(context, Protocol::Http3, permit.source());
     let connection = Connection {
         context: Arc::clone(context),

@@ -12,7 +12,7 @@ use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use pangolin_core::model::record::Method;
 
-use super::{Claim, RunningGuard, SharedConnection, TargetPool};
+use super::{Claim, RunningGuard, SharedConnection, TargetPool, places::Usage};
 use crate::{
     counters::bump,
     dial::BoxedIo,
@@ -117,7 +117,8 @@ impl Lease {
                     return Err(SendError::Broken { reason, unsent: Some(body) });
                 }
                 connection.begin(&head, body, &self.upstream);
-                connection.response(head.method).await.map_err(|error| match error {
+                let response = connection.response(head.method).await;
+                response.inspect(|_| self.upstream.place.set(Usage::Session)).map_err(|error| match error {
                     ExchangeError::RequestBody | ExchangeError::Revoked => SendError::RequestBody,
                     // On a used connection, the bytes might belong to the previous response.
                     ExchangeError::Invalid(error) if !self.reused && error != InvalidResponse::Protocol => {

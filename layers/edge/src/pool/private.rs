@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{
-    AcquireError, Lease, OPEN_MAX, TargetPool, failed,
+    AcquireError, Lease, TargetPool, end_request, failed,
     lease::{AfterResponse, Sender},
 };
 use crate::{
@@ -26,7 +26,7 @@ use crate::{
 
 /// Maximum number of idle private connections to one target, so that they leave room for other requests. The one that
 /// has been idle longest is closed, and its client authenticates again.
-const IDLE_MAX: usize = OPEN_MAX / 2;
+const IDLE_MAX: usize = 512;
 /// How long to wait until a connection has finished its previous request. It is long because no other connection can
 /// replace it.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -106,6 +106,12 @@ impl PrivateConnections {
         self.0.lock().retain(IdleConnection::is_usable);
     }
 
+    /// Closes the connection that has been idle longest. Returns false if there is none.
+    pub(super) fn close_oldest(&self) -> bool {
+        let mut all = self.0.lock();
+        (!all.is_empty()).then(|| all.remove(0)).is_some()
+    }
+
     pub(super) fn clear(&self) {
         self.0.lock().clear();
     }
@@ -171,7 +177,7 @@ impl TargetPool {
         sender: Sender,
         upstream: Arc<UpstreamConnection>,
     ) {
-        *upstream.active_request.lock() = None;
+        end_request(&upstream);
         // The owner must outlive the lock below, because dropping it takes the same lock.
         let Some(owner) = claim.owner.upgrade().filter(|_| !self.closed.load(Relaxed)) else { return };
         owner.remember(self);

@@ -25,7 +25,11 @@ use std::{
 
 use foreign::ForeignPorts;
 use pangolin_core::{model::traffic::PortKind, plan::EdgePlan};
-use pangolin_host::{connections::Permit, udp_flows::UdpPermit};
+use pangolin_host::{
+    connections::Permit,
+    refusals::{Limit, LimitRefusal, LimitScope},
+    udp_flows::UdpPermit,
+};
 use parking_lot::Mutex;
 pub(crate) use prefixed::PrefixedStream;
 pub(crate) use proxy_header::encode as encode_proxy_header;
@@ -44,16 +48,30 @@ pub(crate) enum PortPermit {
 }
 
 impl Port {
-    /// Returns a permit for a client if the limits allow it. A UDP flow can replace an idle one.
+    /// Returns a permit for a client if the limits allow it, or records the refusal. A UDP flow can replace an idle one.
     pub(crate) fn permit(&self, client: IpAddr) -> Option<PortPermit> {
         let limit = |limit: u32| usize::try_from(limit).unwrap_or(usize::MAX);
         let total = limit(self.rules.connections);
         let per_source = limit(self.rules.per_source);
-        if matches!(self.kind, PortKind::Udp(_)) {
-            return self.state.udp_limiter.admit(client, total, per_source).map(PortPermit::Udp);
+        let is_udp = matches!(self.kind, PortKind::Udp(_));
+        let permit = if is_udp {
+            self.state.udp_limiter.admit(client, total, per_source).map(PortPermit::Udp)
+        } else {
+            let permit = self.state.limiter.admit_within(client, total, per_source);
+            permit.map(|permit| PortPermit::Connection { _permit: permit })
+        };
+        if permit.is_none() {
+            let open = if is_udp { self.state.udp_limiter.open() } else { self.state.limiter.open() };
+            let refusal = if self.in_network.is_some() {
+                LimitRefusal::at(Limit::NetworkFlows).client(client)
+            } else if open >= total {
+                LimitRefusal::at(Limit::PortConnections).value(total)
+            } else {
+                LimitRefusal::at(Limit::PortConnectionsPerSource).value(per_source).client(client)
+            };
+            refusal.scope(LimitScope::Resource(self.route.resource)).record();
         }
-        let permit = self.state.limiter.admit_within(client, total, per_source)?;
-        Some(PortPermit::Connection { _permit: permit })
+        permit
     }
 
     /// How long a connection can be idle.

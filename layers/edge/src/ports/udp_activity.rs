@@ -3,12 +3,15 @@
 use std::{collections::HashMap, future::pending, sync::Arc, time::Duration};
 
 use pangolin_core::{NodeId, model::traffic::PortKind};
-use pangolin_host::udp_flows::{UdpLimiter, UdpPermit};
+use pangolin_host::{
+    refusals::{Limit, LimitRefusal},
+    udp_flows::{UdpLimiter, UdpPermit},
+};
 use parking_lot::Mutex;
 
 use crate::{access::port::PortClient, context::EdgeContext, dial::Via};
 
-/// Most UDP flows that this node relays through one other node. Each needs a stream, and a quarter of those is left for TCP.
+/// Most UDP flows that this node relays through one other node. Each needs a stream, and must leave some for TCP.
 const RELAYED_MAX: usize = 1536;
 /// A flow to port 53 ends after this time if all its queries are answered. Most resolvers use a new port for each query.
 const LOOKUP_IDLE: Duration = Duration::from_secs(2);
@@ -55,6 +58,7 @@ impl<'a> UdpActivity<'a> {
             let limiter = Arc::clone(context.relayed_flows.0.lock().entry(node).or_default());
             relay = limiter.admit(client.proven.ip(), RELAYED_MAX, RELAYED_MAX);
             if relay.is_none() {
+                LimitRefusal::at(Limit::RelayedFlows).value(RELAYED_MAX).record();
                 client.trace.failed(&format!("too many UDP flows are relayed through node {node}"));
                 return None;
             }

@@ -53,6 +53,12 @@ pub(super) fn find(
         return Break(page.into());
     }
     let Some(trace) = exchange.trace.clone() else { return Continue(Destination::ControlHost) };
+    if !exchange.connection.permit.admit_to_application() {
+        exchange.connection.activity.retire();
+        // A browser that has reused its connection to the dashboard tries a new one. The visitors of Traefik can't.
+        let page = if exchange.connection.origin == Origin::Traefik { page::BUSY } else { page::MISDIRECTED };
+        return Break(page.into());
+    }
     let Some(route) = route else { return Break(page::NOT_PUBLISHED.into()) };
     exchange.route = Some(Arc::clone(route));
     Continue(Destination::Application(Application {

@@ -10,7 +10,9 @@ use crate::{
     bans::BanStatus,
     body::EdgeBody,
     client_connection::ClientConnection,
-    headers, logo, page, plain,
+    headers,
+    log_rate::log_limited,
+    logo, page, plain,
     request::host_of,
     request_body::RequestBody,
     snapshot::Snapshot,
@@ -27,7 +29,7 @@ pub(super) fn begin<'a>(
     let host = match host_of(request, context.limits.header_count) {
         Ok(host) => host,
         Err(refusal) => {
-            tracing::info!(request = id.to_str().unwrap_or_default(), %refusal, "request rejected");
+            log_limited!(info, request = id.to_str().unwrap_or_default(), %refusal, "request rejected");
             let response = page::refusal(refusal.status(), &refusal.to_string());
             return Break(context.finish_response(response, request.method(), &id));
         }

@@ -8,7 +8,7 @@ use super::{
     exchange::{Admission, End, Exchange},
     target::TargetResponse,
 };
-use crate::{access, body::EdgeBody, page::FailedRequest, robots, snapshot::Route};
+use crate::{access, body::EdgeBody, log_rate::log_limited, page::FailedRequest, robots, snapshot::Route};
 
 pub(super) fn build(exchange: &Exchange<'_>, result: ControlFlow<End, TargetResponse>) -> Response<EdgeBody> {
     let route = exchange.route.as_deref();
@@ -57,12 +57,12 @@ fn error_page(exchange: &Exchange<'_>, FailedRequest { page, reason }: &FailedRe
     let request = exchange.id.to_str().unwrap_or_default();
     let status = page.status.as_u16();
     if page.status.is_server_error() {
-        tracing::warn!(request, host = exchange.host.name, status, reason, "request failed");
+        log_limited!(warn, request, host = exchange.host.name, status, reason, "request failed");
         if let Some(trace) = &exchange.trace {
             trace.failed(reason);
         }
     } else {
-        tracing::info!(request, host = exchange.host.name, status, reason, "request rejected");
+        log_limited!(info, request, host = exchange.host.name, status, reason, "request rejected");
         if let Some(trace) = &exchange.trace {
             trace.refused(reason, None);
         }

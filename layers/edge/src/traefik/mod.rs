@@ -13,10 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{HostName, model::traffic::ProxyProtocol, values::error_text::error_text};
-use pangolin_host::{
-    connections::Permit,
-    stream::{CarryLimits, KernelStream, carry},
-};
+use pangolin_host::stream::{CarryLimits, KernelStream, carry};
 use pangolin_peer::keys::{AuthorityKey, IssuedCertificate};
 pub use requests::{MIDDLEWARES_FIELD, PLAIN_HTTP, middlewares_value};
 pub(crate) use requests::{Origin, check_request, forwarded_client, is_plain_http};
@@ -27,6 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::{
     accept,
     access::device::AnyCertificate,
+    admission::ClientPermit,
     certificates::parse_key_pair,
     client_address,
     context::EdgeContext,
@@ -130,7 +128,12 @@ impl Traefik {
 }
 
 /// Serves one connection to the listener for Traefik.
-pub(crate) async fn serve(context: Arc<EdgeContext>, stream: TcpStream, peer: SocketAddr, permit: Permit) {
+pub(crate) async fn serve(
+    context: Arc<EdgeContext>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    permit: ClientPermit,
+) {
     let Some(traefik) = &context.traefik else { return };
     let accepting = timeout(context.limits.handshake_timeout, Box::pin(traefik.accept(stream)));
     let Ok(Some((stream, client))) = accepting.await else {
@@ -145,7 +148,7 @@ pub(crate) async fn serve(context: Arc<EdgeContext>, stream: TcpStream, peer: So
         }
         (true, Some(client)) => {
             drop(permit);
-            if let Some(permit) = accept::admit_client(&context, client.ip()) {
+            if let Some(permit) = accept::admit_https(&context, accept::peer_at(&context, client.ip())) {
                 Box::pin(service::serve_transport(context, Transport::Traefik(stream), client, permit)).await;
             }
         }

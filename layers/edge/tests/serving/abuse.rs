@@ -224,15 +224,3 @@ async fn random_bytes_on_both_ports_do_no_harm() {
     assert_eq!(lab.get(CONTROL, "/").await.status, 200);
     wait_until("all connections are closed", || lab.edge.counters().active_connections <= 1).await;
 }
-
-#[tokio::test]
-async fn clients_above_the_limits_are_rejected_until_others_disconnect() {
-    let lab = Lab::with(Limits { connections_per_address: 2, ..Limits::default() });
-    let one = connect(lab.https, CONTROL, &[]).await.expect("a handshake");
-    let _two = connect(lab.https, CONTROL, &[]).await.expect("a handshake");
-    assert!(connect(lab.https, CONTROL, &[]).await.is_err());
-    assert_eq!(lab.edge.counters().refused_connections, 1);
-    drop(one);
-    wait_until("the connection is closed", || lab.edge.counters().active_connections == 1).await;
-    connect(lab.https, CONTROL, &[]).await.expect("a handshake");
-}

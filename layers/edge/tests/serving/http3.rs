@@ -128,7 +128,9 @@ async fn each_side_learns_that_the_other_has_ended_a_request() {
 
 #[tokio::test]
 async fn only_completed_handshakes_count_for_the_limit_of_connections() {
-    let (lab, _target, _first) = lab(Limits { connections_per_address: 2, ..Limits::default() }).await;
+    let (lab, _target, mut first) = lab(Limits { connections_per_address: 2, ..Limits::default() }).await;
+    // An idle connection would make room.
+    let _first_request = echo(&mut first, &[]).await;
     // These clients never get a response, as if their address were forged.
     let relay = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
     let at = relay.local_addr().expect("an address");
@@ -148,7 +150,7 @@ async fn only_completed_handshakes_count_for_the_limit_of_connections() {
     })
     .await;
     let mut second = lab.http3(HOST).await.expect("a handshake");
-    assert_eq!(second.get("/").await.status, 200);
+    let _second_request = echo(&mut second, &[]).await;
     assert_eq!(lab.edge.counters().active_connections, 2);
     if let Some(third) = lab.http3(HOST).await {
         assert_ne!(in_time(third.quic.closed()).await, quinn::ConnectionError::TimedOut);

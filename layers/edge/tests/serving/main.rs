@@ -3,6 +3,7 @@
 mod abuse;
 mod access;
 mod balancing;
+mod capacity;
 mod compression;
 mod connection_auth;
 mod devices;

@@ -17,6 +17,7 @@ use pangolin_core::{
         record::Digest,
     },
 };
+use pangolin_host::refusals::{Limit, LimitRefusal};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
@@ -249,6 +250,7 @@ impl AttachedSockets {
             }
         }
         if sockets.entries.len() >= SOCKETS_MAX {
+            LimitRefusal::at(Limit::ControlSockets).value(SOCKETS_MAX).record();
             return Err(NotAdmitted::Full);
         }
         sockets.last += 1;

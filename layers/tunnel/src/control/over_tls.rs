@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use pangolin_core::SiteId;
+use pangolin_host::refusals::{Limit, LimitRefusal};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -54,10 +55,12 @@ impl DatagramSlots {
     /// Returns a free slot; none if the limit is reached.
     pub(super) fn acquire(&self, site: SiteId) -> Option<DatagramSlot> {
         let mut sites = self.0.lock();
-        (sites.len() < DATAGRAM_SLOTS_MAX).then(|| {
-            sites.push(site);
-            DatagramSlot(self.clone(), site)
-        })
+        if sites.len() >= DATAGRAM_SLOTS_MAX {
+            LimitRefusal::at(Limit::TlsTunnels).value(DATAGRAM_SLOTS_MAX).record();
+            return None;
+        }
+        sites.push(site);
+        Some(DatagramSlot(self.clone(), site))
     }
 
     /// Returns whether a site has a slot.

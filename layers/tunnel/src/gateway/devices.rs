@@ -18,6 +18,7 @@ use pangolin_core::{
 use pangolin_host::{
     clock,
     connections::{ConnectionLimiter, Permit},
+    refusals::{Limit, LimitRefusal},
     task,
     udp_flows::UdpLimiter,
 };
@@ -94,7 +95,23 @@ impl Device {
     pub fn admit_query(&self) -> bool {
         let is_admitted = self.queries.admit(QUERY_RATE);
         counters::DROPPED_QUERIES.fetch_add((!is_admitted).into(), Relaxed);
+        if !is_admitted {
+            LimitRefusal::at(Limit::VpnQueries).client(self.address).record();
+        }
         is_admitted
+    }
+
+    /// Returns the permit of a new flow if it is within the `rate` and `admit` has room. Otherwise, records the refusal.
+    fn admit_flow<P>(&self, rate: &TokenBucket, admit: impl FnOnce() -> Option<P>) -> Option<P> {
+        if !rate.admit(FLOW_RATE) {
+            LimitRefusal::at(Limit::VpnFlowRate).value(FLOW_RATE).client(self.address).record();
+            return None;
+        }
+        let permit = admit();
+        if permit.is_none() {
+            LimitRefusal::at(Limit::VpnFlows).client(self.address).record();
+        }
+        permit
     }
 
     pub(super) fn last_used(&self) -> Option<Timestamp> {
@@ -221,10 +238,8 @@ impl Devices {
 
     /// Passes a connection on. Above the limits, it is dropped, and the device tries again.
     fn offer_connection(&self, device: &Arc<Device>, request: ConnectionRequest) {
-        if device.connections.admit(FLOW_RATE)
-            && let Some(permit) =
-                admit_with_reserve(&self.0.limiter, device.address, FLOWS_MAX, DEVICE_FLOWS_MAX)
-        {
+        let admit = || admit_with_reserve(&self.0.limiter, device.address, FLOWS_MAX, DEVICE_FLOWS_MAX);
+        if let Some(permit) = device.admit_flow(&device.connections, admit) {
             let key = request.segment.key;
             self.offer(device, key, FlowKind::Tcp(NewConnection { request, permit }));
         }
@@ -233,9 +248,8 @@ impl Devices {
     /// Does the same for a UDP flow, which can replace an idle one.
     fn offer_datagrams(&self, device: &Arc<Device>, key: FlowKey, flow: UdpFlow) {
         let admit = |total, per_device| self.0.udp_limiter.admit(device.address.into(), total, per_device);
-        if device.udp_flows.admit(FLOW_RATE)
-            && let Some(permit) = with_reserve(UDP_FLOWS_MAX, DEVICE_UDP_FLOWS_MAX, admit)
-        {
+        let admit = || with_reserve(UDP_FLOWS_MAX, DEVICE_UDP_FLOWS_MAX, admit);
+        if let Some(permit) = device.admit_flow(&device.udp_flows, admit) {
             self.offer(device, key, FlowKind::Udp(DeviceDatagrams { flow, permit }));
         }
     }

@@ -8,7 +8,11 @@ use std::{
 };
 
 use pangolin_core::SiteId;
-use pangolin_host::{descriptors, stream::KernelStream};
+use pangolin_host::{
+    descriptors,
+    refusals::{Limit, LimitRefusal},
+    stream::KernelStream,
+};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{
     net::{TcpSocket, UdpSocket},
@@ -264,7 +268,10 @@ fn dial_error(site: SiteId, port: u16, source: io::Error) -> DialError {
             DialError::Refused { site, port }
         }
         io::ErrorKind::TimedOut => DialError::TimedOut { site, port },
-        io::ErrorKind::WouldBlock | io::ErrorKind::AddrNotAvailable => DialError::Exhausted,
+        io::ErrorKind::WouldBlock | io::ErrorKind::AddrNotAvailable => {
+            LimitRefusal::at(Limit::TunnelFlows).record();
+            DialError::Exhausted
+        }
         io::ErrorKind::NotConnected => DialError::Closed,
         _ => DialError::Io { site, port, source },
     }

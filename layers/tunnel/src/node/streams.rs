@@ -9,6 +9,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{SiteId, Slug, model::record::TunnelKey};
+use pangolin_host::refusals::{Limit, LimitRefusal};
 use pangolin_http::BoundConnection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_tungstenite::{WebSocketStream, tungstenite::protocol};
@@ -143,7 +144,13 @@ impl TunnelLayer {
             None if streams.ready.iter().any(|ready| ready.id.is_some()) => {
                 vec![acquire(&streams.resume_slots)?]
             }
-            None => return None,
+            None => {
+                // The slots of the site itself are free again when its broken connections have ended.
+                if streams.slots.available_permits() > 0 {
+                    LimitRefusal::at(Limit::StreamConnections).record();
+                }
+                return None;
+            }
         };
         Some(StreamSlot {
             layer: self.clone(),
@@ -213,6 +220,9 @@ impl StreamSlot {
         let flows = greeting.map_or(CarriedFlows::All, |greeting| greeting.flows);
         let used = NODE_CONNECTIONS_MAX - self.layer.0.stream_slots.available_permits();
         if self.is_only_for_resuming || (flows == CarriedFlows::Requests && used > REQUEST_CONNECTIONS_MAX) {
+            if used > REQUEST_CONNECTIONS_MAX {
+                LimitRefusal::at(Limit::StreamConnections).record();
+            }
             return Err(StreamError::TooMany);
         }
         let connection = Connection::new(Role::Node, can_resume, Arc::clone(&self.counters));

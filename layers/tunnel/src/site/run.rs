@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use pangolin_core::{NodeId, model::observation::Reachability};
-use pangolin_host::{clock, descriptors::SHORTAGE_LIFETIME};
+use pangolin_host::{clock, refusals::REFUSAL_LIFETIME};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
@@ -442,8 +442,9 @@ impl SiteTask {
         }
         let now = Instant::now();
         let sequence = self.round_trips.lock().record_probe(now);
-        let shortage = self.last_shortage.lock().filter(|(_, at)| at.elapsed() < SHORTAGE_LIFETIME);
-        let mut request = Probe::Request(sequence).encode_with(shortage.map(|(shortage, _)| shortage));
+        let shortage = self.last_shortage.lock().filter(|(_, at)| at.elapsed() < REFUSAL_LIFETIME);
+        let shortage = shortage.map(|(shortage, _)| shortage).or_else(crate::site_udp_limit::shortage);
+        let mut request = Probe::Request(sequence).encode_with(shortage);
         let round_trip = self.liveness.round_trip(node.node);
         if !round_trip.is_zero() {
             probe::write_round_trip(&mut request, round_trip);

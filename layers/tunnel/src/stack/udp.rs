@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_host::{descriptors, udp_flows::UdpPermit};
+use pangolin_host::udp_flows::UdpPermit;
 
 use super::{Accepted, MAX_UDP_SESSIONS, Stack, UDP_IDLE};
 use crate::{
@@ -62,19 +62,18 @@ impl Stack {
 
     /// Creates a session; none if too many are in use, or it exists already.
     pub(super) fn udp_session(&self, key: FlowKey, opener: Side) -> Option<UdpFlow> {
-        let limit = if opener == Side::Remote && !self.is_gateway() {
-            let sockets = usize::try_from(descriptors::usable() / DESCRIPTOR_PARTS).unwrap_or(usize::MAX);
-            sockets.min(MAX_UDP_SESSIONS)
-        } else {
-            MAX_UDP_SESSIONS
-        };
         let (inbound, queue) = datagram::queue(QUEUE);
         let last_used = Arc::new(AtomicU64::new(self.millis(Instant::now())));
         let mut sessions = self.0.udp.lock();
         if self.0.closed.is_cancelled() || sessions.contains_key(&key) {
             return None;
         }
-        let permit = self.0.udp_limiter.admit((*key.remote.ip()).into(), limit, limit)?;
+        let remote = (*key.remote.ip()).into();
+        let permit = if opener == Side::Remote && !self.is_gateway() {
+            crate::site_udp_limit::admit(&self.0.udp_limiter, remote, DESCRIPTOR_PARTS)?
+        } else {
+            self.0.udp_limiter.admit(remote, MAX_UDP_SESSIONS, MAX_UDP_SESSIONS)?
+        };
         sessions.insert(key, Session { inbound, last_used: last_used.clone() });
         Some(UdpFlow { key, stack: self.clone(), queue, last_used, opener, permit })
     }

@@ -34,7 +34,7 @@ use crate::{
 
 /// Most streams from one node to another. yamux closes the connection when its own limit is reached, so that limit is
 /// twice as high.
-const STREAMS_MAX: usize = 2048;
+pub(crate) const STREAMS_MAX: usize = 16_384;
 const STREAMS_YAMUX: usize = 2 * STREAMS_MAX;
 
 /// The first window of each stream, which yamux does not let us change, in bytes.
@@ -71,19 +71,22 @@ impl BulkClient {
         (Self { node, open, slots: Arc::new(Semaphore::new(STREAMS_MAX)) }, requests)
     }
 
-    /// Opens a byte stream.
-    pub(crate) async fn open(&self, service: Service) -> Result<PeerStream, PeerError> {
+    /// Opens a byte stream, unless `limit` streams are open.
+    pub(crate) async fn open(&self, service: Service, limit: usize) -> Result<PeerStream, PeerError> {
+        if STREAMS_MAX - self.slots.available_permits() >= limit {
+            return Err(self.busy());
+        }
         self.open_for(service, STREAM).await
+    }
+
+    fn busy(&self) -> PeerError {
+        PeerError::Busy { node: self.node, limit: "open streams" }
     }
 
     async fn open_for(&self, service: Service, purpose: u8) -> Result<PeerStream, PeerError> {
         let node = self.node;
         let broken = || PeerError::Unreachable { node, reason: "the connection broke".to_owned() };
-        let slot = self
-            .slots
-            .clone()
-            .try_acquire_owned()
-            .map_err(|_| PeerError::Busy { node, limit: "2048 open streams" })?;
+        let slot = self.slots.clone().try_acquire_owned().map_err(|_| self.busy())?;
         let (reply, opened) = oneshot::channel();
         self.open.send(reply).await.map_err(|_| broken())?;
         let stream = opened.await.map_err(|_| broken())?;

@@ -124,8 +124,7 @@ async fn plan_or_apply(submission: Arc<Submission>) -> Result<Done, Failure> {
         }
     };
     let text = values["text"].as_str().unwrap_or_default().to_owned();
-    let slot =
-        ctx.dashboard.parsers.acquire().await.map_err(|busy| failure(Code::Behind, busy.to_string()))?;
+    let slot = ctx.dashboard.parsers.acquire().await.map_err(crate::api::busy_failure)?;
     let found = task::spawn_blocking(move || {
         let _slot = slot;
         read(&text)

@@ -7,6 +7,7 @@ use std::{
 };
 
 use pangolin_core::{ResourceId, UserId};
+use pangolin_host::refusals::{Limit, LimitRefusal, LimitScope};
 use parking_lot::Mutex;
 
 use super::error::{ErrorCode, OAuthError};
@@ -40,6 +41,10 @@ impl WriteRates {
             [(Some(user), USER_WRITES_MAX, "a user"), (None, CLIENT_WRITES_MAX, "an application")]
         {
             if window.counts.get(&(resource, who)).is_some_and(|count| *count >= limit) {
+                LimitRefusal::at(Limit::TokenRequests)
+                    .value(limit)
+                    .scope(LimitScope::Resource(resource))
+                    .record();
                 let text =
                     format!("too many requests for tokens: the limit for {name} is {limit} in a minute");
                 return Err(ErrorCode::TooManyRequests(left).because(text));

@@ -13,16 +13,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use pangolin_host::{
-    descriptors,
-    udp_flows::{UdpLimiter, UdpPermit},
-};
+use pangolin_host::udp_flows::{UdpLimiter, UdpPermit};
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 
 use crate::{
     datagram::{self, QueueReceiver, QueueSender},
-    stack::{MAX_UDP_SESSIONS, UDP_IDLE},
+    site_udp_limit,
+    stack::UDP_IDLE,
 };
 
 /// Number of datagrams that can wait to be read. Others are dropped.
@@ -70,9 +68,7 @@ impl Sessions {
             session.inbound.push(Bytes::copy_from_slice(payload));
             return None;
         }
-        let sockets = usize::try_from(descriptors::usable() / DESCRIPTOR_PARTS).unwrap_or(usize::MAX);
-        let limit = sockets.min(MAX_UDP_SESSIONS);
-        let permit = self.limiter.admit(from.ip(), limit, limit)?;
+        let permit = site_udp_limit::admit(&self.limiter, from.ip(), DESCRIPTOR_PARTS)?;
         let (inbound, queue) = datagram::queue(QUEUE);
         let last_used = Arc::new(AtomicU64::new(now));
         inbound.push(Bytes::copy_from_slice(payload));
