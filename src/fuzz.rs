@@ -18,7 +18,7 @@ use crate::{
     },
     node::{config::Config, state_dir::StateDir},
     serving::{
-        connectors::endpoints,
+        connectors::{endpoints, stops},
         reconcile::keyring,
         relay::{datagrams, protocol, published_services},
     },
@@ -118,6 +118,7 @@ pub fn state_files(bytes: &[u8], dir: &Path) -> std::io::Result<()> {
 pub fn between_nodes(bytes: &[u8]) {
     reports::fuzz(bytes);
     protocol::fuzz(bytes);
+    stops::fuzz(bytes);
     datagrams::fuzz(bytes);
     requests::fuzz(bytes);
     history::fuzz(bytes);

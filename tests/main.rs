@@ -15,6 +15,7 @@ mod cases;
 mod changed_targets;
 mod comparison;
 mod connection_limits;
+mod connector_restarts;
 mod copies;
 mod datagrams;
 mod deadlines;

@@ -40,7 +40,7 @@ use crate::{
         block_lists::BlockListTask,
         connectors::{
             addresses::ConnectorAddresses, control::ConnectorBackend, endpoints::EndpointsFile,
-            moves::TunnelMoves, site_networks::SiteNetworks, writer::ConnectorWriter,
+            moves::TunnelMoves, site_networks::SiteNetworks, stops::ConnectorStops, writer::ConnectorWriter,
         },
         crowdsec::CrowdSecTask,
         floating::FloatingTask,
@@ -92,7 +92,8 @@ pub(super) async fn start_layers(
     let OpenedDns { dns, dns_task, locations } = open_dns(core, &keyring, tasks).await?;
     let (tunnel_plan, tunnel_plans) = watch::channel(Arc::default());
     let edge_plan = Arc::new(ArcSwap::default());
-    let control = control_service(core, &keyring, &tunnel, tunnel_plans.clone());
+    let stops = ConnectorStops::new(core.ctx.for_visitors());
+    let control = control_service(core, &keyring, &tunnel, tunnel_plans.clone(), stops.clone());
     let direct = direct_dialer(core, &tunnel, &edge_plan);
     let gate = start_gate(core, &keyring, &dns, tasks)?;
     let files = ServedFiles { packages: core.backend.packages.clone(), manual };
@@ -107,6 +108,7 @@ pub(super) async fn start_layers(
         interruptions: Default::default(),
         changed_ports: changed_ports.clone(),
         served: core.backend.served.clone(),
+        stops: stops.clone(),
     };
     let icons = Arc::clone(&host.icons);
     let (edge, edge_task) = edge.start(Arc::new(dialer), Arc::new(host), gate.clone());
@@ -114,7 +116,7 @@ pub(super) async fn start_layers(
     let results = CheckResults::default();
     let parts =
         LayerParts { core, keyring, tunnel, dns, edge, control, direct, edge_plan, tunnel_plans, results };
-    parts.connect_edge(gate, tasks);
+    parts.connect_edge(gate, stops, tasks);
 
     // Visitors are accepted after the first plan has been applied and the reports of the other nodes have arrived.
     let mut reached = parts.apply_plans(tunnel_plan, changed_ports, tasks);
@@ -194,12 +196,14 @@ fn control_service(
     keyring: &Keys,
     tunnel: &TunnelLayer,
     plan: watch::Receiver<Arc<TunnelPlan>>,
+    stops: ConnectorStops,
 ) -> Arc<ControlService> {
     let connectors = ConnectorBackend {
         ctx: core.ctx.for_visitors(),
         writer: ConnectorWriter::new(core.ctx.clone()),
         plan,
         tunnel: tunnel.clone(),
+        stops,
     };
     // `LiveUpdates` replaces this key later.
     let token_key = keyring.now().derive_one(SESSION_TOKENS);
@@ -287,7 +291,7 @@ struct LayerParts<'a> {
 
 impl LayerParts<'_> {
     /// Connects the edge to the API, the bus, the request log and the relays of other nodes.
-    fn connect_edge(&self, gate: Arc<NodeGate>, tasks: &mut Tasks) {
+    fn connect_edge(&self, gate: Arc<NodeGate>, stops: ConnectorStops, tasks: &mut Tasks) {
         let Core { config, ctx, backend, stopping, .. } = self.core;
         let edge = &self.edge;
         edge.keep_foreign_ports_in(config.state_dir.join("foreign-ports.json"));
@@ -313,7 +317,8 @@ impl LayerParts<'_> {
             tasks.spawn_traffic("crowdsec", crowdsec.run(tasks.shutdown()));
         }
         backend.targets.serve(edge.clone(), self.results.clone());
-        let relay = RelayHandler { direct: self.direct.clone(), cluster: ctx.cluster.effective() };
+        tasks.spawn_traffic("connector stops", stops.clone().run(edge.clone(), tasks.shutdown()));
+        let relay = RelayHandler { direct: self.direct.clone(), cluster: ctx.cluster.effective(), stops };
         ctx.peers.serve(Service::Relay, Arc::new(relay));
         let relay = DatagramRelayHandler { direct: self.direct.clone(), ctx: ctx.for_visitors() };
         ctx.peers.serve(Service::Datagrams, Arc::new(relay));

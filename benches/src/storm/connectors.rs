@@ -14,7 +14,6 @@ use pangolin_connector::{
 use pangolin_tunnel::{DEFAULT_MTU, SecretKey, site::SiteBackend};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 /// Time between the starts of two connectors. The start is not part of the measurement.
 const START_INTERVAL: Duration = Duration::from_millis(5);
@@ -75,7 +74,7 @@ pub(crate) fn run(options: &ConnectorsOptions) -> Result<()> {
                 blueprints: pangolin_connector::blueprints::Sources::default(),
                 allowed_networks: Vec::new(),
             };
-            connectors.spawn(pangolin_connector::run(connector, CancellationToken::new()));
+            connectors.spawn(pangolin_connector::run(connector, pangolin_connector::Shutdown::default()));
             tokio::time::sleep(START_INTERVAL).await;
         }
         connectors.join_next().await.context("there are no sites")???;

@@ -38,6 +38,7 @@ use crate::{
     inquiries, line, now,
     sign_in::{SignedIn, Socket},
     status::{ClockOffset, ConnectorStatus, ControlStatus, Status},
+    stop::Stop,
 };
 
 /// Intervals and timeouts of a control socket.
@@ -123,6 +124,7 @@ pub(crate) struct Control {
     /// The last socket whose node has not responded, until the next one is registered. The cause can be a full line. If it were
     /// closed, the nodes would conclude that the connector has ended, and visitors would get an error instead of waiting.
     pub(crate) silent_socket: Option<Socket>,
+    pub(crate) stop: Stop,
 }
 
 /// Why a session has ended.
@@ -254,6 +256,9 @@ struct ControlSession<'a> {
     inquiries: JoinSet<FromConnector>,
     /// The number of the request for a confirmation that has no response yet.
     unconfirmed: Option<u64>,
+    /// Whether the node responds to the announcement of a stop. Those of 0.7 don't.
+    is_stop_supported: bool,
+    is_stop_announced: bool,
 }
 
 impl<'a> ControlSession<'a> {
@@ -272,12 +277,20 @@ impl<'a> ControlSession<'a> {
             reported: Distances::new(),
             inquiries: JoinSet::new(),
             unconfirmed: None,
+            is_stop_supported: false,
+            is_stop_announced: false,
             distances_check: Instant::now() + timing.check_distances,
         }
     }
 
     async fn run(mut self, shutdown: &CancellationToken) -> End {
-        if let Some(reason) = shutdown.run_until_cancelled(self.exchange_messages()).await {
+        let lost = tokio::select! {
+            // The shutdown also ends the other parts, which must not count as a failure of the socket.
+            biased;
+            () = shutdown.cancelled() => None,
+            reason = self.exchange_messages() => Some(reason),
+        };
+        if let Some(reason) = lost {
             if self.deadline() <= Instant::now() && !self.control.plain {
                 // If there is an earlier one, this socket was never registered.
                 self.control.silent_socket.get_or_insert(self.socket);
@@ -321,6 +334,9 @@ impl<'a> ControlSession<'a> {
                 frame = self.socket.next() => self.receive(frame).await,
                 Some(result) = self.inquiries.join_next() => self.send_if_any(result.ok()).await,
                 Ok(()) = self.control.applied.changed() => self.confirm().await,
+                () = self.control.stop.requested.cancelled(), if connected && !self.is_stop_announced => {
+                    self.announce_stop().await
+                }
                 _ = ping.tick() => {
                     // Before the response to the registration, a version would only request the whole configuration
                     // again.
@@ -460,6 +476,8 @@ impl<'a> ControlSession<'a> {
                 self.control.requests.send_modify(|requests| *requests += 1);
                 self.unconfirmed = Some(*self.control.requests.borrow());
             }
+            FromNode::StopSupported(_) => self.is_stop_supported = true,
+            FromNode::StopPermitted(_) => self.control.stop.permitted.cancel(),
             FromNode::HealthRequest(_) => return self.send_health().await,
             _ => {}
         }
@@ -502,6 +520,7 @@ impl<'a> ControlSession<'a> {
             inquiries: !self.control.plain,
             attempts: !self.control.plain,
             confirms: !self.control.plain,
+            announces_stop: !self.control.plain,
             allowed_networks: (!self.control.plain).then(|| self.control.allowed_networks.clone()),
             without_tunnels: !self.control.plain && !self.control.has_tunnels(),
             host_name: if self.control.plain { String::new() } else { pangolin_host::host_name() },
@@ -509,6 +528,15 @@ impl<'a> ControlSession<'a> {
             ping_results: (!self.reported.is_empty()).then(|| ping_results(&self.reported)),
         };
         self.send_message(FromConnector::Register(register)).await
+    }
+
+    async fn announce_stop(&mut self) -> Result<(), String> {
+        self.is_stop_announced = true;
+        if !self.is_stop_supported {
+            self.control.stop.permitted.cancel();
+            return Ok(());
+        }
+        self.send_message(FromConnector::Stopping(Nothing {})).await
     }
 
     /// Responds to the request for a confirmation if the tunnels have applied everything before it.

@@ -87,6 +87,8 @@ impl DesiredState {
             | FromNode::Addresses(_)
             | FromNode::Inquiry(..)
             | FromNode::Confirm(_)
+            | FromNode::StopSupported(_)
+            | FromNode::StopPermitted(_)
             | FromNode::Connectors(_) => {}
         }
         errors

@@ -52,12 +52,17 @@ pub(crate) struct Flows {
 }
 
 impl Flows {
-    /// Creates an empty set. `stop` closes all flows.
-    pub(crate) fn new(tunnels: SiteTunnels, networks: Arc<NetworkPolicy>, stop: CancellationToken) -> Self {
+    /// Creates an empty set. `stop` closes all flows, and `tasks` gets the task of each.
+    pub(crate) fn new(
+        tunnels: SiteTunnels,
+        networks: Arc<NetworkPolicy>,
+        tasks: TaskTracker,
+        stop: CancellationToken,
+    ) -> Self {
         let limit = FlowLimit::new(descriptors::usable(), tunnels.backend());
         let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
         Self {
-            tasks: TaskTracker::new(),
+            tasks,
             tunnels,
             limit,
             stop,

@@ -9,6 +9,7 @@
 //! - [`checks`] runs the health checks.
 //! - [`blueprints`] reads the resources to publish from a file and from Docker.
 //! - [`distances`] decides when to report latencies to the nodes.
+//! - `stop` delays a shutdown until the open requests have ended.
 //!
 //! If no node responds on the control channel, tunnels, targets and health checks continue. The control protocol and
 //! the tunnels themselves are in `pangolin-tunnel`.
@@ -43,6 +44,7 @@ pub mod proxy;
 pub mod service;
 mod sign_in;
 pub mod status;
+mod stop;
 mod stream_links;
 mod tls_link;
 mod tunnels;
@@ -56,11 +58,12 @@ use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
+pub use crate::stop::Shutdown;
 use crate::{
     access::Access, control::Control, desired::DesiredState, distances::Distances, networks::NetworkPolicy,
-    options::Options, status::Status, tunnels::Tunnels,
+    options::Options, status::Status, stop::Stop, tunnels::Tunnels,
 };
 
 /// The connector can't continue.
@@ -74,11 +77,11 @@ pub enum ConnectorError {
     Ended(&'static str),
 }
 
-/// Runs until shutdown. Then it reports the shutdown to the cluster and closes the tunnels.
+/// Runs until shutdown. Then it finishes the open requests, reports the shutdown to the cluster and closes the tunnels.
 ///
 /// # Errors
 /// [`ConnectorError`] if a part fails. The service manager should then restart the program.
-pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), ConnectorError> {
+pub async fn run(options: Options, shutdown: Shutdown) -> Result<(), ConnectorError> {
     let access = Arc::new(Access::new(&options));
     let (desired, desired_receiver) = watch::channel(DesiredState::default());
     let (healths, healths_receiver) = watch::channel(Healths::new());
@@ -98,6 +101,12 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
     let containers = watch::Sender::new(None);
     let requests = watch::Sender::new(0);
     let applied = watch::Sender::new(0);
+    let flow_tasks = TaskTracker::new();
+    let planned_stop = Stop { requested: shutdown.graceful.clone(), ..Stop::default() };
+    if options.plain {
+        // A Newt does not wait.
+        planned_stop.permitted.cancel();
+    }
     let control = Control {
         access: Arc::clone(&access),
         key: keys,
@@ -117,6 +126,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         requests: requests.clone(),
         applied: applied.subscribe(),
         silent_socket: None,
+        stop: planned_stop.clone(),
     };
     let tunnels = Tunnels {
         desired: desired_receiver.clone(),
@@ -133,9 +143,10 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         tunnel_lost,
         requests: requests.subscribe(),
         applied,
+        flow_tasks: flow_tasks.clone(),
         status: status.clone(),
     };
-    let all = shutdown.child_token();
+    let all = shutdown.immediate.child_token();
     let mut parts: JoinSet<(&str, Result<(), TunnelError>)> = JoinSet::new();
     let stop = all.clone();
     parts.spawn(task::boxed(async move {
@@ -155,6 +166,18 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         stop.run_until_cancelled(reading).await;
         ("blueprints", Ok(()))
     }));
+    let stop = all.clone();
+    let states = status.subscribe();
+    let immediate = shutdown.immediate.clone();
+    parts.spawn(task::boxed(async move {
+        stop.run_until_cancelled(async {
+            planned_stop.requested.cancelled().await;
+            planned_stop.wait_for_requests(states, &flow_tasks).await;
+            immediate.cancel();
+        })
+        .await;
+        ("stop", Ok(()))
+    }));
     if let Some(path) = options.status_file {
         let stop = all.clone();
         let status = status.subscribe();
@@ -168,7 +191,7 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<(), Co
         if result.is_ok() {
             result = match ended {
                 Ok((_, Err(error))) => Err(error.into()),
-                Ok((part, Ok(()))) if !shutdown.is_cancelled() => Err(ConnectorError::Ended(part)),
+                Ok((part, Ok(()))) if !shutdown.immediate.is_cancelled() => Err(ConnectorError::Ended(part)),
                 Ok((_, Ok(()))) => Ok(()),
                 Err(_) => Err(ConnectorError::Ended("panicked")),
             };

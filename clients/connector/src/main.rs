@@ -15,6 +15,7 @@ use clap::{
     parser::ValueSource,
 };
 use pangolin_connector::{
+    Shutdown,
     doctor::{self, Outcome},
     options::{Action, Arguments, LogFormat, Options, OptionsError, normalize_arguments},
     service, status,
@@ -22,7 +23,6 @@ use pangolin_connector::{
 use pangolin_core::values::error_text::error_text;
 use pangolin_tunnel::site::serve_namespace;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
 fn main() -> ExitCode {
@@ -124,16 +124,21 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     for server in options.servers.iter().filter(|server| !server.endpoint.tls) {
         tracing::warn!(endpoint = %server, "the secret is sent without encryption; use https instead");
     }
-    let shutdown = CancellationToken::new();
+    let shutdown = Shutdown::default();
     let running = pangolin_connector::run(options, shutdown.clone());
     let mut running = std::pin::pin!(running);
-    tokio::select! {
-        ended = &mut running => return Ok(ended?),
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
+    for (message, step) in [
+        ("shutting down after the open requests", shutdown.graceful),
+        ("received a second signal, shutting down now", shutdown.immediate),
+    ] {
+        tokio::select! {
+            ended = &mut running => return Ok(ended?),
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        tracing::info!("{message}");
+        step.cancel();
     }
-    tracing::info!("shutting down");
-    shutdown.cancel();
     Ok(running.await?)
 }
 

@@ -25,7 +25,7 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, MissedTickBehavior, interval},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     access::Access,
@@ -84,6 +84,8 @@ pub(crate) struct Tunnels {
     pub(crate) requests: watch::Receiver<u64>,
     /// The number of the last one before which everything is applied.
     pub(crate) applied: watch::Sender<u64>,
+    /// The tasks of the open flows.
+    pub(crate) flow_tasks: TaskTracker,
 }
 
 impl Tunnels {
@@ -106,7 +108,12 @@ impl Tunnels {
             tracing::info!(%address, backend = %tunnels.backend(), "tunnels opened");
             let stop = shutdown.child_token();
             let mut task = pin!(task.run(stop.clone()));
-            let flows = Flows::new(tunnels.clone(), Arc::clone(&self.networks), stop.clone());
+            let flows = Flows::new(
+                tunnels.clone(),
+                Arc::clone(&self.networks),
+                self.flow_tasks.clone(),
+                stop.clone(),
+            );
             let ended = tokio::select! {
                 ended = &mut task => Some(ended),
                 () = self.keep_tunnels(&tunnels, &flows, address, connects) => None,
@@ -167,6 +174,10 @@ impl Tunnels {
                 tcp.extend([REASON_PORT, NETWORK_PORT]);
                 self.networks.configure(&desired.networks);
                 tunnels.listen(tcp, udp);
+                if current.is_empty() {
+                    // Requests might be waiting for the first tunnel, and a closed port would refuse them.
+                    tunnels.wait_for_ports().await;
+                }
                 let seen = paths.borrow().clone();
                 // After a change of the nodes, the previous state does not apply to the new ones.
                 if std::mem::take(&mut paths_changed) {

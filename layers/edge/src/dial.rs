@@ -123,6 +123,12 @@ impl DialError {
         Self { via: None, reason: reason.into(), cause: Cause::Disconnected }
     }
 
+    /// The connector of the site stops, and its successor is not there yet.
+    #[must_use]
+    pub fn connector_stops(site: pangolin_core::SiteId) -> Self {
+        Self::no_path(format!("the connector of site {site} is stopping or restarting"))
+    }
+
     /// A path was tried and failed.
     pub fn at(via: Via, reason: impl Into<String>) -> Self {
         Self { via: Some(via), reason: reason.into(), cause: Cause::Path }
@@ -155,7 +161,7 @@ impl DialError {
 pub enum SiteLine {
     /// Its connector has ended, or has been unreachable for long. This is also the state of a site without a tunnel.
     Down,
-    /// Its tunnels have failed a moment ago, so the end of its connector might not be reported yet.
+    /// Its tunnels have failed a moment ago, so the end of its connector might not be reported yet. Or its connector is restarting.
     Unclear,
     /// Its tunnels have just failed, but its connector has not ended. It will probably return.
     Interrupted,

@@ -498,6 +498,13 @@ impl Edge {
         pools.iter().filter(|pool| sites.contains(&pool.target.site)).for_each(|pool| pool.retire_local());
     }
 
+    /// Sets the sites whose connectors stop. New requests to them use another target, or wait. Returns those of them that still
+    /// have open requests. WebSockets, event streams and ports don't count.
+    #[must_use]
+    pub fn hold_requests(&self, sites: &BTreeSet<SiteId>) -> BTreeSet<SiteId> {
+        self.0.pools.lock().hold_requests(sites)
+    }
+
     /// Sets the keys of TLS session tickets, newest first. Clients can resume sessions on all nodes with the same
     /// keys. Until then, the edge uses its own key. The caller must rotate the keys.
     pub fn set_ticket_keys(&self, keys: &[Zeroizing<[u8; 32]>]) {

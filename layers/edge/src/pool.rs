@@ -3,6 +3,7 @@
 //! The pool keeps HTTP/1.1 connections between requests, and shares HTTP/2 connections among requests. It belongs to
 //! the target and outlives snapshots. Connections that a target might have authenticated are never shared ([`private`]).
 
+mod hold;
 mod lease;
 mod places;
 mod private;
@@ -28,16 +29,17 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
 pub use self::responses::SLOW_AFTER;
-pub(crate) use self::{
-    lease::{Lease, SendError},
-    places::{Place, TargetLimits},
-    private::{Claim, Owner},
-};
 use self::{
+    hold::RequestHold,
     lease::{Sender, StreamGuard},
     places::{Places, Usage},
     private::PrivateConnections,
     responses::Responses,
+};
+pub(crate) use self::{
+    lease::{Lease, SendError},
+    places::{Place, TargetLimits},
+    private::{Claim, Owner},
 };
 use crate::{
     balance::TargetCondition,
@@ -143,6 +145,7 @@ pub(crate) struct TargetPool {
     running: Arc<AtomicUsize>,
     /// Number of those that wait for the site.
     waiting: Arc<AtomicUsize>,
+    hold: Arc<RequestHold>,
     closed: AtomicBool,
     /// When the address of the target has last changed.
     moved_at: Option<Instant>,
@@ -209,6 +212,7 @@ impl TargetPool {
             reachable: AtomicBool::new(true),
             running: Arc::default(),
             waiting: Arc::default(),
+            hold: Arc::default(),
             closed: AtomicBool::new(false),
             moved_at: None,
             limits,
@@ -229,6 +233,7 @@ impl TargetPool {
     pub(crate) fn follow(&mut self, former: &Self) {
         let has_moved = former.target.service != self.target.service;
         self.moved_at = if has_moved { Some(Instant::now()) } else { former.moved_at };
+        self.hold = Arc::clone(&former.hold);
     }
 
     /// Returns whether a new connection might lead to the former address. It then serves only one request, unless it is
@@ -441,15 +446,17 @@ impl TargetPool {
         claim: Option<&Claim>,
         active_request: &ActiveRequest,
     ) -> Result<Lease, AcquireError> {
+        let request = self.count_request()?;
         let is_usual = claim.is_none() && protocol == Protocol::Http1;
         let idle = is_usual.then(|| self.take_idle(exclude, connector.own_node(), reuse)).flatten();
-        let lease = match idle {
+        let mut lease = match idle {
             Some(idle) if idle.sender.is_ready() => {
                 self.lease(Sender::Http1(idle.sender), idle.upstream, true)
             }
             // Boxed, so that the future of each request does not grow for these cases.
             idle => Box::pin(self.wait_for_lease(connector, protocol, exclude, reuse, claim, idle)).await?,
         };
+        lease.request = Some(request);
         if protocol == Protocol::Http1 {
             *lease.upstream.active_request.lock() = Some(active_request.clone());
         }

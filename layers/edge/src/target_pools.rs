@@ -40,6 +40,8 @@ pub(crate) struct Pools {
     /// The last reported health, also for targets that are added later.
     health: BTreeMap<TargetId, TargetHealth>,
     unreachable: BTreeSet<SiteId>,
+    /// The sites whose connectors stop.
+    held: BTreeSet<SiteId>,
 }
 
 impl Pools {
@@ -90,6 +92,11 @@ impl Pools {
 
                 new.set_health(self.health.get(&target.id).copied().unwrap_or_default());
                 new.set_reachable(!self.unreachable.contains(&target.site));
+                if self.held.contains(&target.site) {
+                    new.hold_requests();
+                } else {
+                    new.release_requests();
+                }
                 if let Some(pool) = changed {
                     pool.close();
                 }
@@ -117,6 +124,20 @@ impl Pools {
             planned.pool.set_reachable(!sites.contains(&planned.site));
         }
         self.unreachable = sites;
+    }
+
+    /// See [`crate::Edge::hold_requests`].
+    pub(crate) fn hold_requests(&mut self, sites: &BTreeSet<SiteId>) -> BTreeSet<SiteId> {
+        let mut busy = BTreeSet::new();
+        for PlannedPool { pool, site, .. } in self.by_id.values() {
+            if sites.contains(site) {
+                busy.extend(pool.hold_requests().then_some(*site));
+            } else if self.held.contains(site) {
+                pool.release_requests();
+            }
+        }
+        self.held.clone_from(sites);
+        busy
     }
 
     pub(crate) fn get(&self, target: TargetId) -> Option<&Arc<TargetPool>> {

@@ -51,6 +51,8 @@ pub struct ConnectorBackend {
     pub plan: watch::Receiver<Arc<TunnelPlan>>,
     /// The tunnels of this node.
     pub tunnel: TunnelLayer,
+    /// The connectors that are stopping or being replaced.
+    pub stops: super::stops::ConnectorStops,
 }
 
 impl ConnectorBackend {
@@ -264,6 +266,14 @@ impl SiteControl for ConnectorBackend {
 
     fn connectors(&self, site: SiteId) -> Vec<ConnectorSeen> {
         self.ctx.reports.connectors(site, |node| self.ctx.peers.is_suspect(node))
+    }
+
+    fn finish_requests(&self, site: SiteId, socket: SocketAddr) -> BoxFuture<'static, ()> {
+        Box::pin(self.stops.clone().finish_requests(site, socket))
+    }
+
+    fn is_reserved(&self, site: SiteId, socket: SocketAddr) -> bool {
+        self.stops.selected_spare(site).is_some_and(|spare| spare != socket)
     }
 
     fn have_own_secrets(&self, site: SiteId, connectors: &[ConnectorSeen]) -> bool {

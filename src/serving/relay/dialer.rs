@@ -38,7 +38,7 @@ use super::{
 };
 use crate::{
     node::{VisitorContext, clock},
-    serving::served::ServedQueries,
+    serving::{connectors::stops::ConnectorStops, served::ServedQueries},
 };
 
 /// A working path responds within a few round trips. If it does not, the next one is tried at the same time.
@@ -71,6 +71,8 @@ pub struct NodeDialer {
     pub changed_ports: ChangedPorts,
     /// Asks for these confirmations.
     pub served: ServedQueries,
+    /// The connectors that are stopping or being replaced.
+    pub stops: ConnectorStops,
 }
 
 impl Dialer for NodeDialer {
@@ -160,8 +162,12 @@ impl Dialer for NodeDialer {
         let site = target.site;
         if self.direct.local_sites.nodes(site).is_some() {
             SiteLine::Down
+        } else if self.stops.is_held(site) {
+            SiteLine::Unclear
         } else if !self.dial_order(site, &[]).is_empty() {
             SiteLine::Up
+        } else if self.stops.has_new_successor(site) {
+            SiteLine::Unclear
         } else {
             self.line_without_tunnels(site)
         }
@@ -181,6 +187,9 @@ impl NodeDialer {
         class: FlowClass,
         exclude: Vec<NodeId>,
     ) -> Result<Dialed, DialError> {
+        if self.stops.is_held(site) {
+            return Err(DialError::connector_stops(site));
+        }
         self.check_confirmed(site, port).await?;
         let dial = |node| async move {
             if node == self.ctx.node {

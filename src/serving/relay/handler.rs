@@ -16,7 +16,7 @@ use super::{
     protocol::{RelayHeader, accept, read_header, refuse},
     session::Session,
 };
-use crate::node::VisitorContext;
+use crate::{node::VisitorContext, serving::connectors::stops::ConnectorStops};
 
 /// Relays connections.
 #[derive(Clone)]
@@ -25,11 +25,13 @@ pub struct RelayHandler {
     pub direct: DirectDialer,
     /// Contains the published targets.
     pub cluster: EffectiveCluster,
+    /// Handles the requests of this service, with which other nodes announce that a connector stops.
+    pub stops: ConnectorStops,
 }
 
 impl Handler for RelayHandler {
-    fn request(&self, _from: NodeId, _body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
-        Box::pin(async { Err("a relay is a stream, not a request".into()) })
+    fn request(&self, _from: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
+        Box::pin(async move { self.stops.respond(&body) })
     }
 
     fn stream(&self, from: NodeId, stream: PeerStream) -> BoxFuture<'_, ()> {

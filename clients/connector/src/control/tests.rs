@@ -71,6 +71,7 @@ fn control() -> (Control, watch::Sender<Healths>) {
         status: watch::Sender::default(),
         tunnel_lost: Arc::default(),
         silent_socket: None,
+        stop: Stop::default(),
     };
     (control, healths)
 }
@@ -308,4 +309,33 @@ async fn a_shutdown_is_reported_to_the_node() {
     };
     let (end, ()) = tokio::join!(session.run(&shutdown), node_messages);
     assert!(matches!(end, End::Shutdown));
+}
+
+#[tokio::test]
+async fn a_stop_waits_only_for_a_node_that_supports_it() {
+    for is_supported in [true, false] {
+        let (mut control, _healths) = control();
+        let stop = control.stop.clone();
+        stop.requested.cancel();
+        let (socket, mut node) = pipe().await;
+        let node_messages = async {
+            let register = node.receive_registration().await;
+            assert!(register.announces_stop);
+            if is_supported {
+                node.send(FromNode::StopSupported(Nothing {})).await;
+            }
+            node.send(connect(&register.chain_id)).await;
+            if is_supported {
+                while node.receive().await.0 != FromConnector::Stopping(Nothing {}) {}
+                assert!(!stop.permitted.is_cancelled());
+                node.send(FromNode::StopPermitted(Nothing {})).await;
+            }
+            stop.permitted.cancelled().await;
+        };
+        let never = CancellationToken::new();
+        tokio::select! {
+            () = node_messages => {}
+            _ = ControlSession::new(&mut control, socket, &SLOW).run(&never) => panic!("the session has ended"),
+        }
+    }
 }

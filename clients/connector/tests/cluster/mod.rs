@@ -84,9 +84,9 @@ fn connect_with(shared: &SharedState, at: &[&Node], change: impl FnOnce(&mut Opt
         allowed_networks: Vec::new(),
     };
     change(&mut options);
-    let shutdown = CancellationToken::new();
+    let shutdown = pangolin_connector::Shutdown::default();
     let task = tokio::spawn(pangolin_connector::run(options, shutdown.clone()));
-    Connector { shutdown, task, health_file, _folder: folder }
+    Connector { shutdown: shutdown.graceful, task, health_file, _folder: folder }
 }
 
 impl Connector {

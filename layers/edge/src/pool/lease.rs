@@ -12,7 +12,11 @@ use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use pangolin_core::model::record::Method;
 
-use super::{Claim, RunningGuard, SharedConnection, TargetPool, places::Usage};
+use super::{
+    Claim, RunningGuard, SharedConnection, TargetPool,
+    hold::{CountedRequest, is_endless},
+    places::Usage,
+};
 use crate::{
     counters::bump,
     dial::BoxedIo,
@@ -55,6 +59,8 @@ pub(crate) struct Lease {
     pub(crate) upstream: Arc<UpstreamConnection>,
     pub(crate) pool: Arc<TargetPool>,
     _running: RunningGuard,
+    /// A connector that stops waits until this is dropped.
+    pub(super) request: Option<CountedRequest>,
     /// Whether it had earlier requests. Then an error can mean that the target has closed an idle connection.
     pub(crate) reused: bool,
     pub(super) after: AfterResponse,
@@ -96,7 +102,16 @@ impl TargetPool {
         reused: bool,
     ) -> Lease {
         let after = AfterResponse::Share;
-        Lease { sender, upstream, pool: Arc::clone(self), _running: self.begin(), reused, after, body: None }
+        Lease {
+            sender,
+            upstream,
+            pool: Arc::clone(self),
+            _running: self.begin(),
+            request: None,
+            reused,
+            after,
+            body: None,
+        }
     }
 }
 
@@ -108,7 +123,7 @@ impl Lease {
         body: UpstreamBody,
     ) -> Result<Response<()>, SendError> {
         bump(&self.upstream.requests);
-        match &mut self.sender {
+        let response = match &mut self.sender {
             Sender::Http1(connection) => {
                 // The pool has tested the other connections.
                 if !self.reused && connection.is_closed() {
@@ -135,7 +150,9 @@ impl Lease {
                 let response = Box::pin(sender.send(request, body)).await?;
                 Ok(response.map(|body| self.body = Some(body)))
             }
-        }
+        }?;
+        self.request.take_if(|_| is_endless(response.headers()));
+        Ok(response)
     }
 
     /// Returns the stream after a response with status 101.

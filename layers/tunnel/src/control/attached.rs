@@ -36,6 +36,9 @@ const COMMANDS_MAX: usize = 8;
 /// How long nodes publish that a connector has stopped. By then, every node has received it and closed its tunnel.
 pub const STOPPED_LIFETIME: Duration = Duration::from_secs(10);
 
+/// How long a connector that stops waits for its open requests. New ones wait as long, and Docker kills a container after 10 s.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// A socket that has received nothing for this time might come from a former address. The node pings it every 15 s.
 const DIRECT_LIFETIME: Duration = Duration::from_secs(18);
 
@@ -146,6 +149,7 @@ pub(super) enum NotAdmitted {
 pub(super) struct SocketGuard {
     attached: Arc<AttachedSockets>,
     at: (SiteId, u64),
+    address: SocketAddr,
 }
 
 impl AttachedSockets {
@@ -271,7 +275,7 @@ impl AttachedSockets {
             active: None,
         };
         sockets.entries.insert(at, entry);
-        Ok((SocketGuard { attached: Arc::clone(self), at }, receiver))
+        Ok((SocketGuard { attached: Arc::clone(self), at, address }, receiver))
     }
 
     /// Sends a command to all sockets of a site. Returns whether any socket accepted it.
@@ -358,6 +362,11 @@ impl Sockets {
 }
 
 impl SocketGuard {
+    /// Returns the address from which the socket comes.
+    pub(super) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     /// Records the secret with which the connector has signed in.
     pub(super) fn set_secret(&self, secret: Digest) {
         if let Some(entry) = self.attached.sockets.lock().entries.get_mut(&self.at) {

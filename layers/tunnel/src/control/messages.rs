@@ -103,6 +103,9 @@ pub enum FromConnector {
     /// The connector has applied all messages before the last [`FromNode::Confirm`].
     #[serde(rename = "pangolin/confirmed")]
     Confirmed(Nothing),
+    /// The connector is about to shut down, and waits for [`FromNode::StopPermitted`].
+    #[serde(rename = "pangolin/stop")]
+    Stopping(Nothing),
 }
 
 /// A message from a node.
@@ -176,6 +179,12 @@ pub enum FromNode {
     /// The site's setting for streams. For the same connectors.
     #[serde(rename = "pangolin/streams")]
     Streams(StreamSetting),
+    /// This node responds to [`FromConnector::Stopping`]. Only for connectors that have registered with `announcesStop`.
+    #[serde(rename = "pangolin/stop/supported")]
+    StopSupported(Nothing),
+    /// The nodes have no open requests at the connector, and send it no new ones.
+    #[serde(rename = "pangolin/stop/permitted")]
+    StopPermitted(Nothing),
 }
 
 /// `newt/ping/request`.
@@ -212,6 +221,9 @@ pub struct Register {
     /// The connector responds to [`FromNode::Confirm`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub confirms: bool,
+    /// The connector can send [`FromConnector::Stopping`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub announces_stop: bool,
     /// The networks that the connector's settings allow. None if it can't carry networks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allowed_networks: Option<Vec<Ipv4Net>>,
@@ -584,6 +596,7 @@ impl ProtocolMessage for FromConnector {
         "pangolin/distances",
         "pangolin/inquiry/result",
         "pangolin/confirmed",
+        "pangolin/stop",
     ];
 }
 
@@ -612,6 +625,8 @@ impl ProtocolMessage for FromNode {
         "pangolin/confirm",
         "pangolin/networks",
         "pangolin/streams",
+        "pangolin/stop/supported",
+        "pangolin/stop/permitted",
     ];
 }
 
@@ -805,6 +820,8 @@ mod tests {
             FromNode::Addresses(crate::control::ClusterAddresses::default()),
             FromNode::Inquiry(1, Inquiry::Connect("wiki".to_owned(), 80)),
             FromNode::Confirm(Nothing {}),
+            FromNode::StopSupported(Nothing {}),
+            FromNode::StopPermitted(Nothing {}),
             FromNode::Streams(StreamSetting { enabled: true, for_requests: true }),
             FromNode::Networks(crate::control::SiteNetworks {
                 networks: vec![crate::control::PublishedNetwork::default()],

@@ -50,7 +50,7 @@ use zeroize::Zeroizing;
 use crate::TunnelLayer;
 
 pub use addresses::{ClusterAddresses, NodeAddresses};
-pub use attached::{DirectSocket, STOPPED_LIFETIME};
+pub use attached::{DirectSocket, STOP_TIMEOUT, STOPPED_LIFETIME};
 pub use blueprints::Declared;
 pub use confirmations::Confirmation;
 pub use networks::{PublishedNetwork, SiteNetworks};
@@ -189,6 +189,17 @@ pub trait SiteControl: Send + Sync + 'static {
 
     /// The connectors of a site with a control socket at any node. The one with the site's tunnels is first.
     fn connectors(&self, site: SiteId) -> Vec<ConnectorSeen>;
+
+    /// Returns the task that holds back new requests to a site at all nodes, and ends with the last open one. `socket` is the
+    /// address of the connector that stops. The task is dropped with this socket.
+    fn finish_requests(&self, _site: SiteId, _socket: SocketAddr) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Whether a spare with another address than `socket` is selected to follow a connector that stops.
+    fn is_reserved(&self, _site: SiteId, _socket: SocketAddr) -> bool {
+        false
+    }
 
     /// Whether each of these connectors of a site has its own secret, as invited spares have.
     fn have_own_secrets(&self, _site: SiteId, _connectors: &[ConnectorSeen]) -> bool {

@@ -64,6 +64,8 @@ pub(super) struct View<'a> {
     pub(super) has_tunnel: bool,
     /// Key of the running connector that has the site's tunnels. No other connector gets them.
     pub(super) active_key: Option<TunnelKey>,
+    /// Whether the cluster has selected another spare to follow a connector that stops.
+    pub(super) is_reserved: bool,
     /// The connectors of the site with a control socket. The one with the tunnels is first.
     pub(super) connectors: &'a [ConnectorSeen],
     /// Whether there are several, and each has its own secret.
@@ -283,7 +285,8 @@ impl Session {
                 | FromConnector::Containers(_)
                 | FromConnector::Unreadable(_)
                 | FromConnector::InquiryResult(..)
-                | FromConnector::Confirmed(_),
+                | FromConnector::Confirmed(_)
+                | FromConnector::Stopping(_),
                 _,
             ) => Vec::new(),
             // The message has the current version, so the changes of this version must arrive first.
@@ -364,7 +367,7 @@ impl Session {
         let Some(identity) = self.identity.filter(|_| self.is_waiting() && self.pending.is_none()) else {
             return Vec::new();
         };
-        if self.is_taken(view) {
+        if self.is_taken(view) || view.is_reserved {
             return Vec::new();
         }
         // After a restart, every node already has the key.
@@ -441,7 +444,9 @@ impl Session {
             self.will_register = true;
         }
         self.note_copy(view, site, &register);
-        if self.is_taken(view) {
+        // The connector that stops can reconnect, and then keeps its tunnels.
+        let is_candidate = self.is_waiting() || register.without_tunnels && !self.is_active();
+        if self.is_taken(view) || view.is_reserved && is_candidate {
             return self.wait_for_tunnels(view, site, register.chain_id);
         }
         self.tunnel_request = Some(TunnelRequest::default());

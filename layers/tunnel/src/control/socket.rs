@@ -1,8 +1,8 @@
 //! The loop of one control socket: passes events to its [`Session`] and executes the returned actions.
 
-use std::{future::Future, io, net::IpAddr, pin::Pin, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
-use futures_util::{SinkExt as _, StreamExt as _};
+use futures_util::{SinkExt as _, StreamExt as _, future::BoxFuture};
 use pangolin_core::{
     NodeId, SiteId,
     decide::tunnel_end,
@@ -81,7 +81,7 @@ pub(super) fn limits() -> WebSocketConfig {
         .max_write_buffer_size(2 * NODE_MESSAGE_MAX)
 }
 
-type Commit = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+type Commit = BoxFuture<'static, Result<(), String>>;
 
 /// An open control socket.
 pub(super) struct Socket<S> {
@@ -110,6 +110,8 @@ pub(super) struct Socket<S> {
     /// The setting for streams that was last sent to the connector.
     streams: Option<StreamSetting>,
     commit: Option<Commit>,
+    /// Ends when the connector, which has announced its stop, has no open requests.
+    stop: Option<BoxFuture<'static, ()>>,
     last_received: Instant,
     rate_window: (Instant, u32),
 }
@@ -151,6 +153,7 @@ enum Wake {
     Frame(Option<Result<Message, WsError>>),
     Plan(bool),
     Committed(Result<(), String>),
+    RequestsFinished,
     SocketCommand(Option<SocketCommand>),
     Published(BlueprintResult),
     RetryRegistration,
@@ -192,6 +195,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             networks: SentNetworks::default(),
             streams: None,
             commit: None,
+            stop: None,
             last_received: start,
             rate_window: (start, 0),
         }
@@ -246,6 +250,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 frame = self.ws.next() => Wake::Frame(frame),
                 changed = self.plan_waker.changed() => Wake::Plan(changed.is_ok()),
                 result = finished(&mut self.commit) => Wake::Committed(result),
+                () = finished(&mut self.stop) => Wake::RequestsFinished,
                 command = self.commands.recv() => Wake::SocketCommand(command),
                 Some(result) = self.blueprints.results.recv(), if self.session.is_configured() => Wake::Published(result),
                 () = sleep_until(next_retry), if retry_at.is_some() => Wake::RetryRegistration,
@@ -260,6 +265,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                     self.commit = None;
                     self.step(Event::Committed(result)).await
                 }
+                Wake::RequestsFinished => self.permit_stop().await,
                 Wake::SocketCommand(Some(SocketCommand::MoveTo(node))) => {
                     self.step(Event::MoveTo(node)).await
                 }
@@ -307,6 +313,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 return end;
             }
         }
+    }
+
+    /// Lets the nodes finish the requests of a connector that stops. One without the site's tunnels has none.
+    async fn begin_stop(&mut self) -> Result<(), End> {
+        if !self.session.is_active() {
+            return self.permit_stop().await;
+        }
+        tracing::info!(site = %self.site, "the connector is stopping, holding back new requests");
+        self.stop = Some(self.site_control.finish_requests(self.site, self.guard.address()));
+        Ok(())
+    }
+
+    async fn permit_stop(&mut self) -> Result<(), End> {
+        self.stop = None;
+        self.step(Event::Send(Box::new(FromNode::StopPermitted(Nothing {})))).await
     }
 
     /// Passes an inquiry to the connector, if it has the tunnels of its site.
@@ -441,6 +462,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 }
                 Ok(())
             }
+            Ok(Received::Known(FromConnector::Stopping(_), _)) => self.begin_stop().await,
             Ok(Received::Known(message, version)) => {
                 if let FromConnector::Register(register) = &message {
                     self.report_host(register);
@@ -450,6 +472,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                     self.guard.set_allowed_networks(register.allowed_networks.as_deref());
                     self.confirmations.is_supported = register.confirms;
                     self.guard.set_confirmations(self.confirmations);
+                    if register.announces_stop {
+                        self.step(Event::Send(Box::new(FromNode::StopSupported(Nothing {})))).await?;
+                    }
                 }
                 self.step(Event::Received(message, version)).await
             }
@@ -596,6 +621,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             reachable: &reachable,
             has_tunnel: end.is_some_and(|end| self.site_control.has_tunnel(self.site, end)),
             active_key: self.site_control.active_key(self.site),
+            is_reserved: self.site_control.is_reserved(self.site, self.guard.address()),
             connectors: &connectors,
             have_own_secrets: connectors.len() > 1
                 && self.site_control.have_own_secrets(self.site, &connectors),
@@ -629,9 +655,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 }
 
-async fn finished(commit: &mut Option<Commit>) -> Result<(), String> {
-    match commit {
-        Some(commit) => commit.await,
+async fn finished<T>(task: &mut Option<BoxFuture<'static, T>>) -> T {
+    match task {
+        Some(task) => task.await,
         None => std::future::pending().await,
     }
 }

@@ -31,6 +31,7 @@ struct World {
     tunnel_node: Option<NodeId>,
     /// Key of the connector with the site's tunnels.
     active_key: Option<TunnelKey>,
+    is_reserved: bool,
     connectors: Vec<ConnectorSeen>,
     earlier: Vec<Earlier>,
     now: Timestamp,
@@ -87,6 +88,7 @@ fn world() -> World {
         has_tunnel: true,
         tunnel_node: None,
         active_key: None,
+        is_reserved: false,
         connectors: Vec::new(),
         earlier: Vec::new(),
         now: Timestamp(1_795_222_800_000),
@@ -119,6 +121,7 @@ impl World {
             reachable: self.site.as_ref().map_or(&[][..], |site| &site.offers),
             has_tunnel: self.has_tunnel,
             active_key: self.active_key,
+            is_reserved: self.is_reserved,
             connectors: &self.connectors,
             have_own_secrets: false,
             earlier: &self.earlier,

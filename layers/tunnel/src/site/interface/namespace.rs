@@ -23,6 +23,7 @@ use nix::{
     errno::Errno,
     sched::{CloneFlags, unshare},
     sys::{
+        signal::{SigSet, Signal},
         socket::{
             AddressFamily, ControlMessage, ControlMessageOwned, MsgFlags, SockFlag, SockType, recvmsg,
             sendmsg, setsockopt, socketpair, sockopt,
@@ -137,6 +138,8 @@ impl Drop for Namespace {
 /// # Errors
 /// Standard input is not a channel of a connector.
 pub fn serve_namespace() -> io::Result<()> {
+    // systemd and terminals send these to both processes, and the parent still needs this one to finish its requests.
+    SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]).thread_block()?;
     let channel = io::stdin().as_fd().try_clone_to_owned()?;
     let mut request = [0; MESSAGE_MAX];
     let mut address = Ipv4Addr::UNSPECIFIED;

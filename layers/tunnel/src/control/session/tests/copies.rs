@@ -82,3 +82,20 @@ fn a_connector_that_has_yielded_lets_the_other_one_open_its_tunnels() {
     world.on(&mut copy, Event::RetryRegistration);
     assert!(copy.is_active(), "the other one has no tunnels");
 }
+
+#[test]
+fn a_restart_waits_while_the_tunnels_are_reserved_for_a_spare() {
+    let mut world = with_original();
+    world.is_reserved = true;
+    let reconnect = Register { multi_homed: true, ..registration(KEY, "c1") };
+    let actions = world.on(&mut Session::default(), received(FromConnector::Register(reconnect)));
+    assert_eq!(key_in_use(&actions), None, "the connector that stops keeps its tunnels");
+
+    world.connectors.clear();
+    world.active_key = None;
+    let mut restarted = Session::default();
+    assert_eq!(key_in_use(&world.on(&mut restarted, start(KEY))), Some(false));
+    assert!(world.short(&mut restarted, Event::RetryRegistration).is_empty());
+    world.is_reserved = false;
+    assert_eq!(world.short(&mut restarted, Event::RetryRegistration), [r#"commit 1 "1.13.0" multi=true"#]);
+}
