@@ -34,8 +34,6 @@ const DELIVERY_PAUSE_MIN: Duration = Duration::from_millis(1);
 const LINGER: Duration = Duration::from_secs(30);
 /// The same if these bytes can be complete. The edge no longer knows such a connection, so its limits don't apply.
 const LINGER_IF_COMPLETE: Duration = Duration::from_secs(3600);
-/// How long after they were received the bytes of an abandoned request are still delivered. A client can send and close at once.
-const ABANDONED_LINGER: Duration = Duration::from_millis(250);
 /// Time until the next check if nothing is to be checked.
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -115,7 +113,6 @@ async fn transfer(
         limits,
         after_reset,
         moved_at: now,
-        near_sent_at: now,
         stall: None,
         needs_reset: true,
     };
@@ -142,8 +139,6 @@ struct Side<'a> {
     stream: &'a mut dyn ByteStream,
     input: Input,
     has_sent: bool,
-    /// Set by each read of bytes.
-    has_new_bytes: bool,
     /// Bytes from this side that the other stream has not accepted yet.
     waiting: Bytes,
     /// Of the bytes from this side.
@@ -166,7 +161,6 @@ impl<'a> Side<'a> {
             stream,
             input: Input::Open,
             has_sent: false,
-            has_new_bytes: false,
             waiting: Bytes::new(),
             pace: Pace::new(Instant::now().into_std()),
             blocked_since: None,
@@ -243,7 +237,6 @@ impl<'a> Side<'a> {
                 }
                 Poll::Ready(Ok(())) => {
                     self.has_sent = true;
-                    self.has_new_bytes = true;
                     self.pace.record(buffer.filled().len());
                     let mut rest = buffer.filled();
                     let sent = to.poll_write_all(cx, &mut rest, has_written);
@@ -254,6 +247,29 @@ impl<'a> Side<'a> {
         }
         cx.waker().wake_by_ref();
         Poll::Ready(Ok(()))
+    }
+
+    /// Fails if the stream was reset. A read shows that only after all received bytes, and the peer can also have closed the stream
+    /// after an orderly end. So if it is closed, these bytes are moved to `waiting`.
+    fn check_for_reset(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if self.input != Input::Open || self.stream.undelivered().is_ok() {
+            return Ok(());
+        }
+        let mut space = [MaybeUninit::uninit(); SLOW_READ_MAX];
+        let mut rest = Vec::new();
+        loop {
+            let mut buffer = ReadBuf::uninit(&mut space);
+            if Pin::new(&mut *self.stream).poll_read(cx, &mut buffer)?.is_pending()
+                || buffer.filled().is_empty()
+            {
+                break;
+            }
+            rest.extend_from_slice(buffer.filled());
+        }
+        if !rest.is_empty() {
+            self.waiting = [&self.waiting[..], &rest].concat().into();
+        }
+        Ok(())
     }
 
     /// Writes to this side, and removes the written part from `bytes`.
@@ -328,28 +344,23 @@ struct Transfer<'a> {
     /// Time of the last progress.
     moved_at: Instant,
     after_reset: AfterReset,
-    /// When bytes of `near` were last passed on. Only for [`AfterReset::Discard`].
-    near_sent_at: Instant,
     stall: Option<StallPermit>,
     needs_reset: bool,
 }
 
 impl Transfer<'_> {
     fn poll(&mut self, cx: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<End> {
-        if self.discards() && self.near.blocked_since.is_some() {
-            // A read would show the reset only after all waiting bytes.
-            self.near.check();
-            if self.near.input == Input::Open
-                && let Some((error, _)) = self.near.failure.take()
-            {
-                return Poll::Ready(End::NearFailed(error));
-            }
+        let discards = self.after_reset == AfterReset::Discard && self.far.input == Input::Open;
+        if discards && let Err(error) = self.near.check_for_reset(cx) {
+            return Poll::Ready(End::NearFailed(error));
         }
-        let has_near_changed = self.near.forward(cx, &mut self.far);
-        if has_near_changed && self.discards() && std::mem::take(&mut self.near.has_new_bytes) {
-            self.near_sent_at = Instant::now();
+        let has_changed = self.near.forward(cx, &mut self.far) | self.far.forward(cx, &mut self.near);
+        if discards
+            && matches!(self.near.input, Input::Breaking | Input::Broken)
+            && let Some(end) = self.first_failure()
+        {
+            return Poll::Ready(end);
         }
-        let has_changed = has_near_changed | self.far.forward(cx, &mut self.near);
         let mut is_due = has_changed && self.is_closing();
         loop {
             let now = Instant::now();
@@ -366,15 +377,6 @@ impl Transfer<'_> {
             ready!(timer.as_mut().poll(cx));
             is_due = true;
         }
-    }
-
-    fn discards(&self) -> bool {
-        self.after_reset == AfterReset::Discard && self.far.input == Input::Open
-    }
-
-    /// Returns when the undelivered bytes are discarded, if `near` has abandoned them.
-    fn discard_at(&self) -> Option<Instant> {
-        (self.discards() && self.near.input == Input::Broken).then(|| self.near_sent_at + ABANDONED_LINGER)
     }
 
     /// Returns whether the connection only waits for the delivery of its last bytes.
@@ -394,8 +396,7 @@ impl Transfer<'_> {
         } else {
             CHECK_INTERVAL
         };
-        let idle_at = self.limits.idle.map(|idle| self.moved_at + idle);
-        idle_at.into_iter().chain(self.discard_at()).fold(now + pause, Instant::min)
+        self.limits.idle.map_or(now + pause, |idle| (now + pause).min(self.moved_at + idle))
     }
 
     /// Checks the streams and the limits. Returns the end if the connection has one.
@@ -423,7 +424,7 @@ impl Transfer<'_> {
             let can_be_complete = error.kind() == io::ErrorKind::BrokenPipe && !is_refused;
             has_failed |= without_progress >= if can_be_complete { LINGER_IF_COMPLETE } else { LINGER };
         }
-        if has_failed || self.discard_at().is_some_and(|at| now >= at) {
+        if has_failed {
             return self.first_failure();
         }
         if self.have_both_ended() && self.near.undelivered == 0 && self.far.undelivered == 0 {

@@ -104,7 +104,7 @@ impl Dialer for NodeDialer {
                 let opened = if node == self.ctx.node {
                     self.direct.datagrams(site, port).await.map(|path| (path, Via::Local))
                 } else {
-                    let stream = self.open(node, Service::Datagrams, &RelayHeader { site, port }).await;
+                    let stream = self.open(node, Service::Datagrams, &RelayHeader::new(site, port)).await;
                     stream.map(|stream| (Path::Relay(RelayedDatagrams::on(stream)), Via::Relay(node)))
                 };
                 match opened {
@@ -146,7 +146,7 @@ impl Dialer for NodeDialer {
                     reason::ask(&mut stream, port).await
                 }
                 Via::Relay(node) => {
-                    let header = RelayHeader { site, port: REASON_PORT };
+                    let header = RelayHeader::new(site, REASON_PORT);
                     let mut stream = self.open(node, Service::Relay, &header).await.ok()?;
                     reason::ask(&mut stream, port).await
                 }
@@ -195,7 +195,8 @@ impl NodeDialer {
             if node == self.ctx.node {
                 self.direct.connect(site, port, class).await.map(|io| Dialed { io, via: Via::Local })
             } else {
-                let stream = self.open(node, Service::Relay, &RelayHeader { site, port }).await;
+                let header = RelayHeader { site, port, is_session: class == FlowClass::Session };
+                let stream = self.open(node, Service::Relay, &header).await;
                 stream.map(|stream| Dialed { io: Box::new(stream), via: Via::Relay(node) })
             }
         };
@@ -258,7 +259,7 @@ impl NodeDialer {
     /// instead of one after the other. The connector itself accepts these connections, so no target sees them.
     async fn wake_other_tunnels(&self, site: SiteId) {
         sleep(WAKE_OTHERS_AFTER).await;
-        let header = RelayHeader { site, port: REASON_PORT };
+        let header = RelayHeader::new(site, REASON_PORT);
         let others = self.dial_order(site, &[self.ctx.node]);
         join_all(others.into_iter().map(|node| self.open(node, Service::Relay, &header))).await;
     }
@@ -316,15 +317,15 @@ impl NodeDialer {
         header: &RelayHeader,
     ) -> Result<PeerStream, DialError> {
         let via = Via::Relay(node);
-        let is_upgraded = self.ctx.cluster.effective_state().feature_level() >= feature::EIGHTH;
-        let limit = if is_upgraded { RELAYED_MAX } else { RELAYED_MAX_BEFORE_EIGHTH };
+        let level = self.ctx.cluster.effective_state().feature_level();
+        let limit = if level >= feature::EIGHTH { RELAYED_MAX } else { RELAYED_MAX_BEFORE_EIGHTH };
         let open = async {
             let opened = self.ctx.peers.open_within(node, service, limit).await;
             if matches!(opened, Err(PeerError::Busy { .. })) {
                 LimitRefusal::at(Limit::RelayedConnections).value(limit).record();
             }
             let mut stream = opened?;
-            write_header(&mut stream, header).await?;
+            write_header(&mut stream, header, level).await?;
             anyhow::Ok((read_response(&mut stream).await?, stream))
         };
         match timeout(self.extend(RELAY_TIMEOUT, header.site), open).await {

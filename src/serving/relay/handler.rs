@@ -73,12 +73,16 @@ impl RelayHandler {
         }
     }
 
-    /// The header has no class, so a relayed WebSocket counts as requests.
+    /// Below feature level 8, the header has no class, so a relayed WebSocket counts as requests.
     fn class_of(&self, header: &RelayHeader) -> FlowClass {
         let state = self.cluster.effective_state();
         let is_tcp =
             state.target_at(header.site, header.port).is_some_and(|target| target.method == Method::Tcp);
-        if is_tcp || header.port == NETWORK_PORT { FlowClass::Session } else { FlowClass::Requests }
+        if header.is_session || is_tcp || header.port == NETWORK_PORT {
+            FlowClass::Session
+        } else {
+            FlowClass::Requests
+        }
     }
 }
 
@@ -139,7 +143,7 @@ async fn check_target(
     header: &RelayHeader,
     datagrams: bool,
 ) -> Result<TargetId, DialError> {
-    let RelayHeader { site, port } = *header;
+    let RelayHeader { site, port, .. } = *header;
     let found = cluster.find(|state| {
         let target = state.target_at(site, port)?;
         is_routed(state, site, port, datagrams).then_some(target.id)

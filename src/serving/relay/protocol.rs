@@ -6,7 +6,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use pangolin_core::{SiteId, values::codec};
+use pangolin_core::{
+    SiteId,
+    values::{FeatureLevel, codec, feature},
+};
 use pangolin_edge::DialError;
 use pangolin_peer::PeerStream;
 use serde::{Deserialize, Serialize};
@@ -30,6 +33,14 @@ const TARGET_REFUSED: u8 = 2;
 pub(super) struct RelayHeader {
     pub(super) site: SiteId,
     pub(super) port: u16,
+    /// Whether it carries a port or a WebSocket. It is sent from feature level 8 on.
+    pub(super) is_session: bool,
+}
+
+impl RelayHeader {
+    pub(super) fn new(site: SiteId, port: u16) -> Self {
+        Self { site, port, is_session: false }
+    }
 }
 
 /// The response of the relaying node.
@@ -39,8 +50,16 @@ pub(super) enum RelayResponse {
     TargetRefused(String),
 }
 
-pub(super) async fn write_header(stream: &mut PeerStream, header: &RelayHeader) -> anyhow::Result<()> {
-    let bytes = codec::encode(header)?;
+pub(super) async fn write_header(
+    stream: &mut PeerStream,
+    header: &RelayHeader,
+    level: FeatureLevel,
+) -> anyhow::Result<()> {
+    let bytes = if level >= feature::EIGHTH {
+        codec::encode(header)?
+    } else {
+        codec::encode(&(header.site, header.port))?
+    };
     let length = u16::try_from(bytes.len())?;
     let mut frame = length.to_be_bytes().to_vec();
     frame.extend(bytes);
@@ -50,7 +69,7 @@ pub(super) async fn write_header(stream: &mut PeerStream, header: &RelayHeader) 
 
 pub(super) async fn read_header(stream: &mut PeerStream) -> anyhow::Result<RelayHeader> {
     let frame = timeout(RELAY_TIMEOUT, read_frame(stream)).await.context("received no header")??;
-    Ok(codec::decode(&frame, HEADER_MAX)?)
+    Ok(codec::decode_grown(&frame, HEADER_MAX)?)
 }
 
 async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> anyhow::Result<Vec<u8>> {
@@ -101,7 +120,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     // All bytes are available, so the functions never wait.
     for header in [&mut &*bytes, &mut &*[&(bytes.len() as u16).to_be_bytes(), bytes].concat()] {
         if let Some(Ok(frame)) = read_frame(header).now_or_never() {
-            let _ = codec::decode::<RelayHeader>(&frame, HEADER_MAX);
+            let _ = codec::decode_grown::<RelayHeader>(&frame, HEADER_MAX);
         }
     }
     let _ = read_response(&mut &*bytes).now_or_never();

@@ -1,6 +1,6 @@
 use pangolin_core::ResourceId;
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _, duplex},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex},
     net::{TcpListener, TcpStream},
     task::JoinHandle,
     time::sleep,
@@ -171,17 +171,62 @@ async fn a_side_can_be_silent_for_longer_than_it_can_stop_reading() {
     assert!(matches!(carrying.await.expect("no panic"), End::Idle));
 }
 
+/// A stream from a node that has sent its bytes and then closed it. As between nodes, only a read shows how it has ended.
+struct Closed {
+    bytes: Bytes,
+    is_reset: bool,
+}
+
+impl ByteStream for Closed {
+    fn reset(&self) {}
+
+    fn reset_at_crash(&self) {}
+
+    fn undelivered(&self) -> io::Result<usize> {
+        Err(io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl AsyncRead for Closed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.bytes.is_empty() && self.is_reset {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        let length = self.bytes.len().min(buffer.remaining());
+        buffer.put_slice(&self.bytes.split_to(length));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Closed {
+    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
+        Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
 #[tokio::test]
-async fn a_request_that_is_reset_while_it_waits_is_discarded() {
-    let (mut client, mut near) = connection().await;
-    // Like a line that is interrupted, it accepts only the beginning.
-    let (mut target, mut far) = duplex(4);
-    let carrying = tokio::spawn(async move { carry_requests(&mut near, &mut far).await });
-    client.write_all(b"DELETE /file").await.expect("written");
-    target.read_exact(&mut [0]).await.expect("the first byte");
-    reset(client);
-    assert!(matches!(carrying.await.expect("no panic").end, End::NearFailed(_)));
-    let mut rest = Vec::new();
-    target.read_to_end(&mut rest).await.expect("read");
-    assert!(rest.len() <= 4, "{rest:?}");
+async fn a_waiting_request_is_discarded_after_a_reset_and_delivered_after_an_orderly_end() {
+    let request = Bytes::from_iter((0..100_000_u32).map(|number| number as u8));
+    for (is_reset, expected) in [(true, &[][..]), (false, &request[..])] {
+        let mut near = Closed { bytes: request.clone(), is_reset };
+        let (mut target, mut far) = duplex(1000);
+        let carrying = tokio::spawn(async move { carry_requests(&mut near, &mut far).await });
+        let mut received = Vec::new();
+        target.read_to_end(&mut received).await.expect("read");
+        assert!(received == expected, "{} bytes", received.len());
+        drop(target);
+        carrying.await.expect("no panic");
+    }
 }
