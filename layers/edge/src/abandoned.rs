@@ -9,75 +9,114 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use futures_util::task::AtomicWaker;
+use pangolin_host::stream::ByteStream;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::Handle,
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use crate::{
-    dial::BoxedIo, outgoing::OutgoingRequest, upstream::Protocol, upstream_connection::UpstreamConnection,
+    access::open::OpenRequest, dial::BoxedIo, outgoing::OutgoingRequest, upstream::Protocol,
+    upstream_connection::UpstreamConnection,
 };
-use pangolin_host::stream::ByteStream;
 
-/// An outage that has already begun is detected within this time.
-const DETECTION_TIME: Duration = Duration::from_secs(2);
+/// How long a write whose visitor has left can still be delivered on a working path. A client can send and close at once.
+const DELIVERY_TIME: Duration = Duration::from_millis(250);
+/// Bytes that arrive this long after a request was given up show that its path has still worked.
+const IN_TRANSIT_MAX: Duration = Duration::from_secs(2);
 
 /// A request without a response. Dropping it discards the bytes that have not reached the site.
-pub(crate) struct Unanswered {
+pub(crate) struct Unanswered<'a> {
     upstream: Option<Arc<UpstreamConnection>>,
-    /// Whether it is worth the other requests of an HTTP/2 connection.
-    resets_shared: bool,
+    open: &'a OpenRequest,
+    protocol: Protocol,
+    is_write: bool,
 }
 
-impl Unanswered {
+impl<'a> Unanswered<'a> {
     pub(crate) fn begin(
         upstream: &Arc<UpstreamConnection>,
         protocol: Protocol,
         request: &OutgoingRequest<'_>,
+        open: &'a OpenRequest,
     ) -> Self {
         // Clients of gRPC cancel calls at each deadline, and their servers expect that.
-        let resets_shared = protocol == Protocol::Http2 && !request.is_safe() && !request.grpc;
-        Self { upstream: Some(Arc::clone(upstream)), resets_shared }
+        let is_write = !request.is_safe() && !request.grpc;
+        Self { upstream: Some(Arc::clone(upstream)), open, protocol, is_write }
     }
 
     /// Ends the attempt. Call it while the connection is still open.
-    pub(crate) fn end(mut self, has_response: bool) {
-        if has_response {
+    pub(crate) fn end(mut self, has_arrived: bool) {
+        if has_arrived {
             self.upstream = None;
         }
     }
 }
 
-impl Drop for Unanswered {
+impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
         let Some(upstream) = self.upstream.take() else { return };
-        upstream.reset();
-        // In HTTP/2, the cancellation only follows the request. That is soon enough while the path works.
-        if self.resets_shared
-            && let Ok(runtime) = Handle::try_current()
-        {
+        let io = upstream.revoke().map(ResetOnDrop);
+        let Ok(runtime) = Handle::try_current() else { return };
+        if !self.is_write {
+            return;
+        }
+        if self.protocol == Protocol::Http2 {
+            runtime.spawn(reset_at_outage(upstream));
+        } else if !upstream.lost.is_set() && !self.open.is_withdrawn() {
             runtime.spawn(async move {
-                if timeout(DETECTION_TIME, upstream.lost.wait()).await.is_ok() {
-                    upstream.shared_reset.request();
-                }
+                let _ = timeout(DELIVERY_TIME, upstream.lost.wait()).await;
+                drop(io);
             });
         }
+    }
+}
+
+struct ResetOnDrop(BoxedIo);
+
+impl Drop for ResetOnDrop {
+    fn drop(&mut self) {
+        self.0.reset();
+    }
+}
+
+/// Resets an HTTP/2 connection if its path is lost before a cancellation has arrived. That only follows its request, which is soon
+/// enough while the path works.
+async fn reset_at_outage(upstream: Arc<UpstreamConnection>) {
+    let reset = &upstream.shared_reset;
+    let works = async {
+        sleep(IN_TRANSIT_MAX).await;
+        // The connection asks the target for a response at an interval, and ends without one.
+        let reads = reset.reads.load(Relaxed);
+        while reset.reads.load(Relaxed) == reads && !reset.is_requested.load(SeqCst) {
+            sleep(IN_TRANSIT_MAX).await;
+        }
+    };
+    tokio::select! {
+        () = upstream.lost.wait() => reset.request(),
+        () = works => {}
     }
 }
 
 /// Asks the task of an HTTP/2 connection to reset it.
 #[derive(Default)]
 pub(crate) struct ResetRequest {
+    /// Also set when the connection has ended.
     is_requested: AtomicBool,
     task: AtomicWaker,
+    /// The number of reads that have returned.
+    reads: AtomicU64,
 }
 
 impl ResetRequest {
@@ -114,6 +153,7 @@ impl ResettableStream {
 impl Drop for ResettableStream {
     /// The requests of a connection that has timed out have already failed.
     fn drop(&mut self) {
+        self.upstream.shared_reset.request();
         if self.upstream.lost.is_set() {
             self.io.reset();
         }
@@ -142,7 +182,9 @@ impl AsyncRead for ResettableStream {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.upstream.shared_reset.task.register(cx.waker());
-        this.open()?.poll_read(cx, buffer)
+        let read = ready!(this.open()?.poll_read(cx, buffer));
+        this.upstream.shared_reset.reads.fetch_add(1, Relaxed);
+        Poll::Ready(read)
     }
 }
 

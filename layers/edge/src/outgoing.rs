@@ -136,6 +136,11 @@ impl<'a> OutgoingRequest<'a> {
         self.method.is_safe()
     }
 
+    /// Returns whether the last attempt might still arrive.
+    pub(crate) fn is_in_transit(&self) -> bool {
+        self.last_copy == LastCopy::InTransit
+    }
+
     /// Returns whether the body can be sent from its start.
     fn has_whole_body(&self) -> bool {
         match &self.body {

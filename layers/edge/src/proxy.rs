@@ -131,9 +131,10 @@ pub(crate) async fn forward(
             Err(failure) => failure,
             Ok(mut lease) => {
                 client.open.trace.reached(lease.upstream.via);
-                let unanswered = Unanswered::begin(&lease.upstream, protocol, &outgoing);
+                let unanswered = Unanswered::begin(&lease.upstream, protocol, &outgoing, client.open);
                 let exchanged = exchange(context, &mut lease, &mut outgoing, protocol, route, index).await;
-                unanswered.end(matches!(exchanged, Exchange::Answered(_)));
+                let is_answered = matches!(exchanged, Exchange::Answered(_) | Exchange::NotProcessed(_));
+                unanswered.end(is_answered || !outgoing.is_in_transit());
                 match exchanged {
                     Exchange::Answered(mut response) => {
                         if let Some(changes) = route.changes(index) {

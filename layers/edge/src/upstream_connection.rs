@@ -64,19 +64,9 @@ impl UpstreamConnection {
         connection
     }
 
-    /// Closes an HTTP/1.1 connection while it is in use.
-    pub(crate) fn revoke(&self) {
-        if let Some(stream) = self.stream.get().and_then(Weak::upgrade) {
-            stream.close(ExchangeError::Revoked);
-        }
-    }
-
-    /// Closes an HTTP/1.1 connection, and discards its undelivered bytes.
-    pub(crate) fn reset(&self) {
-        let stream = self.stream.get().and_then(Weak::upgrade);
-        if let Some(io) = stream.and_then(|stream| stream.close(ExchangeError::Revoked)) {
-            io.reset();
-        }
+    /// Closes an HTTP/1.1 connection while it is in use, as soon as the caller drops the result.
+    pub(crate) fn revoke(&self) -> Option<BoxedIo> {
+        self.stream.get()?.upgrade()?.close(ExchangeError::Revoked)
     }
 
     /// Waits until the other end has acknowledged nothing for too long. A read shows that only after a quarter of an hour.
