@@ -104,6 +104,11 @@ impl Course {
         context.snapshot.load().route(&client.host.name).is_none_or(|route| !Arc::ptr_eq(route, &self.whole))
     }
 
+    /// Returns whether the request has waited so long that it needs an [update](Self::update).
+    pub(crate) fn has_waited(&self) -> bool {
+        self.checked_at.elapsed() >= CURRENT_FOR
+    }
+
     /// Gives a request that has waited the current route, header fields and identity.
     pub(crate) fn update(
         &mut self,
@@ -111,14 +116,11 @@ impl Course {
         client: &ClientInfo<'_>,
         outgoing: &mut OutgoingRequest<'_>,
     ) -> ControlFlow<EarlyEnd, Update> {
-        if self.checked_at.elapsed() < CURRENT_FOR {
-            return Continue(Update::SameRoute);
-        }
         let snapshot = context.snapshot.load();
         let whole = snapshot.route(&client.host.name).filter(|route| route.resource == self.whole.resource);
         let Some(whole) = whole else { return Break(Err(page::WITHDRAWN.into())) };
         let request_id = client.request_id.to_str().unwrap_or_default();
-        let Ok(user) = client.open.current_user(&*context.gate, whole, request_id) else {
+        let Ok(user) = client.open.current_user(context, &snapshot, whole, request_id) else {
             return Break(Err(page::WITHDRAWN.into()));
         };
         if let Some(page) =

@@ -115,16 +115,18 @@ pub(crate) async fn forward(
             &active_request,
         )
         .await;
-        match course.update(context, client, &mut outgoing) {
-            Break(end) => return end,
-            Continue(Update::SameRoute) => {}
-            Continue(Update::NewRoute) => {
-                if let Ok(lease) = acquired {
-                    lease.release();
+        if acquired.is_err() || course.has_waited() {
+            match course.update(context, client, &mut outgoing) {
+                Break(end) => return end,
+                Continue(Update::SameRoute) => {}
+                Continue(Update::NewRoute) => {
+                    if let Ok(lease) = acquired {
+                        lease.release();
+                    }
+                    (selector, new_cookie) = selector_for(course.route(), &outgoing, client);
+                    retries.restart();
+                    continue;
                 }
-                (selector, new_cookie) = selector_for(course.route(), &outgoing, client);
-                retries.restart();
-                continue;
             }
         }
         let next = match acquired {

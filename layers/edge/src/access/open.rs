@@ -74,16 +74,19 @@ impl OpenRequest {
         limiter.account(self.claims.resource, self.claims.source)
     }
 
-    /// Repeats the access check with the current `route` of the request, and returns its user. The error is recorded.
+    /// Repeats the checks of an open request, and returns its user. `route` is that in the `snapshot`. The error is recorded.
     pub(crate) fn current_user(
         &self,
-        gate: &dyn Gate,
+        context: &EdgeContext,
+        snapshot: &Snapshot,
         route: &Route,
         request_id: &str,
     ) -> Result<Option<SignedIn>, Reason> {
-        let Some(control) = &route.access else { return Ok(None) };
-        current_user(gate, control, &self.claims, request_id)
-            .inspect_err(|reason| self.record_refusal(*reason))
+        let user = Round::new(context, snapshot).admits(self, &mut None).and_then(|()| match &route.access {
+            Some(control) => current_user(&*context.gate, control, &self.claims, request_id),
+            None => Ok(None),
+        });
+        user.inspect_err(|reason| self.record_refusal(*reason))
     }
 
     fn record_refusal(&self, reason: Reason) {
@@ -181,16 +184,7 @@ pub(crate) async fn watch(context: &Arc<EdgeContext>) {
         let round = spawn_blocking(move || {
             watched.extend(new.into_iter().map(|request| Watched { request, ..Watched::default() }));
             let snapshot = context.snapshot.load_full();
-            let now = now();
-            let gate = &*context.gate;
-            let round = Round {
-                gate,
-                bans: &context.bans,
-                version: gate.version(),
-                snapshot: &snapshot,
-                now,
-                isolated: gate.isolated(),
-            };
+            let round = Round::new(&context, &snapshot);
             watched.retain_mut(|Watched { request, last, target, pause }| {
                 let Some(open) = request.upgrade() else { return false };
                 round.check(&open, last, target);
@@ -258,21 +252,36 @@ struct Round<'a> {
     isolated: Duration,
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    fn new(context: &'a EdgeContext, snapshot: &'a Snapshot) -> Self {
+        let gate = &*context.gate;
+        Self {
+            gate,
+            bans: &context.bans,
+            version: gate.version(),
+            snapshot,
+            now: now(),
+            isolated: gate.isolated(),
+        }
+    }
+
     fn check(&self, request: &OpenRequest, last: &mut Option<LastCheck>, target: &mut TargetWatch) {
         if request.is_withdrawn() {
             return request.withdraw();
         }
-        let checked = if self.snapshot.has_new_middleware(request.claims.resource, request.snapshot) {
-            Err(Reason::Because("it has not passed a new middleware"))
-        } else {
-            self.has_access(&request.claims, last)
-                .and_then(|()| target.check(self.gate, self.version, &request.trace))
-        };
+        let checked =
+            self.admits(request, last).and_then(|()| target.check(self.gate, self.version, &request.trace));
         if let Err(reason) = checked {
             request.record_refusal(reason);
             request.withdraw();
         }
+    }
+
+    fn admits(&self, request: &OpenRequest, last: &mut Option<LastCheck>) -> Result<(), Reason> {
+        if self.snapshot.has_new_middleware(request.claims.resource, request.snapshot) {
+            return Err(Reason::Because("it has not passed a new middleware"));
+        }
+        self.has_access(&request.claims, last)
     }
 
     fn has_access(&self, claims: &Claims, last: &mut Option<LastCheck>) -> Result<(), Reason> {
