@@ -19,6 +19,8 @@ use crate::line;
 
 /// Time for an attempt.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// The round trips that an attempt can need, with one lost packet.
+const ROUND_TRIPS: u32 = 3;
 /// When an attempt is repeated within this time, in milliseconds. A line that loses packets must not look like a blocked port.
 const STARTS: [u64; 3] = [0, 700, 1400];
 /// A query for the SOA record of `invalid.`, which every node refuses.
@@ -32,8 +34,8 @@ pub(crate) async fn run(attempts: Vec<Attempt>, allowed: BTreeSet<IpAddr>) -> Ve
         }
         match timeout(TIMEOUT, make(attempt)).await {
             Ok(result) => result_of(result),
-            // The node does not wait longer for the result.
-            Err(_) if line::is_slow() => AttemptResult::Untried,
+            // The line is too slow for this test, and the node does not wait longer for the result.
+            Err(_) if line::round_trip() * ROUND_TRIPS >= TIMEOUT => AttemptResult::Untried,
             Err(_) => AttemptResult::Timeout,
         }
     };

@@ -1,6 +1,12 @@
 //! Connections to the cluster and to targets with TCP and TLS.
 
-use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use pangolin_core::values::pem;
 use pangolin_http::{
@@ -177,7 +183,11 @@ pub(crate) async fn server(server: &ControlServer) -> io::Result<TcpStream> {
         None if server.addresses.is_empty() => resolve(&server.endpoint.host, server.endpoint.port).await?,
         None => server.addresses.clone(),
     };
-    connect::tcp(addresses, line::extend(ADDRESS_TIMEOUT)).await.inspect_err(line::record_failure)
+    let began = Instant::now();
+    let stream =
+        connect::tcp(addresses, line::extend(ADDRESS_TIMEOUT)).await.inspect_err(line::record_failure)?;
+    line::record_connection(began.elapsed());
+    Ok(stream)
 }
 
 /// Returns the addresses of a name.

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use pangolin_tunnel::slow_line::{self, ROUND_TRIP_MAX};
+use pangolin_tunnel::slow_line::{self, ROUND_TRIP_MAX, USUAL_ROUND_TRIP};
 
 /// Before the first connection, nothing has measured the line. After this number of timeouts, it is assumed to be slow.
 const TIMEOUTS_MAX: u32 = 3;
@@ -22,6 +22,14 @@ static FIRST_TIMEOUTS: AtomicU32 = AtomicU32::new(0);
 pub(crate) fn record_round_trip(round_trip: Duration) {
     ROUND_TRIP_MS.store(round_trip.as_millis().try_into().unwrap_or(u32::MAX), Relaxed);
     FIRST_TIMEOUTS.store(MEASURED, Relaxed);
+}
+
+/// Records how long a connection to the cluster has needed. A spare has no tunnels that would measure the line.
+pub(crate) fn record_connection(needed: Duration) {
+    if needed <= USUAL_ROUND_TRIP {
+        // It only fails after a measurement.
+        let _ = FIRST_TIMEOUTS.fetch_update(Relaxed, Relaxed, |count| (count != MEASURED).then_some(0));
+    }
 }
 
 /// Records why a connection to the cluster has failed.
@@ -39,11 +47,6 @@ pub(crate) fn round_trip() -> Duration {
         return ROUND_TRIP_MAX;
     }
     Duration::from_millis(ROUND_TRIP_MS.load(Relaxed).into())
-}
-
-/// Returns whether the line is slower than the fixed limits allow for.
-pub(crate) fn is_slow() -> bool {
-    !round_trip().is_zero()
 }
 
 /// Returns a time limit for the current line.

@@ -1,6 +1,9 @@
 //! Opens connections to targets, with TLS if necessary, and starts HTTP on them.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures_util::future::BoxFuture;
 use pangolin_core::model::observation::TargetFault;
@@ -27,6 +30,8 @@ use crate::{
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of the TLS handshake with a target.
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The round trips of a slow line by which it is extended: two for TLS 1.2, and one for a lost packet.
+const TLS_ROUND_TRIPS: u32 = 3;
 /// How long to wait until a site reports why a connection failed. Visitors wait for it.
 const REASON_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of header fields in a response. Each cookie is set in its own field.
@@ -106,11 +111,14 @@ impl Connector {
     ) -> Result<Dialed, DialError> {
         let extra_time = self.dialer.extra_time(target);
         let limit = DIAL_TIMEOUT + extra_time;
+        let began = Instant::now();
         let dialed = timeout(limit, dial).await.unwrap_or_else(|_| {
             Err(DialError::timed_out(format!("no connection within {} s", limit.as_secs())))
         })?;
         let Dialed { io, via } = dialed;
         let io = if target.method == Method::Https {
+            // The dialer might not have known the line, but the connection has now measured it.
+            let extra_time = extra_time.min(began.elapsed() * TLS_ROUND_TRIPS);
             let secured =
                 self.handshake(&target.host, target.verification.as_deref(), protocol, io, extra_time).await;
             Box::new(secured.map_err(|error| DialError::tls(via, error))?)

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 /// The fixed limits allow for a round trip of this length.
-const USUAL_ROUND_TRIP: Duration = Duration::from_millis(400);
+pub const USUAL_ROUND_TRIP: Duration = Duration::from_millis(400);
 /// Limits grow no further. WireGuard gives up a handshake after this time.
 pub const ROUND_TRIP_MAX: Duration = Duration::from_secs(5);
 /// A queue grows and shrinks within seconds, so the longest round trip of this time counts.

@@ -218,7 +218,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 
     /// Keeps a socket attached after a reset, like one that only does not respond. Some routers reset all connections during an
-    /// outage, and requests wait for a site only while it has a socket. The kernel of a connector that has ended closes it instead.
+    /// outage, and requests wait for a site only while it has a socket. The kernel of a connector that has ended closes it
+    /// instead, unless it had unread bytes.
     async fn wait_for_replacement(&mut self) {
         let deadline = self.last_received + IDLE_TIMEOUT;
         while Instant::now() < deadline

@@ -17,15 +17,15 @@ use super::{
     handle::{Connection, Stream},
     table::Role,
 };
-use crate::slow_line;
+use crate::slow_line::{self, ROUND_TRIP_MAX};
 
 /// How long a node waits for a new transport after the old one was closed. The connector has probably ended, and visitors must learn
 /// that soon.
 const RESUME_AFTER_CLOSE: Duration = Duration::from_secs(5);
 /// The same after a reset, and at the connector. Some routers reset all connections during an outage.
 const RESUME_AFTER_RESET: Duration = Duration::from_secs(60);
-/// Time for the greeting, and for the positions. It allows for a slow line.
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time for the greeting, and for the positions. A slow line extends it.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The position with which a node refuses to resume.
 const FORGOTTEN: u64 = u64::MAX;
 
@@ -52,11 +52,11 @@ impl Greeting {
     pub(crate) async fn send(self, io: &mut (impl AsyncWrite + Unpin)) -> Result<(), StreamError> {
         let has_sessions = self.flows == CarriedFlows::All;
         let bytes = [&self.id.0.to_be_bytes()[..], &[self.resumes.into(), has_sessions.into()]].concat();
-        in_time(send(io, &bytes)).await
+        in_time(ROUND_TRIP_MAX, send(io, &bytes)).await
     }
 
     pub(crate) async fn receive(io: &mut (impl AsyncRead + Unpin)) -> Result<Self, StreamError> {
-        in_time(async {
+        in_time(ROUND_TRIP_MAX, async {
             let id = ConnectionId(io.read_u128().await?);
             let resumes = io.read_u8().await? != 0;
             let flows = if io.read_u8().await? == 0 { CarriedFlows::Requests } else { CarriedFlows::All };
@@ -68,7 +68,7 @@ impl Greeting {
 
 /// Tells the connector that this node does not have the connection of its greeting.
 pub(crate) async fn refuse(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(), StreamError> {
-    exchange_positions(io, FORGOTTEN).await.map(drop)
+    exchange_positions(io, FORGOTTEN, ROUND_TRIP_MAX).await.map(drop)
 }
 
 /// Runs a connection until it fails, or has no more streams after [`Connection::retire`]. Its streams are then reset, also if
@@ -100,7 +100,7 @@ where
             },
             Some(next) = transports.recv() => next,
         };
-        match exchange_positions(&mut next, driver.received()).await {
+        match exchange_positions(&mut next, driver.received(), connection.counters.round_trip()).await {
             Ok(FORGOTTEN) => return Err(StreamError::Forgotten),
             Ok(position) if driver.resume_at(position) => io = next,
             // The old transport might still work. The connector tries again if it does not.
@@ -129,8 +129,9 @@ async fn next_transport<S>(connection: &Connection, transports: &mut mpsc::Recei
 async fn exchange_positions(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: u64,
+    round_trip: Duration,
 ) -> Result<u64, StreamError> {
-    in_time(async {
+    in_time(round_trip, async {
         send(io, &own.to_be_bytes()).await?;
         io.read_u64().await
     })
@@ -142,6 +143,11 @@ async fn send(io: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()
     io.flush().await
 }
 
-async fn in_time<T>(exchange: impl Future<Output = io::Result<T>>) -> Result<T, StreamError> {
-    Ok(timeout(EXCHANGE_TIMEOUT, exchange).await.map_err(|_| StreamError::TimedOut)??)
+async fn in_time<T>(
+    round_trip: Duration,
+    exchange: impl Future<Output = io::Result<T>>,
+) -> Result<T, StreamError> {
+    Ok(timeout(slow_line::extend(EXCHANGE_TIMEOUT, round_trip), exchange)
+        .await
+        .map_err(|_| StreamError::TimedOut)??)
 }
