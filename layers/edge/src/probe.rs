@@ -105,11 +105,12 @@ impl Waiting {
 
     /// Causes a probe if the target responds to nobody. Ends when a probe has failed, and one of the `targets` is better.
     pub(crate) async fn until_target_hangs(&self, targets: &[Arc<TargetPool>]) {
-        sleep(ABANDONED_AFTER).await;
-        if self.pool.served_at() < self.since {
-            self.pool.note_abandoned();
-        }
         let works = |other: &Arc<TargetPool>| other.condition() <= TargetCondition::Unknown;
+        sleep(ABANDONED_AFTER).await;
+        while self.pool.served_at().is_some_and(|at| at.elapsed() < ABANDONED_AFTER) {
+            sleep(HANG_CHECK).await;
+        }
+        self.pool.note_abandoned();
         while !(self.pool.has_failed_probe() && targets.iter().any(works)) {
             sleep(HANG_CHECK).await;
         }

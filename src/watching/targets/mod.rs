@@ -5,8 +5,8 @@
 //! | health check | the connector or Newt | at the target's interval, if it has one | yes | `pangolin_tunnel::checks` |
 //! | the same | a node | for local sites, verified certificates, and silent connectors | yes | [`health_checks`] |
 //! | a visitor's request | each edge | always | after 3 failures | `pangolin_edge` (`pool`, `health_record`) |
-//! | probe | the leader | regularly, unless one of the above has shown that the target works | no | [`probes`] |
-//! | the same | each node | after a request has failed, was abandoned or was slow, and for `why` | no | [`probes`] |
+//! | probe | the leader | regularly, unless one of the above has shown that the target works | if it fails | [`probes`] |
+//! | the same | each node | after a request has failed, was abandoned or was slow, and for `why` | if it fails, or hangs | [`probes`] |
 //! | the first page | the node that is asked | for `publish` and `why`, and while the target refuses its proxy | no | [`first_page`] |
 //!
 //! A failed request alone is never a problem: it only causes a probe. `pangolin_edge::Edge::probe_target` opens the connection

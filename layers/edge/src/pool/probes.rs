@@ -64,8 +64,9 @@ impl TargetPool {
 
     /// Records a failed probe. The node repeats it as long as the problem exists, so the target is used again when it recovers.
     pub(crate) fn note_failed_probe(&self, status: Option<http::StatusCode>, reason: &str) {
-        self.note_problem(status, reason);
+        // First, so that a response in between can't leave the mark without the problem.
         self.responses.lock().probes.has_failed = true;
+        self.note_problem(status, reason);
     }
 
     /// Returns whether its last probe has failed.
