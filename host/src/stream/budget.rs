@@ -8,8 +8,12 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-/// The size of the budget of a program until it is set, in bytes: an eighth of the memory of the smallest node.
-const DEFAULT_SIZE: usize = 128 << 20;
+use crate::memory;
+
+/// The budget of a program is one of this many parts of its memory.
+const MEMORY_PARTS: u64 = 8;
+/// But at most this many bytes, which is enough for 10 Gbit/s over 100 ms.
+const SIZE_MAX: usize = 128 << 20;
 /// A share grows to at most one of this many parts of what the others have left, so that later ones can also grow.
 const SHARE_PARTS: usize = 8;
 
@@ -19,7 +23,7 @@ pub struct BufferBudget(Arc<Counts>);
 
 #[derive(Debug)]
 struct Counts {
-    size: AtomicUsize,
+    size: usize,
     used: AtomicUsize,
 }
 
@@ -27,19 +31,17 @@ impl BufferBudget {
     /// Returns a separate budget with this size, in bytes.
     #[must_use]
     pub fn new(size: usize) -> Self {
-        Self(Arc::new(Counts { size: AtomicUsize::new(size), used: AtomicUsize::new(0) }))
+        Self(Arc::new(Counts { size, used: AtomicUsize::new(0) }))
     }
 
     /// Returns the budget that all layers of this program use.
     #[must_use]
     pub fn of_process() -> &'static Self {
-        static BUDGET: LazyLock<BufferBudget> = LazyLock::new(|| BufferBudget::new(DEFAULT_SIZE));
+        static BUDGET: LazyLock<BufferBudget> = LazyLock::new(|| {
+            let part = usize::try_from(memory::total() / MEMORY_PARTS).unwrap_or(usize::MAX);
+            BufferBudget::new(part.min(SIZE_MAX))
+        });
         &BUDGET
-    }
-
-    /// Changes the size, in bytes. Existing shares stay.
-    pub fn set_size(&self, size: usize) {
-        self.0.size.store(size, Relaxed);
     }
 
     /// Returns the bytes of all shares.
@@ -73,7 +75,7 @@ impl BudgetShare {
     #[must_use]
     pub fn affordable(&self) -> usize {
         let of_others = self.budget.used().saturating_sub(self.bytes);
-        let left = self.budget.0.size.load(Relaxed).saturating_sub(of_others);
+        let left = self.budget.0.size.saturating_sub(of_others);
         self.bytes.max(left / SHARE_PARTS)
     }
 
@@ -111,6 +113,4 @@ fn shares_leave_room_for_later_ones_and_return_their_bytes() {
     assert_eq!(shares[0].resize(10), 10);
     shares.truncate(1);
     assert_eq!(budget.used(), 10);
-    budget.set_size(800);
-    assert_eq!(shares[0].resize(usize::MAX), 100);
 }

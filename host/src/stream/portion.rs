@@ -51,10 +51,11 @@ fn a_portion_follows_its_receiver_within_the_budget() {
     portion.record(100 << 20);
     assert_eq!(portion.size(start), 256 << 10);
     portion.release();
-    budget.set_size(0);
+    let mut other = budget.share();
+    other.set(8 << 20);
     assert_eq!(portion.size(start), SLOW_PORTION);
 
-    budget.set_size(8 << 20);
+    drop(other);
     let after = |seconds| start + std::time::Duration::from_secs(seconds);
     assert_eq!(portion.size(after(1)), 256 << 10);
     portion.record(256 << 10);
