@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use pangolin_core::{
-    SiteId,
-    values::{FeatureLevel, codec, feature},
+    FeatureLevel, SiteId,
+    values::{codec, feature},
 };
 use pangolin_edge::DialError;
 use pangolin_peer::PeerStream;
