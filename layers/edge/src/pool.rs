@@ -507,7 +507,8 @@ impl TargetPool {
         is_session: bool,
     ) -> Result<(crate::dial::BoxedIo, Arc<UpstreamConnection>), AcquireError> {
         self.make_room(is_session)?;
-        let is_single_use = self.is_moving();
+        // A connector that stops does not wait for a session, so the connection of a refused WebSocket must not carry requests.
+        let is_single_use = is_session || self.is_moving();
         let mut lost = self.lost();
         let own = connector.own_node();
         let mut exclude = exclude.to_vec();
