@@ -133,7 +133,7 @@ impl Lease {
                 }
                 connection.begin(&head, body, &self.upstream);
                 let response = connection.response(head.method).await;
-                response.inspect(|_| self.upstream.place.set(Usage::Session)).map_err(|error| match error {
+                response.map_err(|error| match error {
                     ExchangeError::RequestBody | ExchangeError::Revoked => SendError::RequestBody,
                     // On a used connection, the bytes might belong to the previous response.
                     ExchangeError::Invalid(error) if !self.reused && error != InvalidResponse::Protocol => {
@@ -151,6 +151,7 @@ impl Lease {
                 Ok(response.map(|body| self.body = Some(body)))
             }
         }?;
+        self.upstream.place.set(Usage::Session);
         self.request.take_if(|_| is_endless(response.headers()));
         Ok(response)
     }
