@@ -39,6 +39,8 @@ use crate::node::VisitorContext;
 const HOLD_MAX: Duration = Duration::from_secs(20);
 /// Time in which the successor opens its tunnels.
 const OPENING_TIME: Duration = Duration::from_secs(5);
+/// Time for the selected spare to take over after the connector has left. A spare whose host has failed still looks connected.
+const SPARE_TIME: Duration = Duration::from_secs(4);
 /// Interval for checking the open requests and the successor.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time for the response of another node.
@@ -76,6 +78,8 @@ enum Phase {
 struct Stop {
     sockets: BTreeSet<SocketAddr>,
     spare: Option<SocketAddr>,
+    /// When the sockets of the connector were last open.
+    seen_at: Instant,
     phase: Phase,
     expires: Instant,
 }
@@ -90,7 +94,10 @@ impl StopTable {
         if let Some(known) = self.0.get(&site).filter(|known| sockets.is_subset(&known.sockets)) {
             return known.phase != Phase::Finishing;
         }
-        self.0.insert(site, Stop { sockets, spare, phase: Phase::Finishing, expires: now + HOLD_MAX });
+        self.0.insert(
+            site,
+            Stop { sockets, spare, seen_at: now, phase: Phase::Finishing, expires: now + HOLD_MAX },
+        );
         false
     }
 
@@ -103,7 +110,13 @@ impl StopTable {
         self.0.retain(|_, stop| now < stop.expires);
         let mut held = BTreeSet::new();
         for (site, stop) in self.0.iter_mut().filter(|(_, stop)| stop.phase != Phase::Succeeded) {
-            if active_sockets(*site).is_subset(&stop.sockets) {
+            let active = active_sockets(*site);
+            if !active.is_empty() {
+                stop.seen_at = now;
+            } else if now >= stop.seen_at + SPARE_TIME {
+                stop.spare = None;
+            }
+            if active.is_subset(&stop.sockets) {
                 held.insert(*site);
             } else {
                 stop.phase = Phase::Succeeded;
@@ -296,6 +309,20 @@ mod tests {
         assert!(table.update(|_| sockets(&[]), now).is_empty(), "a late query begins no hold");
         assert!(!table.hold(query(&[3]), now), "the successor stops, too");
         assert_eq!(table.update(|_| sockets(&[3]), now), [SITE].into());
+    }
+
+    #[test]
+    fn a_spare_that_does_not_take_over_loses_its_reservation() {
+        let now = Instant::now();
+        let mut table = StopTable::default();
+        let spare = sockets(&[2]).pop_first();
+        table.hold(HoldQuery { spare, ..query(&[1]) }, now);
+        let exit = now + STOP_TIMEOUT;
+        table.update(|_| sockets(&[1]), exit);
+        for (after, expected) in [(SPARE_TIME / 2, spare), (SPARE_TIME, None)] {
+            assert_eq!(table.update(|_| sockets(&[]), exit + after), [SITE].into());
+            assert_eq!(table.0[&SITE].spare, expected);
+        }
     }
 
     #[test]
