@@ -42,7 +42,14 @@ pub(super) async fn open(
         Vec::new(),
     ))
     .await
-    .map_err(dial_error)?;
+    .map_err(|error| {
+        // The device repeats a connection that fails temporarily, and so waits for the next connector.
+        if dialer.stops.is_held(site) || dialer.stops.has_new_successor(site) {
+            NetworkError::Temporary(error.reason)
+        } else {
+            dial_error(error)
+        }
+    })?;
     let response = network::open(&mut dialed.io, NetworkRequest { resource, to, is_udp });
     let error = match timeout(RESPONSE_TIMEOUT + TRAVEL_TIMEOUT, response).await {
         Ok(Ok(())) => return Ok(dialed),
