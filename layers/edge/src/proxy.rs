@@ -318,7 +318,7 @@ async fn acquire(
         None => retries.no_path(now, index, route.targets.len(), pool.record_outage()),
     };
     if next == RetryAction::GiveUp
-        && waits_for_site
+        && (waits_for_site || pool.is_held())
         && Box::pin(retries.wait_for_site(context.connector.dialer(), &route.targets, is_outdated)).await
     {
         return Err((RetryAction::Immediately, problem));

@@ -42,10 +42,15 @@ impl TargetPool {
     pub(super) fn count_request(&self) -> Result<CountedRequest, AcquireError> {
         self.hold.open.fetch_add(1, SeqCst);
         let request = CountedRequest(Arc::clone(&self.hold));
-        if self.hold.is_held.load(SeqCst) {
+        if self.is_held() {
             return Err(AcquireError::Dial(DialError::connector_stops(self.target.site)));
         }
         Ok(request)
+    }
+
+    /// Returns whether its connector is stopping or restarting.
+    pub(crate) fn is_held(&self) -> bool {
+        self.hold.is_held.load(SeqCst)
     }
 
     /// Begins or continues a hold. Returns whether requests are still open.
@@ -56,7 +61,7 @@ impl TargetPool {
 
     /// Ends the hold, if there is one. The connections so far lead to the connector that has stopped, and can still look open.
     pub(crate) fn release_requests(&self) {
-        if !self.hold.is_held.load(SeqCst) {
+        if !self.is_held() {
             return;
         }
         for upstream in self.upstreams.lock().iter().filter_map(Weak::upgrade) {
