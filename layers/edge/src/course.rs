@@ -73,7 +73,8 @@ impl Course {
             of_path,
             path,
             replaced: ReplacedFields::default(),
-            checked_at: Instant::now(),
+            // The check of a password can have waited, too.
+            checked_at: client.open.trace.start,
         };
         let Route { targets, paths, .. } = &**course.route();
         if targets.is_empty() {

@@ -93,7 +93,7 @@ impl RequestQueue {
 /// What is known about a running request. Dropping it finishes the entry.
 pub(crate) struct Trace {
     queue: Arc<RequestQueue>,
-    start: Instant,
+    pub(crate) start: Instant,
     is_logged: bool,
     /// `None` only while this is dropped. Only the tasks of this request lock it.
     entry: Mutex<Option<LoggedRequest>>,
