@@ -71,7 +71,7 @@ struct Verification {
 struct RunningCheck<'a> {
     failures: &'a Mutex<Failures>,
     verification: Arc<Verification>,
-    /// Whether the attempt is taken back, because it ends without a result.
+    /// Whether the attempt is taken back, because the node had no room for it. One that its client abandons counts, because it costs a hash.
     is_taken_back: bool,
     /// The result was in the cache, so nobody has to wait for it.
     is_cached: bool,
@@ -134,9 +134,10 @@ impl Passwords {
             Ok::<_, HashError>(is_correct)
         };
         let Ok(&is_correct) = verification.is_correct.get_or_try_init(verify).await else {
+            // With a cache, a missing result reveals that the password is not the cached one, so the attempt counts.
+            running.is_taken_back = cache_key.is_none();
             return PasswordCheck::Busy;
         };
-        running.is_taken_back = false;
         if is_correct { PasswordCheck::Correct } else { PasswordCheck::Wrong }
     }
 
@@ -190,13 +191,7 @@ impl Passwords {
         if !is_cached {
             failures.start_check(&verification.counted);
         }
-        // With a cache, a missing result reveals that the password is not the cached one, so the attempt counts.
-        Ok(RunningCheck {
-            failures: &self.failures,
-            verification,
-            is_taken_back: cache_key.is_none(),
-            is_cached,
-        })
+        Ok(RunningCheck { failures: &self.failures, verification, is_taken_back: false, is_cached })
     }
 
     /// Takes back a correct attempt, or records a wrong one. `exists`: whether the user or service exists.
@@ -228,10 +223,9 @@ impl Passwords {
         attempt: Attempt<'_>,
         check: impl FnOnce() -> Option<T>,
     ) -> Result<Option<T>, NotChecked> {
-        let mut running = self.begin(attempt, None).await?;
+        let running = self.begin(attempt, None).await?;
         let found = check();
         self.record_result(attempt, &running.verification.counted, found.is_some(), true);
-        running.is_taken_back = false;
         Ok(found)
     }
 
@@ -283,10 +277,14 @@ mod tests {
             self.passwords.check(self.attempt(protected, client), Some(HASH), password).await
         }
 
-        /// Starts checks until the client has no attempt left. They run until they are dropped.
+        /// Starts checks until the client has no attempt left. They run until they are dropped, and are then taken back.
         fn use_up(&self, protected: impl Fn(u8) -> Protected, client: u8) -> Vec<RunningCheck<'_>> {
             let begin = |number| self.passwords.try_begin(self.attempt(protected(number), client), None).ok();
-            (0..=u8::MAX).map_while(begin).collect()
+            let mut running: Vec<_> = (0..=u8::MAX).map_while(begin).collect();
+            for check in &mut running {
+                check.is_taken_back = true;
+            }
+            running
         }
     }
 
@@ -384,12 +382,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_abandoned_attempt_is_no_failure() {
+    async fn an_abandoned_attempt_counts() {
         let lab = Lab::new();
-        for _ in 0..3 {
-            assert_eq!(lab.use_up(|_| PIN, 1).len(), 10);
+        for _ in 0..10 {
+            assert!(lab.passwords.try_begin(lab.attempt(PIN, 1), None).is_ok());
         }
-        assert_eq!(lab.check(PIN, 1, "right").await, PasswordCheck::Correct);
+        assert!(matches!(lab.check(PIN, 1, "right").await, PasswordCheck::Wait(_)));
     }
 
     #[tokio::test]
