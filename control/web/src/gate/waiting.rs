@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, net::IpAddr};
 
+use pangolin_host::refusals::{Limit, LimitRefusal};
 use parking_lot::Mutex;
 
 /// Most waiting attempts. Each keeps its request open, and with two cores the last one waits for about 40 s.
@@ -31,6 +32,7 @@ impl Waiting {
         let mut counts = self.0.lock();
         let of_network = counts.by_network.get(&network).copied().unwrap_or_default();
         if counts.total >= WAITING_MAX || of_network >= NETWORK_WAITING_MAX {
+            LimitRefusal::at(Limit::PasswordChecks).client(network).record();
             return None;
         }
         counts.total += 1;
