@@ -123,14 +123,20 @@ limits! {
     PortConnections = "port_connections" {
         Critical,
         refused: "clients",
-        unit: "connections or UDP flows at one port",
+        unit: "connections at one port",
         remedy: "Raise `--connections` of that port with `pangolinctl port update`.",
     }
     PortConnectionsPerSource = "port_connections_per_source" {
         Warning,
         refused: "clients",
-        unit: "connections or UDP flows from one address at one port",
+        unit: "connections from one address at one port",
         remedy: "If many people share that address, raise `--per-source` of that port with `pangolinctl port update`. Otherwise, ban it.",
+    }
+    PortFlows = "port_flows" {
+        Warning,
+        refused: "UDP clients",
+        unit: "UDP flows at one port, in total or from one address",
+        remedy: "If the clients are real, raise `--connections` or `--per-source` of that port with `pangolinctl port update`. Anyone can forge the sender of UDP packets.",
     }
     RelayedConnections = "relayed_connections" {
         Critical,

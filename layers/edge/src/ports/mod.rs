@@ -61,10 +61,12 @@ impl Port {
             permit.map(|permit| PortPermit::Connection { _permit: permit })
         };
         if permit.is_none() {
-            let open = if is_udp { self.state.udp_limiter.open() } else { self.state.limiter.open() };
             let refusal = if self.in_network.is_some() {
                 LimitRefusal::at(Limit::NetworkFlows).client(client)
-            } else if open >= total {
+            } else if is_udp {
+                // The address can be forged, so the problem names none.
+                LimitRefusal::at(Limit::PortFlows)
+            } else if self.state.limiter.open() >= total {
                 LimitRefusal::at(Limit::PortConnections).value(total)
             } else {
                 LimitRefusal::at(Limit::PortConnectionsPerSource).value(per_source).client(client)
