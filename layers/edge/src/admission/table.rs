@@ -13,7 +13,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use pangolin_host::{connections::client_network, refusals::LimitRefusal};
@@ -101,6 +101,13 @@ impl State {
         Some(entry)
     }
 
+    /// Removes one of the oldest connections that are being closed, if possible one whose client has its whole response.
+    fn remove_closing(&mut self) -> Option<Entry> {
+        let mut oldest = self.closing.iter().take(CLOSING_MIN);
+        let index = oldest.position(|entry| !entry.activity.might_have_unread(Duration::MAX));
+        self.closing.remove(index.unwrap_or(0))
+    }
+
     /// Removes the connection that has been idle longest, among those of one source or among all.
     fn remove_idle(&mut self, source: Option<IpAddr>, now: Instant) -> Option<Entry> {
         loop {
@@ -163,7 +170,7 @@ impl ConnectionTable {
         idle.activity.retire();
         state.closing.push_back(idle);
         if state.closing.len() > (self.limit / CLOSING_PARTS).max(CLOSING_MIN)
-            && let Some(oldest) = state.closing.pop_front()
+            && let Some(oldest) = state.remove_closing()
         {
             if oldest.activity.running() == 0 {
                 oldest.activity.abort();
@@ -259,8 +266,6 @@ impl Drop for ClientPermit {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures_util::FutureExt as _;
 
     use super::*;
