@@ -71,7 +71,7 @@ pub struct ClusterSpec {
     #[schemars(range(min = DISK_MIB_MIN, max = DISK_MIB_MAX), extend("x-level" = 5, "x-restore" = "current"))]
     #[schemars(title = "Disk space for requests")]
     pub request_disk_mib: u32,
-    /// The leader probes HTTP targets without a health check every 30 seconds. This changes no routing.
+    /// The leader probes HTTP targets without a health check every 30 seconds, and reports those that fail.
     /// It is on in new clusters.
     #[schemars(title = "Watch applications", extend("x-level" = 5, "x-restore" = "earlier"))]
     pub watch_targets: bool,
