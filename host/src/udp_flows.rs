@@ -133,11 +133,6 @@ impl UdpLimiter {
         table.insert(number, Entry { flow: Arc::clone(&flow), source, due: now + ANSWERED_IDLE });
         Some(UdpPermit { limiter: Arc::clone(self), number, flow })
     }
-
-    /// Returns the number of flows.
-    pub fn open(&self) -> usize {
-        self.0.lock().flows.len()
-    }
 }
 
 /// One UDP flow. It is counted until this is dropped, or until another flow replaces it. Its owner must then end it.
