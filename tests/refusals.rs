@@ -22,6 +22,9 @@ const REASONS: &[(&str, &[&str])] = &[
         &[
             "control/api/src/slow_slots.rs",
             "control/dashboard/src/lib.rs",
+            "control/web/src/accounts/sign_in.rs",
+            "control/web/src/gate/guests.rs",
+            "control/web/src/gate/passwords.rs",
             "host/src/udp_flows.rs",
             "layers/dns/src/server.rs",
             "layers/edge/src/ports/state.rs",

@@ -141,7 +141,8 @@ async fn each_kind_of_idle_connection_makes_room_and_an_older_websocket_stays() 
 
 #[tokio::test]
 async fn a_connection_that_makes_room_delivers_its_last_response() {
-    const LENGTH: usize = 200_000;
+    // It fits into the buffers of the kernel, so the request ends although the client does not read.
+    const LENGTH: usize = 50_000;
     let mut lab = Lab::with(Limits { connections: 1, ..Limits::default() });
     let address = crate::lab::raw_target(false, |_| {
         (

@@ -256,18 +256,3 @@ async fn a_visitor_can_send_single_bytes_with_http3() {
     call.begin_response().send_data(Bytes::new(), true).expect("sent");
     assert_eq!(receive(&mut upload).await.expect("a response").status, 200);
 }
-
-#[tokio::test]
-async fn temporary_alternating() {
-    let mut scene = Scene::start(Lab::with_http3(Limits::default()).await, 1000).await;
-    let mut client = scene.lab.http3(HOST).await.expect("a handshake");
-    let mut upload = client.begin("POST", "/", &[]).await.expect("a stream");
-    in_time(upload.send_data(Bytes::from(vec![0; 60_000]))).await.expect("sent");
-    for length in [280, 10, 10].into_iter().cycle().take(2200) {
-        in_time(upload.send_data(Bytes::from(vec![0; length]))).await.expect("sent");
-        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-    }
-    upload.finish().await.expect("sent");
-    let mut call = scene.next_call().await;
-    read_all(&mut call.body).await;
-}

@@ -326,7 +326,10 @@ async fn bytes_that_were_reset_during_an_outage_are_never_read() {
         }
         // The long one separates the first request from its reset.
         abandoned.near.write_all(b"DELETE").await.unwrap();
-        waiting.near.write_all(&vec![1; WINDOW_MIN]).await.unwrap();
+        let writing =
+            tokio::spawn(
+                async move { waiting.near.write_all(&vec![1; WINDOW_MIN]).await.map(|()| waiting.near) },
+            );
         let reading = tokio::spawn(async move { abandoned.far.read(&mut [0]).await });
         sleep(2 * SECOND).await;
         abandoned.near.reset();
@@ -334,6 +337,7 @@ async fn bytes_that_were_reset_during_an_outage_are_never_read() {
         pair.resume().await;
         assert_eq!(reading.await.unwrap().unwrap_err().kind(), ErrorKind::ConnectionReset);
         waiting.far.read_exact(&mut vec![0; WINDOW_MIN]).await.unwrap();
+        writing.await.unwrap().unwrap();
     }
 }
 
