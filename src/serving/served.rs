@@ -262,6 +262,7 @@ fn state_of(confirmation: Confirmation) -> ServedState {
         Confirmation::Confirmed => ServedState::Served,
         Confirmation::Pending => ServedState::Behind,
         Confirmation::Unsupported => ServedState::Unsupported,
+        Confirmation::Disconnected => ServedState::Unreachable,
     }
 }
 

@@ -12,6 +12,8 @@ pub enum Confirmation {
     Pending,
     /// It never responds: a Newt, or a version before 0.6.
     Unsupported,
+    /// Its socket was reset.
+    Disconnected,
 }
 
 /// The requests and responses on one control socket.
@@ -19,6 +21,8 @@ pub enum Confirmation {
 pub(super) struct Confirmations {
     /// From the connector's registration.
     pub(super) is_supported: bool,
+    /// Whether the socket was reset, and only waits for its replacement.
+    pub(super) is_reset: bool,
     /// The version of the request without a response.
     requested: Option<u64>,
     confirmed: Option<u64>,
@@ -46,6 +50,7 @@ impl Confirmations {
         match self.confirmed {
             _ if !self.is_supported => Confirmation::Unsupported,
             Some(confirmed) if confirmed >= version => Confirmation::Confirmed,
+            _ if self.is_reset => Confirmation::Disconnected,
             _ => Confirmation::Pending,
         }
     }
@@ -67,6 +72,8 @@ mod tests {
         assert_eq!(confirmations.of(6), Confirmation::Pending);
         assert!(!confirmations.request(5), "nothing has changed");
         assert!(confirmations.request(6));
+        confirmations.is_reset = true;
+        assert_eq!(confirmations.of(6), Confirmation::Disconnected, "no change waits for it");
     }
 
     #[test]

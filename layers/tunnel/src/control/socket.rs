@@ -221,6 +221,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// outage, and requests wait for a site only while it has a socket. The kernel of a connector that has ended closes it
     /// instead, unless it had unread bytes.
     async fn wait_for_replacement(&mut self) {
+        self.confirmations.is_reset = true;
+        self.guard.set_confirmations(self.confirmations);
         let deadline = self.last_received + IDLE_TIMEOUT;
         while Instant::now() < deadline
             && self.site_control.connectors(self.site).iter().filter(|seen| seen.active).count() < 2
