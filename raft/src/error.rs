@@ -3,7 +3,7 @@
 use std::{error::Error, sync::Arc, time::Duration};
 
 use pangolin_core::{
-    FeatureLevel, NodeId, RequestId, Revision,
+    FeatureLevel, NodeId, RequestId, Revision, decide::floor::BelowFloor,
     values::{codec::CodecError, feature::TooNew},
 };
 use pangolin_peer::PeerError;
@@ -103,7 +103,10 @@ pub enum ProposeError {
         /// The feature level of the cluster.
         committed: FeatureLevel,
     },
-    /// Not proposed, because the state has reached its largest size.
+    /// Not proposed, because the state of an earlier version has to be raised first.
+#[error(transparent)]
+BelowFloor(#[from] BelowFloor),
+/// Not proposed, because the state has reached its largest size.
     #[error(
         "the cluster's state has {size} bytes, but only {limit} are allowed: delete objects that you no longer \
          need. `pangolinctl status` names the largest organisation"

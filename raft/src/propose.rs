@@ -9,6 +9,7 @@ use std::time::Duration;
 use openraft::{errors::ClientWriteError, impls::ProgressResponder};
 use pangolin_core::{
     Body, Cause, ClusterState, Command, Fence, NodeId, Outcome, RequestId, Revision, Timestamp,
+ decide::floor,
     model::{
         cluster::{directory::DirectoryLoss, node_authority::AuthorityChange},
         record::{AdminState, NodeRole},
@@ -96,11 +97,14 @@ impl Proposal {
     }
 
     /// Whether the feature level of a state includes a command. A node that does not support a command in the log has
-    /// to stop.
+    /// to stop. Below the [floor], only some commands are allowed.
     pub(crate) fn check_level(&self, state: &ClusterState) -> Result<(), ProposeError> {
-        // Before there is a cluster, only its creation is possible, which is in the first level.
+        if !floor::is_allowed_below(&self.cause.actor, &self.body) {
+ floor::check(state)?;
+}
+// Nodes that don't support the floor don't receive the log.
         let needed = self.body.feature_level();
-        let committed = state.feature_level().max(feature::FIRST);
+        let committed = state.feature_level().max(feature::FLOOR);
         if needed <= committed {
             return Ok(());
         }

@@ -245,7 +245,7 @@ impl From<ProposeError> for ApiFailure {
         match &error {
             ProposeError::NotAppended { reason } => Self::not_appended(reason),
             ProposeError::OutcomeUnknown { reason, .. } => Self::outcome_unknown(reason),
-            ProposeError::Level { .. } => {
+            ProposeError::Level { .. } | ProposeError::BelowFloor(_) => {
                 let reason = Some("upgrade_unfinished");
                 Self { reason, ..Self::new(Code::Conflict, error.to_string()) }
             }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use pangolin_core::{
-    Body, ClusterState, FeatureLevel, Refusal, RequestId,
+    Body, ClusterState, FeatureLevel, Refusal, RequestId, decide::floor,
     edit::revert::deadline::Edit,
     model::{Batch, Key, OfKind, Spec},
     values::ClientId,
@@ -75,7 +75,9 @@ impl Call {
             let repeated = self.propose_judged(request, Body::Batch(Box::default())).await;
             return repeated.inspect(|changed| self.record_deadline(changed));
         }
-        let needed = batch.feature_level();
+        // The cluster might reach the floor before the proposal, but the batch is based on this state.
+require_floor(&state)?;
+let needed = batch.feature_level();
         let committed = state.feature_level();
         if needed > committed && needed > self.latest().await.feature_level() {
             return Err(ProposeError::Level { what: "this change", needed, committed }.into());
@@ -279,6 +281,11 @@ pub(crate) fn require_level(
 ) -> Result<(), ProposeError> {
     let committed = state.feature_level();
     if committed < needed { Err(ProposeError::Level { what, needed, committed }) } else { Ok(()) }
+}
+
+/// Refuses a change with `upgrade_unfinished` if it is based on a state below the [floor].
+pub(crate) fn require_floor(state: &ClusterState) -> Result<(), ProposeError> {
+    Ok(floor::check(state)?)
 }
 
 /// Replaces a setting if the request contains it.

@@ -1,18 +1,23 @@
-//! Decides when to raise the feature level of the cluster automatically.
+//! Decides when to finish an upgrade and raise the feature level of the cluster automatically.
 
 use std::time::Duration;
 
+use super::floor;
 use crate::{
-    model::{Actor, Body, Cause, Command, Fence, observation::Observations, record::Leadership},
+    model::{
+        Actor, Body, Cause, Command, Fence, UpgradeChange,
+        observation::Observations,
+        record::{Leadership, Upgrade, UpgradeStep},
+    },
     state::ClusterState,
     values::{
         Timestamp,
-        feature::{self, FeatureLevel},
+        feature::{FLOOR, FeatureLevel},
     },
 };
 
-/// Time for which every node must support a level before it is raised automatically. Until then, an operator can return
-/// to the previous version. During a rolling upgrade, only level 3 is raised automatically.
+/// Time after the upgrade of the last node until the upgrade is finished automatically. Until then, an operator can return to the
+/// previous version.
 pub const LEVEL_STABLE: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns the highest level that every node supports, according to the state and to current reports.
@@ -43,16 +48,40 @@ pub(super) fn decide(
     let stable = state.nodes().values().all(|node| now.since(node.level_since) >= LEVEL_STABLE);
     // Nodes without a current report might run another version.
     let reported = state.nodes().keys().all(|id| seen.fresh(now).any(|(reporter, _)| reporter == *id));
-    // Settings can't change below this level.
-    let is_returning = state.upgrade().is_some_and(|upgrade| upgrade.rollback);
-    if state.feature_level() < feature::THIRD && level >= feature::THIRD && reported && !is_returning {
-        let reason =
-            format!("all nodes support feature level {}, which changes of settings need", feature::THIRD);
-        return Some(command(reason, Body::FeatureLevelRaised(feature::THIRD)));
+    if let Some(raise) = floor::raise(state) {
+        return Some(command(format!("all nodes support feature level {FLOOR}, which changes need"), raise));
     }
-    (level > state.feature_level() && stable && reported && state.upgrade().is_none()).then(|| {
-        let hours = LEVEL_STABLE.as_secs() / 3600;
+    if !stable || !reported {
+        return None;
+    }
+    let hours = LEVEL_STABLE.as_secs() / 3600;
+    if let Some(upgrade) = state.upgrade() {
+        let step = next_step_to_finish(state, upgrade, level, now)?;
+        return Some(command(format!("the last node was upgraded {hours} hours ago"), Body::Upgrade(step)));
+    }
+    (level > state.feature_level()).then(|| {
         let reason = format!("all nodes have supported feature level {level} for {hours} hours");
         command(reason, Body::FeatureLevelRaised(level))
     })
+}
+
+/// Returns the next step that ends an `upgrade run`, after all nodes have supported `level` for [`LEVEL_STABLE`].
+fn next_step_to_finish(
+    state: &ClusterState,
+    upgrade: &Upgrade,
+    level: FeatureLevel,
+    now: Timestamp,
+) -> Option<UpgradeChange> {
+    if upgrade.rollback || now.since(upgrade.started_at) < LEVEL_STABLE {
+        return None;
+    }
+    let is_open = |id: &&_| upgrade.nodes.get(*id).is_some_and(|node| node.step != UpgradeStep::Done);
+    let open = state.nodes().keys().find(is_open);
+    if level > state.feature_level() {
+        // The new level shows that an operator has upgraded the remaining nodes after an interrupted run.
+        return Some(open.map_or(UpgradeChange::Finished, |id| UpgradeChange::NodeDone(*id)));
+    }
+    // Between versions with the same level, only the end of its drain shows when a node was upgraded.
+    let is_due = open.is_none() && state.nodes().values().all(|node| now.since(node.admin_at) >= LEVEL_STABLE);
+    is_due.then_some(UpgradeChange::Finished)
 }

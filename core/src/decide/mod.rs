@@ -5,6 +5,7 @@ pub mod database;
 pub mod delegation;
 pub mod dns_provider;
 pub mod floating;
+pub mod floor;
 pub mod health;
 pub mod keyring;
 mod leadership;

@@ -3,7 +3,7 @@
 //! A release with new commands, or with a new effect of existing ones, has a higher level than the previous release.
 //! The cluster has a committed level, and only commands of that level are proposed. It is raised when every node runs a
 //! version that supports the higher level, and is never lowered: from then on, older versions can't join. See
-//! docs/development/decisions/0009-feature-levels.md.
+//! docs/development/decisions/0072-one-earlier-release.md.
 
 use std::fmt;
 
@@ -22,6 +22,10 @@ impl fmt::Display for FeatureLevel {
         self.0.fmt(f)
     }
 }
+
+/// The lowest level that other nodes must support: that of the previous release. Stored data of a lower level opens, and the cluster
+/// then raises it. See [`crate::decide::floor`].
+pub const FLOOR: FeatureLevel = SEVENTH;
 
 /// Level of the first release.
 pub const FIRST: FeatureLevel = FeatureLevel(1);

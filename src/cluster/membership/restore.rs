@@ -15,7 +15,7 @@ use pangolin_core::{
     model::{self, LineageBegun, PostgresSpec},
     plan::peers_of,
     state::{PausedConnection, begin_index},
-    values::feature,
+    
 };
 use pangolin_peer::keys::{AuthorityKey, NodeIdentity, RecoveryKey};
 use pangolin_raft::offline::{self, Founding};
@@ -124,9 +124,13 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     let begun = LineageBegun { lineage: newest.lineage + 1, node, spec: Some(spec), from };
     let term = state.leadership().map_or(0, |leadership| leadership.term) + 1;
     begin(&mut state, index, begun, "init --restore")?;
-    if options.is_practice {
-        begin_practice(&mut state)?;
-    }
+    // No other node can prevent the raise, so the restored cluster accepts changes from its start.
+if let Some(raise) = pangolin_core::decide::floor::raise(&state) {
+    apply_next(&mut state, raise, "init --restore")?;
+}
+if options.is_practice {
+    apply_next(&mut state, Body::PracticeBegun, "init --restore --practice")?;
+}
 
     let authority = keyring.open(&cluster.authority.key, seal::AUTHORITY)?;
     let authority = AuthorityKey::from_parts(cluster.authority.certificate.clone(), &authority)?;
@@ -185,17 +189,12 @@ pub(super) fn begin(
     }
 }
 
-/// Makes a restored state a practice copy. Its feature level keeps out the versions that don't know such copies.
-fn begin_practice(state: &mut pangolin_core::ClusterState) -> Result<(), MembershipError> {
-    let raise =
-        (state.feature_level() < feature::SEVENTH).then_some(Body::FeatureLevelRaised(feature::SEVENTH));
-    for body in raise.into_iter().chain([Body::PracticeBegun]) {
-        let cause = Cause::new(Actor::Operator("root".into()), "init --restore --practice");
-        let command = Command { request: None, at: clock::now(), cause, fence: Fence::None, body };
-        let outcome = state.apply(state.revision().index + 1, &command);
-        outcome.into_result().map_err(|refusal| refused(&refusal.to_string()))?;
-    }
-    Ok(())
+/// Applies one more entry to a restored state.
+fn apply_next(state: &mut pangolin_core::ClusterState, body: Body, verb: &str) -> Result<(), MembershipError> {
+    let cause = Cause::new(Actor::Operator("root".into()), verb);
+    let command = Command { request: None, at: clock::now(), cause, fence: Fence::None, body };
+    let outcome = state.apply(state.revision().index + 1, &command);
+    outcome.into_result().map(drop).map_err(|refusal| refused(&refusal.to_string()))
 }
 
 pub(super) fn refused(reason: &str) -> MembershipError {

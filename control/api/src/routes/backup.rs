@@ -15,7 +15,7 @@ use pangolin_core::{
         revert::EditedObject,
     },
     model::{Key, Kind},
-    values::{feature, shortened},
+    values::{ shortened},
 };
 use pangolin_wire::{
     BackupList, BackupSummary, BackupSummaryList, ChangeRecoveryKey, ChangedRecoveryKey, Code,
@@ -37,7 +37,7 @@ use crate::{
     judging,
     response::ApiResponse,
     route_table::Routes,
-    settings::{require_level, without_blocking},
+    settings::{require_floor, without_blocking},
     traffic::{
         has_edge,
         messages::{TrafficQuery, TrafficReply},
@@ -102,7 +102,7 @@ async fn verify(call: CallTo<PostBackupsVerify>) -> Reply<PostBackupsVerify> {
 }
 
 async fn restore(call: CallTo<PostRestore>) -> Reply<PostRestore> {
-    require_level(&call.state, feature::THIRD, "a restore")?;
+    require_floor(&call.state)?;
     let RestoreCatalog { at } = call.body()?;
     let point = RestorePoint::find(&call, at).await;
     let backups = call.app.node.backups();
@@ -161,7 +161,7 @@ async fn prepare_undo(
     call: &Call,
     UndoChange { revision }: UndoChange,
 ) -> Result<PreparedReversal, ApiFailure> {
-    require_level(&call.state, feature::THIRD, "undo")?;
+    require_floor(&call.state)?;
     let prepared = call.app.node.backups().prepare_undo(revision).await?;
     if !prepared.reversal.changes.is_empty() {
         return Ok(prepared);
