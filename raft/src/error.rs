@@ -3,7 +3,8 @@
 use std::{error::Error, sync::Arc, time::Duration};
 
 use pangolin_core::{
-    FeatureLevel, NodeId, RequestId, Revision, decide::floor::BelowFloor,
+    FeatureLevel, NodeId, RequestId, Revision,
+    decide::floor::BelowFloor,
     values::{codec::CodecError, feature::TooNew},
 };
 use pangolin_peer::PeerError;
@@ -104,9 +105,9 @@ pub enum ProposeError {
         committed: FeatureLevel,
     },
     /// Not proposed, because the state of an earlier version has to be raised first.
-#[error(transparent)]
-BelowFloor(#[from] BelowFloor),
-/// Not proposed, because the state has reached its largest size.
+    #[error(transparent)]
+    BelowFloor(#[from] BelowFloor),
+    /// Not proposed, because the state has reached its largest size.
     #[error(
         "the cluster's state has {size} bytes, but only {limit} are allowed: delete objects that you no longer \
          need. `pangolinctl status` names the largest organisation"

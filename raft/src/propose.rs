@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::{errors::ClientWriteError, impls::ProgressResponder};
 use pangolin_core::{
     Body, Cause, ClusterState, Command, Fence, NodeId, Outcome, RequestId, Revision, Timestamp,
- decide::floor,
+    decide::floor,
     model::{
         cluster::{directory::DirectoryLoss, node_authority::AuthorityChange},
         record::{AdminState, NodeRole},
@@ -100,9 +100,9 @@ impl Proposal {
     /// to stop. Below the [floor], only some commands are allowed.
     pub(crate) fn check_level(&self, state: &ClusterState) -> Result<(), ProposeError> {
         if !floor::is_allowed_below(&self.cause.actor, &self.body) {
- floor::check(state)?;
-}
-// Nodes that don't support the floor don't receive the log.
+            floor::check(state)?;
+        }
+        // Nodes that don't support the floor don't receive the log.
         let needed = self.body.feature_level();
         let committed = state.feature_level().max(feature::FLOOR);
         if needed <= committed {

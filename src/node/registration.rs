@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Fence, NodeId,
-    decide::floor, model::{Batch, ClusterSpec, Key, ScannerMode},
+    decide::floor,
+    model::{Batch, ClusterSpec, Key, ScannerMode},
 };
 use pangolin_raft::{Cluster, Proposal};
 use tokio_util::sync::CancellationToken;
@@ -65,9 +66,17 @@ pub(super) async fn register_node(
 /// Switches on what upgraded clusters have only after an operator's decision.
 fn settings_of_new_cluster(state: &ClusterState) -> Option<Body> {
     let current = state.cluster_spec().filter(|spec| !spec.watch_targets)?;
-let wanted = ClusterSpec { watch_targets: true, requests_on_disk: true, scanners: ScannerMode::Observe, clear_cookies: true, http_streams: true, translate_pages: true, ..current.clone() };
-let mut batch = Batch::default();
-batch.put(state, Key::Cluster, &wanted.into());
+    let wanted = ClusterSpec {
+        watch_targets: true,
+        requests_on_disk: true,
+        scanners: ScannerMode::Observe,
+        clear_cookies: true,
+        http_streams: true,
+        translate_pages: true,
+        ..current.clone()
+    };
+    let mut batch = Batch::default();
+    batch.put(state, Key::Cluster, &wanted.into());
     batch.into_bodies().ok()?.pop()
 }
 
@@ -83,7 +92,9 @@ fn next_change(
         return Some(("`pangolind init` was run on this host", Body::ClusterCreated(Box::new(created))));
     }
     // If an earlier version has run `init`, the version of this node comes first, because the raise to the floor needs it.
-if let (None, Some(key)) = (state.recovery_key(), initial.recovery) && floor::check(state).is_ok() {
+    if let (None, Some(key)) = (state.recovery_key(), initial.recovery)
+        && floor::check(state).is_ok()
+    {
         // The key is recorded last, so this never repeats after an operator's change.
         if let Some(body) = initial.created.as_ref().and_then(|_| settings_of_new_cluster(state)) {
             return Some(("`pangolind init` was run on this host", body));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pangolin_core::{Actor, Revision, access::principal::Principal, model::Spec, values::feature};
+use pangolin_core::{Actor, Revision, access::principal::Principal, model::Spec};
 use pangolin_raft::Cluster;
 use pangolin_wire::Code;
 use tokio::time::timeout;
@@ -14,9 +14,7 @@ use crate::{
     permission,
     route_table::{CallHandler, Encoded, Handler, Matched, RouteTable},
     routes::pangolin,
-    served,
-    settings::require_level,
-    suggestions,
+    served, suggestions,
     view::View,
 };
 
@@ -90,9 +88,7 @@ async fn call_handler(
     permission::check(&mut call, declaration)
         .map_err(|failure| suggestions::for_path(&call, declaration.path, failure))?;
     let with_deadline = request.revert_after.map(|_| call.clone());
-    if with_deadline.is_some() {
-        require_level(&call.state, feature::SIXTH, "a deadline")?;
-    }
+
     if request.is_preview {
         let result = handler(call.clone()).await;
         return call.respond_with_preview(result);

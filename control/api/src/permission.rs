@@ -7,14 +7,13 @@ use pangolin_core::{
     Actor,
     model::{Key, Kind},
     state::credential_list::RECENT_SIGN_IN,
-    values::feature,
 };
 use pangolin_wire::{
     Code, ObjectName,
     endpoints::{Declaration, Endpoint as _, Parameter, Permission, PutApplication},
 };
 
-use crate::{Credentials, call::Call, failure::ApiFailure, routes::now, settings::require_level};
+use crate::{Credentials, call::Call, failure::ApiFailure, routes::now};
 
 /// Rejects a caller who must not call the endpoint, and leaves the others only the rights that count for it. The rights are
 /// reduced in steps, so that an error names what is missing.
@@ -43,10 +42,7 @@ pub(crate) fn check(call: &mut Call, declaration: &Declaration) -> Result<(), Ap
     if session.is_none() {
         return Ok(());
     }
-    // Nodes of earlier versions would apply the change without the limits of the organisation.
-    if is_change {
-        require_level(&state, feature::THIRD, "a change with a session")?;
-    }
+
     if declaration.options.recent_sign_in && !is_recent(call) {
         return Err(needs_recent_sign_in("this request"));
     }

@@ -7,7 +7,8 @@ use std::{
 };
 
 use pangolin_core::{
-    Body, ClusterState, FeatureLevel, Refusal, RequestId, decide::floor,
+    Body, ClusterState, Refusal, RequestId,
+    decide::floor,
     edit::revert::deadline::Edit,
     model::{Batch, Key, OfKind, Spec},
     values::ClientId,
@@ -76,8 +77,8 @@ impl Call {
             return repeated.inspect(|changed| self.record_deadline(changed));
         }
         // The cluster might reach the floor before the proposal, but the batch is based on this state.
-require_floor(&state)?;
-let needed = batch.feature_level();
+        require_floor(&state)?;
+        let needed = batch.feature_level();
         let committed = state.feature_level();
         if needed > committed && needed > self.latest().await.feature_level() {
             return Err(ProposeError::Level { what: "this change", needed, committed }.into());
@@ -271,16 +272,6 @@ pub(crate) fn batch_for(
     let mut batch = Batch::default();
     batch.set(state, key.clone(), spec.as_ref());
     Ok(batch)
-}
-
-/// Refuses a request with `upgrade_unfinished` below a feature level.
-pub(crate) fn require_level(
-    state: &ClusterState,
-    needed: FeatureLevel,
-    what: &'static str,
-) -> Result<(), ProposeError> {
-    let committed = state.feature_level();
-    if committed < needed { Err(ProposeError::Level { what, needed, committed }) } else { Ok(()) }
 }
 
 /// Refuses a change with `upgrade_unfinished` if it is based on a state below the [floor].

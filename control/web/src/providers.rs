@@ -9,7 +9,6 @@ use std::{
 use pangolin_core::{
     ClusterState, RoleId, Slug,
     model::{ProviderSpec, access::Profile},
-    values::feature,
 };
 use pangolin_identity::oidc::{
     AddressProblem, AddressTrust, Answer, ClaimProblem, Claims, OidcClient, OidcError, OidcSettings,
@@ -73,7 +72,7 @@ impl Providers {
             roots: provider.roots.iter().map(|root| root.0.clone()).collect(),
             scopes: provider.scopes.clone(),
             role_claims: provider.roles.iter().map(|role| role.claim.clone()).collect(),
-            wants_refresh_token: state.feature_level() >= feature::THIRD,
+
             user_agent: concat!("pangolind/", env!("CARGO_PKG_VERSION")).to_owned(),
         };
         let mut clients = self.clients.lock();

@@ -12,7 +12,7 @@ use crate::{
         record::User,
     },
     state::ClusterState,
-    values::{HostName, ResourceId, feature},
+    values::{HostName, ResourceId},
 };
 
 /// Returns whether one of a profile's routes leads to all addresses of `wanted`.
@@ -84,10 +84,6 @@ pub fn destination(state: &ClusterState, profile_id: &str, to: Ipv4Addr) -> Opti
 /// ones count, so that they stay closed.
 #[must_use]
 pub fn smallest_inside(state: &ClusterState, outer: ResourceId, address: Ipv4Addr) -> Vec<ResourceId> {
-    // Until then, `upgrade plan` lists who loses access.
-    if state.feature_level() < feature::SEVENTH {
-        return Vec::new();
-    }
     let Some(outer) = state.network_of(outer) else { return Vec::new() };
     let mut inner: Vec<_> =
         networks_inside(state, outer).filter(|(_, network)| network.addresses.contains(&address)).collect();

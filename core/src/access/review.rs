@@ -100,7 +100,7 @@ fn problem(parsed: &ParsedRule) -> Option<String> {
     let difference = parsed.difference.filter(|_| !parsed.is_marked)?;
     Some(format!(
         "has another meaning than in version 0.2.0: {difference}. If \"{}\" is what you want, set it again with \
-         `pangolinctl access set --rule` after `pangolinctl upgrade finish`",
+         `pangolinctl access set --rule`",
         parsed.rule
     ))
 }

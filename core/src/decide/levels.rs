@@ -82,6 +82,7 @@ fn next_step_to_finish(
         return Some(open.map_or(UpgradeChange::Finished, |id| UpgradeChange::NodeDone(*id)));
     }
     // Between versions with the same level, only the end of its drain shows when a node was upgraded.
-    let is_due = open.is_none() && state.nodes().values().all(|node| now.since(node.admin_at) >= LEVEL_STABLE);
+    let is_due =
+        open.is_none() && state.nodes().values().all(|node| now.since(node.admin_at) >= LEVEL_STABLE);
     is_due.then_some(UpgradeChange::Finished)
 }

@@ -10,7 +10,7 @@ use crate::{
         cluster::tunnels::secret_id,
     },
     state::{ClusterState, creators::Fate},
-    values::{Timestamp, UserId, feature, listed, shell_word},
+    values::{Timestamp, UserId, listed, shell_word},
 };
 
 /// Most working credentials that one response lists. It can't be shown again, so this is more than in other lists.
@@ -27,9 +27,6 @@ struct Remaining {
 /// that will give access, and the applications that don't learn of it.
 #[must_use]
 pub fn credential_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String> {
-    if after.feature_level() < feature::SIXTH {
-        return Vec::new();
-    }
     let mut warnings = about_grants(before, after);
     warnings.extend(about_accounts_of_deleted_orgs(before, after));
     warnings.extend(about_deadlines(before, after));

@@ -5,4 +5,5 @@ pub mod connectors;
 pub mod control_host;
 pub mod networks;
 pub mod problems;
+pub mod upgrade;
 pub mod why;

@@ -16,7 +16,7 @@ use crate::{
         observation::{ConnectorSeen, NetworkState, Observations},
     },
     state::ClusterState,
-    values::{ResourceId, SiteId, Timestamp, feature, list_in_words, listed},
+    values::{ResourceId, SiteId, Timestamp, list_in_words, listed},
 };
 
 /// Returns whether the connector carries the network of a resource. `now` is the steady clock, for the age of reports.
@@ -153,15 +153,11 @@ fn nesting_warnings(state: &ClusterState, network: &NetworkSpec) -> Vec<String> 
         }))
     };
     let addresses = network.addresses;
-    let when =
-        if state.feature_level() < feature::SEVENTH { ", after `pangolinctl upgrade finish`" } else { "" };
-    let outer = names(&|other| other.surrounds(network)).map(|outer| {
-        format!("{addresses} is inside {outer}: only its own people and ports apply there{when}")
-    });
+
+    let outer = names(&|other| other.surrounds(network))
+        .map(|outer| format!("{addresses} is inside {outer}: only its own people and ports apply there"));
     let inner = names(&|other| network.surrounds(other)).map(|inner| {
-        format!(
-            "{addresses} contains {inner}: only the people and ports of the smaller network apply there{when}"
-        )
+        format!("{addresses} contains {inner}: only the people and ports of the smaller network apply there")
     });
     outer.into_iter().chain(inner).collect()
 }

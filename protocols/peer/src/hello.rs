@@ -84,15 +84,17 @@ impl Program {
     }
 
     /// Whether the program supports the floor and the feature level of the plan. Otherwise, it does not get the log.
-pub(crate) fn check(self, plan: &PeerPlan, node: NodeId) -> Result<(), String> {
-if self.level < feature::FLOOR {
-    return Err(format!(
+    pub(crate) fn check(self, plan: &PeerPlan, node: NodeId) -> Result<(), String> {
+        if self.level < feature::FLOOR {
+            return Err(format!(
                 "the program of node {node} supports only feature level {}, but version {} needs {}: upgrade to version 0.7 \
                  first, or install this version on all nodes",
-        self.level, env!("CARGO_PKG_VERSION"), feature::FLOOR
-    ));
-}
-if self.level >= plan.feature_level {
+                self.level,
+                env!("CARGO_PKG_VERSION"),
+                feature::FLOOR
+            ));
+        }
+        if self.level >= plan.feature_level {
             return Ok(());
         }
         Err(format!(
@@ -375,27 +377,30 @@ mod tests {
     fn a_program_with_a_lower_feature_level_is_refused() {
         let raised = PeerPlan { feature_level: feature::NEWEST, ..plan() };
         let reason = check_hello(&me(), &raised, &hello(), &SPKI, false).unwrap_err().reason;
-        assert!(reason.contains(&format!("feature level {}", feature::NEWEST)) && reason.contains("install"), "{reason}");
+        assert!(
+            reason.contains(&format!("feature level {}", feature::NEWEST)) && reason.contains("install"),
+            "{reason}"
+        );
         let newer = Hello { program: Program { level: feature::NEWEST, ..hello().program }, ..hello() };
         assert_eq!(check_hello(&me(), &raised, &newer, &SPKI, false), Ok(VERSION));
     }
 
     #[test]
-fn a_node_of_version_0_6_is_refused_with_the_remedy() {
-    let old = Hello { program: Program { level: FeatureLevel(6), ..hello().program }, ..hello() };
-    let received = Hello::decode(&old.encode()).expect("a hello");
-    for level in [FeatureLevel(6), feature::FLOOR, feature::NEWEST] {
-        let plan = PeerPlan { feature_level: level, ..plan() };
-        let reason = check_hello(&me(), &plan, &received, &SPKI, false).unwrap_err().reason;
-        assert!(reason.contains("node 5 supports only feature level 6"), "{reason}");
-        assert!(reason.contains("upgrade to version 0.7 first"), "{reason}");
-        // The side that opens the connection checks the response in the same way.
-        assert_eq!(old.program.check(&plan, NodeId(5)), Err(reason));
+    fn a_node_of_version_0_6_is_refused_with_the_remedy() {
+        let old = Hello { program: Program { level: FeatureLevel(6), ..hello().program }, ..hello() };
+        let received = Hello::decode(&old.encode()).expect("a hello");
+        for level in [FeatureLevel(6), feature::FLOOR, feature::NEWEST] {
+            let plan = PeerPlan { feature_level: level, ..plan() };
+            let reason = check_hello(&me(), &plan, &received, &SPKI, false).unwrap_err().reason;
+            assert!(reason.contains("node 5 supports only feature level 6"), "{reason}");
+            assert!(reason.contains("upgrade to version 0.7 first"), "{reason}");
+            // The side that opens the connection checks the response in the same way.
+            assert_eq!(old.program.check(&plan, NodeId(5)), Err(reason));
+        }
     }
-}
 
-#[test]
-fn fields_of_a_later_version_are_skipped() {
+    #[test]
+    fn fields_of_a_later_version_are_skipped() {
         let mut bytes = hello().encode();
         bytes.extend(b"more");
         assert_eq!(Hello::decode(&bytes), Some(hello()));

@@ -15,7 +15,6 @@ use pangolin_core::{
     model::{self, LineageBegun, PostgresSpec},
     plan::peers_of,
     state::{PausedConnection, begin_index},
-    
 };
 use pangolin_peer::keys::{AuthorityKey, NodeIdentity, RecoveryKey};
 use pangolin_raft::offline::{self, Founding};
@@ -125,12 +124,12 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     let term = state.leadership().map_or(0, |leadership| leadership.term) + 1;
     begin(&mut state, index, begun, "init --restore")?;
     // No other node can prevent the raise, so the restored cluster accepts changes from its start.
-if let Some(raise) = pangolin_core::decide::floor::raise(&state) {
-    apply_next(&mut state, raise, "init --restore")?;
-}
-if options.is_practice {
-    apply_next(&mut state, Body::PracticeBegun, "init --restore --practice")?;
-}
+    if let Some(raise) = pangolin_core::decide::floor::raise(&state) {
+        apply_next(&mut state, raise, "init --restore")?;
+    }
+    if options.is_practice {
+        apply_next(&mut state, Body::PracticeBegun, "init --restore --practice")?;
+    }
 
     let authority = keyring.open(&cluster.authority.key, seal::AUTHORITY)?;
     let authority = AuthorityKey::from_parts(cluster.authority.certificate.clone(), &authority)?;
@@ -190,7 +189,11 @@ pub(super) fn begin(
 }
 
 /// Applies one more entry to a restored state.
-fn apply_next(state: &mut pangolin_core::ClusterState, body: Body, verb: &str) -> Result<(), MembershipError> {
+fn apply_next(
+    state: &mut pangolin_core::ClusterState,
+    body: Body,
+    verb: &str,
+) -> Result<(), MembershipError> {
     let cause = Cause::new(Actor::Operator("root".into()), verb);
     let command = Command { request: None, at: clock::now(), cause, fence: Fence::None, body };
     let outcome = state.apply(state.revision().index + 1, &command);

@@ -8,7 +8,7 @@ use pangolin_api::{ApiFailure, BackupPort, PreparedReversal, TestedBucket};
 use pangolin_core::{
     Actor, Body, Cause, Fence, Refusal, RequestId,
     model::{BackupBucketSpec, record::RecoveryPublic},
-    values::{feature, sort},
+    values::sort,
 };
 use pangolin_host::task;
 use pangolin_peer::keys::{RecoveryKey, fingerprint};
@@ -163,12 +163,10 @@ impl Backups {
         Ok(Box::pin(self.restore(at.as_deref(), cause, request)).await?)
     }
 
-    /// Creates a recovery key, and stores its proof if all nodes can.
+    /// Creates a recovery key, and stores its proof.
     async fn create_key(&self, cause: Cause) -> Result<RecoveryKey, ApiFailure> {
-        let mut key = RecoveryKey::generate().map_err(|error| ApiFailure::internal(error.to_string()))?;
-        if self.inner.cluster.state().feature_level() >= feature::FIFTH {
-            key = key.with_proof();
-        }
+        let key =
+            RecoveryKey::generate().map_err(|error| ApiFailure::internal(error.to_string()))?.with_proof();
         if let Some(proof) = key.proof() {
             // Without the ID of the request, because each attempt creates another key.
             let body = Body::RecoveryKeyCreated { key: key.public(), proof };
@@ -339,7 +337,7 @@ impl BackupPort for Backups {
             let state = backups.inner.cluster.state();
             let is_known =
                 state.cluster_keys().recovery_proof(key).is_some() || state.recovery_key() == Some(key);
-            if !is_known && state.feature_level() >= feature::FIFTH {
+            if !is_known {
                 let failure =
                     ApiFailure::new(Code::Conflict, "this cluster has not created this recovery key");
                 return Err(failure.hint("Create another one, and activate it at the same node."));

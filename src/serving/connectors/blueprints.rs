@@ -14,7 +14,8 @@ use std::{
 use anyhow::{Context as _, bail};
 use pangolin_api::{check_manifest_secret, hash_to_store};
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, Fence, HostName, InvalidValue, SiteId, Slug, decide::floor,
+    Actor, Body, Cause, ClusterState, Fence, HostName, InvalidValue, SiteId, Slug,
+    decide::floor,
     edit::{
         blueprint::{self, Container, Input, Outcome, Request},
         manifest::{SecretKind, Services},
@@ -105,7 +106,6 @@ impl Content {
 /// The parts of the state whose change needs a new plan.
 #[derive(Default, PartialEq)]
 struct Basis {
-    
     /// The restrictions of the [watched](Outcome::watched) names.
     restrictions: BTreeMap<HostName, Option<RestrictionSpec>>,
 }
@@ -113,7 +113,7 @@ struct Basis {
 impl Basis {
     fn of<'a>(state: &ClusterState, org: &Slug, hosts: impl IntoIterator<Item = &'a HostName>) -> Self {
         let read = |host: &HostName| (host.clone(), state.restriction(org, host).map(Cow::into_owned));
-        Self {  restrictions: hosts.into_iter().map(read).collect() }
+        Self { restrictions: hosts.into_iter().map(read).collect() }
     }
 }
 
@@ -164,8 +164,8 @@ pub(super) async fn publish(
             }
         }
         // A plan for a state below the floor would lack the restrictions of operators.
-let can_publish = is_active && floor::check(&ctx.cluster.state()).is_ok();
-let allowed = blueprint::permission(&ctx.cluster.state(), site).filter(|_| can_publish).cloned();
+        let can_publish = is_active && floor::check(&ctx.cluster.state()).is_ok();
+        let allowed = blueprint::permission(&ctx.cluster.state(), site).filter(|_| can_publish).cloned();
         let contents = [
             file.map(Content::Text).or(unreadable_file.map(Content::Unreadable)),
             provisioning.map(Content::Text),

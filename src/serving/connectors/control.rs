@@ -16,7 +16,7 @@ use pangolin_core::{
         record::{Digest, TunnelKey},
     },
     plan::TunnelPlan,
-    values::{BoxError, feature},
+    values::BoxError,
 };
 use pangolin_raft::Proposal;
 use pangolin_tunnel::{
@@ -211,10 +211,7 @@ impl SiteControl for ConnectorBackend {
                 request: None,
                 cause: Cause::new(Actor::Connector(site), format!("it signed in at {}", self.name())),
                 // A revoked connector must not get the tunnels with a registration that was on its way.
-                fence: match self.ctx.cluster.feature_level() >= feature::SIXTH {
-                    true => Fence::Connector { site, secret },
-                    false => Fence::None,
-                },
+                fence: Fence::Connector { site, secret },
                 body: Body::ConnectorRegistered { site, tunnel_key: key, version, multi_homed },
             };
             let failed = |reason: String| RegisterError { reason };
@@ -278,10 +275,6 @@ impl SiteControl for ConnectorBackend {
 
     fn have_own_secrets(&self, site: SiteId, connectors: &[ConnectorSeen]) -> bool {
         self.ctx.reports.have_own_secrets(site, connectors)
-    }
-
-    fn all_nodes_ask_rivals(&self) -> bool {
-        self.ctx.cluster.feature_level() >= feature::FIFTH
     }
 
     fn suspect(&self, node: NodeId) -> bool {

@@ -8,14 +8,13 @@ use pangolin_core::{
         cluster::tunnels::{ConnectorHost, TunnelsChange},
         record::TunnelKey,
     },
-    values::feature,
 };
 use pangolin_raft::Proposal;
 use pangolin_tunnel::control::SignedInConnector;
 
 use crate::node::NodeContext;
 
-/// Time between attempts, while the cluster has no quorum or an earlier feature level.
+/// Time between attempts, while the cluster has no quorum.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the state has the host and the key, or refuses them.
@@ -32,20 +31,18 @@ pub(super) async fn store(
         if known.is_some_and(|known| known.host == host && known.tunnel_key == tunnel_key) {
             return;
         }
-        let is_supported = state.feature_level() >= feature::SIXTH;
+
         drop(state);
-        if is_supported {
-            let change = TunnelsChange::ConnectorReported { site, secret, host: host.clone(), tunnel_key };
-            let proposal = Proposal {
-                request: None,
-                cause: Cause::new(Actor::Connector(site), "it signed in"),
-                fence: Fence::None,
-                body: Body::Tunnels(Box::new(change)),
-            };
-            match ctx.cluster.propose(proposal).await {
-                Ok(_) => return,
-                Err(error) => tracing::debug!(%site, %error, "failed to store the host of a connector"),
-            }
+        let change = TunnelsChange::ConnectorReported { site, secret, host: host.clone(), tunnel_key };
+        let proposal = Proposal {
+            request: None,
+            cause: Cause::new(Actor::Connector(site), "it signed in"),
+            fence: Fence::None,
+            body: Body::Tunnels(Box::new(change)),
+        };
+        match ctx.cluster.propose(proposal).await {
+            Ok(_) => return,
+            Err(error) => tracing::debug!(%site, %error, "failed to store the host of a connector"),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

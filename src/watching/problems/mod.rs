@@ -21,7 +21,6 @@ use pangolin_core::{
         tracker::{COUNTED_TIME, Now, Tracker},
     },
     model::problems::{ClusterProblem, ProblemsChange},
-    values::feature,
 };
 use pangolin_host::task;
 use parking_lot::Mutex;
@@ -215,12 +214,9 @@ impl ProblemWatch {
     async fn record(&self, leader: &LeaderTasks, change: ProblemsChange) -> bool {
         let state = self.ctx.cluster.state();
         let own = state.leadership().filter(|leadership| leadership.node == self.ctx.node);
-        let Some(leadership) = own.filter(|_| state.feature_level() >= feature::THIRD) else { return false };
+        let Some(leadership) = own else { return false };
         let cause = Cause::new(Actor::Leader(self.ctx.node), "the nodes have reported it");
-        let body = match state.feature_level() >= feature::SIXTH {
-            true => Body::AdvisedProblems(Box::new(change.clone().into())),
-            false => Body::Problems(Box::new(change.clone())),
-        };
+        let body = Body::AdvisedProblems(Box::new(change.clone().into()));
         if let Err(reason) = leader.commit(cause, Fence::Term(leadership.term), body).await {
             debug!(reason = reason.to_string(), "failed to record problems, trying again");
             return false;

@@ -14,7 +14,6 @@ use pangolin_core::{
         record,
         rules::{print_numbered, print_rule},
     },
-    values::feature,
 };
 pub(crate) use pangolin_host::clock::now;
 use pangolin_identity::password::{self, Caller, HashError};
@@ -161,9 +160,7 @@ async fn change(
     let change = |resource: &mut ResourceSpec| {
         let before = resource.clone();
         resource.access = settings(before.access.clone());
-        if call.state.feature_level() >= feature::FOURTH {
-            resource.follow_moved_rules(&before);
-        }
+        resource.follow_moved_rules(&before);
     };
     call.set(Key::Resource(id), change).await.map_err(|failure| failure.inside("access"))
 }
@@ -214,7 +211,7 @@ pub(super) async fn prepare(
     let resource = call.view().resource(id)?;
     let stored = &call.state.access_of(id).rules;
     check(&wanted, call.state.access_of(id).oidc.is_some())?;
-    access_rules::prepare(&mut wanted.rules, stored, keeps_other_rules, call.state.feature_level())?;
+    access_rules::prepare(&mut wanted.rules, stored, keeps_other_rules)?;
     let shared = wanted.pin.iter_mut().chain(&mut wanted.password).flatten();
     let secrets: Vec<&mut String> = shared.chain(wanted.basic.values_mut().flatten()).collect();
     for secret in secrets {

@@ -2,14 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use pangolin_core::{
-    FeatureLevel,
-    model::{
-        access::{ACCESS_RULE_MAX, ACCESS_RULES_MAX},
-        rules::{print_rule, rule_to_store, split_rule},
-    },
+use pangolin_core::model::{
+    access::{ACCESS_RULE_MAX, ACCESS_RULES_MAX},
+    rules::{print_rule, rule_to_store, split_rule},
 };
-use pangolin_raft::ProposeError;
 
 use crate::failure::ApiFailure;
 
@@ -22,7 +18,6 @@ pub(super) fn prepare(
     changes: &mut RuleChanges,
     stored: &[String],
     keeps_others: bool,
-    level: FeatureLevel,
 ) -> Result<(), ApiFailure> {
     let kept = stored.iter().filter(|rule| keeps_others && !is_named(changes, rule)).count();
     check_count(kept + changes.values().flatten().count())?;
@@ -31,7 +26,7 @@ pub(super) fn prepare(
         // Programs send back what they have read, also rules that an earlier version has accepted.
         let printed = Some((*number, rule.trim().to_owned()));
         let unchanged = || stored.iter().find(|stored| print_rule(stored) == printed).cloned();
-        *rule = text_to_store(*number, rule, level).or_else(|failure| unchanged().ok_or(failure))?;
+        *rule = text_to_store(*number, rule).or_else(|failure| unchanged().ok_or(failure))?;
     }
     Ok(())
 }
@@ -45,17 +40,13 @@ pub(super) fn check_count(count: usize) -> Result<(), ApiFailure> {
     }
 }
 
-pub(super) fn text_to_store(number: u32, rule: &str, level: FeatureLevel) -> Result<String, ApiFailure> {
+pub(super) fn text_to_store(number: u32, rule: &str) -> Result<String, ApiFailure> {
     let text = format!("{number} {}", rule.trim());
     let invalid = |message: String| ApiFailure::invalid(message).field(format!("rules.{number}"));
     if text.len() > ACCESS_RULE_MAX {
         return Err(invalid(format!("rule {number} is longer than {ACCESS_RULE_MAX} bytes, the limit")));
     }
-    let (text, needed) = rule_to_store(&text).map_err(|error| invalid(error.to_string()))?;
-    if needed > level {
-        return Err(ProposeError::Level { what: "this form of a rule", needed, committed: level }.into());
-    }
-    Ok(text)
+    rule_to_store(&text).map_err(|error| invalid(error.to_string()))
 }
 
 /// Returns whether a request replaces or removes a stored rule.

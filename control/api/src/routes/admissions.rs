@@ -4,8 +4,8 @@ use pangolin_core::{
     Body,
     access::vpn::AdmittedNetwork,
     model::access::{VpnChange, admitted_network},
+    values::sort,
     values::untranslated,
-    values::{feature, sort},
 };
 use pangolin_wire::{
     Admission, AdmissionList, Code,
@@ -19,7 +19,6 @@ use crate::{
     pagination::page_by_key,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -51,7 +50,6 @@ async fn end(call: CallTo<DeleteAdmission>) -> Reply<DeleteAdmission> {
     let host = &resource.host;
     let address = untranslated(address);
     let network = admitted_network(address);
-    require_level(&call.state, feature::SIXTH, "ending the admission of another person")?;
     call.check_removal(|_| {
         match call.state.admissions_to(resource, now()).any(|known| known.network == network) {
             true => Ok(()),

@@ -15,7 +15,7 @@ use pangolin_core::{
         revert::EditedObject,
     },
     model::{Key, Kind},
-    values::{ shortened},
+    values::shortened,
 };
 use pangolin_wire::{
     BackupList, BackupSummary, BackupSummaryList, ChangeRecoveryKey, ChangedRecoveryKey, Code,

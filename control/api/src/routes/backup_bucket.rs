@@ -6,7 +6,6 @@ use http::Uri;
 use pangolin_core::{
     ClusterState,
     model::{BackupBucketSpec, Key, Settings as _, cluster::keyring::SealedPlace},
-    values::feature,
 };
 use pangolin_wire::{
     BackupBucket, BackupBucketStatus, BackupSummary, Code, SetBackupBucket,
@@ -24,7 +23,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 /// Most bytes of the secret of an access key. Those of providers have less than 100.
@@ -152,7 +150,6 @@ fn versions_warning(versions: &VersionDeletion) -> Option<String> {
 async fn set(call: CallTo<PutBackupBucket>) -> Reply<PutBackupBucket> {
     let request = call.body()?;
     let state = call.latest().await;
-    require_level(&state, feature::SIXTH, "a backup bucket")?;
     test_and_save(&call, wanted(&call, &state, request)?).await
 }
 

@@ -6,7 +6,7 @@ use pangolin_core::{
     Body, ClusterState, HostName, ResourceId, SiteId, Slug,
     edit::{blueprint, restriction},
     model::{Batch, BlueprintSource, Key, ResourceSpec, cluster::tunnels::TunnelsChange},
-    values::{feature, listed},
+    values::listed,
 };
 use pangolin_wire::{
     Code, HandOver, HandedOver, HostRestrictions, RestrictionList,
@@ -18,7 +18,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -43,15 +42,12 @@ async fn list(call: CallTo<GetRestrictions>) -> Reply<GetRestrictions> {
         },
     )?;
     let message = format!("restrictions of org {org}");
-    let warning = (call.state.feature_level() < feature::FOURTH)
-        .then(|| "restrictions are listed only after `pangolinctl upgrade finish`".to_owned());
-    Ok(ApiResponse::new(call.state.revision(), message, RestrictionList { hosts, pagination })
-        .with_warnings(warning))
+
+    Ok(ApiResponse::new(call.state.revision(), message, RestrictionList { hosts, pagination }))
 }
 
 async fn lift(call: CallTo<DeleteRestrictions>) -> Reply<DeleteRestrictions> {
     let DeleteRestrictions(org, host) = call.path();
-    require_level(&call.state, feature::FOURTH, "lifting a restriction")?;
     let missing = || {
         ApiFailure::new(Code::NotFound, format!("{host} has no restrictions in org {org}"))
             .hint("Use a host name from `pangolinctl access restriction list`.")
@@ -60,13 +56,8 @@ async fn lift(call: CallTo<DeleteRestrictions>) -> Reply<DeleteRestrictions> {
     let lifted =
         listed(describe(&call.state, &org, &host)).map(|texts| format!(" ({texts})")).unwrap_or_default();
     let is_provisional = call.state.restriction(&org, &host).is_some_and(|found| found.declared.provisional);
-    let changed = if call.state.feature_level() >= feature::FIFTH {
-        let key = Key::Restriction(org.clone(), host.clone());
-        call.propose_from_latest(&key, |state| Ok(restriction::lift(state, &org, &host)?)).await?
-    } else {
-        let change = TunnelsChange::RestrictionLifted { org: org.clone(), host: host.clone() };
-        call.propose(Body::Tunnels(Box::new(change))).await?
-    };
+    let key = Key::Restriction(org.clone(), host.clone());
+    let changed = call.propose_from_latest(&key, |state| Ok(restriction::lift(state, &org, &host)?)).await?;
     let mut warnings = call.take_warnings(|_| false);
     let state = &changed.state;
     let resource =
@@ -90,7 +81,6 @@ async fn hand_over(call: CallTo<PostSiteHandOver>) -> Reply<PostSiteHandOver> {
     let PostSiteHandOver(site) = call.path();
     let HandOver { resource_ids, manifest } = call.body()?;
     let state = &call.state;
-    require_level(state, feature::FOURTH, "a hand-over")?;
     let named: BTreeSet<ResourceId> = resource_ids.into_iter().collect();
     let in_manifest = |id: &ResourceId| {
         manifest.is_some() && state.resource_spec(*id).is_some_and(|spec| spec.manifest == manifest)

@@ -2,7 +2,7 @@
 
 use pangolin_core::{
     Body, Object,
-    edit::restriction::upgrade_notes,
+    explain::upgrade::upgrade_notes,
     model::{Key, UpgradeChange},
 };
 use pangolin_raft::ServerState;
@@ -112,7 +112,11 @@ async fn leave(call: CallTo<PostLeave>) -> Reply<PostLeave> {
 async fn show_upgrade_notes(call: CallTo<GetUpgradeNotes>) -> Reply<GetUpgradeNotes> {
     let state = call.state.clone();
     let notes = without_blocking(move || Ok(upgrade_notes(&state))).await?;
-    Ok(ApiResponse::new(call.state.revision(), "what to check for an upgrade", UpgradeNotes { notes }))
+    Ok(ApiResponse::new(
+        call.state.revision(),
+        "what changes when the upgrade is finished",
+        UpgradeNotes { notes },
+    ))
 }
 
 /// One step of a rolling upgrade. `pangolinctl upgrade run` sends the steps.
@@ -133,17 +137,13 @@ async fn upgrade(call: CallTo<PostUpgrade>) -> Reply<PostUpgrade> {
             (UpgradeChange::Finished, "rollback finished".to_owned())
         }
         UpgradeAction::Finish => {
-            // Afterwards, sites replace the settings that the notes are about.
-            let state = call.state.clone();
-            let mut notes = without_blocking(move || Ok(upgrade_notes(&state))).await?;
             call.app.node.finish_upgrade(call.cause()).await?;
             let level = call.app.cluster.state().feature_level();
-            if level < pangolin_core::values::feature::NEWEST {
-                notes.push("some nodes have an earlier version: upgrade them, and run this again".to_owned());
-            }
+            let warning = (level < pangolin_core::values::feature::NEWEST)
+                .then(|| "some nodes have an earlier version: upgrade them, and run this again".to_owned());
             let message = format!("upgrade finished, feature level {level}");
             return Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message)
-                .with_more_warnings(notes));
+                .with_warnings(warning));
         }
     };
     let changed = call.propose(Body::Upgrade(change)).await?;

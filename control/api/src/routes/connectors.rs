@@ -8,7 +8,7 @@ use pangolin_core::{
         problems::{Page, Remedy},
         record::{Digest, Site},
     },
-    values::{feature, sort},
+    values::sort,
 };
 use pangolin_wire::{
     Code, SiteConnector, SiteConnectorList, SiteInvitation, SiteInvitationList,
@@ -25,7 +25,6 @@ use crate::{
     pagination::page_by_key,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
     warning::Warning,
 };
 
@@ -153,7 +152,6 @@ fn check_id(
     id: &str,
     kind: &str,
 ) -> Result<(), ApiFailure> {
-    require_level(&call.state, feature::SIXTH, "revoking a single connector or invitation")?;
     call.check_removal(|_| match secrets.any(|secret| secret_id(&secret) == id) {
         true => Ok(()),
         false => Err(ApiFailure::new(Code::NotFound, format!("the site has no {kind} with this ID"))

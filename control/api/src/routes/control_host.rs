@@ -27,7 +27,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 const UNCHANGED: &str = "nothing was changed";
@@ -80,7 +79,6 @@ async fn set(call: CallTo<PostControlHost>) -> Reply<PostControlHost> {
     })?;
     let name = ControlName { host: host.clone(), zone };
     let preparation = command(ControlHostChange::Prepared(name.clone()));
-    require_level(&state, preparation.feature_level(), "another control host")?;
     state
         .after(preparation.clone(), call.actor())
         .map_err(|refusal| ApiFailure::from(refusal).field("name"))?;

@@ -7,7 +7,7 @@ use pangolin_core::{
     ClusterState,
     explain::problems::crowdsec::CrowdSecReports,
     model::{CrowdSecSpec, Key, Settings as _, cluster::keyring::SealedPlace, record::NodeRole},
-    values::{feature, list_in_words},
+    values::list_in_words,
 };
 use pangolin_wire::{
     Code, CrowdSecStatus, Moment, SetCrowdSec,
@@ -21,7 +21,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 /// Most characters of the key of a bouncer. Those that `cscli` creates have less than 50.
@@ -106,7 +105,6 @@ async fn show(call: CallTo<GetCrowdSec>) -> Reply<GetCrowdSec> {
 
 async fn set(call: CallTo<PutCrowdSec>) -> Reply<PutCrowdSec> {
     let request = call.body()?;
-    require_level(&call.state, feature::SIXTH, "CrowdSec")?;
     let spec = wanted(&call, &request)?;
     let reached = call.app.node.test_crowdsec(spec.clone()).await?;
     let changed = call.replace(&Key::CrowdSec, |_| Ok(Some(spec.clone().into()))).await?;

@@ -12,7 +12,6 @@ use pangolin_core::{
         operation::{Operation, is_failover_safe},
     },
     model::database::Kind,
-    values::feature,
 };
 use pangolin_wire::{
     AdoptDatabase, Code, DatabaseCheck, DatabaseFailover, DatabaseFinding, DatabaseStatus,
@@ -30,7 +29,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 /// Length of a password. Its verifier is in the log and in backups, so it must be too long to guess.
@@ -78,7 +76,6 @@ fn require_node(call: &Call, node: Option<NodeId>) -> Result<(), ApiFailure> {
 }
 
 async fn reports(call: &Call, kind: Kind, node: Option<NodeId>) -> Result<Reports, ApiFailure> {
-    require_level(&call.state, feature::THIRD, "the failover of a database")?;
     require_node(call, node)?;
     call.app.node.database_reports(kind).await.map_err(|reason| {
         ApiFailure::new(Code::Behind, format!("the reports of the agents are not available: {reason}"))
@@ -137,7 +134,6 @@ async fn operate(
     operation: Operation,
     message: String,
 ) -> Result<ApiResponse<()>, ApiFailure> {
-    require_level(&call.state, feature::THIRD, "the failover of a database")?;
     call.app.node.operate_database(kind, operation, call.cause()).await?;
     Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message))
 }

@@ -15,7 +15,7 @@ use pangolin_core::{
         problems::{Page, Remedy},
     },
     state::Connection,
-    values::{ClientId, credentials::Found, feature, listed},
+    values::{ClientId, credentials::Found, listed},
 };
 use pangolin_wire::{
     Code, ConnectDnsProvider, DnsProvider, DnsProviderChanges, DnsProviderList, ResumeDnsProvider,
@@ -32,7 +32,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 /// The TTL of records, in seconds, unless the operator chooses another one. Most providers allow no less.
@@ -95,7 +94,6 @@ fn find<'a>(state: &'a ClusterState, zone: &HostName) -> Result<Connection<'a>, 
 }
 
 fn check_zone(call: &Call, state: &ClusterState, zone: &HostName) -> Result<(), ApiFailure> {
-    require_level(state, feature::FIFTH, "a DNS provider")?;
     let mut zones = state.domains().values().map(|domain| &domain.name).chain(state.setup().own_zones());
     if state.dns_provider(zone).is_none() && !zones.any(|known| known == zone) {
         return Err(ApiFailure::new(Code::NotFound, format!("there is no zone or domain {zone}"))

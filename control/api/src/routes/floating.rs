@@ -13,7 +13,6 @@ use pangolin_core::{
         problems::{Page, Remedy},
         record::NodeRole,
     },
-    values::feature,
 };
 use pangolin_wire::{
     AddFloatingAddress, Code, FloatingAddress, FloatingAddressList, MoveFloatingAddress,
@@ -29,7 +28,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 /// Most bytes of a token, and of the URL of an API.
@@ -144,7 +142,6 @@ async fn add(call: CallTo<PutFloatingAddress>) -> Reply<PutFloatingAddress> {
     let PutFloatingAddress(address) = call.path();
     let wanted: AddFloatingAddress = call.body()?;
     let driver = driver(&call, address, wanted.clone())?;
-    require_level(&call.state, feature::SIXTH, "a floating address")?;
     super::paused::refuse_in_practice(&call.state)?;
     let untested = match (&driver, wanted.token) {
         (FloatingDriver::Hetzner { .. }, Some(token)) => {

@@ -9,7 +9,6 @@ use pangolin_core::{
         HEARTBEAT_INTERVAL_S, HeartbeatSpec, Key,
         problems::{Page, Remedy},
     },
-    values::feature,
 };
 use pangolin_wire::{
     Code, HeartbeatStatus, Moment, SetHeartbeat,
@@ -23,7 +22,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
     warning::{self, Warning},
 };
 
@@ -69,7 +67,6 @@ async fn show(call: CallTo<GetHeartbeat>) -> Reply<GetHeartbeat> {
 async fn set(call: CallTo<PutHeartbeat>) -> Reply<PutHeartbeat> {
     super::paused::refuse_in_practice(&call.state)?;
     let SetHeartbeat { url, token, interval_seconds, roots: pem } = call.body()?;
-    require_level(&call.state, feature::SIXTH, "a heartbeat")?;
     let webhook = SealedWebhook::new(&call, &Key::Heartbeat, &url, token.as_deref())?;
     let warning = webhook.warning("the URL and the token");
     let spec = HeartbeatSpec {

@@ -8,7 +8,6 @@ use pangolin_core::{
     model::{
         ClusterSpec, Key, LOCATION_FILE_MAX, LocationFile, LocationFiles, LocationKind, record::NodeRole,
     },
-    values::feature,
 };
 use pangolin_wire::{
     AddLocationDatabase, Code, LocationDatabase, LocationDatabaseList, LocationUpload, StartLocationUpload,
@@ -25,7 +24,6 @@ use crate::{
     locations::LocationPort,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 /// How long a response waits for the copies. It is enough for a database with cities at 50 Mbit/s.
@@ -42,7 +40,6 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 fn port(call: &Call) -> Result<&dyn LocationPort, ApiFailure> {
-    require_level(&call.state, feature::SIXTH, "a location database of the cluster")?;
     call.app.node.locations().ok_or_else(|| {
         ApiFailure::new(Code::Conflict, "this node stores no location databases").hint("Use a data node.")
     })

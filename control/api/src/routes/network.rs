@@ -14,7 +14,7 @@ use pangolin_core::{
         problems::{Page, Remedy},
         record::Resource,
     },
-    values::{cut, feature, typed},
+    values::{cut, typed},
 };
 use pangolin_wire::{
     Code, NetworkInfo, SetNetwork,
@@ -27,7 +27,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::{batch_for, require_level},
+    settings::batch_for,
     view::View,
     warning::{self, Warning},
 };
@@ -54,7 +54,6 @@ async fn update(call: CallTo<PostResourceNetwork>) -> Reply<PostResourceNetwork>
     if wanted == SetNetwork::default() {
         return Err(ApiFailure::invalid("nothing to change: set at least one field"));
     }
-    require_level(&call.state, feature::SIXTH, "a network")?;
     let key = Key::Resource(id);
     let edit = |state: &ClusterState| {
         let before = state.resource_spec(id).ok_or_else(|| ApiFailure::missing(&key))?;

@@ -3,7 +3,6 @@
 use pangolin_core::{
     Body, ClusterState, Timestamp,
     model::access::{KeyStart, OidcChange, OidcKey},
-    values::feature,
 };
 use pangolin_wire::{
     Moment, OidcKeyInfo, OidcKeyList, RotateOidcKey,
@@ -15,7 +14,6 @@ use crate::{
     call_to::{CallTo, Reply},
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -29,7 +27,6 @@ async fn list(call: CallTo<GetOidcKeys>) -> Reply<GetOidcKeys> {
 
 async fn rotate(call: CallTo<PostOidcKeyRotation>) -> Reply<PostOidcKeyRotation> {
     let RotateOidcKey { now: is_immediate } = call.body()?;
-    require_level(&*call.latest().await, feature::SIXTH, "a key for OpenID Connect")?;
     let key = call.app.node.identity().create_oidc_key().await?;
     let start = if is_immediate { KeyStart::Now } else { KeyStart::Announced };
     let changed = call.propose(Body::Oidc(Box::new(OidcChange::KeyAdded { key, start }))).await?;

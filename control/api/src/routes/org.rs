@@ -4,7 +4,6 @@ use pangolin_core::{
     ClusterState, Object, Slug,
     model::{Key, Limits, OrgSpec, record},
     state::tenancy::usage,
-    values::feature,
 };
 use pangolin_wire::{
     CreateOrg, Org, OrgLimits, OrgList, OrgUsage, SetOrgLimits, Update as _,
@@ -51,8 +50,7 @@ fn lost_trust(state: &ClusterState) -> Option<String> {
     let org = &site.org;
     let is_lost =
         state.trusts_checks_of(site.id) && state.org_spec(org).is_some_and(|spec| !spec.trust_checks);
-    let has_effect = state.feature_level() >= feature::SEVENTH
-        && state.nodes().len() > 1
+    let has_effect = state.nodes().len() > 1
         && state.topology().all_public_addresses().any(|address| !address.is_loopback());
     (is_lost && has_effect).then(|| {
         format!(

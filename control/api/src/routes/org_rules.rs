@@ -15,7 +15,7 @@ use pangolin_core::{
         record::Resource,
         rules::{PlaceQuery, Rule},
     },
-    values::{feature, listed, shortened},
+    values::{listed, shortened},
 };
 use pangolin_wire::endpoints::PostOrgRulesPreview;
 
@@ -26,7 +26,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::{batch_for, require_level},
+    settings::batch_for,
     traffic::preview::org_preview,
 };
 
@@ -40,7 +40,6 @@ async fn preview(call: CallTo<PostOrgRulesPreview>) -> Reply<PostOrgRulesPreview
     let key = Key::Org(org.clone());
     let mut spec = state.org_spec(&org).ok_or_else(|| ApiFailure::missing(&key))?.clone();
     spec.rules = call.body()?.rules;
-    require_level(state, feature::SIXTH, "a rule of an organisation")?;
     let batch = batch_for(state, &key, Some(spec.into()))?;
     let after = state.preview_settings(&batch, call.actor())?;
     pangolin_core::edit::rule_sites::check_names(state, &after)?;

@@ -7,7 +7,6 @@ use pangolin_core::{
         UsersSpec,
         problems::{Page, Remedy},
     },
-    values::feature,
 };
 use pangolin_wire::{ApplicationTarget, Code, CreateApplication, endpoints::PutApplication};
 
@@ -19,7 +18,6 @@ use crate::{
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    settings::require_level,
     view::View,
     warning::{self},
 };
@@ -34,9 +32,7 @@ pub(super) async fn publish(call: CallTo<PutApplication>) -> Reply<PutApplicatio
         call.view().org(&org)?;
     }
     check(&wanted)?;
-    if wanted.network.is_some() {
-        require_level(&call.state, feature::SIXTH, "a network")?;
-    }
+
     let pin = match &wanted.pin {
         Some(pin) => Some(Secret(access::hash(&org, pin).await?)),
         None => None,

@@ -15,7 +15,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -73,8 +72,7 @@ async fn connect(
     let state = call.latest().await;
     let url = wanted.url.trim();
     let mut batch = Batch::default();
-    // Nodes of earlier versions can't test the connection.
-    require_level(&state, batch.feature_level(), "this connection")?;
+
     let before = state.spec(&key);
     // A password is never sent to another server than the one that it was entered for.
     let same = before.and_then(Connection::of).filter(|known| known.url == url);

@@ -4,7 +4,7 @@ use pangolin_core::{
     Body,
     access::oidc::{ListedSession, application_sessions},
     model::access::{AccountChange, OidcChange, sessions_of},
-    values::{cut, feature, shell_word, sort},
+    values::{cut, shell_word, sort},
 };
 use pangolin_wire::{
     ApplicationSession, Code, UserSession, UserSessionList,
@@ -17,7 +17,6 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::require_level,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -85,10 +84,7 @@ async fn end_one(call: CallTo<DeleteUserSession>) -> Reply<DeleteUserSession> {
         call.state.oidc().sessions_of(user).find(|(key, _)| id.parse().is_ok_and(|id| key.id == id));
     let body = match (at_cluster, at_application) {
         (Some(id), _) => Body::Account(Box::new(AccountChange::SessionsEnded { user, id: Some(id) })),
-        (None, Some((key, _))) => {
-            require_level(&call.state, feature::SEVENTH, "ending one session at an application")?;
-            Body::Oidc(Box::new(OidcChange::Ended(*key)))
-        }
+        (None, Some((key, _))) => Body::Oidc(Box::new(OidcChange::Ended(*key))),
         (None, None) => {
             return Err(ApiFailure::new(
                 Code::NotFound,

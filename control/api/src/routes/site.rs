@@ -122,10 +122,7 @@ async fn change_secret(call: CallTo<PostSiteSecret>) -> Reply<PostSiteSecret> {
     let changed = call.set(Key::Site(id), change).await?;
     let site = with_secret(&call, &changed, id, secret)?;
     let message = credentials::message(&format!("site {id} has a new secret"), site.secret.as_ref());
-    let warning = changed.state.invitations().contains_key(&id).then(|| {
-        "unused invitations of the site still work: run `pangolinctl upgrade finish`, and replace the secret again".to_owned()
-    });
-    Ok(ApiResponse::new(changed.revision, message, site).with_warnings(warning))
+    Ok(ApiResponse::new(changed.revision, message, site))
 }
 
 fn with_secret(

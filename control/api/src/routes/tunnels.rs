@@ -10,7 +10,7 @@ use pangolin_core::{
         },
         record::Digest,
     },
-    values::{ClientId, feature},
+    values::ClientId,
 };
 use pangolin_wire::{
     Code, CreateInvitation, CreateProvisioningKey, CreatedInvitation, CreatedProvisioningKey,
@@ -132,9 +132,7 @@ async fn invite(call: CallTo<PutInvitation>) -> Reply<PutInvitation> {
 
 fn check_spare(state: &ClusterState, site: SiteId) -> Result<(), ApiFailure> {
     let refuse = |reason| Err(ApiFailure::new(Code::Conflict, reason).field("spare"));
-    if state.feature_level() < feature::FIFTH {
-        return refuse("spare connectors need version 0.5 on all nodes: finish the upgrade first");
-    }
+
     if !state.registrations().contains_key(&site) {
         return refuse("the site has no connector yet: invite the first one without --spare");
     }

@@ -4,7 +4,6 @@ use pangolin_core::{
     ClusterState, Timestamp,
     edit::maintenance::MaintenanceChange,
     model::{ClusterSpec, Key, MaintenanceSpec, ResourceSpec},
-    values::feature,
 };
 use pangolin_wire::{
     Branding, SetMaintenance, UpdateBranding,
@@ -17,7 +16,7 @@ use crate::{
     failure::ApiFailure,
     response::ApiResponse,
     route_table::Routes,
-    settings::{assign, require_level},
+    settings::assign,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -40,10 +39,7 @@ async fn set_maintenance(call: CallTo<PostMaintenance>) -> Reply<PostMaintenance
     if let Some(end) = change.end.filter(|end| end.0 <= now && Some(*end) != known.end) {
         return Err(ApiFailure::invalid(format!("invalid end {end}: use a time in the future")).field("end"));
     }
-    let repeats = change.repeat.as_ref().is_some_and(|text| !text.trim().is_empty());
-    if repeats {
-        require_level(&call.state, feature::SIXTH, "repeating maintenance")?;
-    }
+
     let edit = |spec: &mut ResourceSpec| change.apply(&mut spec.maintenance, now).map_err(ApiFailure::from);
     let changed = call.update(Key::Resource(id), edit).await.map_err(rename_field("maintenance.", ""))?;
     let resource = resource::render(&changed.state, call.view_of(&changed).resource(id)?);

@@ -193,7 +193,7 @@ async fn create_profile(call: CallTo<PutVpnProfile>) -> Reply<PutVpnProfile> {
         None => wireguard::new_key().map(|(private, public)| (Some(private), public)).ok_or_else(no_key)?,
     };
     let new = NewProfile { user: id, name, public_key, until, session: None };
-    let change = vpn_routes::addition(&call.state, user, new, names_only)?;
+    let change = vpn_routes::addition(&call.state, user, new, names_only);
     let changed = call.propose(Body::Vpn(change.into())).await?;
     let state = &*changed.state;
     let email = &user.email;

@@ -9,7 +9,7 @@ use pangolin_core::{
         access::{NewProfile, ProfileRoute, VpnChange, VpnProfile},
         record::User,
     },
-    values::{cut, feature},
+    values::cut,
 };
 use pangolin_wire::{Code, CreatedVpnProfile, endpoints::PostVpnProfileCompletion};
 
@@ -18,31 +18,23 @@ use crate::{
     call_to::{CallTo, Reply},
     failure::ApiFailure,
     response::ApiResponse,
-    settings::require_level,
     view::View,
 };
 
 /// Most characters of an unknown ID that a message repeats.
 const SHOWN_MAX: usize = 40;
 
-/// Returns the change that adds a profile. Without routes, it is the one that nodes of earlier versions know.
-pub(super) fn addition(
-    state: &ClusterState,
-    user: &User,
-    new: NewProfile,
-    names_only: bool,
-) -> Result<VpnChange, ApiFailure> {
+/// Returns the change that adds a profile.
+pub(super) fn addition(state: &ClusterState, user: &User, new: NewProfile, names_only: bool) -> VpnChange {
     if names_only {
-        require_level(state, feature::SIXTH, "a profile for names only")?;
-        return Ok(VpnChange::ProfileAddedForNames(new));
+        return VpnChange::ProfileAddedForNames(new);
     }
-    // There are no networks below level 6.
     let routes = wanted_routes(state, user, &[]);
-    Ok(if routes.is_empty() {
+    if routes.is_empty() {
         VpnChange::ProfileAdded(new)
     } else {
         VpnChange::ProfileAddedWithRoutes(new, routes)
-    })
+    }
 }
 
 /// Returns the addresses of routes as texts.
@@ -86,7 +78,6 @@ fn find<'a>(state: &'a ClusterState, id: &str) -> Result<&'a VpnProfile, ApiFail
 pub(super) async fn complete(call: CallTo<PostVpnProfileCompletion>) -> Reply<PostVpnProfileCompletion> {
     let PostVpnProfileCompletion(id) = call.path();
     let before = call.latest().await;
-    require_level(&before, feature::SIXTH, "completing a profile")?;
     let view = View { state: &before, ..call.view() };
     let user = view.user(find(&before, &id)?.user)?;
     let wanted = wanted_routes(&before, user, before.publishing().profile_routes(&id));

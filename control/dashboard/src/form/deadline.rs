@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pangolin_core::{Timestamp, model::deadline::DEADLINE_MIN, values::feature::SIXTH};
+use pangolin_core::{Timestamp, model::deadline::DEADLINE_MIN};
 use pangolin_wire::{Code, Failure, revert_after_text};
 
 use super::{ChangeForm, Field, Values};
@@ -82,8 +82,11 @@ impl ChangeForm {
 
     fn deadline_choices(&self, ctx: &PageContext) -> Vec<Choice> {
         let cluster = &ctx.dashboard.cluster;
-        let is_supported = self.declaration.options.has_deadline && cluster.state().feature_level() >= SIXTH;
-        if is_supported { self.deadlines.at(cluster.corrected_clock()) } else { Vec::new() }
+        if self.declaration.options.has_deadline {
+            self.deadlines.at(cluster.corrected_clock())
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns the choice, if the form offers it.

@@ -144,7 +144,7 @@ fn configured(provider: &Value) -> (Metadata, OidcSettings) {
         roots: Vec::new(),
         scopes: BTreeSet::new(),
         role_claims: provider["role"].as_str().map(str::to_owned).into_iter().collect(),
-        wants_refresh_token: true,
+
         user_agent: String::new(),
     };
     (metadata, settings)

@@ -97,8 +97,7 @@ pub struct OidcSettings {
     pub scopes: BTreeSet<String>,
     /// Names of the claims from which users get roles.
     pub role_claims: BTreeSet<String>,
-    /// Whether sign-ins ask for a refresh token.
-    pub wants_refresh_token: bool,
+
     /// Name of the program, for the provider's logs.
     pub user_agent: String,
 }

@@ -46,7 +46,7 @@ pub(super) fn scope_choices(metadata: &Metadata, settings: &OidcSettings) -> Vec
             true => Some(ZITADEL_ROLES.1),
             false => metadata.has_scope(claim).then_some(claim.as_str()),
         });
-    let is_needed = settings.wants_refresh_token && metadata.has_scope(OFFLINE) && !avoids_offline(metadata);
+    let is_needed = metadata.has_scope(OFFLINE) && !avoids_offline(metadata);
     let mut choices = Vec::new();
     for (with_roles, with_offline) in [(true, true), (true, false), (false, true), (false, false)] {
         let scopes = SCOPES.into_iter().chain(for_roles.clone().filter(|_| with_roles));
@@ -77,12 +77,12 @@ pub(super) fn parameters(
     };
     // Without `consent`, Google sends a refresh token only once, and strict providers ignore `offline_access`. At Entra ID,
     // it would lock out users who must not consent.
-    let is_offline_google = is_google && settings.wants_refresh_token;
-    let needs_consent = is_offline_google || (settings.scopes.contains(OFFLINE) && !is_entra);
+
+    let needs_consent = is_google || (settings.scopes.contains(OFFLINE) && !is_entra);
     let prompts: Vec<&str> = account.into_iter().chain(needs_consent.then_some("consent")).collect();
     let mut parameters = Vec::new();
     parameters.extend((!prompts.is_empty()).then(|| ("prompt", prompts.join(" "))));
-    parameters.extend(is_offline_google.then(|| ("access_type", "offline".to_owned())));
+    parameters.extend(is_google.then(|| ("access_type", "offline".to_owned())));
     parameters.extend((is_google && prompt == Prompt::Login).then(|| ("max_age", "0".to_owned())));
     parameters
 }

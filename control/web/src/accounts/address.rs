@@ -14,7 +14,7 @@ use pangolin_core::{
     access::oidc::application_sessions,
     model::{access::PeopleChange, record::User},
     state::members::VERIFY_PREFIX,
-    values::{feature, listed},
+    values::listed,
 };
 use pangolin_identity::{mail::Mail, password::LENGTH_MIN};
 use pangolin_languages::{
@@ -42,8 +42,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns whether a user's address is unconfirmed, and the cluster can send a link to it.
 pub(super) fn can_confirm(state: &ClusterState, user: UserId) -> bool {
-    state.feature_level() >= feature::SEVENTH
-        && state.sign_in_methods().mail.is_some()
+    state.sign_in_methods().mail.is_some()
         && state.user_spec(user).is_some_and(|spec| spec.only_org.is_some())
 }
 

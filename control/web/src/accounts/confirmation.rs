@@ -5,10 +5,8 @@
 use std::{collections::HashMap, net::IpAddr};
 
 use pangolin_core::{
-    Body, InvalidValue, Refusal, Timestamp, UserId,
-    model::access::PeopleChange,
-    state::credential_list::RECENT_SIGN_IN,
-    values::{SessionId, feature},
+    Body, InvalidValue, Refusal, Timestamp, UserId, model::access::PeopleChange,
+    state::credential_list::RECENT_SIGN_IN, values::SessionId,
 };
 use parking_lot::Mutex;
 
@@ -61,8 +59,7 @@ impl AccountPages {
             .any(|(id, key)| key.user == user && state.setup().passkey_host(id) == control_host(&state));
         let has_codes = state.authentication().has_authenticator(user);
         let challenge = self.challenge(user).filter(|_| has_passkey);
-        (state.feature_level() >= feature::FIFTH && (has_codes || challenge.is_some()))
-            .then_some(Factors { has_codes, challenge })
+        (has_codes || challenge.is_some()).then_some(Factors { has_codes, challenge })
     }
 
     /// Returns whether a session was confirmed recently.

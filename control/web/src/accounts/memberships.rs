@@ -6,7 +6,6 @@ use http::{Response, StatusCode};
 use pangolin_core::{
     Body, ClusterState, Slug, UserId,
     model::access::{MembershipChange, PeopleChange},
-    values::feature,
 };
 use pangolin_languages::tr;
 
@@ -46,9 +45,9 @@ pub(super) fn invitations(state: &ClusterState, user: UserId) -> Invitations {
     invitations
 }
 
-/// Returns the organisations of a user. It is empty until all nodes let people leave.
+/// Returns the organisations of a user.
 pub(super) fn memberships(state: &ClusterState, user: UserId) -> Vec<Membership> {
-    let spec = state.user_spec(user).filter(|_| state.feature_level() >= feature::SIXTH);
+    let spec = state.user_spec(user);
     let orgs = spec.into_iter().flat_map(|spec| spec.memberships.keys().filter(|org| spec.counts_in(org)));
     let membership = |org: &Slug| Membership {
         org: org.to_string(),

@@ -3,7 +3,6 @@
 use pangolin_core::{
     Body, ClusterState, UserId,
     model::{Batch, Key, Spec, UserSpec, access::CredentialId},
-    values::feature,
 };
 use pangolin_identity::oidc::Claims;
 use pangolin_languages::tr;
@@ -31,7 +30,7 @@ impl AccountPages {
             ..before.clone()
         });
         let is_valid = spec.prepare(&key, state.spec(&key)).is_ok();
-        if is_valid && state.spec(&key) != Some(&spec) && state.feature_level() >= feature::SEVENTH {
+        if is_valid && state.spec(&key) != Some(&spec) {
             let mut batch = Batch::default();
             batch.put(&state, key, &spec);
             let _ = self

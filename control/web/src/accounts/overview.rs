@@ -6,7 +6,7 @@ use pangolin_core::{
     access::{oidc::application_sessions, sign_in::applications_of},
     model::access::{CredentialId, device_id, sessions_of},
     state::credential_list::MissingProof,
-    values::{feature, sort},
+    values::sort,
 };
 use pangolin_identity::password::LENGTH_MIN;
 use pangolin_languages::tr;
@@ -67,7 +67,7 @@ impl AccountPages {
         });
         let at_applications =
             application_sessions(&state, user).into_iter().map(|session| ApplicationSession {
-                id: (state.feature_level() >= feature::SEVENTH).then(|| session.key.id.to_string()),
+                id: session.key.id.to_string(),
                 name: state
                     .resource_for(session.host)
                     .map_or_else(|| session.host.to_string(), |known| known.name.clone()),

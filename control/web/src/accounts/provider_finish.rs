@@ -8,7 +8,7 @@ use pangolin_core::{
         access::{AccountRefusal, Confirmation, IdentityChange, PeopleChange, SecondFactor},
         observation::SignInService,
     },
-    values::{SessionId, feature},
+    values::SessionId,
 };
 use pangolin_identity::oidc::{Answer, Attempt, ClaimProblem, OidcClient, OidcError};
 use pangolin_languages::tr;
@@ -68,7 +68,7 @@ impl AccountPages {
         let login = request.login.as_ref()?;
         let session = state.accounts().sessions.get(&(login.user.id, login.id))?;
         let is_proved = state.missing_proof(login.user.id, session, clock::now()).is_none();
-        (is_proved && state.feature_level() >= feature::THIRD).then_some(login.user.id)
+        is_proved.then_some(login.user.id)
     }
 
     /// Returns the page for an attempt that has failed.
@@ -170,14 +170,12 @@ impl AccountPages {
     ) -> Result<(UserId, SessionId), ChangeFailure> {
         let id = confirmation.id;
         let reason = format!("signed in with {}", confirmation.provider);
-        let body = if self.cluster.feature_level() >= feature::THIRD {
-            let sealed =
-                refresh_token.map(|token| self.keys.now().seal(token.as_bytes(), &seal::refresh_token(id)));
-            let refresh_token = sealed.transpose().map_err(|_| ChangeFailure::Unavailable)?;
-            Body::People(Box::new(PeopleChange::Confirmed { confirmation, refresh_token, link_to: None }))
-        } else {
-            Body::Identity(Box::new(IdentityChange::Confirmed(confirmation)))
-        };
+
+        let sealed =
+            refresh_token.map(|token| self.keys.now().seal(token.as_bytes(), &seal::refresh_token(id)));
+        let refresh_token = sealed.transpose().map_err(|_| ChangeFailure::Unavailable)?;
+        let body =
+            Body::People(Box::new(PeopleChange::Confirmed { confirmation, refresh_token, link_to: None }));
         let mut result = Err(ChangeFailure::Unavailable);
         for _ in 0..ATTEMPTS {
             result = self.commit(None, &reason, None, body.clone()).await;

@@ -8,7 +8,7 @@ use pangolin_core::{
     access::{oidc::application_sessions, principal, sign_in::PlannedSignIn},
     model::access::{AccountChange, SecondFactor, Session},
     state::rights::Rights,
-    values::{SessionId, feature},
+    values::SessionId,
 };
 use pangolin_edge::{PageReader, SessionState, UserVisit, Visit};
 use pangolin_languages::tr;
@@ -171,9 +171,7 @@ impl AccountPages {
             return Some((login.user.id, login.id));
         }
         let state = self.cluster.effective_state();
-        let is_kept = |(user, id): &(UserId, SessionId)| {
-            state.feature_level() >= feature::SEVENTH && state.oidc().opened_by(*user, *id).next().is_some()
-        };
+        let is_kept = |(user, id): &(UserId, SessionId)| state.oidc().opened_by(*user, *id).next().is_some();
         request.expired_session.filter(is_kept)
     }
 

@@ -11,7 +11,7 @@ use pangolin_core::{
         access::{AccountChange, CredentialId, OidcChange, PeopleChange, Session, Totp},
         record::Digest,
     },
-    values::{feature, listed},
+    values::listed,
 };
 use pangolin_identity::{
     password::{self, Caller, HashError, LENGTH_MAX, LENGTH_MIN},
@@ -166,8 +166,6 @@ impl AccountPages {
             let current = request.form.get("current");
             let wrong = tr!("Your current password is wrong.");
             self.check_password(&login.user.email, request.peer, credentials, current, wrong).await?;
-        } else if state.feature_level() < feature::THIRD {
-            return Err(Failure::text(tr!("Ask an administrator for a link with which you set a password.")));
         }
         let password = self.hash_new_password(request).await?;
         let change = AccountChange::PasswordSet { user: login.user.id, password, keep: Some(login.id) };

@@ -13,7 +13,7 @@ use pangolin_core::{
         access::{NewProfile, ProfileRoute, VpnChange, VpnProfile, VpnSetup},
         record::User,
     },
-    values::{feature, sort},
+    values::sort,
 };
 use pangolin_languages::tr;
 
@@ -67,7 +67,7 @@ fn addresses(routes: &[ProfileRoute]) -> Vec<String> {
 
 /// Returns the profiles of a user, each with its networks.
 pub(super) fn profiles<'a>(state: &'a ClusterState, user: &User, now: Timestamp) -> Vec<ListedProfile<'a>> {
-    let setup = state.publishing().enabled_vpn().filter(|_| state.feature_level() >= feature::SIXTH);
+    let setup = state.publishing().enabled_vpn();
     let has_networks = !wanted_routes(state, user, &[]).is_empty();
     let listed = state.publishing().profiles_of(user.id).map(|(id, profile)| {
         let status = state.profile_state(profile, now);
@@ -96,10 +96,10 @@ pub(super) fn addition(
     profile: NewProfile,
     names_only: bool,
 ) -> VpnChange {
-    match (state.feature_level() >= feature::SIXTH, names_only) {
-        (false, _) => VpnChange::ProfileAdded(profile),
-        (true, true) => VpnChange::ProfileAddedForNames(profile),
-        (true, false) => VpnChange::ProfileAddedWithRoutes(profile, wanted_routes(state, user, &[])),
+    if names_only {
+        VpnChange::ProfileAddedForNames(profile)
+    } else {
+        VpnChange::ProfileAddedWithRoutes(profile, wanted_routes(state, user, &[]))
     }
 }
 

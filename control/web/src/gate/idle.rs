@@ -7,7 +7,6 @@ use pangolin_core::{
     Actor, Body, Cause, ClusterState, Fence, Timestamp,
     model::access::{AccountChange, OidcChange},
     state::rights::Rights,
-    values::feature,
 };
 use pangolin_raft::{EffectiveCluster, Proposal};
 
@@ -55,20 +54,13 @@ fn idle_sessions(state: &ClusterState, activity: &SessionActivity, started: Time
         if now.since(used).as_secs() < u64::from(limit) || Rights::of(state, &Actor::User(user)).is_empty() {
             continue;
         }
-        bodies.push(if state.feature_level() >= feature::SEVENTH {
-            Body::Oidc(Box::new(OidcChange::SessionIdle { user, id }))
-        } else {
-            Body::Account(Box::new(AccountChange::SessionsEnded { user, id: Some(id) }))
-        });
+        bodies.push(Body::Oidc(Box::new(OidcChange::SessionIdle { user, id })));
     }
     bodies
 }
 
 /// Returns the commands that end the [unchecked sessions](ClusterState::unchecked_expired_sessions) at applications.
 fn expired_sessions(state: &ClusterState, now: Timestamp) -> Vec<Body> {
-    if state.feature_level() < feature::SEVENTH {
-        return Vec::new();
-    }
     let sessions = state.unchecked_expired_sessions(now).into_iter();
     sessions
         .map(|(user, id)| Body::Account(Box::new(AccountChange::SessionsEnded { user, id: Some(id) })))

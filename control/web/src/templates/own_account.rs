@@ -40,8 +40,8 @@ pub struct Session {
 /// A session at an application with OpenID Connect.
 #[derive(Clone, Debug)]
 pub struct ApplicationSession {
-    /// ID, for ending it. `None`: the cluster can't end single ones before its upgrade is finished.
-    pub id: Option<String>,
+    /// ID, for ending it.
+    pub id: String,
     /// The display name of the application.
     pub name: String,
     /// Its host name.

@@ -4,7 +4,7 @@ use super::Task;
 use crate::{
     model::certificates::{self, Bucket, CertificatesChange, Issuer, RenewalState},
     state::{ClusterState, buckets, domains, validated_name},
-    values::{HostName, Timestamp, feature},
+    values::{HostName, Timestamp},
 };
 
 /// Returns when an order for these names can be placed without exceeding a rate limit of the issuer. `None`: now.
@@ -41,9 +41,7 @@ pub fn order_planned(
     let names = task.names.clone();
     let generation = task.generation;
     let directory = directory.to_owned();
-    if state.feature_level() < feature::SECOND {
-        return CertificatesChange::OrderPlanned { names, generation, directory, replaces };
-    }
+
     let domains = domains(state, &directory, task.id, &names);
     CertificatesChange::OrderPlannedIn { names, generation, directory, replaces, domains }
 }

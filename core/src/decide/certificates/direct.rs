@@ -16,7 +16,7 @@ use crate::{
         record::{Certificate, Method, Resource},
     },
     state::{ClusterState, DIRECT_CHANGE_MAX, is_direct, validated_name, zones::served_below},
-    values::{ClusterId, HostName, Timestamp, feature},
+    values::{ClusterId, HostName, Timestamp},
 };
 
 /// A certificate stays for this time after it was issued, also without its resource. Let's Encrypt issues only five for the
@@ -139,7 +139,7 @@ impl<'a> CoveredNames<'a> {
 pub fn direct_names_change(delegations: &Delegations<'_>, now: Timestamp) -> Option<CertificatesChange> {
     let state = delegations.state();
     let direct = state.direct_names();
-    let can_order = !state.issuance().issuers.is_empty() && state.feature_level() >= feature::THIRD;
+    let can_order = !state.issuance().issuers.is_empty();
     if !can_order && direct.is_empty() {
         return None;
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     model::{DnsApi, WebhookChanges},
     state::Connection,
-    values::{HostName, feature},
+    values::HostName,
 };
 
 /// The first label of the scratch name. It has no underscore, because some servers refuse addresses at such names.
@@ -63,11 +63,7 @@ impl Connection<'_> {
                 known.and_then(|known| known.spec.webhook_changes)
             }
         };
-        found.filter(|_| self.can_store_trial())
-    }
-
-    fn can_store_trial(&self) -> bool {
-        self.spec.provider == DnsApi::Webhook && self.state.feature_level() >= feature::SIXTH
+        found.filter(|_| self.spec.provider == DnsApi::Webhook)
     }
 
     /// Returns the warnings about a trial.
@@ -80,13 +76,7 @@ impl Connection<'_> {
                  moment at each failover"
                     .to_owned(),
             ),
-            TrialResult::Works(_) => (!self.can_store_trial()).then(|| {
-                format!(
-                    "a failover can leave names without an address for a moment, until you run `pangolinctl upgrade finish`, and \
-                     then `pangolinctl dns provider resume {}`",
-                    self.zone
-                )
-            }),
+            TrialResult::Works(_) => None,
             TrialResult::Fails(reason) => Some(format!("the provider can't fail over: {reason}")),
             TrialResult::Unknown(reason) => Some(format!(
                 "the failover was not tried: {reason}. To check it, drain a node, and look at the records"

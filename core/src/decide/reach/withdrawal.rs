@@ -12,7 +12,7 @@ use crate::{
         reach::{FailureCause, Family, PublicPort, Withdrawal, WithdrawalChange},
         record::{AdminState, Leadership, Node, NodeHealth},
     },
-    values::{NodeId, SiteId, feature},
+    values::{NodeId, SiteId},
 };
 
 /// Shortest withdrawal. It doubles with each repeat, so that no address can jump back and forth.
@@ -28,9 +28,7 @@ const TUNNEL_EXPIRY: Duration = Duration::from_secs(4);
 
 pub(in crate::decide) fn decide(view: ReachView<'_>, leadership: Leadership) -> Vec<Command> {
     let mut commands = Vec::new();
-    if view.state.feature_level() < feature::SEVENTH {
-        return commands;
-    }
+
     for family in Family::ALL {
         let change = view.state.nodes().values().find_map(|node| {
             match view.state.topology.withdrawal(node.id, family) {

@@ -4,7 +4,7 @@ use super::{HandOverError, permission};
 use crate::{
     model::{Batch, Key, Origin, ResourceSpec, RestrictionSpec},
     state::ClusterState,
-    values::{ResourceId, SiteId, feature},
+    values::{ResourceId, SiteId},
 };
 
 /// Adds the changes to a batch with which a resource belongs to a site. It is served as before until the site declares it, in a file or
@@ -39,13 +39,11 @@ pub fn hand_over(
         return Err(HandOverError::OtherNetwork { site: name, host: host.clone() });
     }
     let spec = ResourceSpec { origin: Some(Origin::undeclared(site.0)), manifest: None, ..spec.clone() };
-    if state.feature_level() >= feature::FIFTH {
-        batch.set(
-            state,
-            spec.restriction_key(),
-            RestrictionSpec::handed_over(state, &spec).into_stored().as_ref(),
-        );
-    }
+    batch.set(
+        state,
+        spec.restriction_key(),
+        RestrictionSpec::handed_over(state, &spec).into_stored().as_ref(),
+    );
     batch.put(state, Key::Resource(id), &spec.into());
     Ok(())
 }

@@ -33,10 +33,7 @@ pub use refusals::{refusals, warnings};
 use serde_json::Value;
 
 use self::{fields::Fields, names::short_name, private::PRIVATE_SECTIONS};
-use crate::values::{
-    HostName, InvalidValue, Slug, cut,
-    feature::{self, FeatureLevel},
-};
+use crate::values::{HostName, InvalidValue, Slug, cut};
 
 /// Maximum length of a site's blueprint as JSON, in bytes.
 pub const BLUEPRINT_MAX: usize = 256 << 10;
@@ -108,30 +105,6 @@ pub fn convert(document: &Value, defaults: Defaults<'_>) -> Result<Blueprint, Bl
 }
 
 impl Blueprint {
-    /// Leaves out the settings that nodes of earlier versions don't know. They protect nothing.
-    fn at_level(mut self, level: FeatureLevel) -> Self {
-        let remove = |entry: &mut Value, field| {
-            entry.as_object_mut().and_then(|fields| fields.remove(field)).is_some()
-        };
-        for (name, entry) in self.resources.iter_mut().filter(|_| level < feature::FIFTH) {
-            let Ok(entry) = entry else { continue };
-            let mut warn = |field| {
-                self.warnings
-                    .push(format!("{name}: until `pangolinctl upgrade finish`, {field} is {NO_EFFECT}"))
-            };
-            if remove(entry, "sign_in_provider") {
-                warn("auto-login-idp");
-            }
-            for target in entry["targets"].as_array_mut().into_iter().flatten() {
-                if remove(target, "health_request") {
-                    remove(&mut target["health_check"], "path");
-                    warn("the request of its health check");
-                }
-            }
-        }
-        self
-    }
-
     /// Returns the short name for a key, or records that it has none.
     fn name_for(&mut self, key: &str) -> Option<Slug> {
         let name = short_name(key);

@@ -10,7 +10,7 @@ use crate::{
     model::{Action, Batch, BlueprintNeeds, BlueprintSource, BlueprintSpec, Key, Origin, ResourceSpec},
     plan::blocks_wildcard,
     state::ClusterState,
-    values::{HostName, Moment, ResourceId, SiteId, Timestamp, cut, feature},
+    values::{HostName, Moment, ResourceId, SiteId, Timestamp, cut},
 };
 
 /// Time for which an unpublished resource keeps its ID, its certificate and its links.
@@ -35,7 +35,7 @@ pub fn permission(state: &ClusterState, site: SiteId) -> Option<&BlueprintSpec> 
 #[must_use]
 pub fn sent_without_permission(state: &ClusterState, id: SiteId) -> Option<Batch> {
     let site = state.site_spec(id).filter(|site| !site.blueprint_warnings.contains_key(NO_PERMISSION))?;
-    if permission(state, id).is_some() || state.feature_level() < feature::THIRD {
+    if permission(state, id).is_some() {
         return None;
     }
     let name =
@@ -78,15 +78,9 @@ pub(super) fn must_stay(state: &ClusterState, id: ResourceId, spec: &ResourceSpe
 }
 
 /// Returns the settings of a resource that is disabled until its site publishes it again.
-pub(super) fn unpublished(
-    state: &ClusterState,
-    spec: &ResourceSpec,
-    origin: &Origin,
-    now: Timestamp,
-) -> ResourceSpec {
-    let disabled_by_site = state.feature_level() >= feature::FIFTH || !is_disabled_by_operator(state, spec);
+pub(super) fn unpublished(spec: &ResourceSpec, origin: &Origin, now: Timestamp) -> ResourceSpec {
     let unpublished = Some(Moment(now));
-    let origin = Some(Origin { disabled_by_site, unpublished, ..origin.clone() });
+    let origin = Some(Origin { disabled_by_site: true, unpublished, ..origin.clone() });
     ResourceSpec { enabled: false, origin, ..spec.clone() }
 }
 
@@ -169,7 +163,7 @@ pub fn withdrawn(state: &ClusterState, now: Timestamp) -> Option<Batch> {
             return Some((id, site, None));
         }
         let is_done = is_blocked || (!spec.enabled && origin.unpublished.is_some());
-        (!is_done).then(|| (id, site, Some(unpublished(state, spec, origin, now))))
+        (!is_done).then(|| (id, site, Some(unpublished(spec, origin, now))))
     });
     let mut batch = Batch::default();
     let mut sites = BTreeSet::new();

@@ -23,7 +23,7 @@ use crate::{
         SiteSpec, WARNINGS_MAX, legacy::texts::UNREADABLE,
     },
     state::{ClusterState, rights::Rights},
-    values::{CollectMap, HostName, ResourceId, SiteId, Slug, Timestamp, feature},
+    values::{CollectMap, HostName, ResourceId, SiteId, Slug, Timestamp},
 };
 
 /// Maximum number of resources in a blueprint of a site, or in its labels.
@@ -134,7 +134,7 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
         false => PrivateResources::NotAllowed,
     };
     let defaults = Defaults { site: site.nice_id.as_ref(), domain: allowed.domains.first(), private };
-    let blueprint = read(request.input, defaults).map(|blueprint| blueprint.at_level(state.feature_level()));
+    let blueprint = read(request.input, defaults);
     if let (Err(_), Input::Containers(containers)) = (&blueprint, request.input) {
         // Containers that have gone are unpublished, also if the others exceed a limit.
         let declared = declared_names(containers);
@@ -298,11 +298,9 @@ impl<'a> Planner<'a> {
         (key != name || earlier != *entry).then(|| (key.clone(), earlier))
     }
 
-    /// From feature level 5 on, a change of a restriction also changes the resource, so only conflicts need a new plan.
+    /// A change of a restriction also changes the resource, so only conflicts need a new plan.
     fn watched(&self) -> BTreeSet<HostName> {
-        let is_watched =
-            |name: &Slug| self.state.feature_level() < feature::FIFTH || self.unmoved.contains_key(name);
-        let entries = self.accepted.iter().filter(|(name, _)| is_watched(name));
+        let entries = self.accepted.iter().filter(|(name, _)| self.unmoved.contains_key(*name));
         entries
             .filter_map(|(_, entry)| BlueprintNeeds::of_entry(entry).host)
             .chain(self.waiting_for.clone())
@@ -436,7 +434,7 @@ impl<'a> Planner<'a> {
                 continue;
             }
             batch.operations.retain(|condition| condition.key != key);
-            batch.put(self.state, key, &unpublished(self.state, spec, origin, self.request.now).into());
+            batch.put(self.state, key, &unpublished(spec, origin, self.request.now).into());
         }
         missing
     }

@@ -9,7 +9,7 @@ use crate::{
     model::legacy::texts::{is_blueprint_refusal, overruled_resource},
     model::{BlueprintRefusals, BlueprintSource, SiteSpec, WARNINGS_MAX},
     state::ClusterState,
-    values::{HostName, SiteId, cut, feature, shortened},
+    values::{HostName, SiteId, cut, shortened},
 };
 
 /// Maximum number of characters of a stored warning.
@@ -28,11 +28,9 @@ pub(super) fn store(
     let texts = texts.map(|text| cut(text, WARNING_MAX).replace(char::is_control, " "));
     site.blueprint_warnings.insert(source.as_str().to_owned(), texts.collect());
     site.blueprint_warnings.retain(|_, texts| !texts.is_empty());
-    if state.feature_level() >= feature::FIFTH {
-        let count = refusals.len().min(WARNINGS_MAX);
-        site.blueprint_refusals.insert(source.as_str().to_owned(), BlueprintRefusals { count, waiting_for });
-        site.blueprint_refusals.retain(|source, _| site.blueprint_warnings.contains_key(source));
-    }
+    let count = refusals.len().min(WARNINGS_MAX);
+    site.blueprint_refusals.insert(source.as_str().to_owned(), BlueprintRefusals { count, waiting_for });
+    site.blueprint_refusals.retain(|source, _| site.blueprint_warnings.contains_key(source));
 }
 
 /// Returns why parts of what a site has declared are not published, although no operator has intended this.
@@ -57,7 +55,7 @@ pub fn refusals(state: &ClusterState, id: SiteId) -> Vec<String> {
 pub fn warnings(state: &ClusterState, id: SiteId) -> BTreeMap<String, Vec<String>> {
     let is_off = permission(state, id).is_none();
     let mut all = state.site_spec(id).map(|site| site.blueprint_warnings.clone()).unwrap_or_default();
-    if !is_off && state.feature_level() >= feature::FIFTH {
+    if !is_off {
         let restriction_of = |name: &str| {
             let resource =
                 state.derived.index.resource_called(&state.site_spec(id)?.org_id, &name.parse().ok()?)?;

@@ -10,7 +10,7 @@ use crate::{
         Settings as _, Spec,
     },
     state::ClusterState,
-    values::{CollectMap, Slug, feature},
+    values::{CollectMap, Slug},
 };
 
 /// Returns the error for a resource that can't be published together with the restrictions of its name.
@@ -42,32 +42,25 @@ fn put(
     let old = state.get::<ResourceSpec>(&key);
     let own = spec.restriction_key();
     let mut conflict = None;
-    if state.feature_level() < feature::FIFTH {
-        if let Some(restriction) = state.earlier_restriction(&spec.org_id, &spec.full_domain) {
-            spec = restriction.apply(state, &spec);
-            spec.prepare(&key, old)?;
+    let private_ports = spec.private_ports.clone();
+    spec = old.into_iter().fold(spec, ResourceSpec::with_operator_fields);
+    // Only those of a private resource belong to the site. The restriction adds those of operators again.
+    if spec.is_declared_private() || old.is_some_and(ResourceSpec::is_declared_private) {
+        spec.private_ports = private_ports;
+    }
+    let mut restriction = state.get::<RestrictionSpec>(&own).cloned();
+    if let Some(restriction) = &mut restriction {
+        restriction.declare(state, &spec, names_unknown);
+        // Rules keep their numbers and IDs.
+        if let Some(old) = old {
+            (spec.access, spec.rule_ids) = (old.access.clone(), old.rule_ids.clone());
         }
-    } else {
-        let private_ports = spec.private_ports.clone();
-        spec = old.into_iter().fold(spec, ResourceSpec::with_operator_fields);
-        // Only those of a private resource belong to the site. The restriction adds those of operators again.
-        if spec.is_declared_private() || old.is_some_and(ResourceSpec::is_declared_private) {
-            spec.private_ports = private_ports;
-        }
-        let mut restriction = state.get::<RestrictionSpec>(&own).cloned();
-        if let Some(restriction) = &mut restriction {
-            restriction.declare(state, &spec, names_unknown);
-            // Rules keep their numbers and IDs.
-            if let Some(old) = old {
-                (spec.access, spec.rule_ids) = (old.access.clone(), old.rule_ids.clone());
-            }
-            spec = restriction.serve_checked(state, &spec)?;
-            conflict = restriction.conflict(state, &spec);
-        }
-        // An operator can disable a disabled resource without changing it.
-        if restriction.is_some() || old.is_some_and(|old| !old.enabled) {
-            batch.set(state, own, restriction.and_then(RestrictionSpec::into_stored).as_ref());
-        }
+        spec = restriction.serve_checked(state, &spec)?;
+        conflict = restriction.conflict(state, &spec);
+    }
+    // An operator can disable a disabled resource without changing it.
+    if restriction.is_some() || old.is_some_and(|old| !old.enabled) {
+        batch.set(state, own, restriction.and_then(RestrictionSpec::into_stored).as_ref());
     }
     batch.put(state, key, &spec.into());
     Ok(conflict)

@@ -10,7 +10,7 @@ use crate::{
         STAGED_PART_MAX, Spec, access::VpnAccess,
     },
     state::ClusterState,
-    values::{HostName, SiteId, Slug, feature},
+    values::{HostName, SiteId, Slug},
 };
 
 /// Adds the restrictions for the changed resources of sites, and replaces their access with the one that will be served. Returns
@@ -35,7 +35,7 @@ pub fn record_changes(state: &ClusterState, batch: &mut Batch) -> Result<Vec<Str
         // A batch that is based on another state is refused anyway.
         let is_current = || state.spec(&operation.key).map(Spec::tag) == operation.expected;
         let key = new.restriction_key();
-        if let Some(old) = old.filter(|_| state.feature_level() >= feature::FIFTH && is_current()) {
+        if let Some(old) = old.filter(|_| is_current()) {
             let mut restriction = RestrictionSpec::at(state, &old.org_id, &old.full_domain);
             restriction.record(state, old, &new);
             let ResourceSpec { access, rule_ids, .. } = restriction.serve_checked(state, &new)?;

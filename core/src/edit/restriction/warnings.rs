@@ -11,7 +11,7 @@ use crate::{
         without_numbers,
     },
     state::{ClusterState, SpecChange},
-    values::{HostName, ResourceId, SiteId, Slug, feature, join, listed},
+    values::{HostName, ResourceId, SiteId, Slug, join, listed},
 };
 
 const ADOPT: &str = "take the application from the site with `pangolinctl apply --adopt`";
@@ -175,14 +175,12 @@ fn reverted_fields(
     let declared = RestrictionSpec::at(before, &old.org_id, &old.full_domain).declared;
     let restriction =
         RestrictionSpec { declared, ..RestrictionSpec::at(after, &new.org_id, &new.full_domain) };
-    let mut base = ResourceSpec {
+    let base = ResourceSpec {
         enabled: !new.is_disabled_by_site(),
         middlewares: new.middlewares.clone(),
         ..old.clone()
-    };
-    if after.feature_level() >= feature::FIFTH {
-        base = base.with_operator_fields(new);
     }
+    .with_operator_fields(new);
     // The access is already the one that follows from both sides, and the cluster maintains the others.
     let ResourceSpec { access, rule_ids, origin, domain_id, .. } = new.clone();
     let again = ResourceSpec { access, rule_ids, origin, domain_id, ..restriction.serve(after, &base) };

@@ -11,7 +11,7 @@ use crate::{
     model::{Key, ResourceSpec, Spec},
     plan::refuses_some,
     state::{ClusterState, narrow},
-    values::{CollectMap, UserId, feature},
+    values::{CollectMap, UserId},
 };
 
 /// Prepares a restore of the settings of `then`.
@@ -27,8 +27,8 @@ pub fn restore(
     undone: Option<&ClusterState>,
     reseal: Reseal<'_>,
 ) -> Result<Reversal, RevertError> {
-    let converted = (now.feature_level() >= feature::FIFTH).then(|| then.with_converted_restrictions());
-    let then = &*super::deadline::without_reverted(converted.as_deref().unwrap_or(then), now);
+    let converted = then.with_converted_restrictions();
+    let then = &*super::deadline::without_reverted(&converted, now);
     let earlier: Wanted = now
         .spec_changes(then)
         // API keys that were created since remain, like all credentials.
@@ -84,7 +84,7 @@ pub fn restore(
             }
             _ => spec.clone(),
         };
-        wanted.insert(key.clone(), spec.map(|spec| restricted(now, key, spec)));
+        wanted.insert(key.clone(), spec);
     }
     keep_sites_of_networks(&mut wanted);
     super::own_names::withhold(&mut wanted, now);
@@ -147,21 +147,6 @@ fn omit_protected_aliases(earlier: &mut ResourceSpec, current: &ResourceSpec, no
                 .resource_at(alias)
                 .is_none_or(|other| !refuses_some(now, other.id) && !now.loses_org_rules(other, current))
     });
-}
-
-/// Below feature level 5, applies the restrictions of a host name to a site's resource that returns to it.
-fn restricted(now: &ClusterState, key: &Key, spec: Spec) -> Spec {
-    let Spec::Resource(earlier) = &spec else { return spec };
-    let returns =
-        now.get::<ResourceSpec>(key).is_none_or(|current| current.full_domain != earlier.full_domain);
-    let found =
-        now.origin_of(earlier).and_then(|_| now.earlier_restriction(&earlier.org_id, &earlier.full_domain));
-    let Some(restriction) = found.filter(|_| returns) else { return spec };
-    let mut served = Spec::from(restriction.apply(now, earlier));
-    match served.prepare(key, Some(&spec)) {
-        Ok(()) => served,
-        Err(_) => ResourceSpec { enabled: false, ..ResourceSpec::clone(earlier) }.into(),
-    }
 }
 
 /// Keeps the current host names of resources whose earlier ones would remove restrictions from a name. Returns whether there

@@ -6,7 +6,7 @@ use super::{Wanted, credentials::Filter};
 use crate::{
     model::{Key, OfKind as _, ResourceSpec, RestrictionSpec, SiteSpec, Spec},
     state::ClusterState,
-    values::{HostName, SiteId, Slug, feature},
+    values::{HostName, SiteId, Slug},
 };
 
 /// A name whose restriction or resource is reverted.
@@ -29,9 +29,7 @@ pub(super) fn derive(
 ) -> Wanted {
     let now = filter.now;
     let mut result = wanted.clone();
-    if now.feature_level() < feature::FIFTH {
-        return result;
-    }
+
     for (key, mut holder) in holders(now, wanted) {
         let Key::Restriction(org, host) = &key else { continue };
         let stated = result

@@ -14,7 +14,7 @@ use crate::{
         decision::{ChangeKind, Decision},
     },
     state::{ClusterState, kind_and_name, without_new_access},
-    values::{Revision, feature},
+    values::Revision,
 };
 
 /// A later change that an undo would overwrite.
@@ -57,11 +57,9 @@ pub fn undo(
     after: &ClusterState,
     reseal: Reseal<'_>,
 ) -> Result<Reversal, RevertError> {
-    let converted = (now.feature_level() >= feature::FIFTH)
-        .then(|| [before, after].map(ClusterState::with_converted_restrictions));
-    let (before, after) = converted.as_ref().map_or((before, after), |[before, after]| (&**before, &**after));
-    let before = &*super::deadline::without_reverted(before, now);
-    let after = &*super::deadline::without_reverted(after, now);
+    let [before, after] = [before, after].map(ClusterState::with_converted_restrictions);
+    let before = &*super::deadline::without_reverted(&before, now);
+    let after = &*super::deadline::without_reverted(&after, now);
     let conflict = |key: &Key, field: String| {
         let object = kind_and_name(key, now, after);
         let later = later_change(now, after.revision(), key, &field);

@@ -5,7 +5,6 @@ use crate::{
     edit::blueprint,
     model::problems::{ClusterProblem, Page, ProblemKind, Remedy},
     state::changes::Record as _,
-    values::feature,
 };
 
 /// Most reasons that the cause of a problem contains.
@@ -13,9 +12,7 @@ const REASONS_SHOWN: usize = 3;
 
 pub(super) fn refusals(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
-    // Nodes of version 0.3 can't read this kind in the log.
-    let sites =
-        state.sites().values().filter(|site| site.enabled && state.feature_level() >= feature::FOURTH);
+    let sites = state.sites().values().filter(|site| site.enabled);
     let problems = sites.filter_map(|site| {
         let reasons = blueprint::refusals(state, site.id);
         let mut cause = reasons.iter().take(REASONS_SHOWN).cloned().collect::<Vec<_>>().join("; ");

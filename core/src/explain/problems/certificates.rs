@@ -21,7 +21,7 @@ use crate::{
         record::Certificate,
     },
     state::{ClusterState, changes::Record as _, is_direct, validated_name, zones::CHALLENGE_LABEL},
-    values::{HostName, Timestamp, feature::THIRD, sort},
+    values::{HostName, Timestamp, sort},
 };
 
 /// An order takes seconds. After this time, a certificate that is still missing is a problem.
@@ -157,8 +157,7 @@ fn problem(
         concern == Concern::Untrusted || (is_certain && concern != Concern::ImportedEndsSoon);
     if may_be_blocked && let Validation::Impossible(zone, _) = delegations.validation(&certificate.names) {
         // A name with its own certificate is about to become direct, unless its records lead elsewhere.
-        let can_be_direct =
-            certificate.names.len() == 1 && !name.is_wildcard() && state.feature_level() >= THIRD;
+        let can_be_direct = certificate.names.len() == 1 && !name.is_wildcard();
         let name = validated_name(name);
         // The status of certificates finds the problem by this key.
         let key = format!("{CHALLENGE_LABEL}.{name}");

@@ -10,7 +10,7 @@ use crate::{
         record::Node,
     },
     state::changes::Record as _,
-    values::{NodeId, TIME_AHEAD_MAX, Timestamp, feature},
+    values::{NodeId, TIME_AHEAD_MAX, Timestamp},
 };
 
 /// Larger differences between clocks are a problem, and prevent a join.
@@ -55,17 +55,14 @@ fn time_ahead(situation: &Situation) -> Option<ClusterProblem> {
         0 | 1 => format!("the clock of {}", situation.name_of(situation.node)),
         _ => "the clocks of the nodes".to_owned(),
     };
-    let upgrade = match situation.state.feature_level() < feature::FIFTH {
-        true => "upgrade all nodes, run `pangolinctl upgrade finish`, and then ",
-        false => "",
-    };
+
     let texts = (
         format!("the cluster's time is {} ahead of {whose}", span_of(ahead)),
         format!(
             "a clock was ahead, or is behind now. The cluster's time stays at {}, so sign-ins and expiries might not work",
             situation.state.time()
         ),
-        format!("Check the date with `timedatectl`. If it is right, {upgrade}run `pangolinctl time reset`."),
+        "Check the date with `timedatectl`. If it is right, run `pangolinctl time reset`.".to_owned(),
     );
     let problem = ClusterProblem::warning(ProblemKind::Clock, "cluster", Subject::cluster(), texts);
     Some(problem.critical_if(ahead > CRITICAL_AHEAD))

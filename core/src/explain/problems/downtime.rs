@@ -11,7 +11,7 @@ use crate::{
         record::{NodeRole, Resource},
         uptime::{Condition, Recording},
     },
-    values::{NodeId, Timestamp, feature, seconds_text},
+    values::{NodeId, Timestamp, seconds_text},
 };
 
 /// A shorter shutdown of all nodes, such as the upgrade of a single one, counts only in the uptime.
@@ -32,9 +32,6 @@ impl ClusterDowntimes {
     /// Returns `None` if there are none, or if the report of a running node is still missing.
     #[must_use]
     pub fn of(situation: &Situation) -> Option<Self> {
-        if situation.state.feature_level() < feature::SIXTH {
-            return None;
-        }
         let nodes = situation.state.nodes().values().filter(|node| node.spec.role == NodeRole::Data);
         let (running, missing): (Vec<_>, Vec<_>) =
             nodes.map(|node| node.id).partition(|node| situation.responds(*node));

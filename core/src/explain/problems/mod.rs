@@ -212,9 +212,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
     if situation.state.is_practice_copy() {
         found.retain(|problem| !problem.kind.is_about_outside_service());
     }
-    found
-        .iter_mut()
-        .for_each(|problem| problem.kind = problem.kind.at_level(situation.state.feature_level()));
+
     sort(&mut found);
     found
 }

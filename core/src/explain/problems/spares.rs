@@ -10,7 +10,7 @@ use crate::{
         record::{Digest, Site},
     },
     state::changes::Record as _,
-    values::{feature, list_in_words},
+    values::list_in_words,
 };
 
 pub(super) fn lost(situation: &Situation) -> Vec<ClusterProblem> {
@@ -29,7 +29,7 @@ pub(super) fn lost(situation: &Situation) -> Vec<ClusterProblem> {
 }
 
 /// Returns `None` below the level at which single connectors can be revoked.
-fn advice(state: &crate::state::ClusterState, site: &Site) -> Option<Advice> {
+fn advice(site: &Site) -> Advice {
     let text = "Run `sudo pangolin-connector status` on the hosts of the offline connectors. To continue without a spare, revoke them.";
     let page = Page::Site { org: site.org.clone(), site: site.nice_id.clone() };
     let list = Remedy::new(
@@ -37,7 +37,7 @@ fn advice(state: &crate::state::ClusterState, site: &Site) -> Option<Advice> {
         format!("site connector list {}/{}", site.org, site.nice_id),
         page,
     );
-    (state.feature_level() >= feature::SIXTH).then(|| Advice::new(text, RemedyAction::Open(list)))
+    Advice::new(text, RemedyAction::Open(list))
 }
 
 /// `last` is the only connected one.
@@ -66,11 +66,7 @@ fn texts(situation: &Situation, site: &Site, last: &ConnectorSeen) -> Texts {
     let revoke =
         |secret: &Digest| format!("`pangolinctl site connector revoke {name} {}`", secret_id(secret));
     let commands: Vec<String> = lost.iter().map(revoke).collect();
-    let removal = if state.feature_level() < feature::SIXTH {
-        format!(
-            "run the line of `pangolinctl site invite {name}` on the remaining host, with --replace at the end"
-        )
-    } else if commands.is_empty() {
+    let removal = if commands.is_empty() {
         format!("revoke those that `pangolinctl site connector list {name}` shows as offline")
     } else {
         format!("run {}", list_in_words(&commands))

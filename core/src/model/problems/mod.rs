@@ -16,10 +16,7 @@ pub use self::{
 };
 use crate::{
     model::decision::Subject,
-    values::{
-        ResourceId, Timestamp,
-        feature::{self, FeatureLevel},
-    },
+    values::{ResourceId, Timestamp},
 };
 
 /// How urgent a problem is.
@@ -152,16 +149,6 @@ impl ProblemKind {
                 | Self::Provider
                 | Self::Valkey
         )
-    }
-
-    /// Returns the most similar kind that all nodes know. They read kinds from the log, and from the leader.
-    pub(crate) fn at_level(self, level: FeatureLevel) -> Self {
-        match self {
-            Self::State if level < feature::FOURTH => Self::Disk,
-            Self::Rule if level < feature::FOURTH => Self::Application,
-            Self::Capacity if level < feature::SIXTH => Self::Disk,
-            kind => kind,
-        }
     }
 }
 

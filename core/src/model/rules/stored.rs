@@ -1,28 +1,23 @@
 //! The stored and the printed form of rules, and their numbers.
 
 use super::parse::{ParsedRule, RuleError};
-use crate::{
-    model::rules::split_rule,
-    values::feature::{self, FeatureLevel},
-};
+use crate::model::rules::split_rule;
 
-/// Returns the text to store for a new rule, and the feature level that it needs. If version 0.2.0 would reject the rule or read
+/// Returns the text to store for a new rule. If version 0.2.0 would reject the rule or read
 /// it differently, a colon follows its number. This tells it apart from the same words that were stored by that version.
 ///
 /// # Errors
 /// The rule is invalid.
-pub fn rule_to_store(text: &str) -> Result<(String, FeatureLevel), RuleError> {
+pub fn rule_to_store(text: &str) -> Result<String, RuleError> {
     let parsed = ParsedRule::strict(text)?;
     let (priority, _, rest) = split_rule(text)?;
     if !super::sites_in(text).is_empty() {
         // Two spellings must be equal after their sites are bound.
-        return Ok((format!("{priority}: {}", parsed.rule.text()), feature::SEVENTH));
+        return Ok(format!("{priority}: {}", parsed.rule.text()));
     }
     let plain = format!("{priority} {rest}");
-    Ok(match parsed.difference.is_none() && crate::model::legacy::check(&plain).is_ok() {
-        true => (plain, feature::SECOND),
-        false => (format!("{priority}: {rest}"), feature::THIRD),
-    })
+    let is_unambiguous = parsed.difference.is_none() && crate::model::legacy::check(&plain).is_ok();
+    Ok(if is_unambiguous { plain } else { format!("{priority}: {rest}") })
 }
 
 /// Returns the number of a stored rule, and the rest as the edge understands it. A rule with a mistake is shown as it was

@@ -274,7 +274,7 @@ pub(super) fn prepare_rules(texts: &mut Vec<String>, stored: &[String], what: &s
             .find(|known| *known == rule || (!is_marked && print_rule(known) == printed))
         {
             Some(known) => known.clone(),
-            None => rule_to_store(rule).map_err(in_field(&field))?.0,
+            None => rule_to_store(rule).map_err(in_field(&field))?,
         };
         check_length(&text)?;
         if rules.insert(number, text).is_some() {

@@ -206,12 +206,6 @@ pub trait SiteControl: Send + Sync + 'static {
         false
     }
 
-    /// Whether every node closes a socket without a connector within seconds if the site has another one. Versions
-    /// before 0.5 need a minute.
-    fn all_nodes_ask_rivals(&self) -> bool {
-        false
-    }
-
     /// Whether `node` does not respond to this node. Connectors are not sent to suspect nodes.
     fn suspect(&self, node: NodeId) -> bool;
 

@@ -535,7 +535,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     /// Ensures that only one connector has the site's tunnels. A Newt has a new key at each start, so it has no copies.
     async fn check_rivals(&mut self) -> Result<(), End> {
-        if !self.session.is_active() || self.session.is_newt() || !self.site_control.all_nodes_ask_rivals() {
+        if !self.session.is_active() || self.session.is_newt() {
             self.rivals = Rivals::default();
             return Ok(());
         }

@@ -13,7 +13,7 @@ use pangolin_core::{
         problems::{Page, Remedy},
         record::{Digest, NodeRole},
     },
-    values::{feature, is_private, list_in_words, typed, untranslated},
+    values::{is_private, list_in_words, typed, untranslated},
 };
 use pangolin_wire::{
     AddBlockList, BlockListInfo, BlockListOverview, Code, Moment,
@@ -30,7 +30,6 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
     routes::identity::{encrypt, roots},
-    settings::require_level,
     warning::Warning,
 };
 
@@ -134,7 +133,6 @@ async fn from_url(
 
 async fn add(call: CallTo<PutBlockList>) -> Reply<PutBlockList> {
     let request = call.body()?;
-    require_level(&call.state, feature::SEVENTH, "a block list")?;
     let name = typed::short_name(&request.name)
         .map_err(|error| ApiFailure::invalid(error.to_string()).field("name"))?;
     let port = call.app.node.block_lists();

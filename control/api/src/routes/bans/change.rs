@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use pangolin_core::{
     ClusterState, Slug, Timestamp,
     model::{BanEntries, BanSpec, Spec, decision::EDITS_MAX},
-    values::{feature, sort, untranslated},
+    values::{sort, untranslated},
 };
 use pangolin_wire::{
     AddBan, BanInfo, Code, Moment, RemoveBan,
@@ -25,7 +25,6 @@ use crate::{
     response::ApiResponse,
     route_table::Routes,
     routes::now,
-    settings::require_level,
     traffic::bans::{BanFilter, FoundBans},
 };
 
@@ -108,7 +107,6 @@ async fn change(
     network: IpNet,
     edit: impl Fn(Lists<'_>) -> Result<(), ApiFailure> + Sync,
 ) -> Result<AppliedChange, ApiFailure> {
-    require_level(&call.state, feature::SIXTH, "a ban or an exemption")?;
     let key = key_of(org);
     let changed = |before: &Spec| {
         let mut spec = before.clone();

@@ -11,7 +11,6 @@ use pangolin_core::{
         routing::HeaderField,
         traffic::{Balancing, PortKind},
     },
-    values::feature,
 };
 use serde_json::{Value, json};
 
@@ -20,12 +19,7 @@ use super::{
     methods, rules,
     sent::{ObjectChange, PangolinObject},
 };
-use crate::{
-    call::Call,
-    failure::ApiFailure,
-    routes::resource::domain_and_host,
-    settings::{assign, require_level},
-};
+use crate::{call::Call, failure::ApiFailure, routes::resource::domain_and_host, settings::assign};
 
 /// A sent value that is null while a port has the host name that the cluster has given it. In Pangolin, it has none.
 pub(super) const CHOSEN_NAME: &str = "chosen name";
@@ -183,10 +177,7 @@ impl ResourceChange {
             rules::switch(&mut spec.access, applies)?;
         }
         self.apply_port(spec)?;
-        // Targets that are added later need the stored names.
-        if TargetNames::of(&self.common.row) != TargetNames::default() {
-            require_level(&call.state, feature::FIFTH, "a name for all targets")?;
-        }
+
         self.common.apply(call, key, spec)
     }
 

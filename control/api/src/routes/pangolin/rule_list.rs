@@ -1,9 +1,9 @@
 //! The rules of a resource as scripts see them. Priorities can repeat, but the stored rules have distinct numbers.
 
 use pangolin_core::{
-    FeatureLevel, ResourceId,
+    ResourceId,
     model::{ResourceSpec, SPARE_ID_FIRST, SentValues, rules::print_rule},
-    values::{feature, sort},
+    values::sort,
 };
 use pangolin_wire::{Code, ResourceRule, RuleAction, RuleMatch, SetResourceRule};
 use serde_json::{Value, json};
@@ -102,34 +102,14 @@ impl RuleList {
     }
 
     /// Creates a rule, or replaces the rule `id`. The others keep their order. Returns the ID.
-    pub(super) fn put(
-        &mut self,
-        id: Option<u64>,
-        wanted: &SetResourceRule,
-        level: FeatureLevel,
-    ) -> Result<u32, ApiFailure> {
+    pub(super) fn put(&mut self, id: Option<u64>, wanted: &SetResourceRule) -> Result<u32, ApiFailure> {
         let former = id.map(|id| self.position(id)).transpose()?;
         let before = former.map(|position| self.rules.remove(position));
-        let mut rule = self.changed(before.as_ref(), wanted, level)?;
+        let mut rule = self.changed(before.as_ref(), wanted)?;
         let priority = rule.shown.priority;
-        let is_strict = level < feature::FIFTH;
-        if is_strict && priority == 0 && rule.number != 0 {
-            return Err(unsupported("priority", "use 1 or more, or run `pangolinctl upgrade finish`"));
-        }
-        if is_strict && self.rules.iter().any(|other| other.shown.priority == priority) {
-            let message = format!(
-                "another rule has the priority {priority}: use one for each rule, or run `pangolinctl upgrade finish`"
-            );
-            return Err(ApiFailure {
-                reason: Some("exists"),
-                ..ApiFailure::new(Code::Conflict, message).field("priority")
-            });
-        }
         let is_taken =
             |other: &ListedRule| other.shown.priority == priority || other.shown.rule_id == priority;
-        if level < feature::FOURTH {
-            rule.shown.rule_id = priority;
-        } else if before.is_none() && (priority == 0 || self.rules.iter().any(is_taken)) {
+        if before.is_none() && (priority == 0 || self.rules.iter().any(is_taken)) {
             let mut spare = self.last_id.map_or(SPARE_ID_FIRST, |last| last.saturating_add(1))..u32::MAX;
             self.last_id = spare.find(|id| self.position((*id).into()).is_err());
             rule.shown.rule_id = self.last_id.unwrap_or_default();
@@ -154,7 +134,6 @@ impl RuleList {
         &self,
         before: Option<&ListedRule>,
         wanted: &SetResourceRule,
-        level: FeatureLevel,
     ) -> Result<ListedRule, ApiFailure> {
         let old = before.map(|before| &before.shown);
         let priority = wanted.priority.or(old.map(|old| old.priority)).ok_or_else(|| missing("priority"))?;
@@ -167,9 +146,7 @@ impl RuleList {
         let number = before.map_or(priority.max(1), |before| before.number);
         let stored = match before.filter(|before| before.text == text) {
             Some(before) => format!("{number} {}", before.rest),
-            None => {
-                access_rules::text_to_store(number, &text, level).map_err(|failure| failure.field("value"))?
-            }
+            None => access_rules::text_to_store(number, &text).map_err(|failure| failure.field("value"))?,
         };
         let mut rule = ListedRule::of(self.resource, &stored).ok_or_else(|| missing("value"))?;
         rule.shown = ResourceRule {
@@ -184,7 +161,7 @@ impl RuleList {
     }
 
     /// Replaces the rules of the resource.
-    pub(super) fn write(&self, spec: &mut ResourceSpec, level: FeatureLevel) -> Result<(), ApiFailure> {
+    pub(super) fn write(&self, spec: &mut ResourceSpec) -> Result<(), ApiFailure> {
         let mut sent = Sent::read(&spec.sent_values);
         sent.0.retain(|name, _| !name.starts_with(SENT));
         sent.0.extend(self.last_id.map(|id| (LAST_ID.to_owned(), (id.into(), Value::Null))));
@@ -197,12 +174,8 @@ impl RuleList {
             spec.access.rules.push(stored);
         }
         access_rules::check_count(spec.access.rules.len())?;
-        if level >= feature::FOURTH {
-            spec.rule_ids = self.rules.iter().map(|rule| (rule.number, rule.shown.rule_id)).collect();
-        }
-        if level >= feature::FIFTH {
-            spec.sent_values = sent.write()?;
-        }
+        spec.rule_ids = self.rules.iter().map(|rule| (rule.number, rule.shown.rule_id)).collect();
+        spec.sent_values = sent.write()?;
         Ok(())
     }
 }

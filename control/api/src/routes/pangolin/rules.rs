@@ -101,7 +101,7 @@ async fn remove(call: CallTo<DeleteResourceRule>) -> Reply<DeleteResourceRule> {
     let edit = |spec: &mut ResourceSpec| {
         let mut list = RuleList::of(resource, spec);
         list.rules.remove(list.position(id)?);
-        list.write(spec, call.state.feature_level())
+        list.write(spec)
     };
     let changed = methods::update(&call, resource, edit).await?;
     let named = removal(number_of(&call, resource, id));
@@ -120,12 +120,11 @@ async fn store(
     id: Option<u64>,
     wanted: &SetResourceRule,
 ) -> Result<ApiResponse<ResourceRule>, ApiFailure> {
-    let level = call.state.feature_level();
     let written = AtomicU64::new(id.unwrap_or(u64::MAX));
     let edit = |spec: &mut ResourceSpec| {
         let mut list = RuleList::of(resource, spec);
-        written.store(list.put(id, wanted, level)?.into(), Relaxed);
-        list.write(spec, level)
+        written.store(list.put(id, wanted)?.into(), Relaxed);
+        list.write(spec)
     };
     let changed = methods::update(call, resource, edit).await?;
     // A repeated request changes nothing, so it finds its rule by the values.
@@ -139,12 +138,7 @@ async fn store(
     Ok(respond(call, &changed, resource, &named)?.map(|access| {
         let mut warnings = access.warnings;
         warnings.extend(private_warning(&rule));
-        warnings.extend(id.filter(|id| *id != u64::from(rule.rule_id)).map(|id| {
-            format!(
-                "rule {id} now has the ID {}: IDs change with the priority until you run `pangolinctl upgrade finish`",
-                rule.rule_id
-            )
-        }));
+
         (rule, warnings)
     }))
 }

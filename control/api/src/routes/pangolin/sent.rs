@@ -6,7 +6,6 @@ use pangolin_core::{
     InvalidValue,
     edit::pangolin::{Converted, Row},
     model::{Key, OfKind, SentValues},
-    values::feature,
 };
 use serde_json::{Value, json};
 
@@ -93,9 +92,7 @@ impl ObjectChange {
         let ignored = spec.convert(&mut row).map_err(|error| unsupported(error.field, &error.text))?;
         let warnings = ignored.iter().map(|one| format!("{} has no effect: {}", one.field, one.text));
         call.findings.add(Findings { openings: Vec::new(), notes: warnings.map(Into::into).collect() });
-        if call.state.feature_level() < feature::FIFTH {
-            return Ok(());
-        }
+
         let mut stored = spec.clone();
         stored.prepare(key, call.state.get(key))?;
         let described = stored.describe();

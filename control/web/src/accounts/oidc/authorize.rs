@@ -11,7 +11,7 @@ use pangolin_core::{
         principal,
     },
     model::access::{OIDC_CODE_LIFETIME, OidcSessionKey, RedirectAddress, RedirectKind, oidc_issuer},
-    values::{OidcSessionId, cut, feature},
+    values::{OidcSessionId, cut},
 };
 use pangolin_edge::PageReader;
 use pangolin_identity::oidc_tokens::{Code, IdTokenHint, ScopedCode, Signed as _};
@@ -311,15 +311,9 @@ impl AccountPages {
             revision: self.cluster.revision(),
             until: self.cluster.log_time() + OIDC_CODE_LIFETIME,
         };
-        let write = |key| {
-            if self.cluster.feature_level() >= feature::SEVENTH {
-                ScopedCode { code, scopes: Some(wanted.scopes) }.write(key)
-            } else {
-                code.write(key)
-            }
-        };
+        let code = ScopedCode { code, scopes: Some(wanted.scopes) };
         let keys = self.oidc.keys.now();
-        let Some(code) = keys.first().and_then(write) else {
+        let Some(code) = keys.first().and_then(|key| code.write(key)) else {
             return unavailable();
         };
         (self.oidc.record_visit)(resource, &login.user.email, request.peer);

@@ -12,10 +12,9 @@ use pangolin_core::{
         principal::digest,
     },
     model::access::OidcChange,
-    values::feature,
 };
 use pangolin_identity::oidc_tokens::RefreshToken;
-use pangolin_wire::{random_bytes, random_secret};
+use pangolin_wire::random_bytes;
 
 use super::{
     error::{ErrorCode, OAuthError},
@@ -74,12 +73,7 @@ impl AccountPages {
         if session.latest == digest(&used.own) || latest_token(state, &used, now).is_some() {
             self.oidc.rates.count(Instant::now(), key.resource, key.user)?;
         }
-        let result = if state.feature_level() >= feature::SEVENTH {
-            self.replace_token(&used, now).await?
-        } else {
-            self.replace_token_once(&used).await?
-        };
-        let Refresh::Accepted(token, revision) = result else {
+        let Refresh::Accepted(token, revision) = self.replace_token(&used, now).await? else {
             self.record_reuse(state, request, &key, "refresh token");
             return Err(ErrorCode::InvalidGrant
                 .because("the refresh token was used before, so its session has ended"));
@@ -107,18 +101,5 @@ impl AccountPages {
         }
         self.change_oidc("received an outdated refresh token", OidcChange::Ended(key)).await?;
         Ok(Refresh::Reused)
-    }
-
-    /// Below feature level 7, each token works only once.
-    async fn replace_token_once(&self, used: &RefreshToken) -> Result<Refresh, OAuthError> {
-        let token = RefreshToken { own: random_secret(), ..used.clone() };
-        let change =
-            OidcChange::Refreshed { key: used.key, used: digest(&used.own), next: digest(&token.own) };
-        let committed = self.change_oidc("refreshed tokens", change).await?;
-        Ok(if committed.is_first_use {
-            Refresh::Accepted(token, committed.revision)
-        } else {
-            Refresh::Reused
-        })
     }
 }

@@ -18,7 +18,7 @@ use crate::{
         deadline::{ChangedObject, Deadline, DeadlineChange, EarlierSettings},
     },
     state::ClusterState,
-    values::{codec::CodecError, feature},
+    values::codec::CodecError,
 };
 
 /// Returns the batch of a request for any state. `None`: the request would fail there.
@@ -33,7 +33,7 @@ pub fn lasting_restrictions(state: &ClusterState, batch: &Batch, edit: Edit<'_>)
     };
     let has_named = |deadline: &&Deadline| deadline.objects.iter().any(|object| is_named(&object.key));
     let deadlines: Vec<&Deadline> = state.deadlines().pending.values().rev().filter(has_named).collect();
-    if deadlines.is_empty() || state.feature_level() < feature::SEVENTH {
+    if deadlines.is_empty() {
         return Vec::new();
     }
     let Ok(mut edited) = state.preview_settings(batch, UNLIMITED) else { return Vec::new() };
