@@ -92,22 +92,15 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let key: NewRecoveryKey = session.parse(&answer)?;
             // The new key is activated only after it was printed.
             if session.is_json() { print::json(&answer.data) } else { print::line(&key.recovery_key) }?;
-            let warning = match key.public_key {
-                Some(public_key) => {
-                    let request = ChangeRecoveryKey { inactive: false, activate: Some(public_key) };
-                    let active = session
-                        .request(PostRecoveryKey, &(), &request, Some(TIMEOUT))
-                        .await
-                        .inspect_err(|_| {
-                            print::remark(
-                                "The key above might not be active. Keep it, and also the previous recovery key.",
-                            );
-                        })?;
-                    session.parse::<ActiveRecoveryKey>(&active)?.warning
-                }
-                // A node of version 0.1 has activated it already.
-                None => key.warning,
-            };
+            let public_key = key.public_key.ok_or_else(|| Failure::new("the response has no public key"))?;
+            let request = ChangeRecoveryKey { inactive: false, activate: Some(public_key) };
+            let active =
+                session.request(PostRecoveryKey, &(), &request, Some(TIMEOUT)).await.inspect_err(|_| {
+                    print::remark(
+                        "The key above might not be active. Keep it, and also the previous recovery key.",
+                    );
+                })?;
+            let warning = session.parse::<ActiveRecoveryKey>(&active)?.warning;
             if session.is_json() {
                 return Ok(());
             }

@@ -13,10 +13,7 @@ use crate::{escape, failure::Failure, print, session::Session};
 
 /// Returns the entry with this ID or name, in any case.
 pub(crate) async fn find(session: &Session, text: &str) -> Result<CatalogueEntry, Failure> {
-    let answer = session.call(GetCatalogue).await.map_err(|failure| match failure.is("not_found") {
-        true => Failure::usage("--app needs version 0.7 on this node: see `pangolinctl upgrade plan`"),
-        false => failure,
-    })?;
+    let answer = session.call(GetCatalogue).await?;
     let Catalogue { mut applications } = session.parse_exact(&answer)?;
     let text = text.trim();
     let is_meant =

@@ -200,7 +200,7 @@ fn table(all: &FloatingAddressList) -> String {
         + &problems.collect::<String>()
 }
 
-/// Returns the part of `status`, if there are floating addresses. Earlier versions have none.
+/// Returns the part of `status`, if there are floating addresses.
 pub(crate) async fn section(session: &Session) -> Option<FloatingAddressList> {
     let all: FloatingAddressList = session.parse(&session.call(GetFloatingAddresses).await.ok()?).ok()?;
     (!all.addresses.is_empty()).then_some(all)

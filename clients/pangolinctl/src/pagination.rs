@@ -37,7 +37,7 @@ fn rest(list: &Value, by_cursor: bool) -> Option<String> {
     if let Some(next) = pagination["next"].as_str() {
         return Some(format!("cursor={next}"));
     }
-    // Short lists, and nodes of version 0.1, have no cursor.
+    // Short lists have no cursor.
     let total = pagination["total"].as_u64()?;
     let limit = pagination["limit"].as_u64()?;
     (!by_cursor && limit < total).then(|| format!("offset={limit}"))

@@ -194,11 +194,7 @@ pub(crate) enum AliasVerb {
 
 async fn change_aliases(session: &Session, resource: &str, request: UpdateAliases) -> Result<(), Failure> {
     let id = names::resource(session, resource).await?;
-    let explain = |failure: Failure| match crate::legacy::lacks_route(failure.message()) {
-        true => failure.hint("Aliases need version 0.6 on all nodes: see `pangolinctl upgrade status`."),
-        false => failure,
-    };
-    session.done(&session.send(PostResourceAliases(id), &request).await.map_err(explain)?)
+    session.done(&session.send(PostResourceAliases(id), &request).await?)
 }
 
 /// Returns all host names of a resource as one word, so that a table keeps its columns.

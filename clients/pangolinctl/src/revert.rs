@@ -53,24 +53,18 @@ pub(crate) async fn restore(session: &Session, args: RestoreArgs) -> Result<(), 
             .hint("To confirm, add --yes. To list the changes, add --dry-run."));
     }
     let mut request = RestoreCatalog { at };
-    let mut question =
-        "This will replace organisations, sites, resources and DNS records with an earlier state.";
     // With JSON, the result contains the lists.
     if dry_run || !(session.is_json() && confirmation.is_given()) {
-        match session.request(PostRestorePreview, &(), &request, Some(TIMEOUT)).await {
-            Ok(answer) if dry_run => return session.show(&answer, |effect| listed(&answer, &effect)),
-            Ok(answer) => {
-                let effect: RevertedChanges = session.parse(&answer)?;
-                print::remark(&listed(&answer, &effect));
-                // The newest backup can change before the answer.
-                (request.at, question) = (effect.revision.map(|revision| revision.to_string()), QUESTION);
-            }
-            // Nodes of earlier versions have no preview. If the point does not exist, the restore reports it.
-            Err(failure) if !dry_run && failure.is("not_found") => {}
-            Err(failure) => return Err(failure),
+        let answer = session.request(PostRestorePreview, &(), &request, Some(TIMEOUT)).await?;
+        if dry_run {
+            return session.show(&answer, |effect| listed(&answer, &effect));
         }
+        let effect: RevertedChanges = session.parse(&answer)?;
+        print::remark(&listed(&answer, &effect));
+        // The newest backup can change before the answer.
+        request.at = effect.revision.map(|revision| revision.to_string());
     }
-    confirmation.confirm(question)?;
+    confirmation.confirm(QUESTION)?;
     let answer = session.request(PostRestore, &(), &request, Some(TIMEOUT)).await?;
     session.show(&answer, |done: RestoredCatalog| restored(&done, &answer.message))
 }
@@ -90,8 +84,7 @@ pub(crate) async fn undo(session: &Session, args: UndoArgs) -> Result<(), Failur
     session.show(&answer, |effect| listed(&answer, &effect))
 }
 
-/// Returns the texts in the words of the forms for a terminal. Nodes of earlier versions send none, and programs get the same texts from
-/// all versions.
+/// Returns the texts in the words of the forms for a terminal. Programs get those of the API.
 fn for_reader<'a>(texts: &'a [String], descriptions: &'a [String]) -> &'a [String] {
     if print::on_terminal() && !descriptions.is_empty() { descriptions } else { texts }
 }

@@ -48,12 +48,7 @@ impl ServedWait {
             report => report,
         };
         match report {
-            ServedReport::EarlierNode if self.is_required => {
-                let text = "this node has an earlier version, which can't wait until a change is served";
-                warn(session, text, None);
-                Ok(())
-            }
-            ServedReport::NoChange | ServedReport::EarlierNode => Ok(()),
+            ServedReport::NoChange => Ok(()),
             ServedReport::Reported(served) => self.print(session, &served),
         }
     }
@@ -73,13 +68,13 @@ impl ServedWait {
         if self.is_watched && served.is_in_effect() {
             print::remark(&text);
         } else if !served.is_confirmed_by_all() {
-            warn(session, &text, Some(served));
+            warn(session, &text, served);
         }
         Ok(())
     }
 }
 
-fn warn(session: &Session, text: &str, served: Option<&Served>) {
+fn warn(session: &Session, text: &str, served: &Served) {
     if session.is_json() {
         print::remark(&serde_json::json!({ "warnings": [text], "served": served }).to_string());
     } else {

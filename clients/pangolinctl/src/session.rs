@@ -92,11 +92,7 @@ impl Session {
 
     /// Waits until all earlier changes are served, at most for `limit`.
     pub(crate) async fn wait_until_served(&self, limit: Duration) -> Result<ServedReport, Failure> {
-        Ok(self
-            .client
-            .wait_until_served(limit)
-            .await?
-            .map_or(ServedReport::EarlierNode, ServedReport::Reported))
+        Ok(self.client.wait_until_served(limit).await?.map(ServedReport::Reported).unwrap_or_default())
     }
 
     /// Returns the value of `--revert-after`.
@@ -218,7 +214,7 @@ impl Session {
         Ok(self.received(self.client.send(E::DECLARATION.method, &path, body, Uuid::new_v4()).await?))
     }
 
-    /// Returns the sentences about what a call would do to access. There are none if it would fail, or if the node is too old.
+    /// Returns the sentences about what a call would do to access. There are none if it would fail.
     pub(crate) async fn preview<E: Endpoint<Body = (), Query: Default>>(&self, endpoint: &E) -> Vec<String> {
         let path = format!("{PREVIEW_PREFIX}{}", endpoint.uri(&E::Query::default()));
         let Ok(answer) = self.client.send(E::DECLARATION.method, &path, None, Uuid::new_v4()).await else {

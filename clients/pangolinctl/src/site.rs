@@ -238,7 +238,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 "replace the secret of the site {site}; its connector will need the new one"
             ))?;
             let request = ChangeSiteSecret { secret: Some(random_secret()) };
-            // The secret is activated only after it was printed. A node of version 0.1 activates it immediately.
+            // The secret is activated only after it was printed.
             let inactive = SiteSecretQuery { inactive: Some(true) };
             credentials(
                 session,

@@ -87,8 +87,7 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
         grace_seconds: grace.unwrap_or_else(|| BlueprintSpec::default().grace_seconds),
     };
     let site: Site = session.parse_exact(&session.call(GetSite(id)).await?)?;
-    let current = site.settings.as_ref().and_then(|settings| settings.fields.get("blueprints"));
-    let change = SettingsChange::new(json!({ "blueprints": replacement(&allowed, current) }));
+    let change = SettingsChange::new(json!({ "blueprints": allowed }));
     let hosts = if session.is_json() { Vec::new() } else { uncovered(session, site, &allowed).await? };
     let mut answer = session.send(PostSiteSettings(id), &change).await?;
     if session.is_watched() {
@@ -109,23 +108,6 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
         ));
     }
     Ok(())
-}
-
-/// Returns the fields that replace the `current` permission. Nodes before version 0.6 reject those for private resources, so they
-/// are only sent if one of the two permissions uses them.
-fn replacement(allowed: &BlueprintSpec, current: Option<&Value>) -> Value {
-    let unused = json!(BlueprintSpec::default());
-    let mut wanted = json!(allowed);
-    for name in ["privateResources", "privatePorts", "networks"] {
-        let was_used = current.and_then(|current| current.get(name)).is_some_and(|old| *old != unused[name]);
-        if !was_used
-            && wanted[name] == unused[name]
-            && let Some(fields) = wanted.as_object_mut()
-        {
-            fields.remove(name);
-        }
-    }
-    wanted
 }
 
 /// Returns the host names of the resources that a site has created, and that a permission does not cover.

@@ -119,7 +119,7 @@ pub(crate) async fn invitation(session: &Session, verb: InvitationVerb) -> Resul
     }
 }
 
-/// Returns the hosts of a site's connectors for `site show`. Earlier versions don't list them.
+/// Returns the hosts of a site's connectors for `site show`.
 pub(crate) async fn hosts_line(session: &Session, site: &Site) -> String {
     let answer = session.query(GetConnectors(site.org_id.clone()), &only(site.site_id)).await;
     let all = answer.and_then(|answer| session.parse::<SiteConnectorList>(&answer));

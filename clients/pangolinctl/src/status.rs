@@ -83,28 +83,23 @@ pub(crate) async fn issuer(session: &Session) -> Result<(), Failure> {
 }
 
 /// Returns the status and the problems, if possible with the same states of the nodes.
-async fn request_both(session: &Session) -> Result<(ClientResponse, Option<ClientResponse>), Failure> {
+async fn request_both(session: &Session) -> Result<(ClientResponse, ClientResponse), Failure> {
     let mut repeats = 0;
     loop {
         let status = session.call(GetStatus).await?;
-        let problems = match session.call(GetProblems).await {
-            Ok(problems) => problems,
-            // Nodes of earlier versions have no such list.
-            Err(failure) if failure.is("not_found") => return Ok((status, None)),
-            Err(failure) => return Err(failure),
-        };
+        let problems = session.call(GetProblems).await?;
         // JSON output also passes on responses that this version can't read.
         let list = session.parse_exact::<ProblemList>(&problems).ok();
         let known = session.parse_exact::<ClusterStatus>(&status).ok();
         if repeats == REPEATS_MAX || known.is_none_or(|known| agree(&known.nodes, entries(list.as_ref()))) {
-            return Ok((status, Some(problems)));
+            return Ok((status, problems));
         }
         repeats += 1;
         tokio::time::sleep(REPEAT_PAUSE).await;
     }
 }
 
-/// Returns the nodes that the headline counts. Earlier versions don't list them.
+/// Returns the nodes that the headline counts.
 fn entries(list: Option<&ProblemList>) -> &[NodeEntry] {
     list.and_then(|list| list.nodes.as_ref()).map(|nodes| nodes.states.as_slice()).unwrap_or_default()
 }
@@ -123,7 +118,7 @@ fn agree(nodes: &[NodeStatus], entries: &[NodeEntry]) -> bool {
 async fn fetch(session: &Session, args: &Status) -> Result<String, Failure> {
     let (mut answer, problems) = request_both(session).await?;
     if session.is_json() || args.json {
-        if let Some((status, problems)) = answer.data.as_object_mut().zip(problems) {
+        if let Some(status) = answer.data.as_object_mut() {
             for field in ["summary", "problems", "problemCount", "applications", "applicationCount"] {
                 status.insert(field.to_owned(), problems.data[field].clone());
             }
@@ -131,28 +126,19 @@ async fn fetch(session: &Session, args: &Status) -> Result<String, Failure> {
         let pretty = !args.watch;
         return Ok(if pretty { format!("{:#}", answer.data) } else { answer.data.to_string() });
     }
-    let problems = problems.map(|problems| session.parse_exact(&problems)).transpose()?;
+    let problems = session.parse_exact(&problems)?;
     let floating = floating::section(session).await.map(floating::short_table);
-    Ok(human(&session.parse(&answer)?, problems.as_ref(), floating, args.details))
+    Ok(human(&session.parse(&answer)?, &problems, floating, args.details))
 }
 
-fn human(
-    status: &ClusterStatus,
-    list: Option<&ProblemList>,
-    floating: Option<String>,
-    details: bool,
-) -> String {
+fn human(status: &ClusterStatus, list: &ProblemList, floating: Option<String>, details: bool) -> String {
     let names: BTreeMap<NodeId, &Slug> = status.nodes.iter().map(|node| (node.id, &node.name)).collect_map();
     let name = |id: &NodeId| names.get(id).map_or_else(|| id.to_string(), ToString::to_string);
-    let details = details || list.is_none();
-    let entries = entries(list);
-    let mut parts = Vec::from_iter(match list {
-        Some(list) => Some(problems::head(list, PROBLEMS_SHOWN)),
-        None => status.partial.as_ref().map(|reason| format!("This status is from one node only: {reason}")),
-    });
-    parts.extend(list.and_then(problems::applications));
+    let entries = entries(Some(list));
+    let mut parts = vec![problems::head(list, PROBLEMS_SHOWN)];
+    parts.extend(problems::applications(list));
     parts.extend(crate::pending::section(&status.deadlines));
-    let mut notes = status.notes.as_ref().filter(|_| list.is_some()).unwrap_or(&status.remarks).clone();
+    let mut notes = status.notes.as_ref().unwrap_or(&status.remarks).clone();
     if !details && print::on_terminal() {
         notes.retain(|note| !legacy::repeats_tolerance(note));
     }
@@ -211,7 +197,7 @@ fn level(status: &ClusterStatus) -> String {
 /// Returns the state of a node in the words of the API.
 fn node_state<'a>(status: &ClusterStatus, node: &'a NodeStatus, entry: Option<&'a NodeEntry>) -> &'a str {
     let known = entry.map(|entry| entry.state.as_str()).or(node.state.as_deref());
-    // Earlier versions send no state. Without a leader, nobody records that a node is down.
+    // Without a leader, nobody records that a node is down.
     let is_lost = status.partial.is_some() && node.seen_by.is_empty() && node.applied.is_none();
     let derived = match node.verdict {
         _ if is_lost => NodeState::NotResponding,

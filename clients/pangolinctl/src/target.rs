@@ -106,7 +106,7 @@ impl Selection for NewTarget {
 }
 
 /// Returns the request for a new target with these settings.
-pub(crate) fn creation(settings: Value) -> Result<CreateTarget, Failure> {
+fn creation(settings: Value) -> Result<CreateTarget, Failure> {
     let request = json!({ "siteId": settings["siteId"], "ip": settings["ip"], "port": settings["port"], "settings": settings });
     read_json(&request).map_err(|error| Failure::usage(format!("invalid target: {error}")))
 }
@@ -163,9 +163,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Show { id } => {
             names::target(session, id).await?;
             let shown = session.call(GetTarget(id)).await?;
-            let all = session.call(GetTargetSettings(id)).await;
-            // Nodes of version 0.2 don't have the second route.
-            let all = all.map_or_else(|_| shown.data.clone(), |response| response.data);
+            let all = session.call(GetTargetSettings(id)).await?.data;
             let site = session.parse::<Target>(&shown).map(|target| target.site_id);
             let site_name = names::of_sites(session, site.into_iter().collect()).await;
             session.show(&shown, |target: Target| {

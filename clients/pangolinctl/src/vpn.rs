@@ -152,11 +152,7 @@ async fn find(session: &Session, id: &str) -> Result<VpnProfile, Failure> {
 async fn complete(session: &Session, id: &str, path: Option<&Path>) -> Result<(), Failure> {
     let before = find(session, id).await?;
     let file = path.map(|path| ProfileFile::read(path, &before)).transpose()?;
-    let explain = |failure: Failure| match crate::legacy::lacks_route(failure.message()) {
-        true => failure.hint("This needs version 0.6 on all nodes: see `pangolinctl upgrade status`."),
-        false => failure,
-    };
-    let answer = session.call(PostVpnProfileCompletion(before.profile_id)).await.map_err(explain)?;
+    let answer = session.call(PostVpnProfileCompletion(before.profile_id)).await?;
     let CreatedVpnProfile { profile, configuration, .. } = session.parse_exact(&answer)?;
     file.iter().try_for_each(|file| file.complete(&configuration))?;
     if session.is_json() {

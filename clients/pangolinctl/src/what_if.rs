@@ -72,7 +72,7 @@ pub(crate) async fn before_removal(session: &Session, node: NodeId) {
     }
 }
 
-/// A missing forecast does not stop the command: nodes of version 0.2 have none.
+/// A missing forecast does not stop the command.
 async fn forecast(session: &Session, kind: &str, node: NodeId, introduction: &str) -> Option<String> {
     // With JSON, programs expect only errors and warnings on stderr.
     if session.is_json() {

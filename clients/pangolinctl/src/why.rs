@@ -10,7 +10,7 @@ use pangolin_wire::{
     legacy::in_plain_terms,
 };
 
-use crate::{escape, events, failure::Failure, legacy, names, print, problems, session::Session};
+use crate::{escape, events, failure::Failure, names, print, problems, session::Session};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -72,7 +72,7 @@ fn document(mut explanation: Explanation, history: bool, on_terminal: bool) -> S
             let facts = explanation
                 .facts
                 .iter()
-                .filter(|fact| !fact.is_history && !legacy::is_history(fact))
+                .filter(|fact| !fact.is_history)
                 .map(|fact| format!("\n  {}", escape::line(&worded(&fact.text))));
             format!("{}{}", escape::line(&explanation.about), facts.collect::<String>())
         }

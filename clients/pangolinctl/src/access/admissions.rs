@@ -65,7 +65,7 @@ pub(super) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     }
 }
 
-/// Returns the admitted networks for `access show`. Earlier versions don't list them.
+/// Returns the admitted networks for `access show`.
 pub(super) async fn line(session: &Session, resource: ResourceId) -> String {
     let answer = session.call(GetAdmissions(resource)).await;
     let all = answer.and_then(|answer| session.parse::<AdmissionList>(&answer));

@@ -275,7 +275,6 @@ pub(super) async fn set(session: &Session, set: Set) -> Result<(), Failure> {
 fn print_people(before: &ResourceAccess, after: &ResourceAccess) {
     let mut removed: Vec<String> = Vec::new();
     if let Some(sign_in) = &after.sign_in {
-        // Earlier versions don't list the people.
         if !sign_in.people.names.is_empty() {
             let factor = if after.needs_second_factor { " with a second factor" } else { "" };
             print::remark(&format!("who can sign in{factor}: {}", sign_in.people));

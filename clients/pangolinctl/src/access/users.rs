@@ -38,9 +38,6 @@ impl NamedUsers<'_> {
             let SignInAccess { members, users, role_ids, .. } = current.sign_in.ok_or_else(no_users)?;
             return Ok(Some(SetSignIn { members, users, role_ids, second_factor }));
         }
-        // A node of version 0.2 removes the requirement if the request does not repeat it.
-        let second_factor =
-            second_factor.or(current.sign_in.filter(|users| users.second_factor).map(|_| true));
         let mut sign_in = SetSignIn { members: self.members, second_factor, ..SetSignIn::default() };
         for user in self.users {
             // Administrators of an organisation can't read users, but they can name members by address.
@@ -70,11 +67,8 @@ pub(super) fn replaced(before: &SignInAccess, after: &SignInAccess) -> Vec<Strin
 
 /// The users with access, as a text.
 pub(super) fn describe(sign_in: &SignInAccess) -> String {
-    let SignInAccess { members, users, role_ids, roles, second_factor, .. } = sign_in;
-    // A node of version 0.2 sends no names.
-    let names =
-        role_ids.iter().enumerate().map(|(at, id)| roles.get(at).cloned().unwrap_or_else(|| id.to_string()));
-    let roles = names.map(|role| format!("role {role}"));
+    let SignInAccess { members, users, roles, second_factor, .. } = sign_in;
+    let roles = roles.iter().map(|role| format!("role {role}"));
     let members = members.then(|| "all members of the organisation".to_owned());
     let mut listed: Vec<String> = members.into_iter().chain(roles).chain(users.iter().cloned()).collect();
     if listed.is_empty() {

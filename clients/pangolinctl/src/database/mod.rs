@@ -173,7 +173,6 @@ async fn run(database: Database<'_>, verb: Verb) -> Result<(), Failure> {
 pub(crate) async fn loss_by_removal(session: &Session, node: NodeId) -> Option<String> {
     let mut losses = Vec::new();
     for kind in Kind::ALL {
-        // Nodes of earlier versions supervise nothing.
         let Ok(answer) = session.call(GetDatabase(kind)).await else { continue };
         let Ok(status) = session.parse::<DatabaseStatus>(&answer) else { continue };
         let Some(member) = status.members.iter().find(|member| member.node_id == node) else { continue };

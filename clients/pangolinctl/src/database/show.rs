@@ -18,12 +18,7 @@ pub(crate) async fn with_connections(
     mut answer: ClientResponse,
     describe: impl FnOnce(&ServiceList) -> String,
 ) -> Result<(), Failure> {
-    let database = match session.call(GetDatabase(kind)).await {
-        Ok(database) => database,
-        // Nodes of earlier versions supervise nothing.
-        Err(failure) if failure.is("not_found") => return session.show(&answer, |list| describe(&list)),
-        Err(failure) => return Err(failure),
-    };
+    let database = session.call(GetDatabase(kind)).await?;
     if let Some((all, more)) = answer.data.as_object_mut().zip(database.data.as_object()) {
         all.extend(more.clone());
     }

@@ -20,7 +20,7 @@ pub(crate) use self::{
     option::{TemporaryChange, chosen, option},
     text::section,
 };
-use crate::{failure::Failure, legacy, print, session::Session};
+use crate::{failure::Failure, print, session::Session};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -76,12 +76,12 @@ pub(crate) async fn run(session: &Session, args: Pending) -> Result<(), Failure>
         Verb::Revert { number } => session.call(PostDeadlineRevert(number)).await,
     };
     let zone = text::zone();
-    session.show(&answer.map_err(explain_earlier_node)?, |change: DeadlineInfo| text::details(&change, &zone))
+    session.show(&answer?, |change: DeadlineInfo| text::details(&change, &zone))
 }
 
 async fn list(session: &Session, with_ended: bool) -> Result<(), Failure> {
     let query = DeadlineQuery { ended: with_ended.then_some(true) };
-    let answer = session.query(GetDeadlines, &query).await.map_err(explain_earlier_node)?;
+    let answer = session.query(GetDeadlines, &query).await?;
     let zone = text::zone();
     session.show(&answer, |list: DeadlineList| {
         let blocks: Vec<String> = list.deadlines.iter().map(|change| text::details(change, &zone)).collect();
@@ -89,7 +89,7 @@ async fn list(session: &Session, with_ended: bool) -> Result<(), Failure> {
     })
 }
 
-/// Returns the pending changes of a resource that still have an effect. Nodes of earlier versions have none.
+/// Returns the pending changes of a resource that still have an effect.
 async fn of_resource(session: &Session, resource: ResourceId) -> Vec<DeadlineInfo> {
     let list = session.call(GetDeadlines).await.and_then(|answer| session.parse::<DeadlineList>(&answer));
     let mut all = list.map(|list| list.deadlines).unwrap_or_default();
@@ -114,14 +114,4 @@ pub(crate) async fn rows(session: &Session, resource: ResourceId) -> Vec<(&'stat
     all.iter()
         .map(|change| ("temporary", format!("{}: {}", text::headline(change, &zone), text::effect(change))))
         .collect()
-}
-
-/// Explains the refusal of a node that has no routes for deadlines.
-fn explain_earlier_node(failure: Failure) -> Failure {
-    if !legacy::lacks_route(failure.message()) {
-        return failure;
-    }
-    Failure::new("temporary changes need version 0.6 on all nodes: nothing was changed")
-        .code("upgrade_unfinished")
-        .hint("See `pangolinctl upgrade status`.")
 }

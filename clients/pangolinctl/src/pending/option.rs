@@ -9,7 +9,7 @@ use clap::{Arg, ArgMatches};
 use pangolin_wire::{ClientError, ClientResponse, DeadlineInfo, revert_after, with_deadline_prefix};
 use serde_json::{Value, json};
 
-use super::{explain_earlier_node, text};
+use super::text;
 use crate::{failure::Failure, print};
 
 const ID: &str = "revert_after";
@@ -56,7 +56,7 @@ impl TemporaryChange {
         &self,
         result: Result<ClientResponse, ClientError>,
     ) -> Result<ClientResponse, Failure> {
-        let answer = result.map_err(|error| explain_earlier_node(error.into()))?;
+        let answer = result?;
         match &answer.deadline {
             Some(deadline) => *self.received() = Some(deadline.clone()),
             // Only `apply` succeeds without a change.

@@ -54,7 +54,6 @@ pub(super) fn reminder(change: &DeadlineInfo, zone: &LocalZone) -> String {
 pub(super) fn effect(change: &DeadlineInfo) -> String {
     let current: Vec<String> =
         change.effects.iter().filter_map(|effect| effect.with_change.clone()).collect();
-    // Nodes of version 0.6 send no effects.
     let all =
         [&current, &change.opens].into_iter().find(|texts| !texts.is_empty()).unwrap_or(&change.objects);
     let mut shown: Vec<String> = all.iter().take(EFFECTS_SHOWN).cloned().collect();

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::session::Session;
 
-/// Returns the result of the test. `None`: the application has not responded in time, or the node is of an earlier version.
+/// Returns the result of the test. `None`: the application has not responded in time.
 pub(super) async fn test(session: &Session, resource: &Resource) -> Option<FirstPageTest> {
     let answer = session.send_without_deadline(PostResourceTest(resource.resource_id), &()).await.ok()?;
     session.parse::<FirstPageTest>(&answer).ok().filter(|test| test.status.is_some())

@@ -106,11 +106,7 @@ async fn new_address(check: &Check<'_>, found: Option<IpAddr>) -> Option<String>
         action.kind == pangolin_wire::ProblemAction::SET_ADDRESSES
             && found.is_none_or(|found| action.addresses.contains(&found))
     };
-    describe_problem(check, |problem| match problem.advice {
-        Some(_) => problem.actions.iter().any(sets_it),
-        None => crate::legacy::advises_address(problem, found),
-    })
-    .await
+    describe_problem(check, |problem| problem.actions.iter().any(sets_it)).await
 }
 
 async fn describe_problem(check: &Check<'_>, is_wanted: impl Fn(&Problem) -> bool) -> Option<String> {

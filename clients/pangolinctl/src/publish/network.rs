@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    legacy, print,
+    print,
     session::{Session, json},
 };
 
@@ -158,12 +158,7 @@ async fn request(
 }
 
 async fn send(session: &Session, org: &Slug, request: &CreateApplication) -> Result<Resource, Failure> {
-    match session.send(PutApplication(org.clone()), request).await {
-        Err(failure) if legacy::names_unknown_field(failure.message()) => {
-            Err(Failure::usage("--network needs version 0.6 on all nodes: see `pangolinctl upgrade status`"))
-        }
-        answer => session.parse(&answer?),
-    }
+    session.parse(&session.send(PutApplication(org.clone()), request).await?)
 }
 
 /// Returns the kinds of objects that did not exist.

@@ -91,15 +91,7 @@ pub(crate) async fn run(session: &Session, Verb { kind, name, options }: Verb) -
     let object = ObjectName::new(kind, &id);
     let object =
         object.ok_or_else(|| Failure::usage(format!("invalid {} {name:?}: see --help", kind.as_str())))?;
-    let explain = |failure: Failure| {
-        if crate::legacy::lacks_route(failure.message()) {
-            return failure.hint(
-                "This node has an earlier version. Use the commands of the kind, such as `resource update`.",
-            );
-        }
-        failure
-    };
-    let answer = session.call(GetObjectSettings(object.clone())).await.map_err(explain)?;
+    let answer = session.call(GetObjectSettings(object.clone())).await?;
     if !options.is_empty() {
         options.check_parts(kind, &answer.data)?;
         let patch = options.patch(session).await?.into();
@@ -125,7 +117,7 @@ pub(crate) fn show<const N: usize>(
     facts: [(&str, String); N],
     covered: &[&str],
 ) -> String {
-    // Nodes of 0.4 and earlier return some settings, beside the other fields.
+    // The response contains the settings, or consists of them.
     let settings = response.get("settings").unwrap_or(response);
     let is_missing = |setting: &&Setting| {
         let field = setting.path.split('.').next().unwrap_or_default();

@@ -139,7 +139,7 @@ fn credential_table(account: &UserAccount) -> String {
     print::table(["CREDENTIAL", "NAME", "CREATED", "EXPIRES"], rows)
 }
 
-/// Describes a user. Nodes of version 0.2 send no account.
+/// Describes a user.
 pub(super) fn describe(user: User) -> String {
     let account = user.account.as_ref();
     let named = |own: &NamedMembership| {

@@ -93,8 +93,7 @@ async fn find(session: &Session, org: &Slug, email: &str) -> Result<Option<UserI
     if let Some(member) = members.iter().find(|user| user.email.eq_ignore_ascii_case(email)) {
         return Ok(Some(member.user_id));
     }
-    // Earlier versions have no such list.
-    let pending =
-        names::entries::<PendingMember, _>(session, GetPendingMembers(org.clone()), "members").await;
-    Ok(pending.into_iter().flatten().find(|one| one.email.eq_ignore_ascii_case(email)).map(|one| one.user_id))
+    let pending: Vec<PendingMember> =
+        names::entries(session, GetPendingMembers(org.clone()), "members").await?;
+    Ok(pending.iter().find(|one| one.email.eq_ignore_ascii_case(email)).map(|one| one.user_id))
 }

@@ -325,8 +325,8 @@ impl Client {
         std::mem::take(&mut *self.served_report())
     }
 
-    /// Waits until all changes that any node has acknowledged are served, at most for `limit`. Returns none from a node of an
-    /// earlier version.
+    /// Waits until all changes that any node has acknowledged are served, at most for `limit`. Returns none if the response
+    /// has no report.
     ///
     /// # Errors
     /// See [`ClientError`]. There is only one attempt.

@@ -8,8 +8,6 @@ pub enum ServedReport {
     /// It has sent no change.
     #[default]
     NoChange,
-    /// The node has ignored the header.
-    EarlierNode,
     /// The report about the last change, or about the first one that was not served in time.
     Reported(Served),
 }
@@ -22,13 +20,7 @@ impl ServedReport {
 
     /// Adds the report in a successful response.
     pub(super) fn add(&mut self, next: Option<Served>) {
-        let Some(mut next) = next else {
-            *self = Self::EarlierNode;
-            return;
-        };
-        if next.nodes.is_empty() {
-            return;
-        }
+        let Some(mut next) = next.filter(|next| !next.nodes.is_empty()) else { return };
         // A later revision includes the earlier ones on the nodes, but its sites are only those that it affects.
         if let Self::Reported(before) = std::mem::take(self) {
             next.changed |= before.changed;
