@@ -31,8 +31,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         None => None,
     };
     let mut answer = session.send(PostLeaderTransfer, &TransferLeader { to }).await?;
-    // Scripts get the released text, with the ID.
-    if print::on_terminal() && !session.is_json() {
+    if !session.is_json() {
         let leader: TransferredLeader = session.parse(&answer)?;
         let name_of = names::of_nodes(session).await;
         answer.message = format!("node {} leads", name_of(leader.node_id));

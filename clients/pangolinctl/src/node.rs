@@ -193,12 +193,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 
 async fn set(session: &Session, node: &str, admin: AdminState) -> Result<(), Failure> {
     let id = names::node(session, node).await?;
-    let mut forecast =
-        if admin == AdminState::Drained { what_if::after_stop(session, id).await } else { None };
-    // A person gets the result first, and scripts keep the released order.
-    if let Some(text) = forecast.take_if(|_| !print::on_terminal()) {
-        print::remark(&text);
-    }
+    let forecast = if admin == AdminState::Drained { what_if::after_stop(session, id).await } else { None };
     let result = if admin == AdminState::Active { "is in service" } else { "is draining" };
     done(session, session.send(PostNode(id), &UpdateNode { admin }).await?, node, result)?;
     if let Some(text) = forecast {
@@ -207,10 +202,8 @@ async fn set(session: &Session, node: &str, admin: AdminState) -> Result<(), Fai
     Ok(())
 }
 
-/// Prints the result of a change. In a terminal, it names the node as the user did. Scripts get the released text, with the ID.
+/// Prints the result of a change. It names the node as the user did.
 fn done(session: &Session, mut answer: ClientResponse, node: &str, result: &str) -> Result<(), Failure> {
-    if print::on_terminal() {
-        answer.message = format!("node {node} {result}");
-    }
+    answer.message = format!("node {node} {result}");
     session.done(&answer)
 }

@@ -80,7 +80,7 @@ struct Changes {
     #[arg(long)]
     new_secret: bool,
     /// Issue tokens to all members of the organisation. Replaces all users and roles
-    #[arg(long, alias = "sign-in")]
+    #[arg(long)]
     members: bool,
     /// Issue tokens to users with a role: id or name (can be repeated). Replaces all users and roles
     #[arg(long, value_name = "ROLE")]

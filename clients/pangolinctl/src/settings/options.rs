@@ -69,8 +69,6 @@ pub(super) fn option(setting: &'static Setting) -> Arg {
     let parser: ValueParser = match setting.input.item() {
         Input::Presence => ["true", "false"].into(),
         Input::Switch => one_of(vec!["true".into(), "false".into()]),
-        // The cluster refuses an unknown icon, with exit code 1 as in earlier releases. Clap would exit with 2.
-        Input::Choice(_) if setting.path == "icon" => ValueParser::string(),
         Input::Choice(all) => {
             one_of(all.iter().map(|(value, label)| PossibleValue::new(&**value).help(label)).collect())
         }

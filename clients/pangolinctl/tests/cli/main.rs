@@ -404,7 +404,7 @@ async fn only_the_token_is_written_to_stdout() {
     assert!(list.contains("witness"), "{list}");
     let id = list.lines().nth(1).and_then(|line| line.split_whitespace().next()).expect("an id");
     ok(&server, &["token", "revoke", id]).await;
-    assert_eq!(ok(&server, &["leader", "transfer", "--to", "n1"]).await, "node 1 leads\n");
+    assert_eq!(ok(&server, &["leader", "transfer", "--to", "n1"]).await, "node n1 leads\n");
     let message = fails(&server, 1, &["leave", "--node", "n1"]).await;
     assert!(message.contains("the last node of a cluster cannot leave it"), "{message}");
 }

@@ -63,9 +63,9 @@ async fn options_and_manifests_accept_units_capitals_and_urls() {
 }
 
 #[tokio::test]
-async fn an_unknown_icon_keeps_its_released_exit_code() {
+async fn an_unknown_icon_is_refused_with_the_known_ones() {
     let server = with_wiki().await;
-    fails(&server, 1, &words("settings resource wiki --icon picture")).await;
+    assert!(fails(&server, 2, &words("settings resource wiki --icon picture")).await.contains("photos"));
     assert_eq!(json(&server, "settings resource wiki --icon shop").await["icon"], "shop");
 }
 
