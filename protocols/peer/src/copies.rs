@@ -10,7 +10,6 @@ use tokio::time::timeout;
 
 use crate::{
     hello::{Hello, Lane},
-    legacy::SAME_IDENTITY,
     link::Link,
     refusal::{Refusal, RefusalCode},
     shared::Shared,
@@ -39,13 +38,13 @@ pub(crate) async fn check(
     if !is_copy {
         return Ok(());
     }
-    // A copy with an earlier version does not stop, and tries again twice a second.
+    // A copy can try several times before it stops.
     if shared.last_copy.lock().replace((node, instance)) != Some((node, instance)) {
         tracing::warn!(%node, copy = %remote.ip(), "refused a copy of a node, because the original is running");
     }
     Err(Refusal::new(
         RefusalCode::SameIdentity,
-        format!("node {node} still responds at its address: {SAME_IDENTITY}"),
+        format!("node {node} still responds at its address: two programs run with the same identity"),
     ))
 }
 

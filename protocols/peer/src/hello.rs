@@ -10,10 +10,7 @@ use pangolin_core::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use crate::{
-    legacy::{self, NO_MEMBER, SAME_IDENTITY, SUPERSEDED},
-    refusal::{Refusal, RefusalCode},
-};
+use crate::refusal::{Refusal, RefusalCode};
 
 /// The newest version of the protocol that this program supports.
 pub(crate) const VERSION: u16 = 1;
@@ -186,9 +183,7 @@ pub(crate) fn decode_answer(mut bytes: &[u8]) -> Option<HelloResult> {
             let reason = bytes.get(..length.min(REASON_MAX))?;
             let reason: String =
                 String::from_utf8_lossy(reason).chars().filter(|c| !c.is_control()).collect();
-            let code = bytes
-                .get(length)
-                .map_or_else(|| legacy::code_of_hello(&reason), |code| RefusalCode::from_number(*code));
+            let code = bytes.get(length).map_or(RefusalCode::Other, |code| RefusalCode::from_number(*code));
             Some(Err(Refusal { code, reason }))
         }
         _ => None,
@@ -237,7 +232,7 @@ pub(crate) fn check_hello(
     if from.node == me.node {
         return Err(Refusal::new(
             RefusalCode::SameIdentity,
-            format!("this is node {} itself: {SAME_IDENTITY}", me.node),
+            format!("this is node {} itself: two programs run with the same identity", me.node),
         ));
     }
     if plan.nodes.is_empty() {
@@ -249,7 +244,8 @@ pub(crate) fn check_hello(
             negotiate(hello)
         }
         None => {
-            let reason = format!("node {} {NO_MEMBER}: it was removed, or is not known here yet", from.node);
+            let reason =
+                format!("node {} is not a member: it was removed, or is not known here yet", from.node);
             Err(Refusal::new(RefusalCode::NotMember, reason))
         }
         Some(peer) if peer.spki != *spki => {
@@ -266,7 +262,7 @@ pub(crate) fn check_hello(
 fn refuse_lineage(mine: u64, theirs: u64) -> Refusal {
     if theirs < mine {
         let reason = format!(
-            "the cluster {SUPERSEDED}, {mine}, after a forced recovery, but this node is still in {theirs}; move its \
+            "the cluster has begun a new lineage, {mine}, after a forced recovery, but this node is still in {theirs}; move its \
              state directory to another place and join the cluster again with a new token"
         );
         return Refusal::new(RefusalCode::Superseded, reason);
@@ -416,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn this_version_and_earlier_ones_understand_the_same_refusals() {
+    fn a_refused_hello_keeps_its_code() {
         let from = |node, lineage| Hello { from: Party { node: NodeId(node), lineage, ..me() }, ..hello() };
         for (hello, code) in [
             (from(6, 2), RefusalCode::NotMember),
@@ -425,11 +421,8 @@ mod tests {
             (from(5, 3), RefusalCode::Other),
         ] {
             let refusal = check_hello(&me(), &plan(), &hello, &SPKI, false).unwrap_err();
-            let received = |bytes: &[u8]| decode_answer(bytes).expect("an answer").unwrap_err().code;
-            let sent = encode_answer(&Err(refusal.clone()));
-            assert_eq!(received(&sent[..sent.len() - 1]), code, "without the code: {refusal}");
-            let reworded = encode_answer(&Err(Refusal::new(refusal.code, "other words")));
-            assert_eq!(received(&reworded), code, "without the words: {refusal}");
+            let received = decode_answer(&encode_answer(&Err(refusal))).expect("an answer").unwrap_err();
+            assert_eq!(received.code, code, "{received}");
         }
     }
 

@@ -22,7 +22,6 @@ pub mod fuzz;
 mod hello;
 pub mod join;
 pub mod keys;
-mod legacy;
 mod link;
 mod listener;
 mod new_members;

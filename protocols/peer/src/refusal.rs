@@ -2,8 +2,6 @@
 
 use bytes::Bytes;
 
-use crate::legacy;
-
 /// What the refused node can conclude. The numbers are part of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -37,7 +35,7 @@ pub struct Refusal {
     pub reason: String,
 }
 
-/// Separates the code from the text in a refused request. Earlier versions show both, so only refusals with a code have it.
+/// Separates the code from the text in a refused request. Only refusals with a code have it.
 const CODE_FOLLOWS: u8 = 0;
 
 impl Refusal {
@@ -80,10 +78,7 @@ impl Refusal {
             [reason @ .., CODE_FOLLOWS, code] => {
                 Self::new(RefusalCode::from_number(*code), String::from_utf8_lossy(reason))
             }
-            _ => {
-                let reason = String::from_utf8_lossy(body);
-                Self::new(legacy::code_of_request(&reason), reason)
-            }
+            _ => Self::because(String::from_utf8_lossy(body)),
         }
     }
 }
@@ -109,8 +104,6 @@ fn a_refused_request_keeps_its_code() {
         (Refusal::undecodable("missing field `a`").encode(100), Other, "missing field `a`"),
         (Refusal::because("no key \0\x04").encode(100), Other, "no key \x04"),
         (Bytes::from_static(b"later\0\x63"), Other, "later"),
-        // From 0.5.0.
-        (Bytes::from_static(b"unknown variant `Later`"), UnknownRequest, "unknown variant `Later`"),
     ] {
         assert_eq!(Refusal::decode(&sent), Refusal::new(code, reason), "{sent:?}");
     }

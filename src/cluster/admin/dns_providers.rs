@@ -62,11 +62,9 @@ fn client(
     ProviderClient::new(zone, spec, &token(tasks, zone, spec)?, &tasks.dns_accounts)
 }
 
-/// Returns the body of a request to another node. Version 0.5 would reject the result of the trial, which no request needs.
+/// Returns the body of a request to another node.
 fn peer_request(connection: Connection<'_>) -> Bytes {
-    let mut spec = json!(connection.spec);
-    spec.as_object_mut().map(|fields| fields.remove("webhookChanges"));
-    json!([connection.zone, spec]).to_string().into()
+    json!([connection.zone, connection.spec]).to_string().into()
 }
 
 fn parse_peer_request(body: &[u8]) -> serde_json::Result<(HostName, DnsProviderSpec)> {

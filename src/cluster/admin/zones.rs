@@ -126,8 +126,7 @@ impl Zones {
         found.map_err(|error| QueryError::UnknownParents(Box::new(error)))
     }
 
-    /// Lets the leader query the parent of a zone, so that `status` agrees with a check. Leaders up to version 0.5 refuse this
-    /// request, and follow with their next regular queries.
+    /// Lets the leader query the parent of a zone, so that `status` agrees with a check.
     async fn refresh_leader(&self, zone: &HostName) {
         let Some(leader) = self.cluster.leader() else { return };
         if leader == self.peers.node() {

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use pangolin_core::{NodeId, values::feature};
+use pangolin_core::NodeId;
 use pangolin_host::task;
 use pangolin_peer::{Handler, Refusal, Service};
 use tokio::{
@@ -38,12 +38,11 @@ impl Bus {
             let mut nodes = self.nodes();
             self.progress.lock().retain(|node| nodes.contains(node));
             self.sites.lock().retain(|node, _| nodes.contains(node));
-            // Earlier versions have no bus.
-            let has_bus = |node| {
-                self.ctx.reports.look_at(node, |report| report.feature_level >= feature::THIRD) == Some(true)
-            };
-            nodes
-                .retain(|node| *node != self.ctx.node && !self.ctx.peers.is_suspect(*node) && has_bus(*node));
+            // A node without a report has not started yet.
+            let has_report = |node| self.ctx.reports.look_at(node, |_| ()).is_some();
+            nodes.retain(|node| {
+                *node != self.ctx.node && !self.ctx.peers.is_suspect(*node) && has_report(*node)
+            });
             self.status.set_direct(
                 nodes.iter().copied().filter(|node| !self.is_on_valkey(*node)).collect::<BTreeSet<_>>(),
             );

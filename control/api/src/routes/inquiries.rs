@@ -42,11 +42,7 @@ pub(super) async fn inquire(call: &Call, site: SiteId, inquiry: Inquiry) -> Inqu
         .into_iter()
         .map(|(_, result)| result)
         .min_by_key(|result| matches!(result, InquiryResult::Unavailable(_)));
-    best.unwrap_or_else(|| {
-        InquiryResult::Unavailable(
-            "the connector is offline, or connected to a node before version 0.5".to_owned(),
-        )
-    })
+    best.unwrap_or_else(|| InquiryResult::Unavailable("the connector is offline".to_owned()))
 }
 
 async fn list_containers(call: CallTo<GetSiteContainers>) -> Reply<GetSiteContainers> {

@@ -42,11 +42,6 @@ impl RestorePoint {
             let warning = "the backups of the nodes can't be compared, so this is the newest one of the node that responds";
             return Self { warnings: vec![warning.to_owned()], ..Self::default() };
         }
-        // Nodes of version 0.6 report only the time of their newest backup.
-        let latest = summaries.nodes.iter().max_by_key(|node| (node.newest, node.newest_revision));
-        if let Some(BackupSummary { name, newest: Some(created), newest_revision: None, .. }) = latest {
-            return Self { at: Some(created.0.to_string()), other_node: Some(name.clone()), warnings };
-        }
         let saved = summaries.nodes.iter().filter_map(|node| Some((node.newest_revision?, &node.name)));
         let newest: Option<(Revision, _)> =
             saved.max_by_key(|(revision, name)| (*revision, *name == own_name));
@@ -76,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns a summary as a node sends it. Those of version 0.6 have no revision.
+    /// Returns a summary as a node sends it.
     fn summary(name: &str, hour: u8, revision: Option<&str>) -> Value {
         let mut summary = json!({
             "name": name, "enabled": true, "states": 1, "size": 1, "unreadable": 0, "copies": [],
@@ -101,8 +96,6 @@ mod tests {
             (summary("n2", 7, Some("1.100")), "1.100", Some("n2")),
             (summary("n2", 9, Some("1.20")), "1.20", None),
             (summary("n2", 7, Some("1.9")), "1.20", None),
-            (summary("n2", 7, None), "1.20", None),
-            (summary("n2", 9, None), "2026-11-21T09:00:00.000Z", Some("n2")),
         ] {
             let point = newest(&other, &json!({}));
             assert_eq!((point.at.as_deref(), point.other_node.as_deref()), (Some(at), other_node), "{other}");

@@ -43,12 +43,7 @@ pub(crate) async fn previews(
     let Some(first) = resources.first() else { return Vec::new() };
     let since = now() - PERIOD;
     let changes: Vec<AccessChange> = resources.iter().map(|resource| change(states, resource)).collect();
-    // Nodes of version 0.5 know only the first query. While a cluster has one, no organisation has rules.
-    let query = if states[0].org_rules(&first.org).is_empty() && states[1].org_rules(&first.org).is_empty() {
-        TrafficQuery::Preview(changes, since)
-    } else {
-        TrafficQuery::OrgPreview(OrgPreview::of_resources(states, &first.org, changes), since)
-    };
+    let query = TrafficQuery::OrgPreview(OrgPreview::of_resources(states, &first.org, changes), since);
     let Results { mut tallies, gaps } = ask(call, &query, since).await;
     let preview = |resource: &&Resource| {
         let tally = tallies.remove(&resource.id).unwrap_or_default();
