@@ -112,7 +112,7 @@ impl Access {
     }
 
     /// Returns all servers: the configured ones and the nodes, then the name. The nodes need no DNS, and their random order
-    /// distributes the connectors. `offered` are those for tunnels, which are all that versions before 0.5 send.
+    /// distributes the connectors. `offered` are those for tunnels.
     pub(crate) fn servers(&self, offered: &[SocketAddr], nodes_first: bool) -> Vec<ControlServer> {
         let mut nodes: Vec<_> = self.learned.borrow().nodes.iter().map(|node| node.control.clone()).collect();
         let learned = nodes.concat();

@@ -186,7 +186,6 @@ impl SignedIn {
 }
 
 /// Requests credentials from `server` with a provisioning key or an invitation. The cluster stores the given secret.
-/// Version 0.1 creates another one.
 ///
 /// # Errors
 /// [`SignInError`] of the first step that fails.

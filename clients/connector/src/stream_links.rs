@@ -26,7 +26,7 @@ use crate::{
 const SIGN_IN_LIFETIME: Duration = Duration::from_secs(120);
 /// A connection that ends earlier counts as a failure. A node at its limit closes it right after the handshake.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
-/// The pause before connections are opened again. A node before 0.6 refuses each attempt.
+/// The pause before connections are opened again. A reverse proxy can refuse each attempt.
 const RETRY: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(300) };
 
 /// The stream connections to all nodes. Dropping it resets their streams.

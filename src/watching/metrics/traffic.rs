@@ -267,7 +267,7 @@ fn tunnels(
         });
     page.gauges(
         "pangolin_tunnel_stream_connections",
-        "Stream connections of a site. They are encrypted twice if a proxy ends their TLS, or the connector has version 0.6.",
+        "Stream connections of a site. They are encrypted twice if a proxy ends their TLS.",
         &["site", "encrypted"],
         by_encryption.collect(),
     )?;

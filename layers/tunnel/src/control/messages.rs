@@ -455,7 +455,7 @@ pub struct NodeList {
 pub struct StreamSetting {
     /// Whether the connector opens stream connections although UDP works.
     pub enabled: bool,
-    /// The same, but only for HTTP requests. Version 0.6 ignores it, because its streams don't survive a new address.
+    /// The same, but only for HTTP requests.
     pub for_requests: bool,
 }
 
@@ -478,7 +478,7 @@ pub struct Refused {
 pub struct ConnectorList {
     /// All connectors with an open control socket. The one with the site's tunnels is first.
     pub connectors: Vec<ConnectorAddress>,
-    /// Whether each has its own secret, so that those that wait are invited spares. Nodes before 0.6 don't send it.
+    /// Whether each has its own secret, so that those that wait are invited spares.
     pub have_own_secrets: bool,
 }
 

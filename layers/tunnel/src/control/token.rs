@@ -19,7 +19,7 @@ pub(super) const TOKEN_LIFETIME: std::time::Duration = std::time::Duration::from
 
 /// Format byte, site, expiry time, HMAC.
 const TOKEN_LEN: usize = 1 + 8 + 8 + 32;
-/// The format for sites with one secret. Version 0.5 also uses it for spares, but with the first secret of the site.
+/// The format for sites with one secret.
 const FORMAT: u8 = 1;
 /// The format for sites with spares. It proves which of their connectors has signed in.
 const FORMAT_WITH_SPARES: u8 = 2;

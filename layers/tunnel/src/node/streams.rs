@@ -47,8 +47,7 @@ pub struct StreamUse {
 /// A connection that has completed its handshake.
 struct ReadyConnection {
     connection: Connection,
-    /// None if it can't be resumed.
-    id: Option<ConnectionId>,
+    id: ConnectionId,
     flows: CarriedFlows,
     /// Whether its last transport has no inner TLS.
     is_direct: bool,
@@ -141,7 +140,7 @@ impl TunnelLayer {
         let is_only_for_resuming = ordinary.is_none();
         let permits = match ordinary {
             Some((of_site, of_node)) => vec![of_site, of_node],
-            None if streams.ready.iter().any(|ready| ready.id.is_some()) => {
+            None if !streams.ready.is_empty() => {
                 vec![acquire(&streams.resume_slots)?]
             }
             None => {
@@ -211,13 +210,12 @@ impl StreamSlot {
         let socket =
             WebSocketStream::from_raw_socket(io, protocol::Role::Server, Some(websocket_limits())).await;
         let socket = StreamSocket { socket, binding };
-        let Transport { mut io, can_resume, is_direct } =
+        let Transport { mut io, is_direct } =
             Transport::accept(socket, &self.layer.0.secret, self.key, self.address).await?;
-        let greeting = if can_resume { Some(Greeting::receive(&mut io).await?) } else { None };
-        if let Some(Greeting { id, resumes: true, .. }) = greeting {
+        let Greeting { id, resumes, flows } = Greeting::receive(&mut io).await?;
+        if resumes {
             return self.resume(id, io, is_direct).await;
         }
-        let flows = greeting.map_or(CarriedFlows::All, |greeting| greeting.flows);
         let used = NODE_CONNECTIONS_MAX - self.layer.0.stream_slots.available_permits();
         if self.is_only_for_resuming || (flows == CarriedFlows::Requests && used > REQUEST_CONNECTIONS_MAX) {
             if used > REQUEST_CONNECTIONS_MAX {
@@ -225,9 +223,8 @@ impl StreamSlot {
             }
             return Err(StreamError::TooMany);
         }
-        let connection = Connection::new(Role::Node, can_resume, Arc::clone(&self.counters));
+        let connection = Connection::new(Role::Node, Arc::clone(&self.counters));
         let (transports, replacements) = mpsc::channel(1);
-        let id = greeting.map(|greeting| greeting.id);
 
         let new = ReadyConnection { connection: connection.clone(), id, flows, is_direct, transports };
         self.change(|ready| ready.push(new));
@@ -244,7 +241,7 @@ impl StreamSlot {
         is_direct: bool,
     ) -> Result<(), StreamError> {
         let known = self.change(|ready| {
-            let resumed = ready.iter_mut().find(|ready| ready.id == Some(id))?;
+            let resumed = ready.iter_mut().find(|ready| ready.id == id)?;
             resumed.is_direct = is_direct;
             Some(resumed.transports.clone())
         });
@@ -337,7 +334,7 @@ mod tests {
         timeout(HANG_LIMIT, alive).await.unwrap().unwrap();
 
         // Without a driver, it is like a connection that is broken without notice.
-        let broken = Connection::new(Role::Node, true, Arc::default());
+        let broken = Connection::new(Role::Node, Arc::default());
         let unused = ReadyConnection {
             connection: broken.clone(),
             id: None,

@@ -15,7 +15,7 @@ const LOST_ROUNDS: u32 = 3;
 /// The same after a full-size probe has arrived. A full line also loses large packets first, but not every time.
 const LOST_ROUNDS_AFTER_SUCCESS: u32 = 20;
 
-/// Sends rounds of a small and a full-size probe. Nodes of earlier versions respond to neither.
+/// Sends rounds of a small and a full-size probe.
 #[derive(Debug, Default)]
 pub(super) struct FullSize {
     round: u32,

@@ -199,7 +199,7 @@ impl SiteTunnels {
         self.nodes.send_replace(nodes);
     }
 
-    /// Sets which of these nodes must open no more flows. Their open ones continue. Nodes before 0.7 ignore it.
+    /// Sets which of these nodes must open no more flows. Their open ones continue.
     pub fn set_closing(&self, nodes: BTreeSet<NodeId>) {
         let mut tunnel_use = self.tunnel_use.lock();
         if tunnel_use.closing != nodes {
@@ -208,7 +208,7 @@ impl SiteTunnels {
         }
     }
 
-    /// Whether a node has flows in its tunnel, according to its last responses. Nodes before 0.6 report none.
+    /// Whether a node has flows in its tunnel, according to its last responses.
     #[must_use]
     pub fn has_flows(&self, node: NodeId) -> bool {
         self.tunnel_use.lock().has_flows(node)

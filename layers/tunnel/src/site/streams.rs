@@ -82,11 +82,7 @@ impl StreamListener {
         greeting: Greeting,
     ) -> Result<Transport, StreamError> {
         let mut transport = Transport::connect(socket, &self.key, node.key, self.address).await?;
-        if transport.can_resume {
-            greeting.send(&mut transport.io).await?;
-        } else if greeting.resumes {
-            return Err(StreamError::Forgotten);
-        }
+        greeting.send(&mut transport.io).await?;
         Ok(transport)
     }
 
@@ -116,9 +112,9 @@ impl SiteTunnels {
         retire: CancellationToken,
     ) -> Result<BoxFuture<'static, Result<(), StreamError>>, StreamError> {
         let greeting = Greeting { id: ConnectionId::random(), resumes: false, flows };
-        let Transport { io, can_resume, .. } = self.streams.start_transport(socket, node, greeting).await?;
+        let Transport { io, .. } = self.streams.start_transport(socket, node, greeting).await?;
         let counters = Arc::clone(self.streams.counters.lock().entry(node.node).or_default());
-        let connection = Connection::new(Role::Connector, can_resume, counters);
+        let connection = Connection::new(Role::Connector, counters);
         let listener = Arc::clone(&self.streams);
         let from = SocketAddr::from((node.address, 0));
         let accept = move |port: u16, stream: Stream| listener.offer(from, port, stream);
@@ -137,8 +133,8 @@ impl SiteTunnels {
             tokio::select! {
                 ended = driver => ended.unwrap_or(Err(StreamError::Closed)),
                 never = retired => match never {},
-                never = keeper.replace_transports(), if can_resume => match never {},
-                never = keeper.test_after_failures(), if can_resume => match never {},
+                never = keeper.replace_transports() => match never {},
+                never = keeper.test_after_failures() => match never {},
             }
         }))
     }

@@ -44,8 +44,6 @@ const OUTAGE_AFTER: Duration = PING_AFTER.saturating_add(BUSY_TICK.saturating_mu
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(20);
 /// A connection fails if nothing arrives for this time, in any transport. A stream whose reader pauses is not affected.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
-/// One that can't be resumed also fails if it gets no response for this time.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of a connection that outlives its transports. Dropping it resets the streams.
 pub(super) struct Driver {
@@ -99,7 +97,7 @@ impl Driver {
     pub(super) fn begin_waiting(&mut self) -> bool {
         let mut table = self.connection.table.lock();
         table.is_broken = true;
-        let is_worth_it = table.can_resume && table.is_in_use();
+        let is_worth_it = table.is_in_use();
         drop(table);
         if is_worth_it {
             self.set_working(false);
@@ -225,10 +223,6 @@ impl Driver {
                 self.needs_flush = false;
             }
             let mut table = self.connection.table.lock();
-            if !table.can_resume {
-                table.confirmed = table.sent;
-                self.replay.confirm(table.sent);
-            }
             if !table.has_output() {
                 table.driver = Some(cx.waker().clone());
                 return Poll::Ready(Ok(()));
@@ -272,18 +266,13 @@ impl Driver {
             return Err(StreamError::TimedOut);
         }
         let mut table = self.connection.table.lock();
-        if !table.can_resume && table.waiting_since.is_some_and(|since| now > since + RESPONSE_TIMEOUT) {
-            return Err(StreamError::TimedOut);
-        }
         table.maintain();
-        let pings = table.can_resume && table.role == Role::Connector;
         let ping_after = if table.is_in_use() { PING_AFTER } else { KEEPALIVE_AFTER };
-        if pings && now >= self.received_at + ping_after {
+        if table.role == Role::Connector && now >= self.received_at + ping_after {
             table.ping();
         }
         // The responses to the pings of the connector are enough for the node.
-        let keepalive_after = if table.can_resume { 2 * KEEPALIVE_AFTER } else { KEEPALIVE_AFTER };
-        if !table.has_output() && (table.owes_response || now >= self.sent_at + keepalive_after) {
+        if !table.has_output() && (table.owes_response || now >= self.sent_at + 2 * KEEPALIVE_AFTER) {
             table.send(Kind::Keepalive, 0, 0);
         }
         let is_late = table.waiting_since.is_some_and(|since| now > since + self.connection.late_after());
@@ -317,7 +306,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let plausible: Vec<u8> = plausible.collect();
     for role in [Role::Node, Role::Connector] {
         for mut input in [bytes, &plausible[..]] {
-            let mut table = Table::new(role, true);
+            let mut table = Table::new(role);
             let mut decoder = Decoder::default();
             let mut effects = Effects::default();
             table.open(1, true);

@@ -65,8 +65,8 @@ pub(crate) struct Load {
 }
 
 impl Connection {
-    pub(crate) fn new(role: Role, can_resume: bool, counters: Arc<StreamCounters>) -> Self {
-        let table = Arc::new(Mutex::new(Table::new(role, can_resume)));
+    pub(crate) fn new(role: Role, counters: Arc<StreamCounters>) -> Self {
+        let table = Arc::new(Mutex::new(Table::new(role)));
         Self { table, counters, transport: watch::Sender::new(TransportState::Works) }
     }
 
@@ -261,8 +261,7 @@ impl ByteStream for Stream {
     /// The end of the connection resets its streams.
     fn reset_at_crash(&self) {}
 
-    /// It includes the frames of other streams before the last one of this stream. Version 0.6 confirms nothing, so the bytes that
-    /// its transport has accepted count as delivered.
+    /// It includes the frames of other streams before the last one of this stream.
     fn undelivered(&self) -> io::Result<usize> {
         let mut table = self.connection.table.lock();
         let confirmed = table.confirmed;

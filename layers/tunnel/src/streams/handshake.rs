@@ -7,7 +7,7 @@
 //! The HMAC also covers both public keys and the tunnel address of the site. Several public keys have the same secret
 //! (RFC 7748 §7), so another site could otherwise register one of them and send its streams to this connector.
 //!
-//! Since 0.7, a second proof also covers the [`ChannelBinding`] of the outer TLS. If it is valid, both sides are the ends of the same
+//! A second proof also covers the [`ChannelBinding`] of the outer TLS. If it is valid, both sides are the ends of the same
 //! outer session, and need no inner one. The node sends its own only if that of the connector was valid, and all proofs travel in the
 //! inner TLS, so a proxy can't make the sides disagree. A side without a binding sends zeros.
 
@@ -39,10 +39,10 @@ use crate::key::SecretKey;
 
 /// Time for the handshake and both proofs, which need two round trips, also on a slow line.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The version of the frames in 0.6, for ALPN.
-const PROTOCOL: &[u8] = b"pangolin-streams/1";
-/// The version in which a connection can continue in another transport, and that has the second proof.
-const RESUMING_PROTOCOL: &[u8] = b"pangolin-streams/2";
+/// The version of the frames, for ALPN.
+const PROTOCOL: &[u8] = b"pangolin-streams/2";
+/// The start of the message in each proof. It does not change with [`PROTOCOL`].
+const PROOF_LABEL: &[u8] = b"pangolin-streams/1";
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-pangolin-streams";
 /// Length of the exported value and of a proof, in bytes.
 const PROOF_LENGTH: usize = 32;
@@ -50,8 +50,6 @@ const PROOF_LENGTH: usize = 32;
 /// The inner TLS, after both sides have proved their keys.
 pub(super) struct Secured<S> {
     pub(super) tls: TlsStream<S>,
-    /// Whether both sides can resume connections.
-    pub(super) can_resume: bool,
     /// Whether both have proved that they share the outer session.
     pub(super) is_direct: bool,
 }
@@ -72,7 +70,7 @@ where
         let proofs = Proofs::new(tls.get_ref().1, own, node, site)?;
         proofs.send(&mut tls, Role::Connector, outer).await?;
         let is_direct = proofs.verify(&mut tls, Role::Node, outer).await?;
-        Ok::<_, StreamError>(Secured { tls: tls.into(), can_resume: proofs.is_second_version, is_direct })
+        Ok::<_, StreamError>(Secured { tls: tls.into(), is_direct })
     });
     timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| StreamError::TimedOut)?
 }
@@ -94,7 +92,7 @@ where
         let is_direct = proofs.verify(&mut tls, Role::Connector, outer).await?;
         let shared = if is_direct { outer } else { None };
         proofs.send(&mut tls, Role::Node, shared).await?;
-        Ok::<_, StreamError>(Secured { tls: tls.into(), can_resume: proofs.is_second_version, is_direct })
+        Ok::<_, StreamError>(Secured { tls: tls.into(), is_direct })
     });
     timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| StreamError::TimedOut)?
 }
@@ -111,7 +109,7 @@ async fn start_client<S: AsyncRead + AsyncWrite + Unpin>(io: S) -> Result<client
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier::unchecked()))
         .with_no_client_auth();
-    config.alpn_protocols = vec![RESUMING_PROTOCOL.to_vec(), PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![PROTOCOL.to_vec()];
     config.resumption = Resumption::disabled();
     let name = ServerName::try_from("node.invalid").map_err(io::Error::other)?;
     Ok(TlsConnector::from(Arc::new(config)).connect(name, io).await?)
@@ -132,7 +130,7 @@ fn server_config() -> Result<ServerConfig, rustls::Error> {
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-    config.alpn_protocols = vec![RESUMING_PROTOCOL.to_vec(), PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![PROTOCOL.to_vec()];
     config.send_tls13_tickets = 0;
     Ok(config)
 }
@@ -144,8 +142,6 @@ struct Proofs {
     /// Both public keys, sorted.
     keys: [[u8; 32]; 2],
     site: Ipv4Addr,
-    /// Whether both sides have [`RESUMING_PROTOCOL`].
-    is_second_version: bool,
 }
 
 impl Proofs {
@@ -164,8 +160,7 @@ impl Proofs {
         let mut keys = [own.public().0, other.0];
         keys.sort_unstable();
         let key = hmac::Key::new(hmac::HMAC_SHA256, shared.as_bytes());
-        let is_second_version = session.alpn_protocol() == Some(RESUMING_PROTOCOL);
-        Ok(Self { key, exported, keys, site, is_second_version })
+        Ok(Self { key, exported, keys, site })
     }
 
     fn message(&self, role: Role) -> Vec<u8> {
@@ -173,7 +168,7 @@ impl Proofs {
             Role::Node => b" node ",
             Role::Connector => b" connector ",
         };
-        [PROTOCOL, role, &self.exported[..], self.keys.as_flattened(), &self.site.octets()[..]].concat()
+        [PROOF_LABEL, role, &self.exported[..], self.keys.as_flattened(), &self.site.octets()[..]].concat()
     }
 
     fn outer_message(&self, role: Role, outer: ChannelBinding) -> Vec<u8> {
@@ -187,13 +182,9 @@ impl Proofs {
         outer: Option<ChannelBinding>,
     ) -> io::Result<()> {
         let mut proofs = hmac::sign(&self.key, &self.message(role)).as_ref().to_vec();
-        if self.is_second_version {
-            match outer {
-                Some(outer) => {
-                    proofs.extend(hmac::sign(&self.key, &self.outer_message(role, outer)).as_ref())
-                }
-                None => proofs.extend([0; PROOF_LENGTH]),
-            }
+        match outer {
+            Some(outer) => proofs.extend(hmac::sign(&self.key, &self.outer_message(role, outer)).as_ref()),
+            None => proofs.extend([0; PROOF_LENGTH]),
         }
         tls.write_all(&proofs).await?;
         tls.flush().await
@@ -209,9 +200,6 @@ impl Proofs {
         let mut proof = [0; PROOF_LENGTH];
         tls.read_exact(&mut proof).await?;
         hmac::verify(&self.key, &self.message(role), &proof).map_err(|_| StreamError::WrongKey)?;
-        if !self.is_second_version {
-            return Ok(false);
-        }
         tls.read_exact(&mut proof).await?;
         Ok(outer
             .is_some_and(|outer| hmac::verify(&self.key, &self.outer_message(role, outer), &proof).is_ok()))

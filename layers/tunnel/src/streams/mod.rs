@@ -50,7 +50,7 @@ use crate::stream::prefer_bbr;
 
 /// Number of stream connections of a tunnel. A lost packet delays only the streams of its own connection.
 pub const CONNECTIONS: usize = 4;
-/// The value of `clientType` with which a WebSocket for datagrams carries streams instead. Nodes before 0.6 refuse it.
+/// The value of `clientType` with which a WebSocket for datagrams carries streams instead.
 pub const CLIENT_TYPE: &str = "streams";
 
 /// Why a stream connection has ended.

@@ -1,7 +1,7 @@
 //! Continues a stream connection in a new transport, so that its streams survive a new address, or a NAT that forgets.
 //!
 //! After the handshake, the connector sends a [`Greeting`]. To resume, both sides then stop using the old transport, send how many
-//! bytes they have received, and repeat their own from the position of the other side. Version 0.6 can't do that.
+//! bytes they have received, and repeat their own from the position of the other side.
 
 use std::{io, time::Duration};
 

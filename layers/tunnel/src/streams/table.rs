@@ -130,8 +130,6 @@ pub(super) struct Effects {
 /// The state that the driver of a connection shares with the handles.
 pub(super) struct Table {
     pub(super) role: Role,
-    /// Whether the other side confirms bytes, and can continue in another transport.
-    pub(super) can_resume: bool,
     /// The bytes of all batches, and how many of them the other side has confirmed.
     pub(super) sent: u64,
     pub(super) confirmed: u64,
@@ -166,10 +164,9 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(role: Role, can_resume: bool) -> Self {
+    pub(super) fn new(role: Role) -> Self {
         Self {
             role,
-            can_resume,
             sent: 0,
             confirmed: 0,
             data_until: 0,
@@ -195,7 +192,7 @@ impl Table {
     pub(super) fn has_output(&self) -> bool {
         !self.control.is_empty()
             || (!self.senders.is_empty() && self.can_send_data())
-            || (self.can_resume && self.received - self.reported >= CONFIRM_AFTER)
+            || self.received - self.reported >= CONFIRM_AFTER
     }
 
     fn can_send_data(&self) -> bool {
@@ -219,7 +216,7 @@ impl Table {
 
     /// Asks the other side for any frame, unless one is expected already.
     pub(super) fn ping(&mut self) {
-        if self.can_resume && self.waiting_since.is_none() {
+        if self.waiting_since.is_none() {
             self.send(Kind::Keepalive, 0, ASKS_FOR_RESPONSE);
             self.waiting_since = Some(Instant::now());
         }
@@ -230,7 +227,7 @@ impl Table {
     /// Bytes that have waited for the line can be a request that the node has given up meanwhile, or whose node has ended. Its reset
     /// only follows them. But that arrives before the node confirms a frame that is sent now, and discards the held bytes.
     pub(super) fn hold(&mut self) {
-        if self.role == Role::Connector && self.can_resume && !self.streams.is_empty() {
+        if self.role == Role::Connector && !self.streams.is_empty() {
             self.send(Kind::Keepalive, 0, ASKS_FOR_RESPONSE);
             self.hold_until = Some(self.sent + self.control.len() as u64);
         }
@@ -436,9 +433,7 @@ impl Table {
                 entry.has_received_end = true;
                 woken.extend(entry.reader.take());
                 // The other side closes its connections only after the confirmation.
-                if self.can_resume {
-                    self.send(Kind::Keepalive, 0, 0);
-                }
+                self.send(Kind::Keepalive, 0, 0);
             }
             Kind::Reset if entry.is_orphan => self.remove(id),
             Kind::Reset => entry.fail(woken),
@@ -492,7 +487,7 @@ impl Table {
         let mut batch = Vec::new();
         // Resets come before the confirmation that ends a hold.
         batch.append(&mut self.control);
-        if self.can_resume && self.reported < self.received {
+        if self.reported < self.received {
             self.reported = self.received;
             put_header(
                 &mut batch,
@@ -542,10 +537,7 @@ impl Table {
                 put_header(batch, Kind::End, id, 0);
                 entry.sending = Sending::Ended;
                 entry.sent_until = self.sent + batch.len() as u64;
-                // Version 0.6 does not respond to an end.
-                if self.can_resume {
-                    self.data_until = entry.sent_until;
-                }
+                self.data_until = entry.sent_until;
                 if entry.is_orphan {
                     self.remove(id);
                 }

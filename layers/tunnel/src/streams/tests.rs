@@ -69,13 +69,9 @@ struct Ends {
 
 impl Pair {
     fn start() -> Self {
-        Self::with_version(true)
-    }
-
-    fn with_version(can_resume: bool) -> Self {
         let (line, near, far) = Line::open();
-        let node = Connection::new(Role::Node, can_resume, Arc::default());
-        let connector = Connection::new(Role::Connector, can_resume, Arc::default());
+        let node = Connection::new(Role::Node, Arc::default());
+        let connector = Connection::new(Role::Connector, Arc::default());
         let (sender, accepted) = mpsc::unbounded_channel();
         let (to_node, transports) = mpsc::channel(1);
         tokio::spawn(drive(near, node.clone(), transports, |_, _| {}));
@@ -215,7 +211,7 @@ async fn the_end_of_the_connection_resets_its_streams() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_without_responses_is_avoided_and_fails() {
     let (near, _far) = duplex(1000);
-    let node = Connection::new(Role::Node, true, Arc::default());
+    let node = Connection::new(Role::Node, Arc::default());
     let task = tokio::spawn(drive(BufReader::new(near), node.clone(), mpsc::channel(1).1, |_, _| {}));
     assert!(node.load(Requests).is_some());
     assert!(timeout(2 * SECOND, node.open(PORT, Requests)).await.is_err());
@@ -290,18 +286,6 @@ async fn the_connector_notices_a_broken_transport_while_its_streams_are_idle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_version_without_confirmations_carries_streams_until_its_transport_ends() {
-    let mut pair = Pair::with_version(false);
-    let Ends { mut near, mut far } = pair.open().await;
-    transfer(&mut far, &mut near, 3 * WINDOW_MAX).await;
-    sleep(600 * SECOND).await;
-    assert_eq!(far.undelivered().unwrap(), 0);
-    pair.line.task.abort();
-    let read = timeout(SECOND, near.read(&mut [0])).await.unwrap();
-    assert_eq!(read.unwrap_err().kind(), ErrorKind::ConnectionReset);
-}
-
-#[tokio::test(start_paused = true)]
 async fn sessions_share_a_connection_that_requests_avoid() {
     let [first, mut second] = [(); 2].map(|()| Pair::start());
     let session = first.node.open(PORT, Session).await.unwrap().unwrap();
@@ -345,10 +329,10 @@ async fn bytes_that_were_reset_during_an_outage_are_never_read() {
 async fn the_last_bytes_of_a_node_that_has_ended_during_an_outage_are_never_read() {
     let (near, mut from_node) = duplex(1000);
     let (far, mut from_connector) = duplex(1000);
-    let node = Connection::new(Role::Node, true, Arc::default());
+    let node = Connection::new(Role::Node, Arc::default());
     let node_task = tokio::spawn(drive(BufReader::new(near), node.clone(), mpsc::channel(1).1, |_, _| {}));
     let (sender, mut accepted) = mpsc::unbounded_channel();
-    let connector = Connection::new(Role::Connector, true, Arc::default());
+    let connector = Connection::new(Role::Connector, Arc::default());
     tokio::spawn(drive(BufReader::new(far), connector, mpsc::channel(1).1, move |_, stream: Stream| {
         stream.accept();
         let _ = sender.send(stream);

@@ -38,8 +38,6 @@ impl<T: AsyncBufRead + AsyncWrite + Send + Unpin> TransportIo for T {}
 /// An encrypted connection in which both sides have proved their keys.
 pub(crate) struct Transport {
     pub(crate) io: Box<dyn TransportIo>,
-    /// Whether both sides can resume connections.
-    pub(crate) can_resume: bool,
     /// Whether it has no inner TLS.
     pub(crate) is_direct: bool,
 }
@@ -65,13 +63,13 @@ impl Transport {
         handshake::accept(WebSocketBytes::new(socket), binding, own, connector, site).await.map(Self::new)
     }
 
-    fn new(Secured { tls, can_resume, is_direct }: Secured<WebSocketBytes>) -> Self {
+    fn new(Secured { tls, is_direct }: Secured<WebSocketBytes>) -> Self {
         let io: Box<dyn TransportIo> = match (tls, is_direct) {
             (TlsStream::Client(tls), true) => without_inner_layers(tls.into_inner().0),
             (TlsStream::Server(tls), true) => without_inner_layers(tls.into_inner().0),
             (tls, false) => Box::new(tls),
         };
-        Self { io, can_resume, is_direct }
+        Self { io, is_direct }
     }
 }
 
