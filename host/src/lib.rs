@@ -7,6 +7,7 @@ pub mod connections;
 pub mod descriptors;
 pub mod memory;
 mod name;
+mod optional_file;
 pub mod refusals;
 pub mod stalls;
 pub mod stream;
@@ -15,3 +16,4 @@ pub mod udp_flows;
 
 pub use atomic_file::{AtomicFile, Durability};
 pub use name::host_name;
+pub use optional_file::read_optional_file;

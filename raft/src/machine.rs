@@ -14,7 +14,7 @@ use openraft::{
 };
 use pangolin_core::{
     Body, ClusterState, Command, Outcome,
-    model::{cluster::agreement::is_checkpoint, deadline::Payload},
+    model::{Fault, Refusal, cluster::agreement::is_checkpoint, deadline::Payload},
     values::{codec, feature},
 };
 use pangolin_host::task;
@@ -144,6 +144,14 @@ impl Machine {
                 (None, Outcome::Done(None))
             }
         };
+        if let Outcome::Refused(Refusal::Batch(refusal)) = &outcome
+            && refusal.fault == Fault::Malformed
+        {
+            tracing::warn!(
+                index, object = %refusal.key,
+                "a change in the log is incomplete or can't be read, so it has no effect; check the settings of this object"
+            );
+        }
         self.last = Some(entry.log_id);
         if is_checkpoint(before, state.time()) {
             self.checkpoint.send_replace(Some(Arc::new(state.clone())));
@@ -179,7 +187,9 @@ fn is_long(command: &Command) -> bool {
 }
 
 fn decode_state(bytes: &[u8]) -> io::Result<ClusterState> {
-    ClusterState::decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
+    ClusterState::decode(bytes).map_err(|error| {
+        io::Error::new(io::ErrorKind::InvalidData, format!("can't read the snapshot: {error}"))
+    })
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {

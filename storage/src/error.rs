@@ -84,6 +84,18 @@ pub enum StorageError {
         /// Problem.
         found: String,
     },
+    /// A part of the history of this node is damaged, or has an unknown format.
+    #[error(
+        "can't read the history in {}: {found}. Stop this node, delete that path and start the node again; only this part \
+         of its history is lost",
+        path.display()
+    )]
+    History {
+        /// File or directory.
+        path: PathBuf,
+        /// Problem.
+        found: String,
+    },
     /// The journal can't be opened.
     #[error("can't open the journal at {}: {message}", dir.display())]
     Journal {

@@ -36,7 +36,11 @@ impl LearnedFile {
     /// Returns nothing if the file is missing or damaged. The cluster sends the addresses again.
     pub(crate) fn read(&self) -> Option<ClusterAddresses> {
         fs::metadata(&self.path).ok().filter(|file| file.len() <= FILE_MAX)?;
-        let stored: Stored = serde_json::from_slice(&fs::read(&self.path).ok()?).ok()?;
+        let stored: Stored = pangolin_host::read_optional_file(
+            &self.path,
+            "the connector starts with the configured servers",
+            |text| serde_json::from_str(text),
+        )?;
         (stored.settings == self.settings).then_some(stored.addresses)
     }
 

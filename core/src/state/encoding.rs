@@ -40,6 +40,7 @@ macro_rules! sections {
             }
             state.rebuild_index();
             state.update_specs(&ClusterState::default());
+            state.check_readable()?;
             Ok(state)
         }
     };

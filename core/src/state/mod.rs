@@ -268,7 +268,7 @@ impl ClusterState {
     /// Decodes a state.
     ///
     /// # Errors
-    /// The bytes are invalid, or have a feature level that this version does not support.
+    /// The bytes are invalid, contain settings that can't be read, or have a feature level that this version does not support.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         encoding::decode(bytes)
     }
@@ -390,6 +390,7 @@ impl ClusterState {
         self.end_withdrawn_oidc_sessions(before, command);
         // Rights and limits are checked after the consequences, so that these count too.
         tenancy::check(before, self, command)?;
+        self.refuse_unreadable(before)?;
         Ok(created)
     }
 

@@ -10,11 +10,14 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use super::ClusterState;
 use crate::{
     model::{
-        AccessSpec, CapacitySpec, ClusterSpec, Key, OfKind, OrgSpec, PortName, PortSpec, ResourceSpec,
-        SiteSpec, Spec, TargetSpec, record::Method, traffic::PortKind,
+        AccessSpec, BatchRefusal, CapacitySpec, ClusterSpec, Fault, InvalidSetting, Key, Kind, OfKind,
+        OrgSpec, PortName, PortSpec, Refusal, ResourceSpec, SiteSpec, Spec, TargetSpec,
+        deadline::{ChangedObject, Deadlines},
+        record::Method,
+        traffic::PortKind,
     },
     state::tenancy::{counting, sizes},
-    values::{NodeId, ResourceId, SiteId, Slug, TargetId, Timestamp},
+    values::{NodeId, ResourceId, SiteId, Slug, TargetId, Timestamp, codec::CodecError, feature},
 };
 
 /// The fields that the tables do not contain, as JSON with sorted keys and without defaults. An object that uses no such field
@@ -279,7 +282,12 @@ impl ClusterState {
             keys.insert(key.clone());
         }
         for key in keys.iter().cloned() {
-            let spec = self.read_spec(&key);
+            self.derived.unreadable.remove(&key);
+            let spec = self.read_spec(&key).unwrap_or_else(|error| {
+                self.derived.unreadable.insert(key.clone(), error);
+                // `apply` can't fail, and below feature level 8 it must continue as earlier versions do.
+                if key.kind().is_stored_by_name() { None } else { self.read_tables(&key) }
+            });
             if let (Key::Resource(id), Some(Spec::Resource(spec))) = (&key, &spec) {
                 self.copy_aliases(*id, spec);
             }
@@ -310,17 +318,133 @@ impl ClusterState {
         keys
     }
 
-    fn read_spec(&self, key: &Key) -> Option<Spec> {
-        if key.kind().is_stored_by_name() {
-            return Spec::from_json(key.kind(), &serde_json::from_str(self.named_fields.get(key)?).ok()?)
-                .ok();
+    fn read_spec(&self, key: &Key) -> Result<Option<Spec>, InvalidSetting> {
+        let kind = key.kind();
+        let named = self.named_fields.get(key);
+        if kind.is_stored_by_name() {
+            return named.map(|named| Spec::from_json(kind, &parse(named)?)).transpose();
         }
-        let spec = self.read_tables(key)?;
-        let Some(named) = self.named_fields.get(key) else { return Some(spec) };
+        let Some(spec) = self.read_tables(key) else { return Ok(None) };
+        let Some(named) = named else { return Ok(Some(spec)) };
         let mut json = spec.to_json();
-        if let Ok(part) = serde_json::from_str(named) {
-            key.kind().shape().add_named_part(&mut json, part);
+        kind.shape().add_named_part(&mut json, parse(named)?)?;
+        Spec::from_json(kind, &json).map(Some)
+    }
+
+    /// Refuses a command that has stored settings which can't be read again, because no node could load the next snapshot.
+    pub(super) fn refuse_unreadable(&self, before: &Self) -> Result<(), Refusal> {
+        match self.derived.unreadable.iter().find(|(key, _)| !before.derived.unreadable.contains_key(*key)) {
+            Some((key, error)) if self.feature_level >= feature::EIGHTH => {
+                Err(Refusal::Batch(BatchRefusal::new(key, &error.field, Fault::Malformed)))
+            }
+            _ => Ok(()),
         }
-        Some(Spec::from_json(key.kind(), &json).unwrap_or(spec))
+    }
+
+    /// Checks all settings that a decoded state contains as JSON. Without a field, such as a rule, more people might have access.
+    pub(super) fn check_readable(&self) -> Result<(), CodecError> {
+        let unreadable = |object: String, error: InvalidSetting| {
+            let field =
+                if error.field.is_empty() { String::new() } else { format!(", field {}", error.field) };
+            CodecError::Settings { place: object + &field, cause: error.reason }
+        };
+        if let Some((key, error)) = self.derived.unreadable.get_min() {
+            return Err(unreadable(key.to_string(), error.clone()));
+        }
+        let read = |kind, json: &str| Spec::from_json(kind, &parse(json)?);
+        let Deadlines { pending, ended, .. } = &self.history.deadlines;
+        for deadline in pending.values().chain(ended.values().map(|ended| &ended.deadline)) {
+            for ChangedObject { key, before, after, .. } in &deadline.objects {
+                for json in before.iter().chain(after) {
+                    read(key.kind(), json).map_err(|error| {
+                        unreadable(format!("{key} in temporary change {}", deadline.id), error)
+                    })?;
+                }
+            }
+        }
+        for (host, restriction) in self.publishing.restrictions.values().flatten() {
+            if !restriction.settings.is_empty() {
+                read(Kind::Resource, &restriction.settings)
+                    .map_err(|error| unreadable(format!("the restrictions of {host}"), error))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn parse(json: &str) -> Result<serde_json::Value, InvalidSetting> {
+    serde_json::from_str(json).map_err(|error| InvalidSetting::new("", error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        model::{Actor, Body},
+        samples,
+    };
+
+    fn cluster() -> ClusterState {
+        let created = Body::ClusterCreated(Box::new(samples::cluster_created("demo.test")));
+        ClusterState::default().after(created, Actor::Node(NodeId(1))).expect("created")
+    }
+
+    fn with_fields(key: Key, json: &str) -> ClusterState {
+        let mut state = cluster();
+        state.named_fields.insert(key, json.to_owned());
+        state
+    }
+
+    fn reload(state: &ClusterState) -> Result<ClusterState, CodecError> {
+        ClusterState::decode(&state.encode().expect("encoded"))
+    }
+
+    #[test]
+    fn a_state_with_unreadable_settings_is_refused_with_the_object_and_the_field() {
+        let readable = reload(&with_fields(Key::Cluster, r#"{"requestsOnDisk":true}"#)).expect("decoded");
+        assert!(readable.cluster_spec().expect("settings").requests_on_disk);
+        for (key, json, expected) in [
+            (Key::Cluster, r#"{"requestsOnDisk":"yes"}"#, "cluster, field requestsOnDisk: invalid type"),
+            (Key::Cluster, r#"{"later":1}"#, "cluster, field later: unknown field"),
+            (Key::Cluster, r#"{"requestsOn"#, "cluster: EOF"),
+            (Key::BlockList("spam".parse().expect("a name")), "7", " spam: invalid type"),
+        ] {
+            let error = reload(&with_fields(key, json)).expect_err(json).to_string();
+            assert!(error.contains(expected) && error.contains("start the version"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_deadline_with_unreadable_settings_is_refused() {
+        let object = serde_json::json!({ "key": Key::Cluster, "name": "", "before": "7", "repeated": [] });
+        let deadline = crate::model::deadline::Deadline {
+            id: crate::values::DeadlineId(3),
+            until: Timestamp(2),
+            since: Timestamp(1),
+            revision: crate::values::Revision::default(),
+            author: Actor::Node(NodeId(1)),
+            org: None,
+            is_by_org: false,
+            objects: vec![serde_json::from_value(object).expect("an object")],
+            departures: BTreeSet::new(),
+            last_object_id: 0,
+        };
+        let mut state = cluster();
+        state.history.deadlines.pending.insert(deadline.id, deadline);
+        let error = reload(&state).expect_err("unreadable").to_string();
+        assert!(error.contains("cluster in temporary change 3"), "{error}");
+    }
+
+    #[test]
+    fn from_level_8_no_command_stores_unreadable_settings() {
+        let before = cluster();
+        let mut after = with_fields(Key::Cluster, r#"{"requestsOnDisk":"yes"}"#);
+        after.update_specs(&before);
+        after.feature_level = feature::SEVENTH;
+        assert_eq!(after.refuse_unreadable(&before), Ok(()));
+        assert_eq!(after.cluster_spec(), before.cluster_spec());
+        after.feature_level = feature::EIGHTH;
+        let refusal = BatchRefusal::new(&Key::Cluster, "requestsOnDisk", Fault::Malformed);
+        assert_eq!(after.refuse_unreadable(&before), Err(Refusal::Batch(refusal)));
     }
 }

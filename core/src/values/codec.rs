@@ -58,6 +58,17 @@ pub enum CodecError {
     /// The data has a feature level that this version does not support.
     #[error(transparent)]
     Level(#[from] feature::TooNew),
+    /// A state contains settings that can't be read.
+    #[error(
+        "can't read the stored settings of {place}: {cause}; start the version that wrote them, and change or delete \
+         this object"
+    )]
+    Settings {
+        /// The object, and the field if it is known.
+        place: String,
+        /// The error of the parser.
+        cause: String,
+    },
     /// The data does not match the type.
     #[error("cannot decode: {0}")]
     Decode(#[from] bincode::error::DecodeError),

@@ -18,7 +18,7 @@ use pangolin_core::{
     model::DnsProviderSpec,
 };
 use pangolin_dns_providers::{remove_trial_records, try_provider};
-use pangolin_host::{AtomicFile, Durability, task};
+use pangolin_host::{AtomicFile, Durability, read_optional_file, task};
 use serde_json::json;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -71,8 +71,11 @@ impl OpenTrials {
         let folder = self.folder.clone();
         let read = move || {
             let files = fs::read_dir(folder).into_iter().flatten().flatten();
+            let effect = "records of an interrupted trial might remain at the DNS provider of this zone";
             files
-                .filter_map(|file| serde_json::from_slice(&fs::read(file.path()).ok()?).ok())
+                .filter_map(|file| {
+                    read_optional_file(&file.path(), effect, |text| serde_json::from_str(text))
+                })
                 .collect::<Vec<_>>()
         };
         task::spawn_blocking(read).await.unwrap_or_default()

@@ -98,6 +98,7 @@ impl Inner {
 
     /// Returns when this node last sent a whole backup to another host.
     pub(super) fn last_download(&self) -> Option<Moment> {
-        String::from_utf8(self.place.read(DOWNLOAD_FILE).ok()?).ok()?.parse().ok()
+        let path = self.place.path().join(DOWNLOAD_FILE);
+        pangolin_host::read_optional_file(&path, "the last download of a backup is unknown", str::parse)
     }
 }

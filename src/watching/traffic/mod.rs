@@ -295,16 +295,16 @@ impl Traffic {
         match query {
             TrafficQuery::Requests { filter, from, limit } => {
                 let search = move |this: &Self| {
-                    let found = this.0.requests(&filter, from, limit.min(PAGE_MAX + 1), deadline);
-                    TrafficReply::Requests(FoundRequests { dropped: this.dropped(), ..found })
+                    let found = this.0.requests(&filter, from, limit.min(PAGE_MAX + 1), deadline)?;
+                    Ok(TrafficReply::Requests(FoundRequests { dropped: this.dropped(), ..found }))
                 };
                 self.search(search).await
             }
             TrafficQuery::Usage(filter) => {
-                self.search(move |this| TrafficReply::Usage(this.0.usage(&filter))).await
+                self.search(move |this| this.0.usage(&filter).map(TrafficReply::Usage)).await
             }
             TrafficQuery::Visits(filter) => {
-                self.search(move |this| TrafficReply::Visits(this.0.visits(&filter, deadline))).await
+                self.search(move |this| this.0.visits(&filter, deadline).map(TrafficReply::Visits)).await
             }
             TrafficQuery::Preview(changes, since) => {
                 self.search(move |this| this.0.preview(&changes, since, deadline)).await
@@ -313,7 +313,7 @@ impl Traffic {
                 self.search(move |this| this.0.org_preview(&preview, since, deadline)).await
             }
             TrafficQuery::Tunnel(site) => {
-                self.search(move |this| TrafficReply::Tunnel(this.tunnel(site))).await
+                self.search(move |this| Ok(TrafficReply::Tunnel(this.tunnel(site)))).await
             }
             TrafficQuery::Load => {
                 Ok(TrafficReply::Load(load::measure(&self.0.ctx, self.0.started, &self.0.load.lock())))
@@ -332,7 +332,7 @@ impl Traffic {
             }
             TrafficQuery::Bans(filter) => {
                 let edge = self.0.edge.get().context("it is starting")?.clone();
-                self.search(move |_| bans::list(edge.bans(), &filter)).await
+                self.search(move |_| Ok(bans::list(edge.bans(), &filter))).await
             }
             TrafficQuery::Ban(check) => {
                 Ok(bans::find(self.0.edge.get().context("it is starting")?.bans(), &check))
@@ -345,7 +345,7 @@ impl Traffic {
     /// Runs a search on a blocking thread.
     async fn search(
         &self,
-        search: impl FnOnce(&Self) -> TrafficReply + Send + 'static,
+        search: impl FnOnce(&Self) -> Result<TrafficReply, pangolin_storage::StorageError> + Send + 'static,
     ) -> anyhow::Result<TrafficReply> {
         let this = self.clone();
         let permit = Arc::clone(&self.0.searches).acquire_owned().await;
@@ -353,7 +353,7 @@ impl Traffic {
             let _permit = permit;
             search(&this)
         });
-        Ok(reply.await?)
+        Ok(reply.await??)
     }
 
     fn tunnel(&self, site: SiteId) -> FoundTunnel {

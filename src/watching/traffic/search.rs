@@ -16,7 +16,10 @@ use pangolin_core::{
     },
     model::request_log::{LoggedRequest, RequestFilter, Step, UsageFilter, Visit, Visitor, Visits},
 };
-use pangolin_storage::history::{Search, Table};
+use pangolin_storage::{
+    StorageError,
+    history::{Search, Table},
+};
 
 use super::{Shared, disk::StoredUsage};
 
@@ -43,7 +46,7 @@ impl Shared {
         from: Option<u64>,
         limit: usize,
         deadline: Instant,
-    ) -> FoundRequests {
+    ) -> Result<FoundRequests, StorageError> {
         let mut found = self.log.blocking_lock().search(filter, from, limit);
         let needed = if filter.id.is_some() { limit.min(1) } else { limit };
         let mut add = |block: Vec<LoggedRequest>| {
@@ -60,17 +63,17 @@ impl Shared {
             found.stopped_at = self
                 .disk
                 .requests
-                .search(Search { resources: filter.resources.as_ref(), since, until, deadline }, &mut add);
+                .search(Search { resources: filter.resources.as_ref(), since, until, deadline }, &mut add)?;
         }
-        FoundRequests {
+        Ok(FoundRequests {
             complete_since: self.complete_since(self.disk.requests.oldest()),
             postgres_error: self.postgres_error.lock().clone(),
             disk_error: self.disk.error(),
             ..found
-        }
+        })
     }
 
-    pub(super) fn usage(&self, filter: &UsageFilter) -> FoundUsage {
+    pub(super) fn usage(&self, filter: &UsageFilter) -> Result<FoundUsage, StorageError> {
         let (table, usage) = if filter.step == Step::Minute {
             (Table::Minutes, &self.minutes)
         } else {
@@ -80,24 +83,24 @@ impl Shared {
         let (stored, stored_runs, stored_since) = Default::default();
         let mut found =
             FoundUsage { sums, started: self.started, kept_from, stored, stored_runs, stored_since };
-        let Some(periods) = self.disk.periods.get() else { return found };
+        let Some(periods) = self.disk.periods.get() else { return Ok(found) };
         let times = periods.times(table);
         let in_memory = self.started.max(kept_from);
         found.stored_since = times.first().copied();
         for at in times.into_iter().filter(|at| (filter.from..in_memory).contains(at)) {
-            let Some((run, start, sums)) = periods.get::<StoredUsage>(table, at) else { continue };
+            let Some((run, start, sums)) = periods.get::<StoredUsage>(table, at)? else { continue };
             found.stored_runs.entry(run).or_insert(start);
             sums.iter()
                 .for_each(|(key, counts)| found.stored.add(filter, (self.ctx.node, start, *key), counts));
         }
-        found
+        Ok(found)
     }
 
     pub(super) fn visits(
         &self,
         VisitFilter { resources, user, time }: &VisitFilter,
         deadline: Instant,
-    ) -> FoundVisits {
+    ) -> Result<FoundVisits, StorageError> {
         let matches = |part: &Visit| {
             let is_user = |text: &String| matches!(&part.visitor, Visitor::User(name) if name.to_lowercase().contains(text));
             time.contains(&part.until)
@@ -122,12 +125,12 @@ impl Shared {
             }
             block.into_iter().filter(matches).for_each(|part| visits.add(part));
             time.start
-        });
+        })?;
         let mut visits = visits.newest_first();
         let stopped_at =
             stopped_at.max(visits.get(VISITS_MAX).map(|next| next.until + Duration::from_millis(1)));
         visits.truncate(VISITS_MAX);
-        FoundVisits { visits, complete_since: self.complete_since(self.disk.visits.oldest()), stopped_at }
+        Ok(FoundVisits { visits, complete_since: self.complete_since(self.disk.visits.oldest()), stopped_at })
     }
 
     pub(super) fn preview(
@@ -135,14 +138,14 @@ impl Shared {
         changes: &[AccessChange],
         since: Timestamp,
         deadline: Instant,
-    ) -> TrafficReply {
+    ) -> Result<TrafficReply, StorageError> {
         let state = self.ctx.cluster.state();
         let replays: BTreeMap<_, _> = changes
             .iter()
             .filter_map(|change| Some((change.resource, Replay::new(&state, change)?)))
             .collect();
-        let Replayed { tallies, start } = self.replay(replays, since, deadline);
-        TrafficReply::Preview(tallies, start)
+        let Replayed { tallies, start } = self.replay(replays, since, deadline)?;
+        Ok(TrafficReply::Preview(tallies, start))
     }
 
     pub(super) fn org_preview(
@@ -150,11 +153,11 @@ impl Shared {
         preview: &OrgPreview,
         since: Timestamp,
         deadline: Instant,
-    ) -> TrafficReply {
+    ) -> Result<TrafficReply, StorageError> {
         let state = self.ctx.cluster.state();
         let changes = preview.changes(&state);
-        let Replayed { tallies, start } = self.replay(preview.replays(&state, &changes), since, deadline);
-        TrafficReply::Preview(preview.results(tallies), start)
+        let Replayed { tallies, start } = self.replay(preview.replays(&state, &changes), since, deadline)?;
+        Ok(TrafficReply::Preview(preview.results(tallies), start))
     }
 
     /// Passes each logged request to the replay of its resource, the newest first.
@@ -163,7 +166,7 @@ impl Shared {
         mut replays: BTreeMap<ResourceId, Replay<'_>>,
         since: Timestamp,
         deadline: Instant,
-    ) -> Replayed {
+    ) -> Result<Replayed, StorageError> {
         let resources: BTreeSet<_> = replays.keys().copied().collect();
         // Rules can be slow, so the deadline applies to each request.
         let mut skipped = None;
@@ -196,9 +199,9 @@ impl Shared {
                 block.iter().rev().filter(|entry| entry.at < until).for_each(&mut add);
                 since
             },
-        );
+        )?;
         let start =
             stopped_at.max(skipped).unwrap_or_else(|| self.complete_since(self.disk.requests.oldest()));
-        Replayed { tallies: replays.into_iter().map(|(id, replay)| (id, replay.tally)).collect(), start }
+        Ok(Replayed { tallies: replays.into_iter().map(|(id, replay)| (id, replay.tally)).collect(), start })
     }
 }

@@ -17,7 +17,7 @@ use pangolin_core::{
     Timestamp,
     model::downtime::{Downtime, in_common},
 };
-use pangolin_host::{AtomicFile, Durability, task};
+use pangolin_host::{AtomicFile, Durability, read_optional_file, task};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -157,8 +157,11 @@ fn add(downtimes: &mut Vec<Downtime>, new: Downtime) {
 
 /// Returns the content of the file, and when the node last ran.
 fn read(path: &Path) -> Option<(Stored, Timestamp)> {
+    let stored = read_optional_file(path, "earlier downtimes of this node are unknown", |text| {
+        serde_json::from_str(text)
+    })?;
     let modified = fs::metadata(path).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-    Some((serde_json::from_slice(&fs::read(path).ok()?).ok()?, Timestamp(0) + modified))
+    Some((stored, Timestamp(0) + modified))
 }
 
 /// Notes the time, and replaces the content if it has changed.

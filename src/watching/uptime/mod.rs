@@ -155,7 +155,13 @@ impl Uptime {
 
     /// Adds the recordings on the disk.
     pub(super) fn load(&self, periods: &Periods) {
-        let stored = periods.times(Table::Uptime).into_iter().filter_map(|at| periods.get(Table::Uptime, at));
+        let read = |at| {
+            periods.get(Table::Uptime, at).unwrap_or_else(|error| {
+                tracing::warn!(%error, "outages of applications are missing, unless another node has them");
+                None
+            })
+        };
+        let stored = periods.times(Table::Uptime).into_iter().filter_map(read);
         self.add(stored.collect::<Vec<_>>(), true);
     }
 

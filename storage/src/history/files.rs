@@ -23,7 +23,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{pack, unpack};
 use crate::{DiskSpace, StorageError, state_dir::create};
 
-/// The ending of the files. Another format needs another one.
+/// The ending of the files. Another format needs another one, so that this version ignores its files after a rollback.
 const ENDING: &str = ".v1";
 /// Size after which the next file begins: about 25,000 requests.
 const FILE_BYTES: u64 = 1 << 20;
@@ -116,16 +116,28 @@ pub struct HourFiles<T> {
     entries: PhantomData<fn(T)>,
 }
 
-/// Returns the contents of the blocks before the first incomplete or damaged one.
-pub(super) fn blocks(mut bytes: &[u8]) -> Vec<&[u8]> {
-    let next = || {
-        let (length, rest) = bytes.split_first_chunk()?;
-        let (checksum, rest) = rest.split_first_chunk()?;
-        let (block, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+/// Returns the contents of the blocks. Files are not synced, so a crash can leave an incomplete last block, or zeros instead of the
+/// last bytes. Such an end is omitted. Any other block with a wrong checksum is an error.
+pub(super) fn blocks(file: &[u8]) -> io::Result<Vec<&[u8]>> {
+    let mut found = Vec::new();
+    let mut bytes = file;
+    while let Some((length, rest)) = bytes.split_first_chunk()
+        && let Some((checksum, rest)) = rest.split_first_chunk()
+        && let Some((block, rest)) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+    {
+        if block.is_empty() || crc32fast::hash(block) != u32::from_le_bytes(*checksum) {
+            if block.last().into_iter().chain(rest).all(|byte| *byte == 0) {
+                break;
+            }
+            return Err(io::Error::other(format!(
+                "the block at byte {} is damaged",
+                file.len() - bytes.len()
+            )));
+        }
+        found.push(block);
         bytes = rest;
-        (!block.is_empty() && crc32fast::hash(block) == u32::from_le_bytes(*checksum)).then_some(block)
-    };
-    std::iter::from_fn(next).collect()
+    }
+    Ok(found)
 }
 
 impl<T: Logged> HourFiles<T> {
@@ -225,7 +237,14 @@ impl<T: Logged> HourFiles<T> {
 
     /// Passes blocks to `read`, the newest first. It returns the time before which it needs no more entries.
     /// If the search ends at its deadline, this returns the time since which all entries were read.
-    pub fn search(&self, search: Search<'_>, read: &mut dyn FnMut(Vec<T>) -> Timestamp) -> Option<Timestamp> {
+    ///
+    /// # Errors
+    /// A file that the search needs can't be read.
+    pub fn search(
+        &self,
+        search: Search<'_>,
+        read: &mut dyn FnMut(Vec<T>) -> Timestamp,
+    ) -> Result<Option<Timestamp>, StorageError> {
         let Search { resources, mut since, until, deadline } = search;
         let mut wanted = ResourceBits::EMPTY;
         resources.into_iter().flatten().for_each(|id| wanted.add(*id));
@@ -239,12 +258,20 @@ impl<T: Logged> HourFiles<T> {
                 break;
             }
             if reached < until && Instant::now() >= deadline {
-                return Some(reached);
+                return Ok(Some(reached));
             }
-            // A file can be deleted during the search.
-            if is_wanted && let Ok(bytes) = fs::read(self.path(start)) {
+            if is_wanted {
+                let path = self.path(start);
+                let bytes = match fs::read(&path) {
+                    // A file can be deleted during the search.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+                    bytes => bytes.map_err(|error| StorageError::io("read", &path, &error))?,
+                };
+                let unreadable =
+                    |error: io::Error| StorageError::History { path: path.clone(), found: error.to_string() };
                 let mut found = ResourceBits::EMPTY;
-                for entries in blocks(&bytes).into_iter().rev().filter_map(unpack::<Vec<T>>) {
+                for block in blocks(&bytes).map_err(unreadable)?.into_iter().rev() {
+                    let entries: Vec<T> = unpack(block).map_err(unreadable)?;
                     entries.iter().for_each(|entry| found.add(entry.resource()));
                     since = since.max(read(entries));
                 }
@@ -252,6 +279,6 @@ impl<T: Logged> HourFiles<T> {
             }
             reached = start + DISORDER;
         }
-        None
+        Ok(None)
     }
 }

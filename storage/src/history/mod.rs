@@ -16,7 +16,7 @@ use pangolin_core::values::codec;
 pub use periods::{Periods, Table};
 pub use retention::RetentionClock;
 use serde::{Serialize, de::DeserializeOwned};
-use zstd::zstd_safe::{DCtx, ResetDirective};
+use zstd::zstd_safe::{DCtx, ResetDirective, get_error_name};
 
 /// Most bytes of a value before compression.
 const VALUE_MAX: usize = 16 << 20;
@@ -32,13 +32,13 @@ fn pack<T: Serialize + ?Sized>(value: &T) -> io::Result<Vec<u8>> {
     zstd::bulk::compress(&codec::encode(value).map_err(io::Error::other)?, LEVEL)
 }
 
-fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     let mut plain = Vec::new();
     CONTEXT.with_borrow_mut(|context| {
-        context.reset(ResetDirective::SessionOnly).ok()?;
-        zstd::Decoder::with_context(bytes, context).take(VALUE_MAX as u64).read_to_end(&mut plain).ok()
+        context.reset(ResetDirective::SessionOnly).map_err(|code| io::Error::other(get_error_name(code)))?;
+        zstd::Decoder::with_context(bytes, context).take(VALUE_MAX as u64).read_to_end(&mut plain)
     })?;
-    codec::decode(&plain, VALUE_MAX).ok()
+    codec::decode(&plain, VALUE_MAX).map_err(io::Error::other)
 }
 
 /// See [`crate::fuzz`].
@@ -46,7 +46,8 @@ fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 pub(crate) fn fuzz(bytes: &[u8]) {
     type Block = Vec<pangolin_core::model::request_log::LoggedRequest>;
     let packed = zstd::bulk::compress(bytes, LEVEL).unwrap_or_default();
-    files::blocks(bytes).into_iter().chain([bytes, &packed]).for_each(|block| drop(unpack::<Block>(block)));
+    let blocks = files::blocks(bytes).unwrap_or_default();
+    blocks.into_iter().chain([bytes, &packed]).for_each(|block| drop(unpack::<Block>(block)));
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ const PART_BYTES: usize = 2048;
 /// The number of a record consists of the key and this number of bits for the part.
 const PART_BITS: u32 = 16;
 
-/// A kind of value. The numbers are stored.
+/// A kind of value. The numbers are stored. Another format needs another number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Table {
     /// Usage by minute.
@@ -121,14 +121,20 @@ impl Periods {
         self.sizes.lock().range(all.clone()).map(|(key, _)| Timestamp(key - all.start)).collect()
     }
 
-    /// Returns the value for a time, unless it is missing or can't be read.
-    #[must_use]
-    pub fn get<T: DeserializeOwned>(&self, table: Table, at: Timestamp) -> Option<T> {
+    /// Returns the value for a time, if there is one.
+    ///
+    /// # Errors
+    /// The value can't be read.
+    pub fn get<T: DeserializeOwned>(&self, table: Table, at: Timestamp) -> Result<Option<T>, StorageError> {
         let key = table.keys(at).start;
         let sizes = self.sizes.lock();
-        let parts =
-            self.records.range(Some((key << PART_BITS) - 1), sizes.get(&key)?.div_ceil(PART_BYTES)).ok()?;
+        let Some(size) = sizes.get(&key) else { return Ok(None) };
+        let parts = self.records.range(Some((key << PART_BITS) - 1), size.div_ceil(PART_BYTES))?;
         drop(sizes);
-        unpack(&parts.into_iter().flat_map(|part| part.body).collect::<Vec<u8>>())
+        let value = unpack(&parts.into_iter().flat_map(|part| part.body).collect::<Vec<u8>>());
+        value.map(Some).map_err(|error| StorageError::History {
+            path: self.dir.clone(),
+            found: format!("the record of {at} is invalid ({error})"),
+        })
     }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use pangolin_core::Timestamp;
-use pangolin_host::{AtomicFile, Durability, clock};
+use pangolin_host::{AtomicFile, Durability, clock, read_optional_file};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, info};
@@ -56,7 +56,9 @@ impl RetentionClock {
     /// Continues with the time in the file. Without one, it accepts the current date.
     #[must_use]
     pub fn open(path: PathBuf) -> Self {
-        let stored = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let stored = read_optional_file(&path, "old history expires by the current date", |text| {
+            serde_json::from_str(text)
+        });
         let accepted = stored.unwrap_or_else(|| Accepted { time: clock::now(), doubted_for: Duration::ZERO });
         Self { path, running: Mutex::new(Running { accepted, advanced: Instant::now(), saved: None }) }
     }

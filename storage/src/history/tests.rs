@@ -54,7 +54,7 @@ fn read(files: &HourFiles<LoggedRequest>, search: Search<'_>) -> (Vec<u64>, Opti
         Timestamp(0)
     });
     times.sort_unstable();
-    (times, stop)
+    (times, stop.expect("readable"))
 }
 
 #[test]
@@ -88,6 +88,44 @@ fn a_truncated_file_loses_only_its_end() {
         let kept = (0..).zip(ends).filter(|(_, end)| *end <= length as u64).map(|(at, _)| at);
         assert_eq!(read(&HourFiles::open(dir.path().into()), all()).0, kept.chain([9]).collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn damage_is_an_error_but_not_a_torn_end_or_a_file_of_a_later_version() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let files = HourFiles::open(dir.path().into());
+    let path = dir.path().join(format!("{START}.v1"));
+    files.append(vec![request(0)], u64::MAX).expect("written");
+    let first = fs::read(&path).expect("a file").len();
+    files.append(vec![request(1)], u64::MAX).expect("written");
+    let whole = fs::read(&path).expect("a file");
+    fs::write(dir.path().join(format!("{}.v2", START + 1)), "another format").expect("written");
+    let files = HourFiles::open(dir.path().into());
+    for zeros in first..whole.len() - 8 {
+        fs::write(&path, [&whole[..zeros], &[0; 4096]].concat()).expect("written");
+        assert_eq!(read(&files, all()).0, [0], "zeros from byte {zeros}");
+    }
+    let mut damaged = whole.clone();
+    damaged[first - 1] ^= 1;
+    let other = pack("no requests").expect("packed");
+    let length = u32::try_from(other.len()).expect("short");
+    let other = [&length.to_le_bytes()[..], &crc32fast::hash(&other).to_le_bytes(), &other].concat();
+    for (bytes, expected) in [(damaged, "the block at byte 0 is damaged"), (other, "cannot decode")] {
+        fs::write(&path, bytes).expect("written");
+        let error = files.search(all(), &mut |_| Timestamp(0)).expect_err(expected).to_string();
+        assert!(error.contains(&format!("{}: {expected}", path.display())), "{error}");
+    }
+    fs::remove_file(&path).expect("deleted");
+    assert!(read(&files, all()).0.is_empty());
+}
+
+#[test]
+fn an_unreadable_period_is_an_error() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let periods = Periods::open(dir.path().into()).expect("opened");
+    periods.put(Table::Hours, Timestamp(START), &7_u8).expect("written");
+    let error = periods.get::<String>(Table::Hours, Timestamp(START)).expect_err("another type");
+    assert!(matches!(error, StorageError::History { path, .. } if path == dir.path()));
 }
 
 #[test]
@@ -132,8 +170,11 @@ fn periods_keep_their_age_and_size_across_restarts() {
     let periods = Periods::open(dir.path().into()).expect("opened");
     let times = periods.times(Table::Uptime);
     assert!((200..=256).contains(&times.len()) && times.last() == Some(&Timestamp(START + 799 * HOUR)));
-    assert_eq!(periods.get(Table::Uptime, times[0]), Some(value));
-    assert_eq!([Table::Minutes, Table::Hours].map(|table| periods.get::<u8>(table, start)), [None, Some(2)]);
+    assert_eq!(periods.get(Table::Uptime, times[0]).expect("readable"), Some(value));
+    assert_eq!(
+        [Table::Minutes, Table::Hours].map(|table| periods.get::<u8>(table, start).expect("readable")),
+        [None, Some(2)]
+    );
 }
 
 #[test]
@@ -146,7 +187,7 @@ fn replaced_values_free_their_space() {
         for value in values.iter().cycle().take(100) {
             periods.put(Table::Hours, at, value).and_then(|()| periods.flush(at)).expect("written");
         }
-        assert_eq!(periods.get::<String>(Table::Hours, at).as_ref(), Some(&values[1]));
+        assert_eq!(periods.get::<String>(Table::Hours, at).expect("readable").as_ref(), Some(&values[1]));
     }
     assert!(size(dir.path()) < 12 << 20, "{}", size(dir.path()));
 }

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use pangolin_core::Timestamp;
-use pangolin_host::clock::next_beat;
+use pangolin_host::{clock::next_beat, read_optional_file};
 use pangolin_raft::EffectiveCluster;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +36,10 @@ impl Contact {
     /// Continues with the time in the file, if there is one.
     #[must_use]
     pub(super) fn open(cluster: EffectiveCluster, file: PathBuf) -> Self {
-        let stored = std::fs::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok());
+        let stored =
+            read_optional_file(&file, "the time without contact to the leader counts from now", |text| {
+                text.trim().parse()
+            });
         let before = stored.map_or(Duration::ZERO, |stored| clock::now().since(Timestamp(stored)));
         let lost = Mutex::new(Lost { before, at: Some(clock::steady()) });
         Self { cluster, file, lost }

@@ -213,13 +213,15 @@ impl Shape {
         Some(Value::Object(fields.iter().filter_map(part).collect()))
     }
 
-    /// Adds a [named part](Self::named_part) to the other fields of an object.
-    pub(crate) fn add_named_part(&self, value: &mut Value, part: Value) {
+    /// Adds a [named part](Self::named_part) to the other fields of an object. An unknown field is an error.
+    pub(crate) fn add_named_part(&self, value: &mut Value, part: Value) -> Result<(), InvalidSetting> {
         match (self.level, value, part) {
             (None, Value::Object(fields), Value::Object(part)) => {
                 for (name, part) in part {
-                    if let Some((shape, field)) = self.field(&name).zip(fields.get_mut(&name)) {
-                        shape.add_named_part(field, part);
+                    let shape =
+                        self.field(&name).ok_or_else(|| InvalidSetting::new(&name, "unknown field"))?;
+                    if let Some(field) = fields.get_mut(&name) {
+                        shape.add_named_part(field, part).map_err(|error| error.within(&name))?;
                     }
                 }
             }
@@ -227,6 +229,7 @@ impl Shape {
             (None, _, Value::Object(_)) => {}
             (_, value, part) => *value = part,
         }
+        Ok(())
     }
 
     /// Applies the changes of a client, similar to RFC 7396: objects are merged, and other values are replaced. Null removes

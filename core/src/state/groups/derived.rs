@@ -3,7 +3,7 @@
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
-    model::{Key, Spec},
+    model::{InvalidSetting, Key, Spec},
     state::{
         index::Index,
         specs::UnusualResources,
@@ -17,6 +17,8 @@ use crate::{
 pub(crate) struct Derived {
     /// The settings of each object, from the tables and from the fields that are stored by name.
     pub(crate) specs: OrdMap<Key, Spec>,
+    /// The objects whose fields that are stored by name can't be read. A decoded state has none.
+    pub(crate) unreadable: OrdMap<Key, InvalidSetting>,
     /// Follows from `specs`, as do the next four.
     pub(crate) unusual: UnusualResources,
     pub(crate) oidc_client_ids: OrdSet<(String, ResourceId)>,

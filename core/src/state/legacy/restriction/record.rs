@@ -18,7 +18,7 @@ pub(crate) struct Restriction {
     /// Whether an operator has disabled the name.
     pub(crate) is_disabled: bool,
     /// The [limit](Self::limit), as JSON without defaults. Empty if it restricts nothing.
-    settings: String,
+    pub(crate) settings: String,
     /// The methods of the limit that an operator has set, by their fields. The site has set the others.
     pub(crate) own_methods: BTreeSet<String>,
     /// The methods that the resource had when an operator handed it to its site.
