@@ -1,11 +1,9 @@
 //! Reads text files in the encodings that users save.
 
-use std::borrow::Cow;
-
 /// Reasons why a file is not a text file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
-    /// A byte sequence is not valid UTF-8.
+    /// A line has invalid bytes, or a zero byte.
     #[error("line {line} is not UTF-8 text: save the file as UTF-8")]
     Encoding {
         /// Line number, from 1.
@@ -19,46 +17,27 @@ pub enum TextError {
 /// # Errors
 /// The file has another encoding.
 pub fn decode_text(bytes: &[u8]) -> Result<String, TextError> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => from_utf16(rest, u16::from_be_bytes)?,
-        _ => {
-            let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            let text = std::str::from_utf8(bytes)
-                .map_err(|error| TextError::Encoding { line: line_at(&bytes[..error.valid_up_to()]) })?;
-            // English text in UTF-16 without a byte-order mark is also valid UTF-8, but has zero bytes.
-            if let Some(at) = text.find('\0') {
-                return Err(TextError::Encoding { line: line_at(&bytes[..at]) });
-            }
-            Cow::Borrowed(text)
-        }
-    };
-    Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text.into_owned() })
-}
-
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, TextError> {
-    let (units, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(units.len());
-    for character in char::decode_utf16(units.iter().map(|pair| unit(*pair))) {
-        match character {
-            Ok(character) if character != '\0' => text.push(character),
-            _ => return Err(TextError::Encoding { line: line_at(text.as_bytes()) }),
-        }
-    }
-    if rest.is_empty() {
-        Ok(text.into())
-    } else {
-        Err(TextError::Encoding { line: line_at(text.as_bytes()) })
+    let (text, has_errors) = decode(bytes);
+    // No text contains a zero byte. English text in UTF-16 without a byte-order mark does, and is also valid UTF-8.
+    match text.find(|character| character == '\0' || (has_errors && character == char::REPLACEMENT_CHARACTER))
+    {
+        Some(at) => Err(TextError::Encoding { line: text[..at].split('\n').count() }),
+        None => Ok(text),
     }
 }
 
-/// Returns the number of the line after `before`.
-fn line_at(before: &[u8]) -> usize {
-    let mut lines = 1;
-    for (at, byte) in before.iter().enumerate() {
-        lines += usize::from(*byte == b'\n' || (*byte == b'\r' && before.get(at + 1) != Some(&b'\n')));
-    }
-    lines
+/// Decodes like [`decode_text`], but returns U+FFFD for invalid bytes, and keeps zero bytes.
+#[must_use]
+pub fn decode_text_lossy(bytes: &[u8]) -> String {
+    decode(bytes).0
+}
+
+/// Returns the text, and whether it had invalid bytes.
+fn decode(bytes: &[u8]) -> (String, bool) {
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    let text =
+        if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text.into_owned() };
+    (text, has_errors)
 }
 
 /// Shortens a text to at most `limit` bytes, without splitting a character.
@@ -97,6 +76,7 @@ mod tests {
             assert_eq!(decode_text(&saved).as_deref(), Ok(expected), "{saved:?}");
         }
         assert_eq!(decode_text(b"").as_deref(), Ok(""));
+        assert_eq!(decode_text("\u{fffd}".as_bytes()).as_deref(), Ok("\u{fffd}"));
     }
 
     #[test]

@@ -6,7 +6,9 @@ use ipnet::IpNet;
 use serde::Deserialize;
 
 use super::{Ban, BanSource, NetworkTable};
-use crate::values::{Slug, decode_text, is_private, untranslated, untranslated_network, visitor_network};
+use crate::values::{
+    Slug, TextError, decode_text_lossy, is_private, untranslated, untranslated_network, visitor_network,
+};
 
 /// Most networks in a list. Each needs 28 bytes in the memory of each node.
 pub const BLOCK_LIST_NETWORKS_MAX: usize = 100_000;
@@ -43,6 +45,9 @@ pub enum BlockListError {
         "line {0} does not begin with an address or a network such as 192.0.2.0/24: use one on each line, and # or ; for comments"
     )]
     Line(usize),
+    /// An address has invalid bytes.
+    #[error(transparent)]
+    Text(TextError),
     /// The line with this number has a range.
     #[error("line {0} has a range of addresses: write it as networks such as 192.0.2.0/24")]
     Range(usize),
@@ -78,7 +83,7 @@ pub fn read_block_list(bytes: &[u8]) -> Result<NetworkTable<()>, BlockListError>
         return Err(BlockListError::Compressed);
     }
     // Only comments can have other characters than ASCII, so their encoding does not matter.
-    let text = decode_text(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).replace('\0', ""));
+    let text = decode_text_lossy(bytes);
     let mut networks = Vec::new();
     for (line, number) in text.lines().zip(1..) {
         networks.extend(read_line(line, number)?);
@@ -130,6 +135,9 @@ fn read_line(line: &str, number: usize) -> Result<Option<IpNet>, BlockListError>
 }
 
 fn read_network(text: &str, number: usize) -> Result<IpNet, BlockListError> {
+    if text.contains(['\0', char::REPLACEMENT_CHARACTER]) {
+        return Err(BlockListError::Text(TextError::Encoding { line: number }));
+    }
     if let Ok(address) = text.parse() {
         return Ok(visitor_network(address));
     }
@@ -195,6 +203,10 @@ mod tests {
             (b"# IP\tnumber of (black)lists\n198.51.100.7\t9\n192.0.2.0/24\t3\n", both),
             (b"\xef\xbb\xbf 198.51.100.7 \r\n\r\n\"192.0.2.9/24\",\"a shop\"\r\n198.51.100.7 - spam", both),
             (b"# B\xfcro\r\n::FFFF:198.51.100.7\r\n::ffff:192.0.2.0/120\r\n", both),
+            (b"# B\xfcro\r198.51.100.7\r192.0.2.0/24", both),
+            (b"\xff\xfe:\0:\x001\0/\x009\0#\0\0\xd8", Ok("::/9")),
+            (b"#\0\n\0:\0:\x001\0", Err(BlockListError::Text(TextError::Encoding { line: 2 }))),
+            (b"192.0.2.1\xa0", Err(BlockListError::Text(TextError::Encoding { line: 1 }))),
             (b"2001:DB8::7\n2001:db8:1::/48", Ok("2001:db8::/64 2001:db8:1::/48")),
             (b"", Err(BlockListError::Empty)),
             (b"# nothing today\n", Err(BlockListError::Empty)),
