@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{HeaderMap, header};
-use pangolin_core::ClusterState;
+use pangolin_core::{ClusterState, decode_text};
 use pangolin_wire::{JsonObject, REQUEST_BODY_MAX};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, error::Category};
@@ -38,14 +38,15 @@ pub(crate) fn limits(bytes: usize, state: &ClusterState, headers: &HeaderMap, ca
     }
 }
 
-/// Removes a byte-order mark.
-pub(crate) fn without_mark(body: &[u8]) -> &[u8] {
-    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
+/// Returns the text of a body. Scripts send files as an editor has saved them.
+pub(crate) fn decode(body: &[u8]) -> Result<String, ApiFailure> {
+    decode_text(body)
+        .map_err(|error| ApiFailure::invalid(format!("the request body is not valid JSON: {error}")))
 }
 
 /// Rejects an empty body: an empty file or variable in a script must not reset any settings.
-pub(crate) fn reject_empty(body: &[u8]) -> Result<(), ApiFailure> {
-    if without_mark(body).is_empty() {
+pub(crate) fn reject_empty(body: &str) -> Result<(), ApiFailure> {
+    if body.is_empty() {
         return Err(ApiFailure::invalid("missing request body: nothing was changed")
             .hint("Send a JSON object. To use the defaults of all fields, send {}."));
     }
@@ -53,10 +54,9 @@ pub(crate) fn reject_empty(body: &[u8]) -> Result<(), ApiFailure> {
 }
 
 /// Parses the body of a request. An empty body is the same as an empty object.
-pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiFailure> {
-    let body = without_mark(body);
-    let body: &[u8] = if body.is_empty() { b"{}" } else { body };
-    let json = &mut serde_json::Deserializer::from_slice(body);
+pub(crate) fn parse<T: DeserializeOwned>(body: &str) -> Result<T, ApiFailure> {
+    let body = if body.is_empty() { "{}" } else { body };
+    let json = &mut serde_json::Deserializer::from_slice(body.as_bytes());
     let JsonObject(value) = serde_path_to_error::deserialize(&mut *json).map_err(invalid_json)?;
     json.end().map_err(|error| {
         ApiFailure::invalid(format!("the request body contains more than one JSON value: {error}"))
@@ -65,12 +65,11 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiFailure> {
 }
 
 /// Warns about the fields that a valid body contains twice with different values: directly, and in `settings`, which wins.
-pub(crate) fn overridden_fields(body: &[u8]) -> Vec<String> {
-    const NAME: &[u8] = b"\"settings\"";
-    if body.len() > REQUEST_BODY_MAX || !body.windows(NAME.len()).any(|text| text == NAME) {
+pub(crate) fn overridden_fields(body: &str) -> Vec<String> {
+    if body.len() > REQUEST_BODY_MAX || !body.contains("\"settings\"") {
         return Vec::new();
     }
-    let body: Value = serde_json::from_slice(without_mark(body)).unwrap_or_default();
+    let body: Value = serde_json::from_slice(body.as_bytes()).unwrap_or_default();
     let warn = |path| {
         format!("{path} has no effect, because settings.{path} has another value: send only one of them")
     };

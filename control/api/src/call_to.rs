@@ -43,15 +43,15 @@ impl<E: Endpoint> CallTo<E> {
 
     /// Parses the body.
     pub(crate) fn body(&self) -> Result<E::Body, ApiFailure> {
-        let bytes = &self.call.request.body;
-        check_values(body::without_mark(bytes), E::DECLARATION.options.body_max)
+        let text = body::decode(&self.call.request.body)?;
+        check_values(text.as_bytes(), E::DECLARATION.options.body_max)
             .map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
-        let parsed = body::parse(bytes);
+        let parsed = body::parse(&text);
         if !E::DECLARATION.options.optional_body && parsed.is_ok() {
-            body::reject_empty(bytes)?;
+            body::reject_empty(&text)?;
         }
         if parsed.is_ok() {
-            let notes = warning::plain(body::overridden_fields(bytes)).collect();
+            let notes = warning::plain(body::overridden_fields(&text)).collect();
             self.call.findings.add(Findings { openings: Vec::new(), notes });
         }
         parsed

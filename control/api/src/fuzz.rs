@@ -8,8 +8,8 @@ use crate::body;
 /// Parses the body of a request as each type of request.
 pub fn bodies(bytes: &[u8]) {
     let _ = wire::limits::check_values(bytes, bytes.len());
-    let _ = body::parse::<wire::UpdateTarget>(bytes).map(wire::Update::into_patch);
-    let text = String::from_utf8_lossy(bytes);
+    let text = pangolin_core::values::decode_text_lossy(bytes);
+    let _ = body::parse::<wire::UpdateTarget>(&text).map(wire::Update::into_patch);
     let _ = text.parse::<wire::ObjectName>();
     if let Ok(mut uri) = format!("{}{}/{text}", wire::BASE_PATH, wire::DEADLINE_PREFIX).parse::<http::Uri>() {
         let _ = crate::deadlines::prefix::take_prefix(&mut uri);
@@ -18,7 +18,7 @@ pub fn bodies(bytes: &[u8]) {
         let _ = setting.parse(&text).map(|value| setting.summary(&value));
     }
     macro_rules! all {
-        ($($request:ident),+ $(,)?) => { $(let _ = body::parse::<wire::$request>(bytes);)+ };
+        ($($request:ident),+ $(,)?) => { $(let _ = body::parse::<wire::$request>(&text);)+ };
     }
     all!(
         AddRecord,

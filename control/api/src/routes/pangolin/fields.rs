@@ -82,16 +82,13 @@ impl<E: Endpoint> CallTo<E> {
     ) -> Result<(E::Body, Option<T>), ApiFailure> {
         // Pangolin's fields can give access, for which a session would need a recent sign-in.
         let has_session = self.request.caller.credentials.session_key().is_some();
-        let rest = body::parse::<Map<String, Value>>(&self.request.body).unwrap_or_default();
+        let rest = body::parse::<Map<String, Value>>(&body::decode(&self.request.body)?).unwrap_or_default();
         if !has_session && !rest.is_empty() {
             let mut fields = Fields { rest, is_pangolin: self.request.is_pangolin };
             let converted = convert(&mut fields);
             if fields.is_pangolin {
                 let converted = converted?;
-                return Ok((
-                    body::parse(Value::Object(fields.rest).to_string().as_bytes())?,
-                    Some(converted),
-                ));
+                return Ok((body::parse(&Value::Object(fields.rest).to_string())?, Some(converted)));
             }
         }
         Ok((self.body()?, None))
