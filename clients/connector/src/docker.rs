@@ -38,7 +38,7 @@ impl<'a> Docker<'a> {
         let version = version(socket).await;
         let subscribing = async {
             let filter = serde_json::json!({ "type": ["container"], "event": EVENTS }).to_string();
-            let filter: String = filter.bytes().map(|byte| format!("%{byte:02X}")).collect();
+            let filter = percent_encoding::utf8_percent_encode(&filter, percent_encoding::NON_ALPHANUMERIC);
             let mut events = get(socket, &format!("{version}/events?filters={filter}")).await.ok()?;
             let mut status = *b"HTTP/1.0 000";
             events.read_exact(&mut status).await.ok()?;

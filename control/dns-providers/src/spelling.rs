@@ -1,5 +1,6 @@
 //! Converts names and values to and from the forms that the APIs use.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{iter, net::IpAddr};
 
 use pangolin_core::{HostName, model::record::RecordKind};
@@ -35,10 +36,8 @@ pub(crate) fn parse_name(text: &str) -> Option<HostName> {
 
 /// Encodes a part of a URL (RFC 3986 §2.3).
 pub(crate) fn url_encode(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") })
-        .collect()
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 /// Returns a value in the form that the leader compares.

@@ -1,34 +1,32 @@
-//! Resolves links and redirects to paths of the same application (RFC 3986 §5.2).
+//! Resolves links and redirects to paths of the same application as browsers do.
 
-use pangolin_core::model::routing::normalize;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use url::{Position, Url};
 
 /// Longest address, in bytes. A redirect to a sign-in page can contain another address.
 const ADDRESS_MAX: usize = 2048;
+/// The hosts of the application and of another origin, for relative references.
+const OWN_HOST: &str = "own.invalid";
+const OTHER_HOST: &str = "other.invalid";
+/// The characters that browsers leave in an address, although a request must not contain them (RFC 3986 §2).
+const NOT_IN_REQUESTS: &AsciiSet =
+    &CONTROLS.add(b'[').add(b'\\').add(b']').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
 
 /// Returns the path and the query to which a reference leads. None if it leaves the application.
 ///
 /// `base` is the path for relative references, or none if they belong to another host. `is_own` gets a host name in lower case.
 /// Scheme and port are ignored, because applications behind a proxy often state wrong ones.
 pub(super) fn resolve(base: Option<&str>, reference: &str, is_own: &impl Fn(&str) -> bool) -> Option<String> {
-    let reference = reference.trim().split('#').next().filter(|text| text.len() <= ADDRESS_MAX)?;
-    let (address, query) = reference.split_at(reference.find('?').unwrap_or(reference.len()));
-    // Browsers read a backslash as a slash.
-    let address = address.replace('\\', "/");
-    let address = match address.split_once(':').filter(|(scheme, _)| !scheme.contains('/')) {
-        Some((scheme, rest)) => {
-            let is_http = ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
-            (is_http && rest.starts_with("//")).then_some(rest)?
-        }
-        None => address.as_str(),
-    };
-    let path = match address.strip_prefix("//") {
-        Some(rest) => {
-            let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-            (!authority.contains('@') && is_own(&host_of(authority))).then(|| format!("/{path}"))?
-        }
-        None => join(base?.split('?').next()?, address),
-    };
-    Some(format!("{}{}", normalize(&encode(&path)), encode(query)))
+    if reference.len() > ADDRESS_MAX {
+        return None;
+    }
+    let host = if base.is_some() { OWN_HOST } else { OTHER_HOST };
+    let url = Url::parse(&format!("https://{host}{}", base.unwrap_or("/"))).ok()?.join(reference).ok()?;
+    let host = host_of(url.host_str()?);
+    let is_inside = matches!(url.scheme(), "http" | "https") && (host == OWN_HOST || is_own(&host));
+    is_inside.then(|| {
+        utf8_percent_encode(&url[Position::BeforePath..Position::AfterQuery], NOT_IN_REQUESTS).to_string()
+    })
 }
 
 /// Returns the host name of `host:port`, in lower case.
@@ -38,24 +36,6 @@ pub(super) fn host_of(authority: &str) -> String {
         None => authority.split(':').next(),
     };
     host.unwrap_or_default().trim_end_matches('.').to_ascii_lowercase()
-}
-
-fn join(base: &str, path: &str) -> String {
-    match path {
-        "" => base.to_owned(),
-        _ if path.starts_with('/') => path.to_owned(),
-        _ => format!("{}/{path}", base.rsplit_once('/').map_or("", |(folder, _)| folder)),
-    }
-}
-
-/// Encodes the bytes that a request can't contain, such as spaces.
-fn encode(text: &str) -> String {
-    let encode_byte = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%".contains(&byte)
-    {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode_byte).collect()
 }
 
 #[cfg(test)]
@@ -72,7 +52,7 @@ mod tests {
             ("../../../icon.png", Some("/icon.png")),
             ("?next=/", Some("/web/index.html?next=/")),
             ("img/a:b.png", Some("/web/img/a:b.png")),
-            ("/ä\r\nCookie: a", Some("/%C3%A4%0D%0ACookie:%20a")),
+            ("/ä\r\nCookie: a", Some("/%C3%A4Cookie:%20a")),
             ("https://app.example", Some("/")),
             ("HTTP://App.Example.:8096/web/", Some("/web/")),
             ("//app.example/icon.png", Some("/icon.png")),

@@ -4,11 +4,15 @@ use http::Method;
 use schemars::JsonSchema;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::parameter::{ParameterError, ParameterInfo, Query, encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::parameter::{ParameterError, ParameterInfo, Query};
 use crate::REQUEST_BODY_MAX;
 
-/// Characters that are not encoded in a query, because nodes of version 0.1 don't decode all parameters.
-const KEPT_IN_QUERY: &[u8] = b"/:,[]";
+/// The characters that are encoded in a segment of a path.
+const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'*');
+/// Those in a query, in which addresses and lists stay readable.
+const IN_QUERY: &AsciiSet = &IN_PATH.remove(b'/').remove(b':').remove(b',').remove(b'[').remove(b']');
 
 /// Who can call an endpoint. The server checks this before it calls the handler. `GET` needs the right to read, and the other
 /// methods need the right to administer.
@@ -112,12 +116,14 @@ impl Declaration {
     fn uri(&self, values: Vec<String>, query: &[(&str, String)]) -> String {
         let mut values = values.into_iter();
         let segment = |segment: &str| match segment.starts_with('{') {
-            true => encode(&values.next().unwrap_or_default(), b""),
+            true => utf8_percent_encode(&values.next().unwrap_or_default(), IN_PATH).to_string(),
             false => segment.to_owned(),
         };
         let path = self.path.split('/').map(segment).collect::<Vec<_>>().join("/");
-        let query: Vec<_> =
-            query.iter().map(|(name, value)| format!("{name}={}", encode(value, KEPT_IN_QUERY))).collect();
+        let query: Vec<_> = query
+            .iter()
+            .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, IN_QUERY)))
+            .collect();
         if query.is_empty() { path } else { format!("{path}?{}", query.join("&")) }
     }
 }

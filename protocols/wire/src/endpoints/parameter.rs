@@ -121,16 +121,6 @@ pub(super) fn parse_next<T: Parameter>(
     T::parse(name, text)
 }
 
-/// Percent-encodes a value for a path or a query, except the characters `kept`.
-pub(super) fn encode(text: &str, kept: &[u8]) -> String {
-    let encode =
-        |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~*".contains(&byte) || kept.contains(&byte) {
-            true => char::from(byte).to_string(),
-            false => format!("%{byte:02X}"),
-        };
-    text.bytes().map(encode).collect()
-}
-
 /// The query parameters of an endpoint. The macro `query!` defines such types.
 pub trait Query: Sized + Send + Sync {
     /// Parses decoded names and values. If a name is repeated, its last value is used.
