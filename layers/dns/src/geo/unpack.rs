@@ -18,8 +18,6 @@ const UNPACKED_MAX: u64 = 512 << 20;
 
 /// Start of a gzip file (RFC 1952 §2.3.1).
 const GZIP: &[u8] = b"\x1f\x8b\x08";
-/// Size of the headers in a tar archive. The content of each file is padded to a multiple of it.
-const BLOCK: usize = 512;
 
 /// Reads a file, and decompresses it if it starts like a gzip file.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, GeoError> {
@@ -56,30 +54,23 @@ pub(super) fn untar(mut bytes: Vec<u8>) -> Result<Vec<u8>, GeoError> {
     if bytes.get(257..262) != Some(b"ustar") {
         return Ok(bytes);
     }
-    let mut at = 0;
+    let damaged = |error: std::io::Error| GeoError::Damaged(error.to_string());
     let mut databases = Vec::new();
-    // Blocks of zeros end the archive.
-    while let Some(header) = bytes.get(at..at + BLOCK).filter(|header| header[0] != 0) {
-        let start = at + BLOCK;
-        let size = usize::from_str_radix(text(&header[124..136]).trim(), 8).ok();
-        let size = size.filter(|size| *size <= bytes.len() - start);
-        let size = size.ok_or_else(|| GeoError::Damaged("incomplete file in the archive".to_owned()))?;
-        let name = text(&header[..100]).rsplit('/').next().unwrap_or_default();
+    for entry in tar::Archive::new(bytes.as_slice()).entries().map_err(damaged)? {
+        let entry = entry.map_err(damaged)?;
+        let path = entry.path_bytes();
+        let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         // macOS stores the attributes of NAME in a file ._NAME.
-        if matches!(header[156], b'0' | 0) && name.ends_with(".mmdb") && !name.starts_with("._") {
-            databases.push(start..start + size);
+        if entry.header().entry_type().is_file() && name.ends_with(b".mmdb") && !name.starts_with(b"._") {
+            // The next entry is an error if the archive ends within this one.
+            let start = entry.raw_file_position() as usize;
+            databases.push(start..start.saturating_add(entry.size() as usize));
         }
-        at = start + size.next_multiple_of(BLOCK);
     }
     let [database] = databases.as_slice() else { return Err(GeoError::Archive(databases.len())) };
     bytes.truncate(database.end);
     bytes.drain(..database.start);
     Ok(bytes)
-}
-
-/// Returns the text in a field of a header, which ends at the first zero byte.
-fn text(field: &[u8]) -> &str {
-    field.split(|byte| *byte == 0).next().and_then(|text| str::from_utf8(text).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]
