@@ -288,14 +288,6 @@ pub trait NodePort: Send + Sync + 'static {
         Box::pin(async { Err(ApiFailure::new(Code::Conflict, "this node supervises no databases")) })
     }
 
-    /// Returns the form in which Postgres stores a password.
-    ///
-    /// # Errors
-    /// This node supervises no databases.
-    fn scram_verifier(&self, _password: &str) -> Result<String, ApiFailure> {
-        Err(ApiFailure::new(Code::Conflict, "this node supervises no databases"))
-    }
-
     /// Asks all data nodes whether other programs use these ports, before they are opened.
     fn check_ports(&self, _ports: Vec<PortKind>, _is_dry_run: bool) -> BoxFuture<'_, PortFindings> {
         Box::pin(async { PortFindings::default() })

@@ -382,10 +382,6 @@ impl NodePort for ApiBackend {
         })
     }
 
-    fn scram_verifier(&self, password: &str) -> Result<String, ApiFailure> {
-        Ok(super::scram::verifier(password, &pangolin_wire::random_bytes::<16>()))
-    }
-
     fn accepts_changes(&self) -> bool {
         self.keyring.is_some()
     }

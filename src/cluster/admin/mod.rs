@@ -17,7 +17,6 @@ mod leadership;
 mod members;
 pub mod new_members;
 pub mod requests;
-mod scram;
 pub mod services;
 mod sign_in_services;
 pub mod socket;

@@ -151,7 +151,7 @@ async fn adopt(call: CallTo<PostDatabaseAdopt>) -> Reply<PostDatabaseAdopt> {
         Some(text)
             if PASSWORD_LENGTH.contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric()) =>
         {
-            Some(call.app.node.scram_verifier(&text)?)
+            Some(postgres_protocol::password::scram_sha_256(text.as_bytes()))
         }
         Some(_) => return invalid("invalid password: use 24 to 128 random letters and digits"),
     };
