@@ -9,7 +9,7 @@ use pangolin_core::{
     model::{Der, Secret},
     values::{error_text::error_text, pem},
 };
-use pangolin_http::tls::SYSTEM_CA_FILES;
+use pangolin_http::tls::{SYSTEM_CA_FILES, system_certificates};
 use serde::{Deserialize, Serialize};
 
 use crate::{StorageError, secret::read_secret};
@@ -53,8 +53,7 @@ impl Credentials {
                 found.map_err(|error| format!("{}: {error}", authorities.display()))
             }
             Self::Stored { roots, .. } => {
-                let bundle = SYSTEM_CA_FILES.iter().find_map(|file| std::fs::read(file).ok());
-                let system = bundle.and_then(|bundle| pem::certificates(&bundle).ok()).unwrap_or_default();
+                let system = system_certificates().into_iter().map(|der| der.to_vec());
                 Ok(roots.iter().map(|root| root.0.clone()).chain(system).collect())
             }
         }

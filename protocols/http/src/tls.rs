@@ -76,12 +76,18 @@ fn join_errors(errors: &[AddressError]) -> String {
     errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-/// Returns the certificate authorities that the system trusts, without those that rustls does not support.
+/// Returns the certificate authorities that the system trusts. Variables such as `SSL_CERT_FILE` have no effect.
+#[must_use]
+pub fn system_certificates() -> Vec<CertificateDer<'static>> {
+    let bundle = SYSTEM_CA_FILES.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
+    CertificateDer::pem_slice_iter(&bundle).filter_map(Result::ok).collect()
+}
+
+/// Returns those of them that rustls supports.
 #[must_use]
 pub fn system_roots() -> RootCertStore {
-    let bundle = SYSTEM_CA_FILES.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&bundle).filter_map(Result::ok));
+    roots.add_parsable_certificates(system_certificates());
     roots
 }
 

@@ -26,8 +26,7 @@ use pangolin_core::{
     model::BackupBucketSpec,
     values::{codec::DECODE_MAX, pem},
 };
-use pangolin_http::tls::SYSTEM_CA_FILES;
-use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use pangolin_http::tls::system_certificates;
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use tracing::warn;
 use ureq::{
@@ -101,8 +100,7 @@ fn checked(what: &'static str, response: Response<Body>) -> Result<Response<Body
 
 /// Returns the certificate authorities of the system and of the settings.
 fn trusted_authorities(spec: &BackupBucketSpec) -> Vec<Vec<u8>> {
-    let bundle = SYSTEM_CA_FILES.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
-    let system = CertificateDer::pem_slice_iter(&bundle).filter_map(Result::ok).map(|der| der.to_vec());
+    let system = system_certificates().into_iter().map(|der| der.to_vec());
     system.chain(spec.roots.iter().map(|root| root.0.clone())).collect()
 }
 
