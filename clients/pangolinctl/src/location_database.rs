@@ -9,9 +9,10 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::Subcommand;
+use pangolin_core::values::bytes_text;
 use pangolin_wire::{
     AddLocationDatabase, LOCATION_PART_MAX, LocationDatabase, LocationDatabaseList, LocationPart,
-    LocationUpload, StartLocationUpload, bytes_text,
+    LocationUpload, StartLocationUpload,
     endpoints::{
         DeleteLocationDatabase, GetLocationDatabases, PutLocationDatabase, PutLocationPart, PutLocationUpload,
     },

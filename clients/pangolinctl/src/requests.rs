@@ -6,11 +6,12 @@ use clap::{Args, Subcommand};
 use pangolin_core::{
     ResourceId,
     model::{Kind, request_log::StatusRange},
+    values::bytes_text,
     values::typed::visited_host,
 };
 use pangolin_wire::{
     Moment, PAGE_MAX, RequestPage, RequestRetention, Setting, Update, UpdateRequestRetention, Usage,
-    VisitorRequest, bytes_text,
+    VisitorRequest,
     endpoints::{
         GetRequestRetention, GetRequests, GetUsage, PostRequestRetention, RequestsQuery, UsageQuery,
     },

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use comfy_table::Cell;
-use pangolin_core::{NodeId, ResourceId, SiteId};
+use pangolin_core::{NodeId, ResourceId, SiteId, values::bytes_text};
 use pangolin_wire::{
-    Moment, NodeLoad, NodeLoadList, SitePath, SitePathList, Usage, UsageCounts, bytes_text,
+    Moment, NodeLoad, NodeLoadList, SitePath, SitePathList, Usage, UsageCounts,
     endpoints::{Endpoint, GetNodeLoads, GetSitePaths, GetUsage, UsageQuery},
     local_clock::end_time,
     micros_text,

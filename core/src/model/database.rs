@@ -267,16 +267,6 @@ pub fn position_text(kind: Kind, position: u64) -> String {
     }
 }
 
-/// Returns a number of bytes for people, such as `2.1 MB`.
-#[must_use]
-pub fn size_text(bytes: u64) -> String {
-    let units = [("TB", 1_000_000_000_000), ("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1000)];
-    match units.into_iter().find(|(_, size)| bytes >= *size) {
-        Some((unit, size)) => format!("{}.{} {unit}", bytes / size, bytes % size * 10 / size),
-        None => format!("{bytes} bytes"),
-    }
-}
-
 /// Returns what a change of the record does, for the history. It is stored, so these texts must not change.
 #[must_use]
 pub fn describe(kind: Kind, before: Option<&Database>, after: Option<&Database>) -> Vec<String> {

@@ -40,6 +40,18 @@ fn decode(bytes: &[u8]) -> (String, bool) {
     (text, has_errors)
 }
 
+/// Returns a number of bytes for people, such as `2.1 MB`.
+#[must_use]
+pub fn bytes_text(bytes: u64) -> String {
+    let units = ["kB", "MB", "GB", "TB", "PB"].into_iter().zip(1..);
+    let scaled = units.map(|(unit, power)| (unit, bytes as f64 / 1000_f64.powi(power)));
+    match scaled.take_while(|(_, value)| *value >= 1.0).last() {
+        Some((unit, value)) if value < 10.0 => format!("{value:.1} {unit}"),
+        Some((unit, value)) => format!("{value:.0} {unit}"),
+        None => format!("{bytes} B"),
+    }
+}
+
 /// Shortens a text to at most `limit` bytes, without splitting a character.
 #[must_use]
 pub fn cut(text: &str, limit: usize) -> String {
@@ -56,6 +68,14 @@ pub fn cut(text: &str, limit: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_are_short() {
+        assert_eq!(
+            [0, 999, 1000, 18_400, 2_140_000].map(bytes_text),
+            ["0 B", "999 B", "1.0 kB", "18 kB", "2.1 MB"]
+        );
+    }
 
     fn utf16(text: &str, mark: [u8; 2], bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         mark.into_iter().chain(text.encode_utf16().flat_map(bytes)).collect()

@@ -14,7 +14,7 @@ use pangolin_core::{
         report::{Claims, Facts, Replication, Request, Server},
     },
     model::{
-        database::{Contact, Database, Durability, EpochStart, Kind, Pause, Phase, describe, size_text},
+        database::{Contact, Database, Durability, EpochStart, Kind, Pause, Phase, describe},
         record::Digest,
     },
 };
@@ -129,7 +129,7 @@ fn check_names_what_prevents_adoption() {
         (|it| facts(it).contents = Some("a wiki".to_owned()), None, "n1 and n2 each have data"),
         (|it| facts(it).contents = Some("a wiki".to_owned()), Some(N1), ""),
         (|it| facts(it).version = "16.0".to_owned(), None, "n2 has Postgres 16.0, but n1 has 15.1"),
-        (|it| facts(it).free = 999, None, "n2 has 999 bytes free, but the copy needs 2.0 kB"),
+        (|it| facts(it).free = 999, None, "n2 has 999 B free, but the copy needs 2.0 kB"),
         (|it| n2(it).server = Some(Server::Stopped), None, "Postgres on n2 does not respond"),
         (|it| n2(it).reached = [(N3, false)].into(), None, "the agent on n2 can't reach the agent on n3"),
         (|it| *it = following(), Some(N2), "n2 has no writable Postgres"),
@@ -357,19 +357,5 @@ fn decisions_are_described() {
     for (before, after, text) in cases {
         let texts = describe(Kind::Valkey, Some(&changed(before)), Some(&changed(after)));
         assert_eq!(texts, [format!("Valkey: {text}")]);
-    }
-}
-
-#[test]
-fn sizes_have_one_decimal() {
-    let cases = [
-        (999, "999 bytes"),
-        (1000, "1.0 kB"),
-        (2_199_999, "2.1 MB"),
-        (5_000_000_000, "5.0 GB"),
-        (u64::MAX, "18446744.0 TB"),
-    ];
-    for (bytes, text) in cases {
-        assert_eq!(size_text(bytes), text);
     }
 }

@@ -114,18 +114,6 @@ response! {
     }
 }
 
-/// Returns a number of bytes for people, such as `2.1 MB`.
-#[must_use]
-pub fn bytes_text(bytes: u64) -> String {
-    let units = ["kB", "MB", "GB", "TB", "PB"].into_iter().zip(1..);
-    let scaled = units.map(|(unit, power)| (unit, bytes as f64 / 1000_f64.powi(power)));
-    match scaled.take_while(|(_, value)| *value >= 1.0).last() {
-        Some((unit, value)) if value < 10.0 => format!("{value:.1} {unit}"),
-        Some((unit, value)) => format!("{value:.0} {unit}"),
-        None => format!("{bytes} B"),
-    }
-}
-
 /// Returns a number of microseconds for people, such as `34 ms`.
 #[must_use]
 pub fn micros_text(micros: u64) -> String {
@@ -142,11 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_durations_are_short() {
-        assert_eq!(
-            [0, 999, 1000, 18_400, 2_140_000].map(bytes_text),
-            ["0 B", "999 B", "1.0 kB", "18 kB", "2.1 MB"]
-        );
+    fn durations_are_short() {
         assert_eq!(
             [420, 34_900, 2_500_000, 600_000_000].map(micros_text),
             ["0.4 ms", "34 ms", "2.5 s", "10 min"]

@@ -17,7 +17,8 @@ use pangolin_core::{
         agent::last_common_position,
         report::{Activity, Server},
     },
-    model::database::{Database, size_text},
+    model::database::Database,
+    values::bytes_text,
 };
 use rustix::process::Signal;
 use tokio::{
@@ -163,7 +164,7 @@ pub(super) async fn copy(host: &Host, config: &PostgresConfig) -> anyhow::Result
         ensure!(
             total.saturating_sub(done) <= free,
             "it needs {}, but the disk has too little space",
-            size_text(total)
+            bytes_text(total)
         );
         host.update(|state| state.report.activity = Some(Activity::Copying { done, total }));
         Ok(true)

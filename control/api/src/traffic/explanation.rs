@@ -2,10 +2,12 @@
 
 use std::time::Instant;
 
-use pangolin_core::{explain::why, model::request_log::RequestFilter, values::EdgeRequestId};
-use pangolin_wire::{
-    Code, EventSubject, Explanation, Finding, RequestPage, VisitorRequest, bytes_text, micros_text,
+use pangolin_core::{
+    explain::why,
+    model::request_log::RequestFilter,
+    values::{EdgeRequestId, bytes_text},
 };
+use pangolin_wire::{Code, EventSubject, Explanation, Finding, RequestPage, VisitorRequest, micros_text};
 
 use super::{
     SEARCH_TIMEOUT,

@@ -7,9 +7,10 @@ mod resume;
 use std::time::Duration;
 
 use maud::{Markup, html};
+use pangolin_core::values::bytes_text;
 use pangolin_wire::{
     Backup, BackupBucket, BackupKind, BackupSummary, BackupSummaryList, Code, Failure, Moment, Problem,
-    RestoreCatalog, RestoredCatalog, RevertedChanges, VerifiedBackups, bytes_text,
+    RestoreCatalog, RestoredCatalog, RevertedChanges, VerifiedBackups,
     endpoints::{
         GetBackupBucket, GetBackupSummaries, GetBackups, GetNodeConditions, GetPaused, PostBackupsVerify,
         PostRestore, PostRestorePreview, PutBackup,

@@ -5,8 +5,8 @@ use super::{
     report::{Facts, Finding, Server},
 };
 use crate::{
-    model::database::{Kind, size_text},
-    values::{NodeId, list_in_words},
+    model::database::Kind,
+    values::{NodeId, bytes_text, list_in_words},
 };
 
 /// The result of the checks before `adopt`.
@@ -148,8 +148,8 @@ pub fn compare(kind: Kind, primary: &str, first: &Facts, name: &str, facts: &Fac
         (
             format!(
                 "{name} has {} free, but the copy needs {}",
-                size_text(facts.free),
-                size_text(first.size)
+                bytes_text(facts.free),
+                bytes_text(first.size)
             ),
             "Free some space, or enlarge the disk.",
         )

@@ -4,8 +4,8 @@ use std::fmt;
 
 use super::{Report, Reports, report::Server};
 use crate::{
-    model::database::{Database, size_text},
-    values::NodeId,
+    model::database::Database,
+    values::{NodeId, bytes_text},
 };
 
 /// Most bytes that a standby can have to replay before its promotion. Postgres needs several seconds for them.
@@ -48,7 +48,7 @@ impl fmt::Display for Unfit<'_> {
                 write!(f, "the database {database} does not open there: {reason}")
             }
             Self::NotRunning => f.write_str("its server or its agent does not respond"),
-            Self::Replaying(bytes) => write!(f, "it still has to replay {}", size_text(*bytes)),
+            Self::Replaying(bytes) => write!(f, "it still has to replay {}", bytes_text(*bytes)),
         }
     }
 }

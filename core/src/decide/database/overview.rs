@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::report::Finding;
 use crate::{
-    model::database::{Durability, Kind, size_text},
-    values::{Moment, NodeId},
+    model::database::{Durability, Kind},
+    values::{Moment, NodeId, bytes_text},
 };
 
 /// The state of a primary that works.
@@ -237,8 +237,8 @@ impl DatabaseMember {
     #[must_use]
     pub fn lag_text(&self) -> Option<String> {
         let replay = self.replay_lag_bytes.filter(|bytes| *bytes > 0);
-        let replay = replay.map(|bytes| format!(", {} to replay", size_text(bytes))).unwrap_or_default();
-        Some(size_text(self.lag_bytes?) + &replay)
+        let replay = replay.map(|bytes| format!(", {} to replay", bytes_text(bytes))).unwrap_or_default();
+        Some(bytes_text(self.lag_bytes?) + &replay)
     }
 
     /// Describes its replication slot. `None` if it has none.
@@ -246,7 +246,7 @@ impl DatabaseMember {
     pub fn slot_text(&self) -> Option<String> {
         match self.slot_is_lost {
             true => Some("lost".to_owned()),
-            false => self.slot_bytes.map(|bytes| format!("keeps {}", size_text(bytes))),
+            false => self.slot_bytes.map(|bytes| format!("keeps {}", bytes_text(bytes))),
         }
     }
 

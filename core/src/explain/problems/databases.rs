@@ -13,11 +13,11 @@ use crate::{
     },
     model::legacy::texts::{PrimaryChange, primary_change},
     model::{
-        database::{Database, Kind, Pause, size_text},
+        database::{Database, Kind, Pause},
         decision::{ChangeKind, Subject},
         problems::{ClusterProblem, ProblemKind, Texts},
     },
-    values::Timestamp,
+    values::{Timestamp, bytes_text},
 };
 
 /// How long a change of the primary can take before it is a problem. The leader records it after 20 s.
@@ -190,7 +190,7 @@ fn of_member(kind: Kind, member: &DatabaseMember, can_rebuild: bool) -> Option<T
         )
     } else if let Some(lag) = member.lag_bytes {
         let remedy = format!("Check the disk and the network of {name}.");
-        let cause = format!("it lacks {} of the primary's data", size_text(lag));
+        let cause = format!("it lacks {} of the primary's data", bytes_text(lag));
         (lag > LAG_MAX).then(|| (format!("the standby of {kind} on {name} is far behind"), cause, remedy))?
     } else {
         (

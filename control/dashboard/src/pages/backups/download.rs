@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use maud::{Markup, html};
-use pangolin_wire::{
-    BackupSummaryList, Code, ExportBackup, Failure, Moment, bytes_text, endpoints::PostBackupExport,
-};
+use pangolin_core::values::bytes_text;
+use pangolin_wire::{BackupSummaryList, Code, ExportBackup, Failure, Moment, endpoints::PostBackupExport};
 
 use crate::{
     api::failure,

@@ -1,8 +1,9 @@
 //! The location databases of the cluster.
 
 use maud::{Markup, html};
+use pangolin_core::values::bytes_text;
 use pangolin_wire::{
-    LocationDatabase, bytes_text,
+    LocationDatabase,
     endpoints::{DeleteLocationDatabase, GetLocationDatabases},
 };
 

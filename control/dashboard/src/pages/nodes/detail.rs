@@ -2,8 +2,9 @@
 
 use maud::{Markup, html};
 use pangolin_core::model::record::{AdminState, NodeHealth, NodeRole};
+use pangolin_core::values::bytes_text;
 use pangolin_wire::{
-    HomeSite, JournalLine, NodeCondition, NodeConditionList, NodeLoad, RaftPart, bytes_text,
+    HomeSite, JournalLine, NodeCondition, NodeConditionList, NodeLoad, RaftPart,
     endpoints::{GetNodeJournal, GetNodeLoads},
     legacy::in_plain_terms,
 };

@@ -2,8 +2,9 @@
 
 use maud::{Markup, html};
 use pangolin_core::model::record::UpgradeStep;
+use pangolin_core::values::bytes_text;
 use pangolin_wire::{
-    NodeCondition, NodeConditionList, NodeLoad, QuorumStatus, UpgradeProgress, bytes_text,
+    NodeCondition, NodeConditionList, NodeLoad, QuorumStatus, UpgradeProgress,
     endpoints::{GetFloatingAddresses, GetNodeConditions, GetNodeLoads, GetTokens},
     micros_text,
 };

@@ -9,9 +9,12 @@ use std::collections::BTreeMap;
 
 pub(super) use charts::{request_chart, response_chart};
 use maud::{Markup, html};
-use pangolin_core::{ResourceId, values::EdgeRequestId};
+use pangolin_core::{
+    ResourceId,
+    values::{EdgeRequestId, bytes_text},
+};
 use pangolin_wire::{
-    Code, Failure, Moment, RequestPage, VisitorRequest, bytes_text,
+    Code, Failure, Moment, RequestPage, VisitorRequest,
     endpoints::{
         GetRequests, GetResourceSummaries, GetUsage, GetUserSummaries, RequestsQuery, ResourcesQuery,
         UsageQuery, UserSummariesQuery,

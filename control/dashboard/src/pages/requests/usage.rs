@@ -1,8 +1,9 @@
 //! Numbers of requests, their latency and their errors.
 
 use maud::{Markup, html};
+use pangolin_core::values::bytes_text;
 use pangolin_wire::{
-    UsageGroup, bytes_text,
+    UsageGroup,
     endpoints::{GetUsage, UsageQuery},
     micros_text,
 };

@@ -11,9 +11,9 @@ use crate::{
         operation::ready_standbys,
         report::{Activity, Server},
     },
-    model::database::{Database, Durability, Kind, Pause, Phase, position_text, size_text},
+    model::database::{Database, Durability, Kind, Pause, Phase, position_text},
     model::legacy::texts::REMOVED,
-    values::{Moment, NodeId},
+    values::{Moment, NodeId, bytes_text},
 };
 
 impl DatabaseStatus {
@@ -151,9 +151,9 @@ fn member(kind: Kind, record: &Database, reports: Option<&Reports>, node: NodeId
     let state = match (report.map(|it| it.server), activity) {
         (None, _) if reports.is_none() => "unknown".to_owned(),
         (None, _) => "agent not responding".to_owned(),
-        (_, Some(Activity::Copying { done, total: 0 })) => format!("copying, {}", size_text(done)),
+        (_, Some(Activity::Copying { done, total: 0 })) => format!("copying, {}", bytes_text(done)),
         (_, Some(Activity::Copying { done, total })) => {
-            format!("copying, {} of {}", size_text(done), size_text(total.max(done)))
+            format!("copying, {} of {}", bytes_text(done), bytes_text(total.max(done)))
         }
         (_, Some(Activity::Rewinding)) => "rewinding".to_owned(),
         (Some(server), None) => match server {
