@@ -21,6 +21,7 @@ pub mod gateway;
 mod key;
 mod lag;
 mod liveness;
+pub mod netlink;
 pub mod network;
 mod node;
 mod packet;

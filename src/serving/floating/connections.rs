@@ -4,8 +4,7 @@
 use std::{io, net::IpAddr};
 
 use nix::{libc, sys::socket::SockProtocol};
-
-use super::netlink::Netlink;
+use pangolin_tunnel::netlink::Netlink;
 
 /// `SOCK_DIAG_BY_FAMILY` and `SOCK_DESTROY`.
 const LIST: u16 = 20;
@@ -38,7 +37,7 @@ pub(super) fn reset(address: IpAddr) -> io::Result<()> {
             found.extend(id.filter(|id| local_address(family, id) == Some(address)));
         })?;
         for id in found {
-            match kernel.execute(DESTROY, 0, &request(family, &id)) {
+            match kernel.execute(DESTROY, &request(family, &id)) {
                 Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => return Err(error),
                 // A connection can have ended meanwhile.
                 _ => {}

@@ -3,20 +3,18 @@
 use std::{io, net::IpAddr};
 
 use ipnet::IpNet;
+use netlink_packet_route::{
+    AddressFamily, RouteNetlinkMessage,
+    address::{AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo},
+};
 use nix::{
     ifaddrs::{InterfaceAddress, getifaddrs},
     libc,
     net::if_::InterfaceFlags,
-    sys::socket::{LinkAddr, SockProtocol, SockaddrStorage},
+    sys::socket::{LinkAddr, SockaddrStorage},
 };
 use pangolin_core::decide::floating::ADDRESS_LIFETIME;
-
-use super::netlink::Netlink;
-
-/// `NLM_F_REPLACE | NLM_F_CREATE`.
-const CREATE_OR_REPLACE: u16 = 0x100 | 0x400;
-/// `IFA_F_NODAD`: an IPv6 address works immediately, although its former holder might still have it.
-const NO_DUPLICATE_DETECTION: u8 = 0x02;
+use pangolin_tunnel::netlink::change_network;
 
 /// A network interface.
 #[derive(Clone, Debug)]
@@ -76,42 +74,30 @@ impl Interface {
     /// Adds an address, or renews its lifetime. The host does not choose it for its own connections: for IPv6 it is deprecated, and
     /// for IPv4 it has no network.
     pub(super) fn add(&self, address: IpAddr) -> io::Result<()> {
-        let lifetime = u32::try_from(ADDRESS_LIFETIME.as_secs()).map_err(io::Error::other)?;
-        // `struct ifa_cacheinfo`: the preferred and the valid lifetime, and two times that the kernel sets.
-        let times = [0, lifetime, 0, 0].map(u32::to_ne_bytes).concat();
-        self.request(libc::RTM_NEWADDR, CREATE_OR_REPLACE, address, &attribute(libc::IFA_CACHEINFO, &times))
+        let mut lifetimes = CacheInfo::default();
+        lifetimes.ifa_valid = u32::try_from(ADDRESS_LIFETIME.as_secs()).map_err(io::Error::other)?;
+        let mut message = self.message(address)?;
+        message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
+        change_network(&RouteNetlinkMessage::NewAddress(message))
     }
 
     /// Removes an address if the interface has it. Without the right to change addresses, this fails in any case.
     pub(super) fn remove(&self, address: IpAddr) -> io::Result<()> {
-        match self.request(libc::RTM_DELADDR, 0, address, &[]) {
+        match change_network(&RouteNetlinkMessage::DelAddress(self.message(address)?)) {
             Err(error) if error.raw_os_error() == Some(libc::EADDRNOTAVAIL) => Ok(()),
             result => result,
         }
     }
 
-    fn request(&self, kind: u16, flags: u16, address: IpAddr, more: &[u8]) -> io::Result<()> {
-        let (family, bytes) = match address {
-            IpAddr::V4(v4) => (libc::AF_INET as u8, v4.octets().to_vec()),
-            IpAddr::V6(v6) => (libc::AF_INET6 as u8, v6.octets().to_vec()),
-        };
-        let index = u32::try_from(self.link.ifindex()).map_err(io::Error::other)?;
-        let address_flags = if address.is_ipv6() { NO_DUPLICATE_DETECTION } else { 0 };
-        // `struct ifaddrmsg`, for a network of one address with a global scope.
-        let body = [
-            &[family, IpNet::from(address).prefix_len(), address_flags, 0][..],
-            &index.to_ne_bytes(),
-            &attribute(libc::IFA_LOCAL, &bytes),
-            &attribute(libc::IFA_ADDRESS, &bytes),
-            more,
-        ]
-        .concat();
-        Netlink::open(SockProtocol::NetlinkRoute)?.execute(kind, flags, &body)
+    /// Describes a network of one address with a global scope.
+    fn message(&self, address: IpAddr) -> io::Result<AddressMessage> {
+        let mut message = AddressMessage::default();
+        message.header.index = u32::try_from(self.link.ifindex()).map_err(io::Error::other)?;
+        message.header.prefix_len = IpNet::from(address).prefix_len();
+        message.header.family = if address.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
+        // An IPv6 address must work immediately, although its former holder might still have it.
+        message.header.flags.set(AddressHeaderFlags::Nodad, address.is_ipv6());
+        message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
+        Ok(message)
     }
-}
-
-/// Encodes an attribute. All values here have a multiple of four bytes, so it needs no padding.
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(4 + value.len()).unwrap_or(u16::MAX);
-    [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat()
 }

@@ -10,7 +10,6 @@ mod frames;
 mod interface;
 mod local;
 mod neighbours;
-mod netlink;
 mod router;
 
 use std::{
