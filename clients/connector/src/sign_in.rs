@@ -101,7 +101,7 @@ pub(crate) struct SignedIn {
     token: String,
     /// The address to which this host has connected, unless it uses a proxy.
     reached_at: Option<IpAddr>,
-    /// The lineage of the cluster. Versions before 0.5 don't send it.
+    /// The lineage of the cluster.
     pub(crate) lineage: Option<u64>,
     /// The difference between this host's clock and the node's.
     pub(crate) clock: Option<ClockOffset>,

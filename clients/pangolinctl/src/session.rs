@@ -380,10 +380,7 @@ fn program_with_connection(global: &Global) -> String {
 
 /// Returns the body of a request to an endpoint.
 fn body_of<E: Endpoint>(body: &E::Body) -> Result<Option<serde_json::Value>, Failure> {
-    let body = E::DECLARATION.has_body.then(|| json(body)).transpose()?;
-    // Earlier versions expect an object in each PUT and POST.
-    let needs_object = matches!(E::DECLARATION.method, Method::PUT | Method::POST);
-    Ok(body.or_else(|| needs_object.then(|| serde_json::json!({}))))
+    E::DECLARATION.has_body.then(|| json(body)).transpose()
 }
 
 pub(crate) fn json(body: &impl Serialize) -> Result<serde_json::Value, Failure> {

@@ -55,7 +55,7 @@ pub struct PlannedAccess {
     pub cluster_requests_per_minute: Option<u32>,
     /// Lists of rules that can only make the result stricter.
     pub rule_limits: Vec<Vec<String>>,
-    /// The rules of the organisation, if any apply. Nodes of version 0.5 decode this type in previews, so these are sent separately.
+    /// The rules of the organisation, if any apply. Previews send these separately.
     #[serde(skip)]
     pub org_rules: Option<Arc<OrgRules>>,
     /// Whether a known device is required, and the authorities of devices.

@@ -21,7 +21,19 @@ pub fn describe_connected(situation: &Situation, site: SiteId, connector: &Conne
     }
 }
 
-/// Returns the secret of a connected connector. Reports contain it only for sites with spares, and not up to version 0.5.
+/// The oldest version of `pangolin-connector` with which all functions work: 0.7.
+pub(super) const OLDEST_MINOR_VERSION: u32 = 7;
+
+/// Returns the second number in the version of `pangolin-connector`. None for Newt, whose versions start with 1.
+pub(super) fn own_minor_version(version: &str) -> Option<u32> {
+    version.strip_prefix("0.")?.split('.').next()?.parse().ok()
+}
+
+pub(super) fn is_too_old(version: &str) -> bool {
+    own_minor_version(version).is_some_and(|minor| minor < OLDEST_MINOR_VERSION)
+}
+
+/// Returns the secret of a connected connector. Reports contain it only for sites with spares.
 pub(super) fn secret_of(situation: &Situation, site: SiteId, connector: &ConnectorSeen) -> Option<Digest> {
     let by_secret = situation.reports().filter_map(|(_, report)| report.connectors_by_secret.get(&site));
     let (id, _) = by_secret.flatten().find(|(_, seen)| seen.address == connector.address)?;
@@ -52,7 +64,7 @@ pub(super) fn describe(
     }
 }
 
-/// Newt and connectors up to version 0.5 send no name.
+/// Newt sends no name.
 fn host_name(state: &ClusterState, site: SiteId, secret: Digest) -> Option<&str> {
     state
         .connectivity

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::connectors::{is_too_old, own_minor_version};
 use crate::{
     decide::certificates::served_certificate,
     explain::problems::Situation,
@@ -39,13 +40,10 @@ fn emails(state: &ClusterState, users: impl Iterator<Item = UserId>) -> Option<S
     listed(all)
 }
 
-/// Names the sites whose connectors don't learn a new name: Newts, and versions of `pangolin-connector` before 0.5.
+/// Names the sites whose connectors don't learn a new name.
 fn sites_with_fixed_name(state: &ClusterState) -> Option<String> {
-    let follows = |version: &str| {
-        let minor = version.strip_prefix("0.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
-        minor.is_some_and(|minor| minor >= 5)
-    };
-    let fixed = state.registrations().iter().filter(|(_, connector)| !follows(&connector.version));
+    let is_fixed = |version: &str| own_minor_version(version).is_none() || is_too_old(version);
+    let fixed = state.registrations().iter().filter(|(_, connector)| is_fixed(&connector.version));
     let sites = fixed.filter_map(|(id, _)| state.sites().get(id));
     listed(sites.map(|site| format!("{}/{}", site.org, site.nice_id)))
 }
@@ -96,11 +94,11 @@ pub fn tied_to_name(
         }),
         sites_with_fixed_name(state).map(|sites| {
             format!(
-                "Newts and connectors before 0.5 work at {old} until you remove that name. Change the endpoint of these sites \
+                "Newts and outdated connectors work at {old} until you remove that name. Change the endpoint of these sites \
                  to https://{host}{port}: {sites}."
             )
         }),
-        Some(format!("Connectors from 0.5 on learn the new name. If their --endpoint or --server-name is {old}, change that.")),
+        Some(format!("Other connectors learn the new name. If their --endpoint or --server-name is {old}, change that.")),
         Some(format!("The issuer of Remote-Assertion becomes https://{host}. Change it in applications that check it.")),
         oidc_applications(state, |_| true).map(|applications| {
             format!(

@@ -72,7 +72,7 @@ pub(super) fn takeover_risk(situation: &Situation, network: &NetworkSpec) -> Opt
     };
     let remedy = format!(
         "On the host of each spare, run `sudo pangolin-connector install --allow-network {addresses}`. Without the service, \
-         start the connector with this option. Newt and connectors before 0.6 can't carry networks."
+         start the connector with this option. Newt and outdated connectors can't carry networks."
     );
     Some(Risk { reason, remedy, advice: None })
 }

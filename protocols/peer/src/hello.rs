@@ -58,7 +58,7 @@ pub(crate) struct Program {
     pub(crate) level: FeatureLevel,
     /// The current time of its wall clock.
     pub(crate) clock: Timestamp,
-    /// A random number for each start of the program. 0 from versions before 0.5.
+    /// A random number for each start of the program.
     pub(crate) instance: u64,
 }
 

@@ -109,7 +109,7 @@ impl Dialer for NodeDialer {
                 };
                 match opened {
                     Ok((path, via)) => {
-                        let session = Session::new(&self.ctx, &self.direct, path, site, id, node);
+                        let session = Session::new(&self.ctx, path, id);
                         return Ok((Box::new(session) as BoxedDatagrams, via));
                     }
                     Err(error) => failure = Some(error),

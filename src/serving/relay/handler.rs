@@ -102,7 +102,7 @@ impl Handler for DatagramRelayHandler {
 
     fn stream(&self, from: NodeId, stream: PeerStream) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if let Err(reason) = self.carry(from, stream).await {
+            if let Err(reason) = self.carry(stream).await {
                 debug!(%from, reason = reason.to_string(), "a relay of datagrams ended");
             }
         })
@@ -110,12 +110,12 @@ impl Handler for DatagramRelayHandler {
 }
 
 impl DatagramRelayHandler {
-    async fn carry(&self, from: NodeId, mut stream: PeerStream) -> anyhow::Result<()> {
+    async fn carry(&self, mut stream: PeerStream) -> anyhow::Result<()> {
         let header = read_header(&mut stream).await?;
         let connect = async {
             let id = check_target(&self.ctx.cluster, &header, true).await?;
             let path = self.direct.datagrams(header.site, header.port).await?;
-            Ok(Session::new(&self.ctx, &self.direct, path, header.site, id, from))
+            Ok(Session::new(&self.ctx, path, id))
         };
         let target = match connect.await {
             Ok(target) => target,

@@ -16,7 +16,7 @@ use pangolin_core::{
 /// Most resources that one warning names.
 const NAMED_MAX: usize = 3;
 
-/// The name of a node and its databases. None: its version does not report them.
+/// The name of a node and its databases. None: it has not loaded them yet.
 type NodeDatabases<'a> = (String, Option<&'a LocationDatabases>);
 
 /// Returns warnings about the rules of these resources, and about those of their organisations.
@@ -79,26 +79,17 @@ fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(impl Display, PlaceQuery)
         if hosts.len() > NAMED_MAX {
             rules.push_str(&format!(" and {} more", hosts.len() - NAMED_MAX));
         }
-        let names = |able: Option<bool>| {
-            let is_able = |databases: &LocationDatabases| {
-                select(PlaceQuery { country: databases.has_countries, asn: databases.has_asns })
-            };
-            let found = nodes.iter().filter(|(_, databases)| databases.map(is_able) == able);
-            let names: Vec<&str> = found.map(|(name, _)| name.as_str()).collect();
-            (!names.is_empty()).then(|| names.join(", "))
+        let is_unable = |databases: &LocationDatabases| {
+            !select(PlaceQuery { country: databases.has_countries, asn: databases.has_asns })
         };
-        warnings.extend(names(Some(false)).map(|names| {
-            format!(
+        let unable = nodes.iter().filter(|(_, databases)| databases.is_some_and(is_unable));
+        let names = unable.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
+        if !names.is_empty() {
+            warnings.push(format!(
                 "{names} can't evaluate {rules}, so the strictest rule applies to all public addresses: add a \
                  database with {content} with `pangolinctl location-database add FILE`, or check the files in dns.regions"
-            )
-        }));
-        warnings.extend(names(None).map(|names| {
-            format!(
-                "{names} might not be able to evaluate {rules}: earlier versions don't report their databases. \
-                 Check that dns.regions there names a database of MaxMind with {content}, or upgrade"
-            )
-        }));
+            ));
+        }
     }
     warnings
 }
@@ -132,7 +123,7 @@ mod tests {
                 &[BOTH],
                 &["n2 can't evaluate the country rules", "n1 can't evaluate the asn rules"],
             ),
-            (&[Some(BOTH), None], &[ASN], &["n2 might not be able to evaluate the asn rules of r1.test:"]),
+            (&[Some(BOTH), None], &[ASN], &[]),
             (
                 &[Some(NOTHING)],
                 &[ASN; 5],

@@ -89,7 +89,7 @@ impl Reports {
         self.seen.read().connectors(site, is_suspect, clock::steady())
     }
 
-    /// Whether each of these connectors has its own secret, as invited spares have. Nodes before 0.6 don't report that.
+    /// Whether each of these connectors has its own secret, as invited spares have.
     #[must_use]
     pub fn have_own_secrets(&self, site: SiteId, connectors: &[ConnectorSeen]) -> bool {
         let seen = self.seen.read();

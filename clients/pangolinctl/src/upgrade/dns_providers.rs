@@ -19,12 +19,8 @@ pub(super) async fn wait_until_removed(
     let start = Instant::now();
     let mut is_announced = false;
     loop {
-        let mut providers = match session.call(GetDnsProviders).await {
-            Ok(answer) => session.parse::<DnsProviderList>(&answer)?.providers,
-            // Earlier versions have no providers.
-            Err(failure) if failure.is("not_found") => Vec::new(),
-            Err(failure) => return Err(failure),
-        };
+        let mut providers =
+            session.parse::<DnsProviderList>(&session.call(GetDnsProviders).await?)?.providers;
         // The last node stays in the records.
         providers.retain(|one| {
             one.state != "paused" && !(one.state == "current" && one.node_ids == [node].into())

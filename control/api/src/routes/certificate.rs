@@ -246,16 +246,7 @@ async fn set_issuer(call: CallTo<PutIssuer>) -> Reply<PutIssuer> {
         let before = state.issuance().issuers.iter().take_while(|known| known.name != wanted.name).count();
         Ok(Some(IssuerSpec::of(if wanted.first { 0 } else { before }, &issuer).into()))
     };
-    let changed = call.replace(&Key::Issuer(wanted.name.clone()), change).await.map_err(|failure| {
-        match failure.reason {
-            // The status of version 0.2.
-            Some("exists") => {
-                ApiFailure::invalid(format!("two issuers can't have the same directory: {failure}"))
-                    .field("directory")
-            }
-            _ => failure,
-        }
-    })?;
+    let changed = call.replace(&Key::Issuer(wanted.name.clone()), change).await?;
     let warning = match issuer_named(&changed.state, &wanted.name) {
         Some(issuer) if wanted.external_key.is_some() => external_key_warning(&call, issuer).await,
         _ => None,

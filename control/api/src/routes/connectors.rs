@@ -84,14 +84,9 @@ fn state_of(call: &Call, reports: &[&Report], site: SiteId, id: &str) -> &'stati
         true => Some(report.connectors_by_secret.get(&site)?.get(id)?.active),
         false => report.connectors.get(&site)?.iter().map(|seen| seen.active).max(),
     });
-    let is_incomplete = |report: &&Report| {
-        report.connectors.contains_key(&site) && !report.connectors_by_secret.contains_key(&site)
-    };
     match is_active.max() {
         Some(true) => "active",
         Some(false) => "waiting",
-        // Earlier versions don't report which connector has a socket.
-        None if has_spares && reports.iter().any(is_incomplete) => "unknown",
         None => "offline",
     }
 }

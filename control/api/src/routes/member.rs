@@ -74,7 +74,7 @@ async fn admit_mail(call: &Call, org: &Slug) -> Result<(), ApiFailure> {
     Ok(())
 }
 
-/// Checks what `apply` checks from feature level 6 on, and names the field.
+/// Checks what `apply` checks, and names the field.
 fn check_first_rights(call: &Call, user: &User, org: &Slug, roles: &[RoleId]) -> Result<(), ApiFailure> {
     let is_first = call.state.gives_rights(&roles.iter().copied().collect())
         && Rights::of(&call.state, &Actor::User(user.id)).is_empty();

@@ -94,7 +94,7 @@ impl Code {
     }
 }
 
-/// A code with the scopes of its request. Nodes of version 0.6 can't read it, so it needs feature level 7.
+/// A code with the scopes of its request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScopedCode {
     /// The code.

@@ -1,4 +1,4 @@
-//! Temporary changes that are not reverted in time, or not completely. They exist only from feature level 6.
+//! Temporary changes that are not reverted in time, or not completely.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -42,7 +42,7 @@ pub(super) fn failures(situation: &Situation) -> BTreeMap<TargetId, &CheckFailur
     failures
 }
 
-/// Returns the cause for a target whose check fails. Nodes up to version 0.5 report no `failure`.
+/// Returns the cause for a target whose check fails.
 pub(super) fn cause(state: &ClusterState, target: &Target, failure: Option<&CheckFailure>) -> String {
     let request = request_of(state, target);
     let place = other_address(state, target).map(|address| format!(" at {address}")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Clients of OpenID Connect that can't get tokens, or don't receive their logouts. They exist only from feature level 6.
+//! Clients of OpenID Connect that can't get tokens, or don't receive their logouts.
 
 use std::time::Duration;
 

@@ -29,7 +29,7 @@ impl Situation {
     pub fn unknown_conditions(&self) -> Vec<String> {
         let is_data = |id| self.state.nodes().get(&id).is_some_and(|node| node.spec.role == NodeRole::Data);
         let nodes = || self.reports().filter(|(id, _)| is_data(*id)).map(|(_, report)| &report.locations);
-        // Earlier versions don't report their databases.
+        // A node that starts has not loaded its databases yet.
         let is_missing = |has: fn(&LocationDatabases) -> bool| {
             nodes().next().is_some() && nodes().all(|known| known.as_ref().is_some_and(|known| !has(known)))
         };

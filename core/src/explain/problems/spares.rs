@@ -22,13 +22,12 @@ pub(super) fn lost(situation: &Situation) -> Vec<ClusterProblem> {
         let texts = texts(situation, site, &last);
         Some(
             ClusterProblem::warning(ProblemKind::Spare, site.id, site.subject(state), texts)
-                .with_advice(advice(state, site)),
+                .with_advice(advice(site)),
         )
     });
     problems.collect()
 }
 
-/// Returns `None` below the level at which single connectors can be revoked.
 fn advice(site: &Site) -> Advice {
     let text = "Run `sudo pangolin-connector status` on the hosts of the offline connectors. To continue without a spare, revoke them.";
     let page = Page::Site { org: site.org.clone(), site: site.nice_id.clone() };

@@ -194,12 +194,6 @@ impl TunnelLayer {
         opened.map(|datagrams| datagrams.with_guard(guard)).map_err(|error| dial_error(site, port, error))
     }
 
-    /// Maximum length of a datagram that needs no fragments, in bytes.
-    #[must_use]
-    pub fn unfragmented_max(&self) -> usize {
-        usize::from(self.0.mtu) - UDP_OVERHEAD
-    }
-
     /// Number of datagrams from sites that were discarded because fragments were missing or invalid. None with the
     /// kernel's WireGuard, whose packets never reach this process.
     #[must_use]

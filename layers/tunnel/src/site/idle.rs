@@ -1,7 +1,7 @@
 //! Decides when a site pauses its probes to a node. Pure: the caller passes the time.
 //!
 //! The site asks for a pause in each probe, and the node grants it if no flow is open. So each pause needs a response, and a lost
-//! probe is repeated at the usual interval. A node of an earlier version never grants one.
+//! probe is repeated at the usual interval.
 
 use std::time::{Duration, Instant};
 

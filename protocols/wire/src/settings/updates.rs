@@ -116,12 +116,10 @@ impl UpdateFields {
     fn body(&self, patch: Value) -> Map<String, Value> {
         let named =
             |setting: &Setting| Some((self.name_of(&setting.path)?.to_owned(), setting.get(&patch)?.clone()));
-        match (self.names, self.kind) {
-            // Nodes of 0.3 and 0.4 accept some settings only there.
-            ([], Kind::Target) if patch != json!({}) => into_fields(json!({ "settings": patch })),
-            ([], _) => into_fields(patch),
-            _ => Setting::all(self.kind).iter().filter_map(named).collect(),
+        if self.names.is_empty() {
+            return into_fields(patch);
         }
+        Setting::all(self.kind).iter().filter_map(named).collect()
     }
 
     fn patch(&self, body: Map<String, Value>) -> Result<Value, InvalidSetting> {

@@ -191,11 +191,11 @@ async fn add(ctx: PageContext) -> Prepared {
 }
 
 async fn create(form: Arc<Submission>) -> Result<Done, Failure> {
-    let mut request = json!({ "name": form.body["name"], "lifetimeSeconds": form.body["lifetimeSeconds"] });
-    // A leader of an older version rejects the field.
-    if form.body["namesOnly"] == true {
-        request["namesOnly"] = true.into();
-    }
+    let request = json!({
+        "name": form.body["name"],
+        "lifetimeSeconds": form.body["lifetimeSeconds"],
+        "namesOnly": form.body["namesOnly"] == true,
+    });
     let CreatedVpnProfile { profile, configuration, file_name } =
         form.send_to(PutVpnProfile(named_user(&form).await?), (), &request).await?;
     let advice = html! {
