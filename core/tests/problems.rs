@@ -15,6 +15,7 @@ mod path;
 mod reach;
 mod spares;
 mod state_directory;
+mod versions;
 
 use std::{collections::BTreeMap, time::Duration};
 

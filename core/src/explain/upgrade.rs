@@ -2,10 +2,14 @@
 //!
 //! Each new feature level adds an entry to [`CHANGES`] for everything that behaves differently without a new setting.
 
+use super::connectors::is_too_old;
 use crate::{
     model::record::NodeRole,
     state::ClusterState,
-    values::feature::{self, FeatureLevel},
+    values::{
+        feature::{self, FeatureLevel},
+        listed,
+    },
 };
 
 /// Something that behaves differently from a feature level on.
@@ -28,6 +32,11 @@ const CHANGES: &[Change] = &[
         summary: "if people have accounts, a sign-in that replaces their oldest session no longer ends their other sign-ins in \
                   progress",
         describe: simultaneous_sign_ins,
+    },
+    Change {
+        level: feature::EIGHTH,
+        summary: "connectors before 0.7 are reported as a problem. Upgrade them first, because upgraded nodes refuse their streams",
+        describe: old_connectors,
     },
 ];
 
@@ -69,4 +78,14 @@ fn simultaneous_sign_ins(state: &ClusterState) -> Vec<String> {
         "a sign-in that replaces a person's oldest session no longer ends their other sign-ins in progress"
             .to_owned(),
     ]
+}
+
+fn old_connectors(state: &ClusterState) -> Vec<String> {
+    let old = state.registrations().iter().filter(|(_, connector)| is_too_old(&connector.version));
+    let sites = listed(
+        old.filter_map(|(id, _)| state.sites().get(id)).map(|site| format!("{}/{}", site.org, site.nice_id)),
+    );
+    Vec::from_iter(sites.map(|sites| {
+        format!("the connectors of {sites} are reported as a problem, because they are too old")
+    }))
 }

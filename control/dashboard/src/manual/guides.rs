@@ -119,6 +119,7 @@ fn guide_of(kind: ProblemKind) -> &'static str {
         ProblemKind::Alert => "alerts#if-a-channel-fails",
         ProblemKind::Application => "publishing#when-a-page-shows-an-error",
         ProblemKind::Backup => "backups#prepare-for-the-loss-of-all-hosts",
+        ProblemKind::Version => "upgrades#upgrade-a-connector",
         ProblemKind::BlockList => "block-lists#if-a-download-fails",
         ProblemKind::BlockedPort => "outside-checks#problems",
         ProblemKind::Blueprint => "blueprints#mistakes",

@@ -36,6 +36,7 @@ mod state_size;
 pub mod summary;
 pub mod tracker;
 mod traefik;
+mod versions;
 pub mod vpn;
 pub mod what_if;
 
@@ -181,6 +182,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         first_pages::refusals,
         applications::unused_ports,
         spares::lost,
+        versions::old_programs,
         capacity::shortages,
         blueprints::refusals,
         services::backups,

@@ -179,7 +179,9 @@ fn stage_of(problem: &ClusterProblem, lacks_record: bool) -> Stage {
         | ProblemKind::Provider
         | ProblemKind::Mail
         | ProblemKind::Oidc => Stage::Access,
-        ProblemKind::Site | ProblemKind::Spare | ProblemKind::TunnelFirewall => Stage::Tunnel,
+        ProblemKind::Site | ProblemKind::Spare | ProblemKind::Version | ProblemKind::TunnelFirewall => {
+            Stage::Tunnel
+        }
         ProblemKind::Capacity if matches!(problem.subject.object, Object::Site(_)) => Stage::Tunnel,
         ProblemKind::Application | ProblemKind::MissingTarget | ProblemKind::Blueprint => Stage::Application,
         _ => Stage::Node,

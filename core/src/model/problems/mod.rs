@@ -130,6 +130,8 @@ kinds! {
     Deadline = "deadline",
     /// A block list can't be refreshed, or nodes lack it.
     BlockList = "block_list",
+    /// A connector or an agent is too old. It needs feature level 8.
+    Version = "version",
 }
 
 impl ProblemKind {
