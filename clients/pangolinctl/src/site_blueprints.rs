@@ -124,10 +124,7 @@ async fn uncovered(session: &Session, site: Site, allowed: &BlueprintSpec) -> Re
 }
 
 /// Returns the host names and origins of the resources that the sites of an organisation manage.
-pub(crate) async fn resources_of_sites(
-    session: &Session,
-    org: Slug,
-) -> Result<Vec<(String, Origin)>, Failure> {
+async fn resources_of_sites(session: &Session, org: Slug) -> Result<Vec<(String, Origin)>, Failure> {
     let mut hosts = Vec::new();
     let all: Vec<Resource> = names::entries(session, GetResources(org), "resources").await?;
     for resource in all {

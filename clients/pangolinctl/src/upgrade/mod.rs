@@ -88,6 +88,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 }
 
 async fn finish(session: &Session) -> Result<(), Failure> {
+    notes::print(session, &run::fetch_status(session).await?).await?;
     let failure = match session.send(PostUpgrade, &UpgradeAction::Finish).await {
         Ok(answer) => return session.done(&answer),
         Err(failure) if failure.is_temporary() => return Err(failure),
@@ -109,7 +110,7 @@ async fn plan(session: &Session) -> Result<(), Failure> {
     let mut answer = session.call(GetStatus).await?;
     let status: ClusterStatus = session.parse(&answer)?;
     let remaining = order::remaining_nodes(&status, versions::find_target(&status).as_ref());
-    let notes = notes::read(session).await?;
+    let notes = notes::read(session, &status).await?;
     answer.data["plan"] = json!({
         "notes": notes,
         "next": remaining.iter().map(|id| order::name(&status, *id)).collect::<Vec<_>>(),
@@ -139,7 +140,8 @@ fn describe(status: &ClusterStatus) -> String {
     text.push_str("\n\n");
     text.push_str(&levels(status));
     match &status.upgrade {
-        None => text.push_str("\nNo upgrade in progress. To start one: `pangolinctl upgrade run`."),
+        None if versions::is_mixed(status) => text.push_str("\nThe nodes have different versions. To upgrade the others: `pangolinctl upgrade run`."),
+        None => text.push_str("\nAll nodes run the same version. When you have a later one, install it with `pangolinctl upgrade run`."),
         Some(upgrade) => {
             let what = if upgrade.rollback { "Rollback" } else { "Upgrade" };
             text.push_str(&format!(
@@ -155,8 +157,10 @@ fn describe(status: &ClusterStatus) -> String {
     if names.is_empty() {
         text.push_str("\nAll nodes are done. To finish the upgrade: `pangolinctl upgrade finish`.");
     } else {
+        let label =
+            if status.upgrade.is_some() { "Next nodes, one after the other" } else { "Its order would be" };
         text.push_str(&format!(
-            "\nNext nodes, one after the other: {}. Each node is drained, upgraded, restarted and returned to \
+            "\n{label}: {}. Each node is drained, upgraded, restarted and returned to \
              service before the next one.",
             names.join(", ")
         ));
@@ -176,18 +180,13 @@ fn describe(status: &ClusterStatus) -> String {
     text
 }
 
-const ONE_WAY: &str = "Upgraded nodes refuse changes of settings until the last one runs the new version. Then a rollback is not possible.";
-
 fn levels(status: &ClusterStatus) -> String {
     let level = status.feature_level;
     let common = status.common_level;
-    if level < pangolin_core::values::feature::THIRD {
-        return format!("Feature level {level}. {ONE_WAY}");
-    }
     if common > level {
         return format!(
             "Feature level {level}; all nodes support {common}. To raise it, run `pangolinctl upgrade finish`; after \
-             that, a rollback is not possible. Without an upgrade in progress, it is raised after 24 hours."
+             that, a rollback is not possible. Otherwise, it is raised 24 hours after the last node was upgraded."
         );
     }
     format!("Feature level {level}, the highest that all nodes support.")

@@ -9,7 +9,6 @@ use std::{
 use pangolin_core::{
     NodeId,
     model::record::{AdminState, NodeHealth},
-    values::feature,
 };
 use pangolin_wire::{
     Backup, ClusterStatus, NodeStatus, Settings, TransferLeader, UpdateNode, UpgradeAction,
@@ -18,7 +17,7 @@ use pangolin_wire::{
 use tokio::{process::Command, time::sleep};
 
 use super::{
-    ONE_WAY, Run,
+    Run, notes,
     order::{self, DrainEnd, ExpectedVersion, Readiness},
     versions::{self, Target, Task},
 };
@@ -41,30 +40,17 @@ const NOT_RESTARTED: &str = "If the program is already installed there, --replac
 
 pub(super) async fn run(session: &Session, options: &Run, rollback: bool) -> Result<(), Failure> {
     let status = open(session, options, rollback).await?;
-    let is_one_way = !rollback && status.feature_level < feature::THIRD;
-    if is_one_way {
-        print::remark(ONE_WAY);
-    }
     let status = Upgrade { session, options, rollback }.upgrade_all(status).await?;
     let all = if versions::is_mixed(&status) { "All other nodes" } else { "All nodes" };
     if rollback {
-        match versions::choose_rollback_end(&status) {
-            Some(end) => drop(session.send(PostUpgrade, &end).await?),
-            None => print::remark(
-                "The rollback stays open, because this version would raise the feature level at its end. To end it and raise \
-                 the level, run `pangolinctl upgrade finish`.",
-            ),
-        }
+        session.send(PostUpgrade, &UpgradeAction::EndRollback).await?;
         return print::line(&format!("{all} run the previous version again."));
     }
-    if is_one_way {
-        return print::line(&format!(
-            "{all} run the new version. To finish, run `pangolinctl upgrade finish`."
-        ));
-    }
+    // Only upgraded nodes know what changes in this cluster.
+    notes::print(session, &status).await?;
     print::line(&format!(
         "{all} run the new version. If everything works, run `pangolinctl upgrade finish`. To go back instead, \
-         run `pangolinctl upgrade rollback`."
+         run `pangolinctl upgrade rollback` within 24 hours."
     ))
 }
 
@@ -96,6 +82,7 @@ async fn open(session: &Session, options: &Run, rollback: bool) -> Result<Cluste
             return Err(Failure::new(format!("the cluster is not ready for an upgrade: {obstacle}"))
                 .hint("To see all problems, run `pangolinctl upgrade plan`."));
         }
+        notes::print(session, &status).await?;
         match options.without_backup {
             true => print::remark("Starting without a backup (--without-backup)."),
             false => back_up(session).await?,

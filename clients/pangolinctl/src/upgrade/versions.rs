@@ -8,14 +8,9 @@
 mod tests;
 
 use pangolin_core::{NodeId, model::record::UpgradeStep};
-use pangolin_wire::{ClusterStatus, NodeStatus, UpgradeAction, UpgradeNodeStatus};
+use pangolin_wire::{ClusterStatus, NodeStatus, UpgradeNodeStatus};
 
 use super::order::{ExpectedVersion, find_service_problem};
-
-/// From this version, `finish` does not raise the feature level while a rollback is in progress.
-const FINISH_KEEPS_LEVEL: &str = "0.5";
-/// From this version, nodes accept [`UpgradeAction::EndRollback`].
-const ENDS_ROLLBACK: &str = "0.6";
 
 /// The position of a version among others, from old to new. A suffix marks a later build with the same numbers.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -132,14 +127,4 @@ pub(super) fn choose_task(status: &ClusterStatus, node: &NodeStatus, target: Opt
         return Task::Skip;
     }
     Task::Replace(Some(ExpectedVersion::Exactly(target.version.clone(), target.reason.clone())))
-}
-
-/// Returns the request that ends a rollback and keeps the feature level. None if the oldest node would raise the level.
-pub(super) fn choose_rollback_end(status: &ClusterStatus) -> Option<UpgradeAction> {
-    let all_have = |first: &str| status.nodes.iter().all(|node| Rank::of(&node.version) >= Rank::of(first));
-    if all_have(ENDS_ROLLBACK) {
-        return Some(UpgradeAction::EndRollback);
-    }
-    let keeps_level = status.common_level <= status.feature_level || all_have(FINISH_KEEPS_LEVEL);
-    keeps_level.then_some(UpgradeAction::Finish)
 }

@@ -116,16 +116,3 @@ fn a_rollback_returns_every_node_to_the_oldest_version() {
         assert_eq!(tasks(&status), expected, "{what}");
     }
 }
-
-#[test]
-fn the_end_of_a_rollback_never_raises_the_feature_level() {
-    for (words, common_level, expected) in [
-        ("0.6.0! 0.6.0! 0.6.0!", 2, Some(UpgradeAction::EndRollback)),
-        ("0.6.0! 0.5.0! 0.6.0!", 2, Some(UpgradeAction::Finish)),
-        ("0.4.0! 0.4.0! 0.4.0!", 1, Some(UpgradeAction::Finish)),
-        ("0.4.0! 0.4.0! 0.4.0!", 2, None),
-    ] {
-        let status = ClusterStatus { common_level: FeatureLevel(common_level), ..cluster(words) };
-        assert_eq!(choose_rollback_end(&status), expected, "{words}");
-    }
-}
