@@ -16,8 +16,6 @@ struct Item {
     types: BTreeSet<String>,
     /// The values of an enum.
     values: BTreeSet<String>,
-    /// Number of variants of an enum with data.
-    variants: usize,
     default: Option<Value>,
 }
 
@@ -133,7 +131,6 @@ fn breaking_change(old: &Item, new: &Item) -> Option<&'static str> {
         _ if old.default.is_some() && old.default != new.default => "has another default",
         true if old.is_required && !new.is_required => "can be missing",
         true if !fits(&new.types, &old.types) => "has another type",
-        true if !fits(&new.values, &old.values) || new.variants > old.variants => "has a new value",
         false if new.is_required && !old.is_required => "is required",
         false if !fits(&old.types, &new.types) => "has another type",
         false if !fits(&old.values, &new.values) => "has lost a value",
@@ -196,16 +193,11 @@ fn breaking_changes_are_found_and_additions_are_allowed() {
         ("/in/properties/kinds", "items", values(&["a", "b", "c"]), ""),
         ("/in/properties/kinds", "items", values(&["a"]), "PUT /a request json.kinds[] has lost a value"),
         ("/out", "allOf", json!([with_new]), ""),
-        ("/out", "oneOf", json!([with_new]), "PUT /a 200 json has a new value"),
+        ("/out", "oneOf", json!([with_new]), ""),
         ("/out/properties", "on", Value::Null, "PUT /a 200 json.on is gone"),
         ("/out", "required", Value::Null, "PUT /a 200 json.id can be missing"),
         ("/out/properties/id", "type", json!(["integer", "null"]), "PUT /a 200 json.id has another type"),
-        (
-            "/out/properties/kinds",
-            "items",
-            values(&["a", "b", "c"]),
-            "PUT /a 200 json.kinds[] has a new value",
-        ),
+        ("/out/properties/kinds", "items", values(&["a", "b", "c"]), ""),
     ] {
         let mut new = old.clone();
         let fields = new.pointer_mut(parent).and_then(Value::as_object_mut).expect(parent);

@@ -321,7 +321,14 @@ impl Session {
         if self.is_json() {
             return self.print_json(&answer.data);
         }
-        print::line(&human(self.parse(answer)?))
+        let Ok(data) = self.parse(answer) else {
+            // A table with a guessed value could be wrong.
+            print::remark(
+                "The node has sent values that this pangolinctl does not know, so it prints JSON. Upgrade pangolinctl.",
+            );
+            return print::json(&answer.data);
+        };
+        print::line(&human(data))
     }
 
     /// Prints the result of a change: the data of the response as JSON, or its message.
