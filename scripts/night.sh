@@ -77,11 +77,7 @@ wanted() {
 # Tests are marked `#[ignore]` if they wait for minutes, or need a release or the next version. They start programs that were
 # built with the same profile. The property tests of the libraries get more and random cases; the printed seed repeats them.
 long_tests() {
-    local seed=$RANDOM third fourth fifth sixth seventh release
-    third="$(./scripts/ci/build-old-version.sh a3e98aa9)" || return
-    fourth="$(./scripts/ci/build-old-version.sh 1c580657)" || return
-    fifth="$(./scripts/ci/build-old-version.sh 7502c8c6)" || return
-    sixth="$(./scripts/ci/build-old-version.sh c9f10a0a)" || return
+    local seed=$RANDOM seventh
     seventh="$(./scripts/ci/build-old-version.sh 722c4cac)" || return
     # Some tests check durations only at night, so each runs alone.
     ./scripts/test.sh --all --jobs 1 || return
@@ -95,9 +91,6 @@ long_tests() {
     "$isolated" cargo test --locked --workspace --test black_box -- --ignored within_a_second_of || return
     # The preview needs full optimisation, and the limits of memory apply to the allocator of the packages.
     "$isolated" cargo test "${RELEASE[@]}" --test black_box -- --include-ignored --test-threads 1 for_100000_requests limits:: || return
-    for release in "$sixth" "$fifth" "$fourth" "$third"; do
-        PANGOLIN_RELEASE="$release" "$isolated" cargo test --locked --workspace --test black_box -- --ignored mixed_versions:: releases:: || return
-    done
     # Last, because it builds other programs: openraft validates its state at each access.
     "$isolated" cargo test --locked --workspace --config profile.dev.package.validit.debug-assertions=true --test cluster --test chaos
 }

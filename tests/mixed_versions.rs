@@ -6,8 +6,7 @@ use pangolin_chaos::{
     cluster::{COMMAND_TIMEOUT, Cluster},
     process::run,
 };
-use pangolin_core::{FeatureLevel, values::feature};
-use pangolin_wire::{Client, ClientError, Failure, Health};
+use pangolin_wire::{Client, Health};
 use serde_json::{Value, json};
 
 use crate::{
@@ -15,7 +14,7 @@ use crate::{
     releases::{finish_upgrade, start_release},
 };
 
-/// Commands that both versions accept. `NAME` is replaced with a new name.
+/// Commands that both versions accept. `NAME` is replaced with a new name. The leader reverts the change with `1s`.
 const CHANGES: &str = "site create NAME
     site invite NAME
     site secret NAME --yes
@@ -40,10 +39,8 @@ const CHANGES: &str = "site create NAME
     key create NAME
     why NAME.demo.test
     export
-    status";
-
-/// Commands that both versions accept from feature level 6 on. The leader reverts the last change.
-const SIXTH_CHANGES: &str = "site update NAME --streams true
+    status
+    site update NAME --streams true
     site blueprints NAME --allow demo.test --private --private-port 22/tcp --networks
     resource alias add NAME alias-NAME.demo.test
     resource maintenance NAME --start 02:00 --end 30m --repeat daily --time-zone Europe/Berlin
@@ -57,10 +54,8 @@ const SIXTH_CHANGES: &str = "site update NAME --streams true
     ban list
     user suspend NAME@demo.test --revert-after 1h
     pending
-    resource update NAME --name Temporary --revert-after 1s";
-
-/// Commands that both versions accept from feature level 7 on.
-const SEVENTH_CHANGES: &str = "access set NAME --rule 30\tdeny\tsite\tNAME
+    resource update NAME --name Temporary --revert-after 1s
+    access set NAME --rule 30\tdeny\tsite\tNAME
     access oidc NAME --limit-claims
     settings user NAME@demo.test --given-name Ada --family-name NAME
     settings org demo --language de --trust-checks true
@@ -101,26 +96,8 @@ async fn revert_deadline(opening: &Client, reverting: &Client, name: &str) {
     assert_eq!(opening.get::<Value>(&path).await.expect("the access"), before);
 }
 
-/// Requests a temporary change, which must be refused without any effect.
-async fn refuse_deadline(client: &Client, name: &str) -> Failure {
-    let path = create_protected(client, name).await;
-    let before: Value = client.get(&path).await.expect("the access");
-    let temporary = client.reverting_after(Duration::from_secs(3600));
-    let result = temporary.post::<_, Value>(&path, &json!({ "access": "public" })).await;
-    let Err(ClientError::Refused(failure)) = result else { panic!("not refused: {result:?}") };
-    assert_eq!(client.get::<Value>(&path).await.expect("the access"), before);
-    failure
-}
-
-/// Checks temporary changes at a node of this version and at one of the release, which has them from level 6 on.
-async fn check_deadlines(new: &Client, old: &Client, level: FeatureLevel, round: usize) {
-    if level < feature::SIXTH {
-        let of_new = refuse_deadline(new, &format!("new{round}")).await;
-        assert_eq!(of_new.reason.as_deref(), Some("upgrade_unfinished"), "{of_new:?}");
-        let of_old = refuse_deadline(old, &format!("old{round}")).await;
-        assert_eq!(of_old.status, 404, "{of_old:?}");
-        return;
-    }
+/// Checks temporary changes at a node of this version and at one of the release.
+async fn check_deadlines(new: &Client, old: &Client, round: usize) {
     revert_deadline(new, old, &format!("new{round}")).await;
     revert_deadline(old, new, &format!("old{round}")).await;
     wait_for("the leader has reverted the short changes", || async {
@@ -130,16 +107,11 @@ async fn check_deadlines(new: &Client, old: &Client, level: FeatureLevel, round:
     .await;
 }
 
-/// Checks what a command reports about the nodes that serve its change. They confirm it from level 6 on.
-fn check_until_served(cluster: &Cluster, level: FeatureLevel, round: usize) {
-    for (node, warning) in [(0, "node n3 (earlier version)"), (2, "this node has an earlier version")] {
+/// Checks that the nodes of both versions confirm that they serve a change.
+fn check_until_served(cluster: &Cluster, round: usize) {
+    for node in [0, 2] {
         let output = pangolinctl(cluster, node, &["org", "create", &format!("served{round}{node}")]);
-        assert!(output.success, "{output:?}");
-        if level < feature::SIXTH {
-            assert!(output.stderr.contains(warning), "{output:?}");
-        } else {
-            assert!(!output.stderr.contains("warning"), "{output:?}");
-        }
+        assert!(output.success && !output.stderr.contains("warning"), "{output:?}");
     }
 }
 
@@ -171,10 +143,6 @@ async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
     let (mut cluster, release, level) = start_release(test_options(3)).await;
     let current = cluster.programs.clone();
     let clients = [0, 1, 2].map(|node| cluster.nodes[node].client().with_deadline(TIMEOUT));
-    let changes =
-        [(feature::THIRD, CHANGES), (feature::SIXTH, SIXTH_CHANGES), (feature::SEVENTH, SEVENTH_CHANGES)];
-    let lines: Vec<&str> =
-        changes.iter().filter(|(first, _)| *first <= level).flat_map(|(_, text)| text.lines()).collect();
     for upgraded in 0..3 {
         cluster.nodes[upgraded].terminate(TIMEOUT).expect("a clean shutdown");
         cluster.nodes[upgraded].set_program(&current.pangolind);
@@ -190,7 +158,7 @@ async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
             .expect("transferred");
         for (node, program) in [(0, &release.join("pangolinctl")), (2, &current.pangolinctl)] {
             let name = format!("x{upgraded}{node}");
-            for line in &lines {
+            for line in CHANGES.lines() {
                 let line = line.replace("NAME", &name);
                 let mut command = Command::new(program);
                 command.current_dir(cluster.dir()).arg("--socket").arg(cluster.nodes[node].socket());
@@ -198,11 +166,11 @@ async fn changes_at_nodes_of_both_versions_result_in_equal_states() {
                 command.args(line.trim().split(' ').map(|word| word.replace('\t', " ")));
                 run(command, "", COMMAND_TIMEOUT).expect("it runs").ok(&line).expect("accepted");
             }
-            assert_eq!(move_rule(&clients[node], &name).await, if level < feature::FOURTH { 8 } else { 7 });
+            assert_eq!(move_rule(&clients[node], &name).await, 7);
         }
-        check_deadlines(&clients[0], &clients[2], level, upgraded).await;
+        check_deadlines(&clients[0], &clients[2], upgraded).await;
         compare_states(&clients).await;
-        check_until_served(&cluster, level, upgraded);
+        check_until_served(&cluster, upgraded);
         pangolinctl(&cluster, 0, &["upgrade", "finish"]);
         assert_eq!(cluster.status().await.expect("a status").feature_level, level);
     }

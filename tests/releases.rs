@@ -52,14 +52,14 @@ fn release(version: &str) -> PathBuf {
     root().join("tests/releases").join(version)
 }
 
-/// Returns the text of a compressed file for each release from 0.3.0 on.
+/// Returns the text of a compressed file for each release from 0.7.0 on, whose programs must keep working.
 fn unpacked_files(name: &str) -> Vec<(PathBuf, String)> {
     let read = |release: PathBuf| {
         let output = Command::new("xz").arg("-dc").arg(release.join(name)).output().expect("xz");
         assert!(output.status.success(), "{output:?}");
         (release, String::from_utf8(output.stdout).expect("text"))
     };
-    releases().into_iter().filter(|of| *of >= release("0.3.0")).map(read).collect()
+    releases().into_iter().filter(|of| *of >= release("0.7.0")).map(read).collect()
 }
 
 /// Unpacks an archive of the release into a new directory.
@@ -99,7 +99,7 @@ pub(crate) async fn start_release(options: Options) -> (Cluster, PathBuf, Featur
     }
     cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
     let level = cluster.status().await.expect("a status").feature_level;
-    assert!((feature::THIRD..feature::NEWEST).contains(&level), "{} has level {level}", release.display());
+    assert_eq!(level, feature::FLOOR, "{}", release.display());
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     (cluster, release, level)
 }
@@ -223,7 +223,7 @@ async fn the_state_directory_of_an_earlier_release_is_read_completely() {
         assert!(events.len() > 20, "the journal has lost entries: {journal:#}");
         credentials::check(&cluster.nodes[0], &release).await;
         crate::hosts::wait_for("a level at which settings can change", || async {
-            (cluster.status().await.ok()?.feature_level >= feature::THIRD).then_some(())
+            (cluster.status().await.ok()?.feature_level >= feature::FLOOR).then_some(())
         })
         .await;
         crate::hosts::create_org(&client, "after").await;

@@ -25,8 +25,6 @@ async fn a_site_cannot_open_what_an_operator_has_restricted_in_an_earlier_releas
     let mut cluster = hosts();
     unpack(&release.join("state.tar.xz"), &cluster.nodes[0].state_dir());
     cluster.nodes[0].start_ready().await.expect("it starts");
-    let plan = pangolinctl(&cluster, 0, &["upgrade", "plan"]).ok("upgrade plan").expect("a plan").stdout;
-    assert!(plan.contains("access to notes.shop.test can change") && !plan.contains("draft.shop"), "{plan}");
     finish_upgrade(&cluster).await;
 
     // The authority of the release's certificates no longer exists.
