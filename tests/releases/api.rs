@@ -95,7 +95,6 @@ impl<'a> Items<'a> {
         let types = list(&schema["type"]).iter().chain([&schema["type"]]);
         item.types.extend(types.filter_map(Value::as_str).map(str::to_owned));
         item.values.extend(list(&schema["enum"]).iter().chain(schema.get("const")).map(Value::to_string));
-        item.variants += list(&schema["oneOf"]).iter().filter(|variant| variant["type"] == "object").count();
         // The default of an object gains fields with its type.
         if let Some(default) = schema.get("default").filter(|default| !default.is_object()) {
             item.default = Some(default.clone());
