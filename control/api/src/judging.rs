@@ -22,7 +22,7 @@ use pangolin_core::{
         Batch, BatchRefusal, Fault, Key,
         problems::{Page, Remedy},
     },
-    state::tenancy::{check_sizes, usage},
+    state::tenancy::usage,
     values::{shell_word, shortened, sort},
 };
 

@@ -125,7 +125,7 @@ pub enum Fence {
         /// Epoch on which the decision is based.
         epoch: Epoch,
     },
-    /// The user is not suspended, and has the same credentials and sessions. It needs feature level 3: use
+    /// The user is not suspended, and has the same credentials and sessions. See
     /// [`ClusterState::account_fence`](crate::ClusterState::account_fence).
     Account {
         /// The user.
@@ -133,7 +133,7 @@ pub enum Fence {
         /// The revision at which the password, the passkey or the session of the user was checked.
         proved: Revision,
     },
-    /// A connector of the site still has this secret. It needs feature level 6.
+    /// A connector of the site still has this secret.
     Connector {
         /// The site.
         site: SiteId,
@@ -434,30 +434,12 @@ impl Body {
     #[must_use]
     pub fn feature_level(&self) -> FeatureLevel {
         match self {
-            Self::Dns(change) => change.feature_level(),
-            Self::Certificates(change) => change.feature_level(),
-            Self::Object(_) => feature::SECOND,
-            Self::LimitsSet(_) => feature::SECOND,
-            Self::Tunnels(change) => change.feature_level(),
-            Self::Routing(_)
-            | Self::Access(_)
-            | Self::Account(_)
-            | Self::NodeAuthority(_)
-            | Self::Identity(_) => feature::SECOND,
-            Self::People(change) => change.feature_level(),
-            Self::Devices(_) | Self::Problems(_) | Self::Alerts(_) | Self::Database(_) => feature::THIRD,
-            Self::RecoveryKeyCreated { .. }
-            | Self::TimeReset { .. }
-            | Self::DnsProvider(_)
-            | Self::ControlHost(_) => feature::FIFTH,
-            Self::Vpn(change) => change.feature_level(),
-            Self::Floating(_) | Self::AdvisedProblems(_) => feature::SIXTH,
-            Self::Oidc(change) => change.feature_level(),
-            Self::Deadline(change) => change.feature_level(),
-            Self::PracticeBegun | Self::Withdrawal(_) => feature::SEVENTH,
             Self::Batch(batch) => batch.feature_level(),
             Self::StagedBatch { level, .. } => *level,
-            _ => feature::FIRST,
+            Self::Deadline(change) => {
+                change.payload().map_or(feature::FLOOR, |payload| payload.body().feature_level())
+            }
+            _ => feature::FLOOR,
         }
     }
 }

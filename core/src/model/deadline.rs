@@ -10,10 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Actor, Batch, Body, Key, Spec, record::Digest};
-use crate::values::{
-    DeadlineId, Revision, Slug, Timestamp, UserId,
-    feature::{self, FeatureLevel},
-};
+use crate::values::{DeadlineId, Revision, Slug, Timestamp, UserId};
 
 /// Shortest time until a deadline.
 pub const DEADLINE_MIN: Duration = Duration::from_secs(1);
@@ -255,12 +252,6 @@ pub struct EarlierSettings {
 }
 
 impl DeadlineChange {
-    /// Returns the feature level that the cluster must have.
-    #[must_use]
-    pub fn feature_level(&self) -> FeatureLevel {
-        if matches!(self, Self::Restricted { .. }) { feature::SEVENTH } else { feature::SIXTH }
-    }
-
     /// Returns the changes of settings, if it has some.
     #[must_use]
     pub fn payload(&self) -> Option<&Payload> {

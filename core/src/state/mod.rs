@@ -399,10 +399,6 @@ impl ClusterState {
     /// # Errors
     /// The batch would be refused.
     pub fn preview_settings(&self, batch: &Batch, actor: Actor) -> Result<Self, Refusal> {
-        // Below level 4, restrictions are inferred from the decisions.
-        if self.feature_level < feature::FOURTH {
-            return self.preview(batch, actor);
-        }
         let mut next = self.clone();
         next.change_and_follow(self, &self.unproposed(Body::Batch(Box::new(batch.clone())), actor))?;
         Ok(next)

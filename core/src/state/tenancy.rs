@@ -60,27 +60,6 @@ pub fn usage(state: &ClusterState, org: &Slug) -> Usage {
 /// # Errors
 /// [`Refusal::Forbidden`] or [`Refusal::Limit`] if the actor has no permission, or an organisation exceeds a limit.
 pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Command) -> Result<(), Refusal> {
-    check_counting(before, after, command, before.feature_level() >= feature::FOURTH)
-}
-
-/// Checks the sizes of objects before a proposal, as long as the feature level is too low for `apply` to count them.
-///
-/// # Errors
-/// An organisation exceeds its limit only because of the sizes. `apply` finds all other faults.
-pub fn check_sizes(state: &ClusterState, body: &Body, actor: &Actor) -> Result<(), Refusal> {
-    if state.feature_level() >= feature::FOURTH || !matches!(body, Body::Batch(_) | Body::Certificates(_)) {
-        return Ok(());
-    }
-    let Ok(after) = state.after(body.clone(), actor.clone()) else { return Ok(()) };
-    check_counting(state, &after, &state.unproposed(body.clone(), actor.clone()), true)
-}
-
-fn check_counting(
-    before: &ClusterState,
-    after: &ClusterState,
-    command: &Command,
-    with_sizes: bool,
-) -> Result<(), Refusal> {
     // Nodes with an earlier version apply the same log, and do not have these rules.
     if before.feature_level() < feature::SECOND {
         return Ok(());
@@ -98,7 +77,7 @@ fn check_counting(
             before.check_first_rights(after, &org)?;
         }
     }
-    check_limits(before, after, &org, &command.body, with_sizes)
+    check_limits(before, after, &org, &command.body, before.feature_level() >= feature::FOURTH)
 }
 
 /// Returns whether an organisation can still have the names, ports and number of objects that a revert returns to it.

@@ -20,7 +20,7 @@ use crate::{
         record::Digest,
         rules::{has_number, number_rules},
     },
-    state::{ClusterState, tenancy::check_sizes},
+    state::ClusterState,
     values::{CollectMap, DomainId, ResourceId, SiteId, Slug, TargetId},
 };
 
@@ -129,7 +129,7 @@ fn finish(
     let after = match batch.changes().next() {
         Some(_) => {
             let body = Body::Batch(Box::new(batch.clone()));
-            let after = check_sizes(state, &body, &actor).and_then(|()| state.after(body, actor));
+            let after = state.after(body, actor);
             after.map_err(|refusal| refused(state, org, paths, refusal))?
         }
         None => state.clone(),

@@ -9,10 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Scopes;
 use crate::{
     model::record::{Digest, Sealed},
-    values::{
-        HostName, OidcSessionId, ResourceId, SessionId, Timestamp, UserId,
-        feature::{self, FeatureLevel},
-    },
+    values::{HostName, OidcSessionId, ResourceId, SessionId, Timestamp, UserId},
 };
 
 /// The path of the issuer at the control host. All endpoints are below it.
@@ -279,18 +276,6 @@ impl OidcChange {
             Self::TokenUsed { .. } => "OidcTokenUsed",
             Self::Ended(_) => "OidcSessionEnded",
             Self::SessionIdle { .. } => "SessionIdle",
-        }
-    }
-
-    /// See [`Body::feature_level`](crate::Body::feature_level).
-    #[must_use]
-    pub fn feature_level(&self) -> FeatureLevel {
-        match self {
-            Self::CodeRedeemedWithScopes { .. }
-            | Self::TokenUsed { .. }
-            | Self::Ended(_)
-            | Self::SessionIdle { .. } => feature::SEVENTH,
-            _ => feature::SIXTH,
         }
     }
 }

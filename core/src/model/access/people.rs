@@ -13,10 +13,7 @@ use sha2::{Digest as _, Sha256};
 use super::{MembershipChange, MembershipRefusal, identity::Confirmation};
 use crate::{
     model::record::{Digest, Sealed},
-    values::{
-        ResourceId, Revision, RoleId, SessionId, SiteId, Slug, Timestamp, TokenId, UserId,
-        feature::{self, FeatureLevel},
-    },
+    values::{ResourceId, Revision, RoleId, SessionId, SiteId, Slug, Timestamp, TokenId, UserId},
 };
 
 /// The beginning of each personal token. With it, a node removes a token from a request even if it does not know the token.
@@ -256,17 +253,6 @@ impl PeopleChange {
             Self::FactorUsed(..) => "SecondFactorUsed",
             Self::Membership(_, _, change) => change.name(),
             Self::AddressConfirmed { .. } => "AddressConfirmed",
-        }
-    }
-
-    /// See [`Body::feature_level`](crate::Body::feature_level).
-    #[must_use]
-    pub fn feature_level(&self) -> FeatureLevel {
-        match self {
-            Self::FactorUsed(..) => feature::FIFTH,
-            Self::Membership(..) => feature::SIXTH,
-            Self::AddressConfirmed { .. } => feature::SEVENTH,
-            _ => feature::THIRD,
         }
     }
 }

@@ -14,10 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     model::record::{Sealed, TunnelKey},
-    values::{
-        NodeId, ResourceId, SessionId, Timestamp, UserId,
-        feature::{self, FeatureLevel},
-    },
+    values::{NodeId, ResourceId, SessionId, Timestamp, UserId},
 };
 
 /// Most gateways. Each is a DNS server of the devices, and glibc uses only three.
@@ -191,18 +188,6 @@ pub enum VpnChange {
     ProfileCompleted(UserId, String, Vec<ProfileRoute>),
     /// A profile was created that reaches networks only by name.
     ProfileAddedForNames(NewProfile),
-}
-
-impl VpnChange {
-    pub(crate) fn feature_level(&self) -> FeatureLevel {
-        match self {
-            Self::AdmissionEnded(..)
-            | Self::ProfileAddedWithRoutes(..)
-            | Self::ProfileCompleted(..)
-            | Self::ProfileAddedForNames(_) => feature::SIXTH,
-            _ => feature::FIFTH,
-        }
-    }
 }
 
 /// Returns the ID of the profile with a key.

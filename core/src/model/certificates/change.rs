@@ -8,10 +8,7 @@ use crate::{
         CertificateIssued,
         record::{Digest, Sealed},
     },
-    values::{
-        CertificateId, HostName, Revision, Slug, Timestamp,
-        feature::{self, FeatureLevel},
-    },
+    values::{CertificateId, HostName, Revision, Slug, Timestamp},
 };
 
 /// See [`Body::Certificates`](crate::Body::Certificates). Variants are only appended.
@@ -141,17 +138,6 @@ pub enum CertificatesChange {
         /// Names that no longer need this.
         removed: Vec<HostName>,
     },
-}
-
-impl CertificatesChange {
-    /// See [`Body::feature_level`](crate::Body::feature_level).
-    pub(crate) fn feature_level(&self) -> FeatureLevel {
-        match self {
-            Self::OrderPlannedIn { .. } => feature::SECOND,
-            Self::DirectNames { .. } => feature::THIRD,
-            _ => feature::FIRST,
-        }
-    }
 }
 
 /// A step of an order.

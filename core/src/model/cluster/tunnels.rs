@@ -8,10 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     model::record::{Digest, TunnelKey},
-    values::{
-        InvalidValue, NodeId, SiteId, Slug, Timestamp,
-        feature::{self, FeatureLevel},
-    },
+    values::{InvalidValue, NodeId, SiteId, Slug, Timestamp},
 };
 
 /// UDP port for probes, at sites and nodes.
@@ -281,20 +278,6 @@ impl TunnelsChange {
             Self::ConnectorReported { .. } => "ConnectorReported",
             Self::ConnectorRevoked { .. } => "ConnectorRevoked",
             Self::InvitationRevoked { .. } => "InvitationRevoked",
-        }
-    }
-
-    /// See [`Body::feature_level`](crate::Body::feature_level).
-    #[must_use]
-    pub fn feature_level(&self) -> FeatureLevel {
-        match self {
-            Self::ConnectorInvited { .. } | Self::InvitationUsed { .. } => feature::SECOND,
-            Self::RestrictionLifted { .. } => feature::FOURTH,
-            Self::SpareAdded { .. } => feature::FIFTH,
-            Self::ConnectorReported { .. }
-            | Self::ConnectorRevoked { .. }
-            | Self::InvitationRevoked { .. } => feature::SIXTH,
-            _ => feature::FIRST,
         }
     }
 }

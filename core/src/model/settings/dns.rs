@@ -12,10 +12,7 @@ use crate::{
         cluster::rollover::{KeptKey, ParentRecords},
         record::{RecordData, RecordKind, RecordSet, Sealed},
     },
-    values::{
-        DnsName, HostName, InvalidValue, ResourceId, Slug, Timestamp,
-        feature::{self, FeatureLevel},
-    },
+    values::{DnsName, HostName, InvalidValue, ResourceId, Slug, Timestamp},
 };
 
 /// Default TTL of a new record set, in seconds.
@@ -219,20 +216,6 @@ pub enum DnsChange {
 }
 
 impl DnsChange {
-    /// Returns the feature level that the cluster must have before this command can be proposed.
-    pub(crate) fn feature_level(&self) -> FeatureLevel {
-        let is_new = |name: &DnsName, data: &[RecordData]| {
-            name.host().is_none() || data.iter().any(|data| matches!(data, RecordData::Strings(_)))
-        };
-        let second = match self {
-            Self::RecordAdded { name, data, .. } => is_new(name, std::slice::from_ref(data)),
-            Self::RecordRemoved { name, data, .. } => is_new(name, data.as_slice()),
-            Self::RecordsImported { sets, .. } => sets.iter().any(|(name, set)| is_new(name, &set.data)),
-            _ => false,
-        };
-        if second { feature::SECOND } else { feature::FIRST }
-    }
-
     /// The variant's name, for logs.
     #[must_use]
     pub fn name(&self) -> &'static str {
