@@ -253,11 +253,23 @@ fn one_program_contains_all_integration_tests_of_a_crate() {
     assert!(wrong.is_empty(), "declare tests as modules of one `tests/main.rs`:\n{}", wrong.join("\n"));
 }
 
-/// The commands that changed settings before batches existed. They can't be private, because the log contains them.
-const EARLIER_COMMANDS: &str = "legacy::commands legacy::object legacy::routing state::tables legacy_tables Body::Catalog( Body::Object \
-    Body::Traffic Body::Routing Body::LimitsSet AutopilotChanged RecordAdded RecordRemoved RecordsImported PolicySet RegionSet \
-    SecondarySet CapacitySet AccessChange::Set Change::AccessSet RulesSet Change::ProviderSet ProviderRemoved MailSet \
-    IssuerSet IssuerRemoved";
+/// The names through which code reaches the commands and tables of earlier releases. They can't be private, because the log contains them.
+const EARLIER_CODE: &[&str] = &[
+    "legacy::Retired",
+    "RetiredBody",
+    "Change::Retired(",
+    "CatalogChange",
+    "legacy::apply",
+    "state::tables",
+    "legacy_tables",
+];
+
+/// The only files outside `core/src/model` and `core/src/state` that can use them, with the reason.
+const ENTRY_POINTS: &[(&str, &str)] = &[
+    ("core/src/fuzz.rs", "an old catalog is untrusted input"),
+    ("core/src/edit/manifest/omissions.rs", "it needs the name of the first role"),
+    ("raft/src/machine.rs", "it applies a long command on another thread"),
+];
 
 /// Returns the source files in some folders with their content, without those of tests.
 pub(crate) fn product_files(mut paths: Vec<PathBuf>) -> Vec<(PathBuf, String)> {
@@ -277,17 +289,21 @@ pub(crate) fn product_files(mut paths: Vec<PathBuf>) -> Vec<(PathBuf, String)> {
 }
 
 #[test]
-fn only_core_uses_earlier_commands_and_tables() {
+fn only_named_entry_points_use_earlier_commands_and_tables() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let folders =
-        ["src", "control", "clients", "layers", "protocols", "raft", "storage"].map(|dir| root.join(dir));
-    let files = product_files(folders.to_vec());
-    let mut wrong = Vec::new();
-    for (path, code) in &files {
-        let used = EARLIER_COMMANDS.split_whitespace().filter(|name| code.contains(name));
-        wrong.extend(used.map(|name| format!("{}: {name}", path.display())));
-    }
-    assert!(files.len() > 100 && wrong.is_empty(), "use batches and specs instead:\n{}", wrong.join("\n"));
+        ["src", "control", "clients", "core", "layers", "protocols", "raft", "storage", "chaos-tests"];
+    let files = product_files(folders.map(|dir| root.join(dir)).to_vec());
+    let mut users: Vec<_> = files
+        .iter()
+        .filter(|(_, code)| EARLIER_CODE.iter().any(|name| code.contains(name)))
+        .map(|(path, _)| path.strip_prefix(root).expect("below the root"))
+        .filter(|path| !path.starts_with("core/src/model") && !path.starts_with("core/src/state"))
+        .collect();
+    users.sort_unstable();
+    let mut allowed: Vec<_> = ENTRY_POINTS.iter().map(|(path, _)| Path::new(path)).collect();
+    allowed.sort_unstable();
+    assert_eq!(users, allowed, "use batches and specs instead");
 }
 
 /// The folders of `core/src`, lowest first. Each can name those of its own floor and below.

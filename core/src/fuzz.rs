@@ -5,6 +5,7 @@
 
 use sha2::Digest as _;
 
+use crate::model::legacy::RetiredBody;
 use crate::{
     access::{self, AccessPolicy},
     model::{
@@ -93,7 +94,7 @@ pub fn catalog(bytes: &[u8]) {
     }
     let parts = u32::try_from(bytes.chunks(STAGED_PART_MAX).count()).unwrap_or(u32::MAX);
     let from = Revision { lineage: 1, index: 1 };
-    apply(&mut state, Body::CatalogReplaced { catalog: digest, parts, from });
+    apply(&mut state, Body::Retired(RetiredBody::CatalogReplaced { catalog: digest, parts, from }));
     let _ = plan(&state, NodeId(1));
     let stored = state.encode().expect("a state can be stored");
     assert_eq!(ClusterState::decode(&stored).expect("and loaded"), state);

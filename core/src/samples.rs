@@ -2,12 +2,15 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
+use serde_json::{Value, json};
+
 use crate::{
     access::{Location, RequestFacts, RequestKind},
     model::{
-        ClusterCreated,
+        Batch, Body, ClusterCreated, Key, Kind, Spec,
         record::{Authority, Digest, NodeRole, NodeSpec, Sealed, Settings, TunnelKey},
     },
+    state::ClusterState,
     values::{ClusterId, HostName, NodeId, Timestamp, feature},
 };
 
@@ -54,6 +57,42 @@ pub fn cluster_created(zone: &str) -> ClusterCreated {
         node: NodeId(1),
         spec: node_spec(1),
     }
+}
+
+/// Returns the command that sets the settings of an object, if it is still as in `state`.
+///
+/// # Panics
+/// The settings are invalid.
+#[must_use]
+pub fn put(state: &ClusterState, key: Key, settings: &Value) -> Body {
+    with_object(Batch::default(), state, key, settings)
+}
+
+/// Returns the command that creates an object with the next free ID.
+///
+/// # Panics
+/// The settings are invalid, or objects of this kind have no IDs.
+#[must_use]
+pub fn create(kind: Kind, settings: &Value) -> Body {
+    let mut batch = Batch::default();
+    let key = kind.key(batch.new_id()).expect("a kind with IDs");
+    with_object(batch, &ClusterState::default(), key, settings)
+}
+
+/// Returns the command that creates an organisation.
+///
+/// # Panics
+/// The ID is not a short name.
+#[must_use]
+pub fn create_org(id: &str) -> Body {
+    put(&ClusterState::default(), Key::Org(id.parse().expect("a short name")), &json!({ "name": id }))
+}
+
+fn with_object(mut batch: Batch, state: &ClusterState, key: Key, settings: &Value) -> Body {
+    let mut spec = Spec::from_json(key.kind(), settings).expect("valid settings");
+    spec.prepare(&key, state.spec(&key)).expect("valid settings");
+    batch.put(state, key, &spec);
+    Body::Batch(Box::new(batch))
 }
 
 /// Returns an encrypted secret that can't be decrypted.

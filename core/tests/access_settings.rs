@@ -4,7 +4,7 @@ use pangolin_core::{
     Body, ClusterState, NodeId, Outcome, ResourceId, Timestamp,
     model::{
         access::{ACCESS_RULES_MAX, AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
-        legacy::CatalogChange,
+        legacy::{CatalogChange, RetiredAccess, RetiredBody},
         record::Digest,
     },
     plan,
@@ -28,7 +28,11 @@ fn apply(state: &mut ClusterState, at: u64, change: AccessChange) -> Outcome {
 }
 
 fn set(state: &mut ClusterState, settings: Option<AccessSettings>) -> Outcome {
-    apply(state, NOW, AccessChange::Set { resource: RESOURCE, settings: settings.map(Box::new) })
+    apply(
+        state,
+        NOW,
+        AccessChange::Retired(RetiredAccess::Set { resource: RESOURCE, settings: settings.map(Box::new) }),
+    )
 }
 
 fn secret(hash: &str) -> Option<SharedSecret> {
@@ -181,7 +185,7 @@ fn the_edge_plan_contains_access_settings_until_the_resource_is_removed() {
     let planned = access(&state).expect("protected");
     assert!(planned.settings.pin.is_some() && planned.keys.contains_key("000000000000001"));
 
-    let removed = Body::Catalog(Box::new(CatalogChange::ResourceRemoved(RESOURCE)));
+    let removed = Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::ResourceRemoved(RESOURCE))));
     state.apply(state.revision().index + 1, &command(NOW, removed));
     assert_eq!(state.accesses(), &Default::default());
 }

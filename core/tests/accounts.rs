@@ -11,7 +11,7 @@ use pangolin_core::{
             AccessSettings, AccountChange, AccountLink, Confirmation, IdentityChange, IdentityProvider,
             Passkey, SecondFactor, Session, SignIn, SignInRules, Totp,
         },
-        legacy::CatalogChange,
+        legacy::{CatalogChange, RetiredAccount, RetiredBody, RetiredIdentity},
         record::Digest,
     },
     state::USER_SESSIONS_MAX,
@@ -173,7 +173,7 @@ fn sessions_end_if_they_expire_or_if_the_password_changes_or_the_user_is_removed
     };
     cluster.apply(NOW + 600, Body::Account(Box::new(opened)));
     assert!(cluster.sessions().len() < USER_SESSIONS_MAX, "expired sessions are removed");
-    cluster.apply(NOW + 600, Body::Catalog(Box::new(CatalogChange::UserRemoved(ada))));
+    cluster.apply(NOW + 600, Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::UserRemoved(ada)))));
     assert!(cluster.sessions().is_empty() && cluster.state.accounts().credentials.is_empty());
 }
 
@@ -187,7 +187,7 @@ fn selected_users_members_and_administrators_have_access() {
         name: "Bob".into(),
         administrator: false,
     };
-    cluster.apply(NOW, Body::Catalog(Box::new(create)));
+    cluster.apply(NOW, Body::Retired(RetiredBody::Catalog(Box::new(create))));
     let bob = cluster.state.user_with_email("bob@example.com").expect("a user").id;
     let allows = |cluster: &TestCluster, user: UserId| {
         let resource = &cluster.state.resources()[&RESOURCE];
@@ -195,10 +195,12 @@ fn selected_users_members_and_administrators_have_access() {
         let sign_in = PlannedSignIn::of(&cluster.state, resource)?;
         Some(sign_in.allows(&user.email, &roles_in(&cluster.state, user, &resource.org)))
     };
-    let set = |settings: Option<AccessSettings>, sign_in: Option<SignIn>| AccountChange::AccessSet {
-        resource: RESOURCE,
-        settings: settings.map(Box::new),
-        sign_in,
+    let set = |settings: Option<AccessSettings>, sign_in: Option<SignIn>| {
+        AccountChange::Retired(RetiredAccount::AccessSet {
+            resource: RESOURCE,
+            settings: settings.map(Box::new),
+            sign_in,
+        })
     };
     let protected = || Some(AccessSettings::default());
     assert_eq!(allows(&cluster, bob), None, "accounts give no access to a public resource");
@@ -212,10 +214,10 @@ fn selected_users_members_and_administrators_have_access() {
     assert_eq!(cluster.change(set(protected(), Some(members))), "done");
     assert_eq!(allows(&cluster, bob), Some(false));
     let member = CatalogChange::MembershipSet { user: bob, org: org.clone(), roles: Some(Vec::new()) };
-    cluster.apply(NOW, Body::Catalog(Box::new(member)));
+    cluster.apply(NOW, Body::Retired(RetiredBody::Catalog(Box::new(member))));
     assert_eq!(allows(&cluster, bob), Some(true));
     let rules = SignInRules { second_factor: true, session_limit: None };
-    cluster.change(AccountChange::RulesSet { org, rules });
+    cluster.change(AccountChange::Retired(RetiredAccount::RulesSet { org, rules }));
     let planned = PlannedSignIn::of(&cluster.state, &cluster.state.resources()[&RESOURCE]);
     assert!(planned.is_some_and(|planned| planned.second_factor), "the organisation requires it");
     assert_eq!(cluster.change(set(None, None)), "done");
@@ -259,13 +261,16 @@ impl TestCluster {
     fn set_provider(&mut self, org: Option<&str>) {
         let id = "example".parse().expect("a name");
         assert_eq!(
-            self.identity(IdentityChange::ProviderSet { id, provider: Box::new(provider(org)) }),
+            self.identity(IdentityChange::Retired(RetiredIdentity::ProviderSet {
+                id,
+                provider: Box::new(provider(org))
+            })),
             "done"
         );
     }
 
     fn confirm_sign_in(&mut self, subject: &str, email: Option<&str>, roles: &[u64], session: u8) -> String {
-        self.identity(IdentityChange::Confirmed(Confirmation {
+        self.identity(IdentityChange::Retired(RetiredIdentity::Confirmed(Confirmation {
             provider: "example".parse().expect("a name"),
             subject: subject.to_owned(),
             email: email.map(str::to_owned),
@@ -273,7 +278,7 @@ impl TestCluster {
             roles: roles.iter().copied().map(RoleId).collect(),
             id: SessionId([session; 16]),
             session: Some(format!("at the provider {session}")),
-        }))
+        })))
     }
 
     fn create_role(&mut self, id: u64) {
@@ -282,7 +287,7 @@ impl TestCluster {
             org: "acme".parse().expect("a name"),
             name: format!("role {id}"),
         };
-        assert_eq!(self.apply(NOW, Body::Catalog(Box::new(created))), "done");
+        assert_eq!(self.apply(NOW, Body::Retired(RetiredBody::Catalog(Box::new(created)))), "done");
     }
 }
 
@@ -330,7 +335,7 @@ fn providers_replace_only_the_roles_that_they_have_assigned() {
     let org: Slug = "acme".parse().expect("a name");
     let set_by_operator =
         CatalogChange::MembershipSet { user: cluster.ada, org: org.clone(), roles: Some(vec![RoleId(101)]) };
-    assert_eq!(cluster.apply(NOW, Body::Catalog(Box::new(set_by_operator))), "done");
+    assert_eq!(cluster.apply(NOW, Body::Retired(RetiredBody::Catalog(Box::new(set_by_operator)))), "done");
     for (claimed, expected) in
         [(&[101, 102][..], &[101, 102][..]), (&[102, 103], &[101, 102, 103]), (&[999], &[101]), (&[], &[101])]
     {
@@ -363,7 +368,12 @@ fn a_provider_ends_its_sessions() {
     assert_eq!(end(&mut cluster, Some("ada"), None), [9]);
     assert_eq!(cluster.confirm_sign_in("ada", None, &[], 5), "done");
     assert_eq!(cluster.open_session(5, NOW + 500, None), "done");
-    assert_eq!(cluster.identity(IdentityChange::ProviderRemoved("example".parse().expect("a name"))), "done");
+    assert_eq!(
+        cluster.identity(IdentityChange::Retired(RetiredIdentity::ProviderRemoved(
+            "example".parse().expect("a name")
+        ))),
+        "done"
+    );
     assert_eq!(cluster.sessions(), [9]);
     assert!(cluster.confirm_sign_in("ada", None, &[], 6).contains("no identity provider"));
 }
@@ -375,7 +385,12 @@ fn guests_belong_to_a_protected_resource() {
         let guests = guests.iter().map(ToString::to_string).collect();
         let settings = Some(Box::new(settings));
         let resource = RESOURCE;
-        cluster.identity(IdentityChange::AccessSet { resource, settings, sign_in: None, guests })
+        cluster.identity(IdentityChange::Retired(RetiredIdentity::AccessSet {
+            resource,
+            settings,
+            sign_in: None,
+            guests,
+        }))
     };
     let protected = AccessSettings::default;
     for (settings, guests, expected) in [
@@ -430,7 +445,7 @@ fn a_passkey_counts_as_two_factors_and_copies_are_detected() {
     }
     assert!(cluster.state.accounts().sessions.values().all(|session| session.factors == 2));
     let remove = |cluster: &mut TestCluster, user| {
-        cluster.identity(IdentityChange::PasskeyRemoved { user, id: vec![1] })
+        cluster.identity(IdentityChange::Retired(RetiredIdentity::PasskeyRemoved { user, id: vec![1] }))
     };
     assert!(remove(&mut cluster, UserId(999)).contains("no such passkey"));
     assert_eq!(remove(&mut cluster, ada), "done");
@@ -455,16 +470,16 @@ fn accounts_at_a_provider_count_as_objects_from_level_3_on() {
         cluster.set_provider(Some("acme"));
         let objects = u32::try_from(usage(&cluster.state, &org).objects).expect("few") + 1;
         let limits = LimitsSet { org: org.clone(), limits: Limits { objects, ..Limits::default() } };
-        assert_eq!(cluster.apply(NOW, Body::LimitsSet(limits.into())), "done");
+        assert_eq!(cluster.apply(NOW, Body::Retired(RetiredBody::LimitsSet(limits.into()))), "done");
         assert_eq!(cluster.confirm_sign_in("eve", Some("eve@example.com"), &[], 1), "done");
         cluster.apply(
             NOW,
-            Body::Catalog(Box::new(CatalogChange::UserCreated {
+            Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::UserCreated {
                 id: None,
                 email: "bob@example.com".to_owned(),
                 name: "Bob".to_owned(),
                 administrator: false,
-            })),
+            }))),
         );
         for (subject, email) in [("joe", "joe@example.com"), ("bob", "bob@example.com")] {
             let result = cluster.confirm_sign_in(subject, Some(email), &[], 2);

@@ -1,5 +1,6 @@
 //! Which alerts a channel gets, and when a node reports a missing leader.
 
+use pangolin_core::model::legacy::RetiredBody;
 use pangolin_core::{
     Body, ClusterState, NodeId, Object, ResourceId, SiteId, Timestamp,
     edit::revert::restore,
@@ -67,7 +68,10 @@ impl Lab {
     fn start_problem_of(&mut self, object: &Object) {
         let subject = Subject { object: object.clone(), name: String::new(), org: None };
         let started = vec![ClusterProblem { subject, summary: "it fails".to_owned(), ..problem("site:a") }];
-        self.apply(Body::Problems(Box::new(ProblemsChange { started, ended: Vec::new() })));
+        self.apply(Body::Retired(RetiredBody::Problems(Box::new(ProblemsChange {
+            started,
+            ended: Vec::new(),
+        }))));
     }
 
     /// Returns the removal in the last alert.
@@ -101,7 +105,7 @@ impl Lab {
                 _ if step == "send" => sent.extend(self.deliver()),
                 _ => assert!(self.add("ops", step)),
             }
-            self.apply(Body::Problems(Box::new(change)));
+            self.apply(Body::Retired(RetiredBody::Problems(Box::new(change))));
         }
         sent
     }
@@ -155,7 +159,7 @@ fn a_downtime_is_one_alert() {
     let downtime = ClusterProblem { since: Some(Timestamp(1)), ..problem("downtime:cluster!") };
     let end = lab.0.time();
     let change = ProblemsChange { ended: vec![(downtime.id.clone(), end)], started: vec![downtime] };
-    lab.apply(Body::Problems(Box::new(change)));
+    lab.apply(Body::Retired(RetiredBody::Problems(Box::new(change))));
     assert_eq!(lab.0.alerts_waiting(&slug("ops")), 1);
     let sent = lab.deliver();
     assert_eq!(sent.iter().map(describe).collect::<Vec<_>>(), ["resolved downtime:cluster"]);

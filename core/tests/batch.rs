@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use pangolin_core::model::legacy::RetiredBody;
 use pangolin_core::{
     Body, ClusterState, NodeId, Refusal, ResourceId, Revision, SiteId, TargetId,
     decide::certificates::certificates_wanted,
@@ -395,8 +396,8 @@ proptest! {
         for command in commands {
             let before = state.clone();
             state.apply(state.revision().index + 1, &command);
-            if !matches!(command.body, Body::Catalog(_) | Body::Object(_) | Body::Traffic(_) | Body::Routing(_) | Body::Dns(_)
-                | Body::Access(_) | Body::Account(_) | Body::Identity(_) | Body::Certificates(_) | Body::LimitsSet(_))
+            if !matches!(command.body, Body::Retired(RetiredBody::Catalog(_)) | Body::Retired(RetiredBody::Object(_)) | Body::Retired(RetiredBody::Traffic(_)) | Body::Retired(RetiredBody::Routing(_)) | Body::Dns(_)
+                | Body::Access(_) | Body::Account(_) | Body::Identity(_) | Body::Certificates(_) | Body::Retired(RetiredBody::LimitsSet(_)))
             {
                 continue;
             }

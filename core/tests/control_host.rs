@@ -11,7 +11,7 @@ use pangolin_core::{
         Batch, Key, ResourceSpec, Spec,
         cluster::control_host::{ControlHostChange, ControlName},
         delegation::{DelegationSeen, ParentAnswer},
-        legacy::CatalogChange,
+        legacy::{CatalogChange, RetiredBody},
         record::{
             RecordData,
             RecordKind::{Cname, Ns},
@@ -50,7 +50,7 @@ fn publish(state: &ClusterState, name: &str) -> Result<ClusterState, String> {
         domain,
         host: host(name),
     };
-    after(state, Body::Catalog(created.into()))
+    after(state, Body::Retired(RetiredBody::Catalog(created.into())))
 }
 
 fn remove(state: &ClusterState, name: &str) -> ClusterState {
@@ -111,7 +111,7 @@ fn no_resource_gets_a_removed_name() {
 #[test]
 fn records_that_control_the_new_name_are_refused_and_not_restored() {
     let domain = CatalogChange::DomainCreated { id: None, org: slug("acme"), name: host("new.test") };
-    let state = after(&cluster(), Body::Catalog(domain.into())).expect("created");
+    let state = after(&cluster(), Body::Retired(RetiredBody::Catalog(domain.into()))).expect("created");
     let changed = set(&state, "control.new.test").expect("set");
     for (name, kind) in [
         ("control.new.test", Cname),
@@ -122,7 +122,7 @@ fn records_that_control_the_new_name_are_refused_and_not_restored() {
         let data = vec![if kind == Ns { RecordData::Ns } else { RecordData::Cname }(host("other.test"))];
         let record =
             CatalogChange::RecordSetSet { name: host(name), kind, set: Some(RecordSet { ttl: 60, data }) };
-        let with_record = after(&state, Body::Catalog(record.into())).expect("added");
+        let with_record = after(&state, Body::Retired(RetiredBody::Catalog(record.into()))).expect("added");
         assert!(
             set(&with_record, "control.new.test").is_err_and(|error| error.contains("record of")),
             "{name}"
@@ -141,7 +141,9 @@ fn records_that_control_the_new_name_are_refused_and_not_restored() {
 fn a_restore_leaves_the_name_of_a_resource_to_the_new_control_host() {
     let then = cluster();
     let id = ResourceId(4);
-    let removed = after(&then, Body::Catalog(CatalogChange::ResourceRemoved(id).into())).expect("removed");
+    let removed =
+        after(&then, Body::Retired(RetiredBody::Catalog(CatalogChange::ResourceRemoved(id).into())))
+            .expect("removed");
     let spec = then.resource_spec(id).expect("a resource").clone();
     let spec = Spec::from(ResourceSpec { full_domain: host("old.demo.test"), ..spec });
     let mut batch = Batch::default();

@@ -16,7 +16,7 @@ use pangolin_core::{
         CertificateIssued,
         certificates::{CertificatesChange as C, Issuer, OrderProblem, OrderStep, ProblemKind, Rates},
         delegation::{DelegationSeen, ParentAnswer, ParentAnswers},
-        legacy::{CatalogChange, RoutingChange},
+        legacy::{CatalogChange, RetiredBody, RetiredCertificates, RoutingChange},
         problems::{ClusterProblem, ProblemsChange, Severity},
         record::{Method, NodeHealth},
         routing::ClientSource,
@@ -44,7 +44,10 @@ impl Lab {
         for node in lab.state.nodes().keys().copied().collect::<Vec<_>>() {
             lab.apply(Body::NodeVerdict { node, verdict: NodeHealth::Up });
         }
-        lab.change(C::IssuersSet(vec![Issuer { rates: Rates::LETS_ENCRYPT, ..issuer() }]));
+        lab.change(C::Retired(RetiredCertificates::IssuersSet(vec![Issuer {
+            rates: Rates::LETS_ENCRYPT,
+            ..issuer()
+        }])));
         let directory = DIRECTORY.to_owned();
         let url = format!("{DIRECTORY}/account");
         lab.change(C::AccountKeyMade { directory: directory.clone(), key: sealed() });
@@ -66,7 +69,7 @@ impl Lab {
     fn publish(&mut self, name: &str, method: Method) -> ResourceId {
         let org = slug("acme");
         let site = SiteId(2);
-        let catalog = |change| Body::Catalog(Box::new(change));
+        let catalog = |change| Body::Retired(RetiredBody::Catalog(Box::new(change)));
         self.apply(catalog(CatalogChange::DomainCreated { id: None, org: org.clone(), name: host(name) }));
         let domain = *self.state.domains().keys().max().expect("a domain");
         let host = host(name);
@@ -350,7 +353,9 @@ fn a_missing_delegation_is_one_problem_that_explains_the_certificate() {
     assert_eq!((&problem.fails[..], &problem.subject.org), (&[ResourceId(4)][..], &Some(slug("acme"))));
     assert!(problem.remedy.contains("add `demo.test. 3600 IN NS n1.demo.test.`, `n1.demo"), "{problem}");
     facts::upgrade(&mut lab.state, feature::NEWEST);
-    lab.apply(Body::Problems(ProblemsChange { started: vec![problem], ended: Vec::new() }.into()));
+    lab.apply(Body::Retired(RetiredBody::Problems(
+        ProblemsChange { started: vec![problem], ended: Vec::new() }.into(),
+    )));
     let reason = certificate_status(&lab.state, &names(), lab.now).reason;
     assert!(reason.contains("demo.test has no DNS records for the nodes"), "{reason}");
 }
@@ -391,7 +396,7 @@ fn a_name_with_an_alias_needs_one_for_its_challenge() {
     let name = host("app.shop.test");
     let challenge = "_acme-challenge.app.shop.test";
     let domain = CatalogChange::DomainCreated { id: None, org: slug("acme"), name: name.clone() };
-    lab.apply(Body::Catalog(Box::new(domain)));
+    lab.apply(Body::Retired(RetiredBody::Catalog(Box::new(domain))));
     let names = vec![host("*.app.shop.test"), name.clone()];
     lab.apply(Body::CertificateIssued(Box::new(certificate(names.clone()))));
     lab.answer("demo.test", both_nodes());
@@ -426,7 +431,10 @@ fn other_addresses_are_no_problem_if_they_might_be_a_proxy() {
         |lab| {
             let network = "203.0.113.0/24".parse().expect("a network");
             let source = Some(ClientSource::XForwardedFor);
-            lab.apply(Body::Routing(Box::new(RoutingChange::ProxySet { network, source })));
+            lab.apply(Body::Retired(RetiredBody::Routing(Box::new(RoutingChange::ProxySet {
+                network,
+                source,
+            }))));
         },
         |lab| lab.change(C::Imported(certificate(vec![host("shop.test")]))),
     ];

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use pangolin_core::model::legacy::RetiredCertificates;
 use pangolin_core::{
     Body, ClusterState, HostName, NodeId, Outcome, Timestamp,
     decide::{
@@ -56,7 +57,7 @@ impl Lab {
             Self { state: full::small_cluster(), records: ProviderRecords::new(), second: 0, writes: 0 };
         lab.add_connection(ZONE);
         (0..2).for_each(|node| lab.mark(node, Up));
-        lab.change(C::IssuersSet(vec![facts::issuer()]));
+        lab.change(C::Retired(RetiredCertificates::IssuersSet(vec![facts::issuer()])));
         lab
     }
 
@@ -79,12 +80,12 @@ impl Lab {
     fn order(&mut self, domain: &str) {
         let generation =
             self.state.issuance().renewal_of(&names(domain)).map_or(1, |renewal| renewal.generation);
-        self.change(C::OrderPlanned {
+        self.change(C::Retired(RetiredCertificates::OrderPlanned {
             names: names(domain),
             generation,
             directory: DIRECTORY.to_owned(),
             replaces: false,
-        });
+        }));
         for mut step in facts::order_steps().into_iter().take(3) {
             if let OrderStep::TxtPublished(challenges) = &mut step {
                 challenges.truncate(1);

@@ -39,7 +39,9 @@ use pangolin_core::{
         floating::{FloatingChange, FloatingDriver, FloatingStep},
         legacy::{
             Action, CatalogChange, HealthCheckPatch, LimitsSet, ObjectChange, Patch, PortPatch,
-            RoutingChange, TargetPatch, TargetRouting, TargetRoutingPatch, TrafficChange,
+            RetiredAccess, RetiredAccount, RetiredBody, RetiredCertificates, RetiredDns, RetiredIdentity,
+            RetiredOidc, RetiredTunnels, RoutingChange, TargetPatch, TargetRouting, TargetRoutingPatch,
+            TrafficChange,
         },
         problems::{ClusterProblem, ProblemsChange},
         reach::{Family, WithdrawalChange},
@@ -74,34 +76,34 @@ fn variant(body: &Body) -> &'static str {
         | Body::SitePlaced { .. }
         | Body::ConnectorRegistered { .. }
         | Body::CertificateIssued(_)
-        | Body::SettingsChanged(_)
+        | Body::Retired(RetiredBody::SettingsChanged(_))
         | Body::FeatureLevelRaised(_)
         | Body::Upgrade(_)
         | Body::RecoveryKeyChanged(_)
         | Body::CatalogStaged { .. }
-        | Body::CatalogReplaced { .. }
+        | Body::Retired(RetiredBody::CatalogReplaced { .. })
         | Body::LineageBegun(_)
         | Body::PracticeBegun
         | Body::Withdrawal(_)
         | Body::NodePromoted(_)
-        | Body::AutopilotChanged(_)
+        | Body::Retired(RetiredBody::AutopilotChanged(_))
         | Body::Disbanded { .. }
         | Body::LeadershipHanded { .. }
         | Body::CertificateRemoved(_)
         | Body::Dns(_)
         | Body::Keyring(_)
-        | Body::Traffic(_)
+        | Body::Retired(RetiredBody::Traffic(_))
         | Body::Tunnels(_)
-        | Body::Object(_)
-        | Body::LimitsSet(_)
-        | Body::Routing(_)
+        | Body::Retired(RetiredBody::Object(_))
+        | Body::Retired(RetiredBody::LimitsSet(_))
+        | Body::Retired(RetiredBody::Routing(_))
         | Body::Access(_)
         | Body::Account(_)
         | Body::NodeAuthority(_)
         | Body::Identity(_)
         | Body::People(_)
         | Body::Devices(_)
-        | Body::Problems(_)
+        | Body::Retired(RetiredBody::Problems(_))
         | Body::Alerts(_)
         | Body::Database(_)
         | Body::RecoveryKeyCreated { .. }
@@ -122,11 +124,11 @@ fn variant(body: &Body) -> &'static str {
             DeadlineChange::Restricted { .. } => "DeadlineRestricted",
         },
         Body::Certificates(change) => match &**change {
-            CertificatesChange::IssuersSet(_) => "IssuersSet",
+            CertificatesChange::Retired(RetiredCertificates::IssuersSet(_)) => "IssuersSet",
             CertificatesChange::AccountKeyMade { .. } => "AccountKeyMade",
             CertificatesChange::AccountRegistered { .. } => "AccountRegistered",
             CertificatesChange::AccountLost { .. } => "AccountLost",
-            CertificatesChange::OrderPlanned { .. } => "OrderPlanned",
+            CertificatesChange::Retired(RetiredCertificates::OrderPlanned { .. }) => "OrderPlanned",
             CertificatesChange::OrderMoved { step, .. } => match step {
                 OrderStep::KeyReady { .. } => "OrderKeyReady",
                 OrderStep::Ordered { .. } => "OrderOrdered",
@@ -141,15 +143,15 @@ fn variant(body: &Body) -> &'static str {
             CertificatesChange::Imported(_) => "Imported",
             CertificatesChange::RevocationWanted { .. } => "RevocationWanted",
             CertificatesChange::Revoked { .. } => "Revoked",
-            CertificatesChange::IssuerSet { .. } => "IssuerSet",
-            CertificatesChange::IssuerRemoved(_) => "IssuerRemoved",
+            CertificatesChange::Retired(RetiredCertificates::IssuerSet { .. }) => "IssuerSet",
+            CertificatesChange::Retired(RetiredCertificates::IssuerRemoved(_)) => "IssuerRemoved",
             CertificatesChange::NextAccountKeyMade { .. } => "NextAccountKeyMade",
             CertificatesChange::AccountKeyChanged { .. } => "AccountKeyChanged",
             CertificatesChange::AccountKeyKept { .. } => "AccountKeyKept",
             CertificatesChange::OrderPlannedIn { .. } => "OrderPlannedIn",
             CertificatesChange::DirectNames { .. } => "DirectNames",
         },
-        Body::Catalog(change) => match &**change {
+        Body::Retired(RetiredBody::Catalog(change)) => match &**change {
             C::OrgCreated { .. } => "OrgCreated",
             C::OrgChanged { .. } => "OrgChanged",
             C::OrgRemoved(_) => "OrgRemoved",
@@ -223,7 +225,10 @@ fn all_commands() -> Vec<Command> {
     list.extend(objects().into_iter().zip(at..).map(|(body, at)| command(at, body)));
     let at = 1_800_000_000_000 + list.len() as u64;
     let limits = Limits { objects: 5, first_port: 1, ..Limits::default() };
-    list.push(command(at, Body::LimitsSet(Box::new(LimitsSet { org: slug("acme"), limits }))));
+    list.push(command(
+        at,
+        Body::Retired(RetiredBody::LimitsSet(Box::new(LimitsSet { org: slug("acme"), limits }))),
+    ));
     let at = 1_800_000_000_000 + list.len() as u64;
     list.extend(routing().into_iter().zip(at..).map(|(body, at)| command(at, body)));
     let at = 1_800_000_000_000 + list.len() as u64;
@@ -244,7 +249,7 @@ fn all_commands() -> Vec<Command> {
         people().into_iter().map(|change| Command { fence, ..command(at, Body::People(Box::new(change))) }),
     );
     list.extend(devices().map(|change| command(at, Body::Devices(Box::new(change)))));
-    list.push(command(at, Body::Problems(Box::new(problems()))));
+    list.push(command(at, Body::Retired(RetiredBody::Problems(Box::new(problems())))));
     let [added, sent, planned] = [1, 2, 3].map(|index| Revision { lineage: 1, index });
     let before = ChannelProgress::default();
     let after = ChannelProgress { added, sent, planned };
@@ -253,7 +258,10 @@ fn all_commands() -> Vec<Command> {
     let removed = vec![host("b.demo.test")];
     list.push(command(at, Body::Certificates(Box::new(CertificatesChange::DirectNames { added, removed }))));
     list.push(command(at, Body::Database(Box::new(database()))));
-    let lifted = TunnelsChange::RestrictionLifted { org: slug("acme"), host: host("a.demo.test") };
+    let lifted = TunnelsChange::Retired(RetiredTunnels::RestrictionLifted {
+        org: slug("acme"),
+        host: host("a.demo.test"),
+    });
     list.push(command(at, Body::Tunnels(Box::new(lifted))));
     list.push(command(at, Body::RecoveryKeyCreated { key: RecoveryPublic([8; 32]), proof: Digest([9; 32]) }));
     list.push(command(at, Body::TimeReset { to: Timestamp(5) }));
@@ -400,7 +408,7 @@ fn oidc() -> [OidcChange; 9] {
     };
     [
         OidcChange::CodeRedeemed { key, until: Timestamp(1_900_000_000_000), session },
-        OidcChange::Refreshed { key, used: Digest([4; 32]), next: Digest([5; 32]) },
+        OidcChange::Retired(RetiredOidc::Refreshed { key, used: Digest([4; 32]), next: Digest([5; 32]) }),
         OidcChange::Revoked(key),
         OidcChange::SessionReplaced { user: key.user, from: SessionId([1; 16]), to: SessionId([9; 16]) },
         added("a", KeyStart::First),
@@ -623,11 +631,11 @@ fn accounts() -> Vec<Body> {
             second_factor: Some(SecondFactor::Totp(8)),
         },
         A::SessionsEnded { user, id: None },
-        A::AccessSet { resource, settings: settings(), sign_in: Some(sign_in) },
-        A::RulesSet {
+        A::Retired(RetiredAccount::AccessSet { resource, settings: settings(), sign_in: Some(sign_in) }),
+        A::Retired(RetiredAccount::RulesSet {
             org: slug("acme"),
             rules: SignInRules { second_factor: true, session_limit: Some(60) },
-        },
+        }),
     ];
     let changes = changes.map(|change| Body::Account(Box::new(change)));
     changes.into_iter().chain([Body::Object(Box::new(update))]).collect()
@@ -703,16 +711,16 @@ fn identity() -> Vec<Body> {
     .into();
     let change = |change| Body::Identity(Box::new(change));
     bodies.extend([
-        change(I::ProviderSet { id: id(), provider: Box::new(provider) }),
-        change(I::Confirmed(confirmation)),
+        change(I::Retired(RetiredIdentity::ProviderSet { id: id(), provider: Box::new(provider) })),
+        change(I::Retired(RetiredIdentity::Confirmed(confirmation))),
         opened(8, SecondFactor::Provider),
         change(I::PasskeyAdded { id: vec![5, 6], passkey }),
         opened(9, SecondFactor::Passkey { id: vec![5, 6], signatures: 3 }),
         opened(10, SecondFactor::Passkey { id: vec![5, 6], signatures: 3 }),
-        change(I::PasskeyRemoved { user, id: vec![5, 6] }),
+        change(I::Retired(RetiredIdentity::PasskeyRemoved { user, id: vec![5, 6] })),
         change(I::SessionsEnded { provider: id(), subject: Some("7".to_owned()), session: None }),
-        change(I::MailSet(Some(Box::new(mail)))),
-        change(I::ProviderRemoved(id())),
+        change(I::Retired(RetiredIdentity::MailSet(Some(Box::new(mail))))),
+        change(I::Retired(RetiredIdentity::ProviderRemoved(id()))),
     ]);
     // Guests of a resource, and an access token in the address for programs that can't send it in another way.
     let resource = ResourceId(4);
@@ -730,8 +738,13 @@ fn identity() -> Vec<Body> {
         uses_left: None,
     };
     bodies.extend([
-        change(I::AccessSet { resource, settings: settings(), sign_in: None, guests }),
-        Body::Object(Box::new(update)),
+        change(I::Retired(RetiredIdentity::AccessSet {
+            resource,
+            settings: settings(),
+            sign_in: None,
+            guests,
+        })),
+        Body::Retired(RetiredBody::Object(Box::new(update))),
         Body::Access(Box::new(AccessChange::KeyCreated {
             id: "tvtvtvtvtvtvtvt".to_owned(),
             key: Box::new(key),
@@ -750,7 +763,7 @@ fn orders_with_domains() -> Vec<Body> {
         domains: domains.iter().map(|domain| host(domain)).collect(),
     };
     let changes = [
-        CertificatesChange::IssuersSet(vec![facts::issuer()]),
+        CertificatesChange::Retired(RetiredCertificates::IssuersSet(vec![facts::issuer()])),
         planned(&["demo.test", "other.test"]),
         planned(&["demo.test"]),
     ];
@@ -772,8 +785,9 @@ fn access() -> Vec<Body> {
         requests_per_minute: Some(600),
     };
     let invalid = AccessSettings { rules: vec!["deny".to_owned()], ..settings.clone() };
-    let set =
-        |settings: Option<AccessSettings>| AccessChange::Set { resource, settings: settings.map(Box::new) };
+    let set = |settings: Option<AccessSettings>| {
+        AccessChange::Retired(RetiredAccess::Set { resource, settings: settings.map(Box::new) })
+    };
     let id = || "abcdefghijklmn1".to_owned();
     let key = AccessKey {
         resource,
@@ -830,7 +844,10 @@ fn routing() -> Vec<Body> {
         server_name: Some(host("backend.example.org")),
     };
     let set = |target, routing| {
-        Body::Routing(Box::new(RoutingChange::TargetSet { target: TargetId(target), routing }))
+        Body::Retired(RetiredBody::Routing(Box::new(RoutingChange::TargetSet {
+            target: TargetId(target),
+            routing,
+        })))
     };
     let patch = TargetRoutingPatch {
         path: Some(Some("/old".to_owned())),
@@ -844,23 +861,31 @@ fn routing() -> Vec<Body> {
         let field = |name: &str| HeaderField { name: name.to_owned(), value: "a b".to_owned() };
         let resource = ResourceId(4);
         let request = name.map(|name| vec![field(name)]);
-        Body::Routing(Box::new(RoutingChange::HeadersSet { resource, request, response: Some(Vec::new()) }))
+        Body::Retired(RetiredBody::Routing(Box::new(RoutingChange::HeadersSet {
+            resource,
+            request,
+            response: Some(Vec::new()),
+        })))
     };
     let redirect = |path: &str, status: Option<u16>| {
         let path = PathRule { kind: PathMatch::Prefix, path: path.to_owned() };
         let to = "https://new.example.org/".to_owned();
         let redirect = status.map(|status| Redirect { to, status, keep_path: true });
-        Body::Routing(Box::new(RoutingChange::RedirectSet { resource: ResourceId(4), path, redirect }))
+        Body::Retired(RetiredBody::Routing(Box::new(RoutingChange::RedirectSet {
+            resource: ResourceId(4),
+            path,
+            redirect,
+        })))
     };
     let proxy = |network: &str, source| {
         let network = network.parse().expect("a network");
-        Body::Routing(Box::new(RoutingChange::ProxySet { network, source }))
+        Body::Retired(RetiredBody::Routing(Box::new(RoutingChange::ProxySet { network, source })))
     };
     vec![
         set(5, settings.clone()),
         set(4711, settings.clone()),
         set(5, TargetRouting { path: None, ..settings }),
-        Body::Object(Box::new(ObjectChange { condition: None, action: update })),
+        Body::Retired(RetiredBody::Object(Box::new(ObjectChange { condition: None, action: update }))),
         headers(Some("x-env")),
         headers(Some("host")),
         headers(None),
@@ -935,7 +960,11 @@ fn objects() -> Vec<Body> {
     let plain = plain.map(|action| ObjectChange { condition: None, action });
     let condition = Some((target, Digest([1; 32])));
     let conditional = ObjectChange { condition, action: Catalog(CatalogChange::TargetRemoved(TargetId(5))) };
-    plain.into_iter().chain([conditional]).map(|change| Body::Object(Box::new(change))).collect()
+    plain
+        .into_iter()
+        .chain([conditional])
+        .map(|change| Body::Retired(RetiredBody::Object(Box::new(change))))
+        .collect()
 }
 
 /// Rollovers of zone and account keys, changes of issuers, and records that a service does not exist.
@@ -943,7 +972,9 @@ fn rollovers() -> Vec<Body> {
     use CertificatesChange as C;
     use DnsChange as D;
     let zone = host("demo.test");
-    let record = |data: RecordData| D::RecordAdded { name: host("silent.demo.test").into(), ttl: None, data };
+    let record = |data: RecordData| {
+        D::Retired(RetiredDns::RecordAdded { name: host("silent.demo.test").into(), ttl: None, data })
+    };
     let started = || D::RolloverStarted { zone: zone.clone(), public: vec![2; 64], private: facts::sealed() };
     let asked = |next, kept| D::ParentAsked {
         zone: zone.clone(),
@@ -969,17 +1000,19 @@ fn rollovers() -> Vec<Body> {
     let directory = facts::DIRECTORY.to_owned();
     let other =
         || Issuer { name: slug("other"), directory: "https://other.test/#a".into(), ..facts::issuer() };
-    let set = |first, before: Option<&Issuer>| C::IssuerSet {
-        issuer: Box::new(other()),
-        first,
-        before: before.map(Issuer::digest),
+    let set = |first, before: Option<&Issuer>| {
+        C::Retired(RetiredCertificates::IssuerSet {
+            issuer: Box::new(other()),
+            first,
+            before: before.map(Issuer::digest),
+        })
     };
     let certificates = [
         set(false, None),
         set(false, None),
         set(true, Some(&other())),
-        C::IssuerRemoved(slug("other")),
-        C::IssuerRemoved(slug("other")),
+        C::Retired(RetiredCertificates::IssuerRemoved(slug("other"))),
+        C::Retired(RetiredCertificates::IssuerRemoved(slug("other"))),
         C::NextAccountKeyMade { directory: directory.clone(), key: facts::sealed() },
         C::NextAccountKeyMade { directory: "https://other.test/".to_owned(), key: facts::sealed() },
         C::AccountKeyChanged { directory: directory.clone() },
@@ -1035,11 +1068,13 @@ fn add_issuance(list: &mut Vec<Command>) {
         selected: Timestamp(2_000),
         explanation: Some("https://ca.test/why".to_owned()),
     };
-    let planned = |generation| C::OrderPlanned {
-        names: names.clone(),
-        generation,
-        directory: directory.clone(),
-        replaces: false,
+    let planned = |generation| {
+        C::Retired(RetiredCertificates::OrderPlanned {
+            names: names.clone(),
+            generation,
+            directory: directory.clone(),
+            replaces: false,
+        })
     };
     let registered = || C::AccountRegistered {
         directory: directory.clone(),
@@ -1050,7 +1085,7 @@ fn add_issuance(list: &mut Vec<Command>) {
         list.push(command(1_800_000_000_000 + list.len() as u64, Body::Certificates(Box::new(change))));
         Revision { lineage: 3, index: list.len() as u64 }
     };
-    push(list, C::IssuersSet(vec![facts::issuer()]));
+    push(list, C::Retired(RetiredCertificates::IssuersSet(vec![facts::issuer()])));
     push(list, C::AccountKeyMade { directory: directory.clone(), key: facts::sealed() });
     push(list, registered());
     push(list, C::AccountLost { directory: directory.clone(), url: account.clone() });
@@ -1090,9 +1125,9 @@ fn add_restore(list: &mut Vec<Command>) {
     for body in [
         Body::RecoveryKeyChanged(RecoveryPublic([8; 32])),
         Body::CatalogStaged { catalog, part: 0, bytes: one.to_vec() },
-        Body::CatalogReplaced { catalog, parts: 2, from },
+        Body::Retired(RetiredBody::CatalogReplaced { catalog, parts: 2, from }),
         Body::CatalogStaged { catalog, part: 1, bytes: other.to_vec() },
-        Body::CatalogReplaced { catalog, parts: 2, from },
+        Body::Retired(RetiredBody::CatalogReplaced { catalog, parts: 2, from }),
         Body::LineageBegun(Box::new(LineageBegun { lineage: 1, node: NodeId(1), spec: None, from })),
         Body::LineageBegun(Box::new(LineageBegun { lineage: 2, node: NodeId(1), spec: None, from })),
         Body::LineageBegun(Box::new(LineageBegun {
@@ -1109,7 +1144,9 @@ fn add_restore(list: &mut Vec<Command>) {
 /// Records, answer policies, signing, and zone transfers.
 fn dns() -> Vec<Body> {
     use DnsChange as D;
-    let record = |data: RecordData| D::RecordAdded { name: host("www.demo.test").into(), ttl: None, data };
+    let record = |data: RecordData| {
+        D::Retired(RetiredDns::RecordAdded { name: host("www.demo.test").into(), ttl: None, data })
+    };
     let key = host("transfer.key");
     let secondary = "192.0.2.53:53".parse().expect("an address");
     let network = "2001:db8::/32".parse().expect("a network");
@@ -1118,34 +1155,38 @@ fn dns() -> Vec<Body> {
         record(RecordData::A([192, 0, 2, 7].into())),
         record(RecordData::A([192, 0, 2, 7].into())),
         record(RecordData::Cname(host("demo.test"))),
-        D::RecordAdded {
+        D::Retired(RetiredDns::RecordAdded {
             name: host("www.demo.test").into(),
             ttl: Some(77),
             data: RecordData::Txt(b"text".to_vec()),
-        },
-        D::RecordRemoved {
+        }),
+        D::Retired(RetiredDns::RecordRemoved {
             name: host("www.demo.test").into(),
             kind: RecordKind::A,
             data: Some(RecordData::A([192, 0, 2, 7].into())),
-        },
-        D::RecordsImported {
+        }),
+        D::Retired(RetiredDns::RecordsImported {
             zone: host("demo.test"),
             replace: true,
             sets: vec![(host("_443._tcp.demo.test").into(), set)],
-        },
-        D::RecordRemoved {
+        }),
+        D::Retired(RetiredDns::RecordRemoved {
             name: host("_443._tcp.demo.test").into(),
             kind: RecordKind::Other(52),
             data: None,
-        },
-        D::PolicySet { resource: ResourceId(4), policy: AnswerPolicy::Nearest },
-        D::RegionSet { network, region: Some(slug("eu")) },
-        D::RegionSet { network, region: None },
+        }),
+        D::Retired(RetiredDns::PolicySet { resource: ResourceId(4), policy: AnswerPolicy::Nearest }),
+        D::Retired(RetiredDns::RegionSet { network, region: Some(slug("eu")) }),
+        D::Retired(RetiredDns::RegionSet { network, region: None }),
         D::TransferKeySet { name: key.clone(), secret: Some(facts::sealed()) },
-        D::SecondarySet { zone: host("demo.test"), address: secondary, key: Some(key.clone()) },
+        D::Retired(RetiredDns::SecondarySet {
+            zone: host("demo.test"),
+            address: secondary,
+            key: Some(key.clone()),
+        }),
         D::SigningStarted { zone: host("demo.test"), public: vec![1; 64], private: facts::sealed() },
         D::TransferKeySet { name: key.clone(), secret: None },
-        D::SecondarySet { zone: host("demo.test"), address: secondary, key: None },
+        D::Retired(RetiredDns::SecondarySet { zone: host("demo.test"), address: secondary, key: None }),
         D::TransferKeySet { name: key, secret: None },
         D::SigningStarted { zone: host("demo.test"), public: vec![1; 64], private: facts::sealed() },
         D::SigningStopped(host("demo.test")),
@@ -1185,7 +1226,7 @@ fn traffic() -> Vec<Body> {
         T::LocalSiteSet { site: SiteId(2), nodes: Some(vec![NodeId(99)]) },
         T::LocalSiteSet { site: SiteId(2), nodes: None },
     ]
-    .map(|change| Body::Traffic(Box::new(change)))
+    .map(|change| Body::Retired(RetiredBody::Traffic(Box::new(change))))
     .to_vec()
 }
 
@@ -1193,7 +1234,11 @@ fn traffic() -> Vec<Body> {
 fn udp_ports() -> Vec<Body> {
     let opened = |kind| {
         let rules = PortRules { proxy_protocol: Some(ProxyProtocol::V2Datagrams), ..PortRules::usual(kind) };
-        Body::Traffic(Box::new(TrafficChange::PortOpened { resource: ResourceId(4), kind, rules }))
+        Body::Retired(RetiredBody::Traffic(Box::new(TrafficChange::PortOpened {
+            resource: ResourceId(4),
+            kind,
+            rules,
+        })))
     };
     vec![opened(PortKind::Udp(5353)), opened(PortKind::Tcp(5353))]
 }
@@ -1204,9 +1249,17 @@ fn dns_sd_records() -> Vec<Body> {
     let data = || RecordData::from_strings(&["txtvers=1", "ty=Laser"]);
     let set = RecordSet { ttl: 60, data: vec![data()] };
     [
-        DnsChange::RecordAdded { name: name(), ttl: None, data: data() },
-        DnsChange::RecordRemoved { name: name(), kind: RecordKind::Txt, data: Some(data()) },
-        DnsChange::RecordsImported { zone: host("demo.test"), replace: false, sets: vec![(name(), set)] },
+        DnsChange::Retired(RetiredDns::RecordAdded { name: name(), ttl: None, data: data() }),
+        DnsChange::Retired(RetiredDns::RecordRemoved {
+            name: name(),
+            kind: RecordKind::Txt,
+            data: Some(data()),
+        }),
+        DnsChange::Retired(RetiredDns::RecordsImported {
+            zone: host("demo.test"),
+            replace: false,
+            sets: vec![(name(), set)],
+        }),
     ]
     .map(|change| Body::Dns(Box::new(change)))
     .into()
@@ -1216,7 +1269,9 @@ fn dns_sd_records() -> Vec<Body> {
 fn tunnels() -> Vec<Body> {
     use TunnelsChange as F;
     let id = |letter: &str| letter.repeat(15);
-    let capacity = |node, weight| F::CapacitySet { node, capacity: Capacity { weight, sites: Some(500) } };
+    let capacity = |node, weight| {
+        F::Retired(RetiredTunnels::CapacitySet { node, capacity: Capacity { weight, sites: Some(500) } })
+    };
     let key = |letter: &str, uses, lifetime_s| F::ProvisioningKeyCreated {
         id: id(letter),
         org: slug("acme"),
@@ -1231,7 +1286,9 @@ fn tunnels() -> Vec<Body> {
         connector_id: id(connector),
         connector_secret: Digest([8; 32]),
     };
-    let region = |region: Option<&str>| F::SiteRegionSet { site: SiteId(2), region: region.map(slug) };
+    let region = |region: Option<&str>| {
+        F::Retired(RetiredTunnels::SiteRegionSet { site: SiteId(2), region: region.map(slug) })
+    };
     [
         capacity(NodeId(1_000_000), 3),
         capacity(NodeId(1_000_000), 0),
@@ -1262,12 +1319,15 @@ fn membership() -> Vec<Body> {
         })),
         admitted(3, NodeSpec { feature_level: FeatureLevel(3), ..spec("n1", 3) }),
         Body::NodePromoted(NodeId(54)),
-        Body::AutopilotChanged(Autopilot {
+        Body::Retired(RetiredBody::AutopilotChanged(Autopilot {
             stable_ms: 10_000,
             exchange_after_s: None,
             remove_after_s: Some(86_400),
-        }),
-        Body::AutopilotChanged(Autopilot { stable_ms: u32::MAX, ..Autopilot::default() }),
+        })),
+        Body::Retired(RetiredBody::AutopilotChanged(Autopilot {
+            stable_ms: u32::MAX,
+            ..Autopilot::default()
+        })),
         Body::LeadershipHanded { from: NodeId(1), to: NodeId(54) },
         Body::NodeAdmin { node: NodeId(1), admin: AdminState::Leaving },
         Body::NodeAdmin { node: NodeId(54), admin: AdminState::Leaving },
@@ -1295,7 +1355,7 @@ fn basic_changes() -> Vec<Body> {
             multi_homed: true,
         },
         certificate(vec![host("*.demo.test"), host("demo.test")]),
-        Body::SettingsChanged(Box::new(Settings { ttl: 60, ..settings() })),
+        Body::Retired(RetiredBody::SettingsChanged(Box::new(Settings { ttl: 60, ..settings() }))),
         Body::TokenCreated(Box::new(token(2, Timestamp(2_000_000)))),
         Body::TokenRevoked(TokenId([2; 8])),
         Body::NodeRemoved(NodeId(4)),
@@ -1343,7 +1403,7 @@ fn basic_changes() -> Vec<Body> {
         C::SiteRemoved(SiteId(2)),
         C::OrgRemoved(slug("acme")),
     ];
-    bodies.extend(catalog.into_iter().map(|change| Body::Catalog(Box::new(change))));
+    bodies.extend(catalog.into_iter().map(|change| Body::Retired(RetiredBody::Catalog(Box::new(change)))));
     bodies
 }
 

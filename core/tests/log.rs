@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use pangolin_core::model::legacy::RetiredBody;
 use pangolin_core::{
     Body, CertificateId, ClusterState, Command, NodeId, Observations, Outcome, Report, SiteId, Timestamp,
     decide::decide,
@@ -324,7 +325,7 @@ proptest! {
                 !repeated
                     && match &command.body {
                         Body::LeadershipHanded { from, to } => from != to,
-                        body => matches!(body, Body::CatalogReplaced { .. } | Body::LineageBegun(_)),
+                        body => matches!(body, Body::Retired(RetiredBody::CatalogReplaced { .. }) | Body::LineageBegun(_)),
                     }
             });
             // Decisions do not contain the key that encrypts a secret.

@@ -4,8 +4,8 @@ use pangolin_core::{
     Body, ClusterState, Object, Outcome, Refusal, ResourceId, SiteId, TargetId,
     model::{
         legacy::{
-            Action, CatalogChange, HealthCheckPatch, ObjectChange, Patch, PortPatch, TargetPatch,
-            TrafficChange,
+            Action, CatalogChange, HealthCheckPatch, ObjectChange, Patch, PortPatch, RetiredBody,
+            TargetPatch, TrafficChange,
         },
         record::{HealthCheck, Method},
         traffic::{PortKind, PortRules, Share},
@@ -21,7 +21,7 @@ fn apply(state: &mut ClusterState, body: Body) -> Outcome {
 }
 
 fn apply_action(state: &mut ClusterState, action: Action) -> Outcome {
-    apply(state, Body::Object(Box::new(ObjectChange { condition: None, action })))
+    apply(state, Body::Retired(RetiredBody::Object(Box::new(ObjectChange { condition: None, action }))))
 }
 
 fn update(state: &mut ClusterState, patch: TargetPatch) {
@@ -82,7 +82,7 @@ fn the_rules_of_a_port_keep_other_settings() {
     let kind = PortKind::Tcp(25_565);
     let rules = PortRules { idle: 77, ..PortRules::usual(kind) };
     let opened = TrafficChange::PortOpened { resource, kind, rules };
-    apply(&mut state, Body::Traffic(Box::new(opened)));
+    apply(&mut state, Body::Retired(RetiredBody::Traffic(Box::new(opened))));
     let patch = |kind| Patch::Port(kind, PortPatch { connections: Some(200), ..Default::default() });
     let object = Object::Resource(resource);
     assert_eq!(apply_action(&mut state, Action::Update(object.clone(), patch(kind))), Outcome::Done(None));
@@ -132,7 +132,10 @@ fn a_tag_depends_only_on_the_settings_of_its_object() {
 
     let remove = |tag| {
         let action = Action::Catalog(CatalogChange::TargetRemoved(TARGET));
-        Body::Object(Box::new(ObjectChange { condition: Some((Object::Target(TARGET), tag)), action }))
+        Body::Retired(RetiredBody::Object(Box::new(ObjectChange {
+            condition: Some((Object::Target(TARGET), tag)),
+            action,
+        })))
     };
     let refused = Outcome::Refused(Refusal::Changed(Object::Target(TARGET)));
     assert_eq!(apply(&mut state, remove(before[2])), refused);

@@ -1,5 +1,6 @@
 //! OpenID Connect in the state: clients, codes, refresh tokens, keys, and the end of sessions at applications.
 
+use pangolin_core::model::legacy::RetiredOidc;
 use pangolin_core::{
     Body, ClusterState, FeatureLevel, Object, Refusal, ResourceId, RoleId, Timestamp, UserId,
     model::{
@@ -221,7 +222,11 @@ impl Lab {
     }
 
     fn refresh(&mut self, key: OidcSessionKey, used: u8, next: u8) -> Result<Option<Object>, Refusal> {
-        self.change(OidcChange::Refreshed { key, used: digest(used), next: digest(next) })
+        self.change(OidcChange::Retired(RetiredOidc::Refreshed {
+            key,
+            used: digest(used),
+            next: digest(next),
+        }))
     }
 
     fn add_key(&mut self, id: &str, start: KeyStart) {

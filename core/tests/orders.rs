@@ -15,7 +15,7 @@ use pangolin_core::{
             CertificatesChange as C, Issuer, OrderProblem, OrderStep, ProblemKind, Rate, Rates, RenewalState,
             Window,
         },
-        legacy::CatalogChange,
+        legacy::{CatalogChange, RetiredBody, RetiredCertificates},
         record::{RecordData, RecordKind, RecordSet},
     },
     plan,
@@ -44,7 +44,7 @@ impl TestCluster {
             cluster.index += 1;
             cluster.state.apply(cluster.index, &command);
         }
-        cluster.change(C::IssuersSet(issuers));
+        cluster.change(C::Retired(RetiredCertificates::IssuersSet(issuers)));
         cluster.register_account(DIRECTORY);
         cluster
     }
@@ -177,7 +177,10 @@ fn an_order_has_no_further_step_after_it_is_issued() {
 fn orders_need_an_issuer_and_an_account() {
     let mut cluster = TestCluster::new(vec![]);
     assert_eq!(cluster.step(), None);
-    cluster.change(C::IssuersSet(vec![Issuer { directory: OTHER.to_owned(), ..issuer() }]));
+    cluster.change(C::Retired(RetiredCertificates::IssuersSet(vec![Issuer {
+        directory: OTHER.to_owned(),
+        ..issuer()
+    }])));
     cluster.plan();
     assert_eq!(cluster.step(), Some(Step::Register { directory: OTHER.to_owned() }));
     cluster.register_account(OTHER);
@@ -232,8 +235,12 @@ fn late_and_unexpected_steps_change_nothing() {
     cluster.advance((id, generation, attempt), key.clone());
     refused(cluster.advance((id, generation, attempt), key.clone()));
     // Two leaders can plan the same order.
-    let again =
-        C::OrderPlanned { names: names(), generation, directory: DIRECTORY.to_owned(), replaces: false };
+    let again = C::Retired(RetiredCertificates::OrderPlanned {
+        names: names(),
+        generation,
+        directory: DIRECTORY.to_owned(),
+        replaces: false,
+    });
     refused(cluster.change(again));
     // A command of a previous leader.
     let step = C::OrderMoved { id, generation, attempt, step: placed.clone() };
@@ -272,7 +279,7 @@ fn parked_certificates_wait_for_an_operator() {
     let mut renewed = TestCluster { state: cluster.state.clone(), index: cluster.index };
     renewed.change(C::RenewalWanted(order.0));
     assert!(matches!(renewed.step(), Some(Step::Plan { .. })));
-    cluster.change(C::IssuersSet(vec![issuer()]));
+    cluster.change(C::Retired(RetiredCertificates::IssuersSet(vec![issuer()])));
     assert!(matches!(cluster.step(), Some(Step::Plan { .. })));
 }
 
@@ -366,7 +373,7 @@ fn an_order_moves_to_another_issuer_unless_it_might_be_issued() {
     let id = cluster.issue();
     cluster.change(C::RenewalWanted(id));
     let order = cluster.plan();
-    cluster.change(C::IssuersSet(vec![issuer(), other]));
+    cluster.change(C::Retired(RetiredCertificates::IssuersSet(vec![issuer(), other])));
     cluster.advance(order, unavailable(DAY, Some(NOW + DAY)));
     assert_eq!(cluster.step(), None);
 }
@@ -398,7 +405,7 @@ fn an_order_that_is_being_issued_is_dropped_only_if_it_cannot_succeed() {
         for _ in 0..failures {
             cluster.advance(order, no_response(NOW, false));
         }
-        cluster.change(C::IssuersSet(then));
+        cluster.change(C::Retired(RetiredCertificates::IssuersSet(then)));
         let renewal = cluster.renewal().clone();
         assert_eq!(may_give_up(&cluster.state, &renewal, NOW), ends, "case {number}");
         let again = again_at(&cluster.state, &renewal, NOW);
@@ -465,7 +472,7 @@ fn changed_issuers_are_used_immediately() {
         }
         assert_eq!(cluster.step(), None, "{steps}: the next attempt is later");
         let later = NOW + Duration::from_secs(1);
-        cluster.change_at(later, C::IssuersSet(vec![other.clone()]));
+        cluster.change_at(later, C::Retired(RetiredCertificates::IssuersSet(vec![other.clone()])));
         assert_eq!(cluster.step_at(later), Some(Step::StartAfresh), "{steps}");
         cluster.change_at(later, C::RenewalWanted(order.0));
         assert_eq!(cluster.renewal().failures, 0);
@@ -490,7 +497,7 @@ fn changed_issuers_are_used_immediately() {
     // Certificates without a pending task do not change.
     let mut cluster = TestCluster::new(vec![issuer()]);
     cluster.issue();
-    cluster.change_at(NOW + DAY, C::IssuersSet(vec![other]));
+    cluster.change_at(NOW + DAY, C::Retired(RetiredCertificates::IssuersSet(vec![other])));
     assert_eq!(cluster.step_at(NOW + DAY), None);
 }
 
@@ -516,7 +523,7 @@ fn new_certificates_count_for_their_registered_domain_and_renewals_do_not() {
     cluster.index = cluster.state.revision().index;
     for name in ["a.example.co.uk", "b.example.co.uk", "c.other.co.uk"] {
         let change = CatalogChange::DomainCreated { id: None, org: slug("acme"), name: host(name) };
-        cluster.apply(Body::Catalog(Box::new(change)));
+        cluster.apply(Body::Retired(RetiredBody::Catalog(Box::new(change))));
     }
     let planned = |cluster: &TestCluster| -> Vec<Task> {
         let tasks = tasks(&cluster.state, None, NOW).into_iter();
@@ -702,7 +709,7 @@ fn dns_has_records_for_challenges_and_caa() {
     let own = vec![RecordData::Caa(0, "issue".to_owned(), b"own.test".to_vec())];
     let set = Some(RecordSet { ttl: 60, data: own.clone() });
     let change = CatalogChange::RecordSetSet { name: host("demo.test"), kind: RecordKind::Caa, set };
-    cluster.apply(Body::Catalog(Box::new(change)));
+    cluster.apply(Body::Retired(RetiredBody::Catalog(Box::new(change))));
     assert_eq!(cluster.dns_records("demo.test", RecordKind::Caa), Some((60, own)));
 }
 
@@ -715,8 +722,13 @@ fn records_that_prevent_validation_are_reported_immediately() {
         (RecordKind::Ns, RecordData::Ns(host("ns.else.test"))),
     ] {
         let set = Some(RecordSet { ttl: 60, data: vec![data] });
-        let change =
-            |set| Body::Catalog(Box::new(CatalogChange::RecordSetSet { name: name.clone(), kind, set }));
+        let change = |set| {
+            Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::RecordSetSet {
+                name: name.clone(),
+                kind,
+                set,
+            })))
+        };
         cluster.apply(change(set));
         let (status, reason) = cluster.status();
         assert_eq!(status, CertificateStatus::Waiting);
@@ -733,11 +745,16 @@ fn names_outside_of_the_zone_have_a_second_challenge_name_in_it() {
     let mut cluster = TestCluster::new(vec![issuer()]);
     cluster.issue();
     let change = CatalogChange::DomainCreated { id: None, org: slug("acme"), name: host("example.org") };
-    cluster.apply(Body::Catalog(Box::new(change)));
+    cluster.apply(Body::Retired(RetiredBody::Catalog(Box::new(change))));
     let task = tasks(&cluster.state, None, NOW).pop().expect("a new certificate");
     assert_eq!(task.names, [host("*.example.org"), host("example.org")]);
     let Step::Plan { directory, replaces } = task.step else { panic!("a plan") };
-    cluster.change(C::OrderPlanned { names: task.names, generation: 1, directory, replaces });
+    cluster.change(C::Retired(RetiredCertificates::OrderPlanned {
+        names: task.names,
+        generation: 1,
+        directory,
+        replaces,
+    }));
     let renewal =
         cluster.state.issuance().renewals.values().find(|renewal| renewal.order.is_some()).expect("an order");
     let order = (renewal.id, 1, renewal.order.as_ref().expect("an order").attempt);

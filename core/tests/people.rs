@@ -1,5 +1,6 @@
 //! The life cycle of accounts at feature level 3: what a credential, a link to a provider or a grant ends with.
 
+use pangolin_core::model::legacy::RetiredIdentity;
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Command, Fence, Refusal, ResourceId, RoleId, SiteId, Timestamp, UserId,
     edit::revert::{restore, undo},
@@ -597,9 +598,10 @@ fn accounts_of_a_provider_from_level_2_get_the_same_rules() {
     let roles = [].into();
     let confirmation =
         Confirmation { provider: slug("corp"), subject, email, name, roles, id, session: None };
-    for change in
-        [IdentityChange::ProviderSet { id: slug("corp"), provider }, IdentityChange::Confirmed(confirmation)]
-    {
+    for change in [
+        IdentityChange::ProviderSet { id: slug("corp"), provider },
+        IdentityChange::Retired(RetiredIdentity::Confirmed(confirmation)),
+    ] {
         lab.apply(Body::Identity(Box::new(change))).expect("accepted");
     }
     let eve = lab.state.user_with_email("eve@corp.test").expect("a user").id;

@@ -8,7 +8,7 @@ use pangolin_core::{
     decide::decide,
     model::{
         cluster::tunnels::{Capacity, TunnelsChange},
-        legacy::CatalogChange,
+        legacy::{CatalogChange, RetiredBody, RetiredTunnels},
         observation::Reachability,
         record::{AdminState, Digest, JoinToken, NodeHealth, NodeSpec, TunnelKey},
     },
@@ -76,7 +76,7 @@ impl TestCluster {
         let first = cluster.nodes[0];
         cluster.change(Body::LeaderStarted { term: 1, node: first });
         let org = CatalogChange::OrgCreated { id: slug("acme"), name: "Acme".to_owned() };
-        cluster.change(Body::Catalog(Box::new(org)));
+        cluster.change(Body::Retired(RetiredBody::Catalog(Box::new(org))));
         cluster
     }
 
@@ -89,7 +89,10 @@ impl TestCluster {
             connector_id: format!("{number:015}"),
             connector_secret: Digest([1; 32]),
         };
-        let Some(Object::Site(site)) = self.change(Body::Catalog(Box::new(site))) else { panic!("no site") };
+        let Some(Object::Site(site)) = self.change(Body::Retired(RetiredBody::Catalog(Box::new(site))))
+        else {
+            panic!("no site")
+        };
         let mut key = [9; 32];
         key[..8].copy_from_slice(&site.0.to_be_bytes());
         let version = "1".to_owned();
@@ -160,7 +163,10 @@ impl TestCluster {
     fn set_properties(&mut self, properties: &[NodeProperties]) {
         for (node, node_properties) in self.nodes.clone().into_iter().zip(properties) {
             let capacity = Capacity { weight: node_properties.weight, sites: node_properties.sites_max };
-            self.change(Body::Tunnels(Box::new(TunnelsChange::CapacitySet { node, capacity })));
+            self.change(Body::Tunnels(Box::new(TunnelsChange::Retired(RetiredTunnels::CapacitySet {
+                node,
+                capacity,
+            }))));
             let known = self.state.nodes()[&node].spec.clone();
             let region = Some(slug(if node_properties.other_region { "us" } else { "eu" }));
             self.change(Body::NodeChanged { node, spec: Box::new(NodeSpec { region, ..known }) });
@@ -221,7 +227,7 @@ proptest! {
             let site = cluster.add_site(number, &setup);
             if let Some(other_region) = other_region {
                 let region = Some(slug(if *other_region { "us" } else { "eu" }));
-                cluster.change(Body::Tunnels(Box::new(TunnelsChange::SiteRegionSet { site, region })));
+                cluster.change(Body::Tunnels(Box::new(TunnelsChange::Retired(RetiredTunnels::SiteRegionSet { site, region }))));
             }
             sites.push((site, setup));
         }

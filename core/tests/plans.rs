@@ -12,8 +12,8 @@ use pangolin_core::{
         cluster::tunnels::TunnelsChange,
         dns::{AnswerPolicy, DnsChange},
         legacy::{
-            Action, CatalogChange as C, ObjectChange, Patch, RoutingChange, TargetPatch, TargetRouting,
-            TrafficChange,
+            Action, CatalogChange as C, ObjectChange, Patch, RetiredBody, RetiredDns, RoutingChange,
+            TargetPatch, TargetRouting, TrafficChange,
         },
         record::{
             AdminState, Digest, Method, NodeHealth, NodeRole, NodeSpec, RecordData, RecordKind, RecordSet,
@@ -67,11 +67,11 @@ impl Cluster {
     }
 
     fn catalog(&mut self, change: C) {
-        self.apply(Body::Catalog(Box::new(change)));
+        self.apply(Body::Retired(RetiredBody::Catalog(Box::new(change))));
     }
 
     fn traffic(&mut self, change: TrafficChange) {
-        self.apply(Body::Traffic(Box::new(change)));
+        self.apply(Body::Retired(RetiredBody::Traffic(Box::new(change))));
     }
 
     fn dns(&mut self, change: DnsChange) {
@@ -167,7 +167,7 @@ fn while_a_node_is_down_the_ttl_is_halved() {
 fn each_policy_selects_its_nodes() {
     let mut cluster = Cluster::new();
     let with = |cluster: &mut Cluster, policy| {
-        cluster.dns(DnsChange::PolicySet { resource: ResourceId(4), policy });
+        cluster.dns(DnsChange::Retired(RetiredDns::PolicySet { resource: ResourceId(4), policy }));
         cluster.address_octets("hello.demo.test")
     };
     assert_eq!(with(&mut cluster, AnswerPolicy::Home), [2]);
@@ -187,7 +187,10 @@ fn clients_get_the_nodes_of_their_region() {
         let node = cluster.nodes[usize::from(n) - 1];
         cluster.apply(Body::NodeChanged { node, spec: Box::new(spec) });
     }
-    cluster.dns(DnsChange::PolicySet { resource: ResourceId(4), policy: AnswerPolicy::Nearest });
+    cluster.dns(DnsChange::Retired(RetiredDns::PolicySet {
+        resource: ResourceId(4),
+        policy: AnswerPolicy::Nearest,
+    }));
     let near = |cluster: &Cluster, region: &str| {
         let zone = cluster.zone();
         let sets = zone.regional.get(&host("hello.demo.test")).and_then(|regions| regions.get(&slug(region)));
@@ -226,7 +229,7 @@ fn one_setting_selects_the_nearest_nodes_for_the_default_policy() {
             let spec = NodeSpec { region: region.parse().ok(), ..spec(&format!("n{n}"), n) };
             cluster.apply(Body::NodeChanged { node, spec: Box::new(spec) });
         }
-        cluster.dns(DnsChange::PolicySet { resource: ResourceId(4), policy });
+        cluster.dns(DnsChange::Retired(RetiredDns::PolicySet { resource: ResourceId(4), policy }));
         facts::upgrade(&mut cluster.state, feature::NEWEST);
         let mut batch = Batch::default();
         facts::full::put(
@@ -252,7 +255,10 @@ fn records_of_operators_replace_generated_ones_in_every_region() {
         spec.public_addresses.push(format!("2001:db8::{}", n + 1).parse().expect("an address"));
         cluster.apply(Body::NodeChanged { node: cluster.nodes[n], spec: Box::new(spec) });
     }
-    cluster.dns(DnsChange::PolicySet { resource: ResourceId(4), policy: AnswerPolicy::Nearest });
+    cluster.dns(DnsChange::Retired(RetiredDns::PolicySet {
+        resource: ResourceId(4),
+        policy: AnswerPolicy::Nearest,
+    }));
     let kinds = |cluster: &Cluster| -> Vec<Vec<RecordKind>> {
         let zone = cluster.zone();
         let regions = zone.regional.get(&host("hello.demo.test")).into_iter().flat_map(BTreeMap::values);
@@ -267,11 +273,11 @@ fn records_of_operators_replace_generated_ones_in_every_region() {
         (RecordData::A(Ipv4Addr::new(203, 0, 113, 9)), vec![vec![v6]; 2]),
         (RecordData::Aaaa("2001:db8::99".parse().expect("an address")), vec![]),
     ] {
-        cluster.dns(DnsChange::RecordAdded {
+        cluster.dns(DnsChange::Retired(RetiredDns::RecordAdded {
             name: host("hello.demo.test").into(),
             ttl: None,
             data: data.clone(),
-        });
+        }));
         assert_eq!(kinds(&cluster), expected, "{data:?}");
     }
 }
@@ -294,7 +300,11 @@ fn https_records_of_resources_contain_their_addresses() {
     cluster.set_verdict(1, NodeHealth::Down);
     assert_eq!(binding(&cluster), Some(expected(&[3, 1])));
     let data = RecordData::A(Ipv4Addr::new(203, 0, 113, 9));
-    cluster.dns(DnsChange::RecordAdded { name: host("hello.demo.test").into(), ttl: None, data });
+    cluster.dns(DnsChange::Retired(RetiredDns::RecordAdded {
+        name: host("hello.demo.test").into(),
+        ttl: None,
+        data,
+    }));
     assert_eq!(binding(&cluster), None, "the protocols of the operator's addresses are unknown");
 }
 
@@ -368,7 +378,10 @@ fn https_records_match_the_address_records_of_all_published_names() {
             host: host(name),
         });
     }
-    cluster.dns(DnsChange::PolicySet { resource: ResourceId(4), policy: AnswerPolicy::Nearest });
+    cluster.dns(DnsChange::Retired(RetiredDns::PolicySet {
+        resource: ResourceId(4),
+        policy: AnswerPolicy::Nearest,
+    }));
     let check_all = |cluster: &Cluster, ttl: u32, count: usize| {
         let dns = cluster.plan().dns;
         for name in ["hello.demo.test", "control.demo.test", "apex.test", "*.apps.demo.test"] {
@@ -437,12 +450,16 @@ fn zones_for_secondaries_do_not_depend_on_health() {
     let key = host("transfer.key");
     cluster.dns(DnsChange::TransferKeySet { name: key.clone(), secret: Some(facts::sealed()) });
     let address = "192.0.2.53:53".parse().expect("an address");
-    cluster.dns(DnsChange::SecondarySet { zone: host("demo.test"), address, key: Some(key) });
-    cluster.dns(DnsChange::RecordAdded {
+    cluster.dns(DnsChange::Retired(RetiredDns::SecondarySet {
+        zone: host("demo.test"),
+        address,
+        key: Some(key),
+    }));
+    cluster.dns(DnsChange::Retired(RetiredDns::RecordAdded {
         name: host("demo.test").into(),
         ttl: None,
         data: RecordData::Ns(host("ns.else.test")),
-    });
+    }));
     let zone = cluster.zone();
     assert_eq!(zone.secondaries.len(), 1);
     assert_eq!(zone.fail_open[&host("hello.demo.test")][&RecordKind::A].data.len(), 3);
@@ -474,7 +491,10 @@ fn dns_settings_are_removed_with_their_zone_or_resource() {
     });
     let zone = host("example.org");
     cluster.dns(DnsChange::SigningStarted { zone, public: vec![1; 64], private: facts::sealed() });
-    cluster.dns(DnsChange::PolicySet { resource: ResourceId(4), policy: AnswerPolicy::All });
+    cluster.dns(DnsChange::Retired(RetiredDns::PolicySet {
+        resource: ResourceId(4),
+        policy: AnswerPolicy::All,
+    }));
     assert!(cluster.plan().dns.zones[1].key.is_some());
     cluster.catalog(C::DomainRemoved(DomainId(30)));
     cluster.catalog(C::ResourceRemoved(ResourceId(4)));
@@ -596,7 +616,10 @@ fn routes_depend_on_the_paths_of_targets() {
             server_name: Some(host("backend.example.org")),
             ..TargetRouting::default()
         };
-        cluster.apply(Body::Routing(Box::new(RoutingChange::TargetSet { target, routing })));
+        cluster.apply(Body::Retired(RetiredBody::Routing(Box::new(RoutingChange::TargetSet {
+            target,
+            routing,
+        }))));
     }
     let name = host("hello.demo.test");
     let route = cluster.plan().edge.routes[&name].clone();
@@ -609,7 +632,7 @@ fn routes_depend_on_the_paths_of_targets() {
     let target = route.paths[0].1.targets[0].id;
     let disabled = TargetPatch { enabled: Some(false), ..TargetPatch::default() };
     let action = Action::Update(Object::Target(target), Patch::Target(disabled));
-    cluster.apply(Body::Object(Box::new(ObjectChange { condition: None, action })));
+    cluster.apply(Body::Retired(RetiredBody::Object(Box::new(ObjectChange { condition: None, action }))));
     assert!(cluster.plan().edge.routes[&name].paths[0].1.targets.is_empty());
     cluster.catalog(C::TargetRemoved(target));
     assert_eq!(cluster.plan().edge.routes[&name].paths.len(), 1);

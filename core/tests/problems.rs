@@ -31,7 +31,7 @@ use pangolin_core::{
     model::{
         Batch, Key,
         delegation::{DelegationSeen, ParentAnswer},
-        legacy::CatalogChange,
+        legacy::{CatalogChange, RetiredBody},
         observation::{
             BackupStep, DiskWarning, LastRequest, LocationDatabases, Reachability, SignInService,
             TargetFailure, TargetHealth,
@@ -132,7 +132,7 @@ impl Lab {
             port: 81,
             health_check,
         };
-        self.apply(Body::Catalog(Box::new(change)));
+        self.apply(Body::Retired(RetiredBody::Catalog(Box::new(change))));
         *self.state.targets().keys().next_back().expect("a target")
     }
 
@@ -548,7 +548,9 @@ fn faults_of_sites_and_applications_are_found() {
         ),
         (
             "no target",
-            |lab| lab.apply(Body::Catalog(Box::new(CatalogChange::TargetRemoved(TARGET)))),
+            |lab| {
+                lab.apply(Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::TargetRemoved(TARGET)))))
+            },
             &["warning: hello.demo.test has no target: none was added"],
             Fails,
         ),
@@ -652,7 +654,7 @@ fn events(offline: &[std::ops::Range<u64>], new_leader_at: u64, seconds: u64) ->
             "{second}"
         );
         if let Some(change) = tracker.due(&found, lab.state.problems(), now) {
-            lab.apply(Body::Problems(Box::new(change)));
+            lab.apply(Body::Retired(RetiredBody::Problems(Box::new(change))));
             let text = lab.state.decisions().all().last().expect("a decision").text();
             events.push((second, text.split(':').next().unwrap_or_default().to_owned()));
         }
@@ -694,7 +696,7 @@ fn an_application_is_recorded_each_time_that_it_fails_completely() {
         let now = Now { steady: time, clock: time };
         tracker.observe(&mut found, lab.state.problems(), now);
         if let Some(change) = tracker.due(&found, lab.state.problems(), now) {
-            lab.apply(Body::Problems(Box::new(change)));
+            lab.apply(Body::Retired(RetiredBody::Problems(Box::new(change))));
             let text = lab.state.decisions().all().last().expect("a decision").text();
             events.push(format!("{second} {}", text.split(" (").next().unwrap_or_default()));
         }
@@ -720,10 +722,16 @@ fn the_recorded_problems_are_limited() {
     let ids = || (0..OPEN_MAX + 5).map(|n| n.to_string());
     for _ in 0..2 {
         let started = ids().map(|id| ClusterProblem { id, ..sample.shortened() }).collect();
-        lab.apply(Body::Problems(Box::new(ProblemsChange { started, ended: Vec::new() })));
+        lab.apply(Body::Retired(RetiredBody::Problems(Box::new(ProblemsChange {
+            started,
+            ended: Vec::new(),
+        }))));
         assert_eq!(lab.state.problems().open.len(), OPEN_MAX);
         let ended = ids().map(|id| (id, lab.state.time())).collect();
-        lab.apply(Body::Problems(Box::new(ProblemsChange { started: Vec::new(), ended })));
+        lab.apply(Body::Retired(RetiredBody::Problems(Box::new(ProblemsChange {
+            started: Vec::new(),
+            ended,
+        }))));
     }
     assert_eq!((lab.state.problems().open.len(), lab.state.problems().ended.len()), (0, ENDED_MAX));
     let bytes = lab.state.encode().expect("bytes");

@@ -10,7 +10,10 @@ use pangolin_core::{
         access::{AccessChange, AccessKey, AccessKeyKind, AccessSettings, SharedSecret},
         certificates::CertificatesChange,
         dns::{AnswerPolicy, DnsChange},
-        legacy::{CatalogChange, Routing, RoutingChange, TargetRouting, TrafficChange},
+        legacy::{
+            CatalogChange, RetiredAccess, RetiredBody, RetiredCertificates, RetiredDns, Routing,
+            RoutingChange, TargetRouting, TrafficChange,
+        },
         record::{Digest, KeyScope, NodeSpec},
         routing::{PathMatch, PathRule, Redirect},
         traffic::{Balancing, PortKind, PortRules, Share},
@@ -48,7 +51,7 @@ fn restore(state: &mut ClusterState, catalog: &Catalog) -> Outcome {
         assert!(matches!(staged, Outcome::Done(_)), "{staged:?}");
     }
     let parts = u32::try_from(chunks.len()).expect("few");
-    apply(Body::CatalogReplaced { catalog: digest, parts, from: Revision::default() })
+    apply(Body::Retired(RetiredBody::CatalogReplaced { catalog: digest, parts, from: Revision::default() }))
 }
 
 proptest! {
@@ -127,7 +130,7 @@ proptest! {
         };
         let index = state.revision().index + 1;
         if let Outcome::Done(Some(Object::User(id))) =
-            state.apply(index, &command(0, Body::Catalog(Box::new(change))))
+            state.apply(index, &command(0, Body::Retired(RetiredBody::Catalog(Box::new(change)))))
         {
             for old in [&before, &state] {
                 let used = old.sites().keys().map(|id| id.0).chain(old.resources().keys().map(|id| id.0));
@@ -172,7 +175,7 @@ proptest! {
         let before = state.catalog();
         let catalog = Digest(sha2::Sha256::digest(&bytes).into());
         state.apply(20, &command(0, Body::CatalogStaged { catalog, part: 0, bytes }));
-        let outcome = state.apply(21, &command(0, Body::CatalogReplaced { catalog, parts: 1, from: Revision::default() }));
+        let outcome = state.apply(21, &command(0, Body::Retired(RetiredBody::CatalogReplaced { catalog, parts: 1, from: Revision::default() })));
         prop_assert!(matches!(outcome, Outcome::Refused(_)));
         prop_assert_eq!(before, state.catalog());
     }
@@ -191,7 +194,8 @@ fn a_restore_brings_back_objects_but_not_their_credentials() {
     ];
     for change in changes {
         let index = state.revision().index + 1;
-        let outcome = state.apply(index, &command(index, Body::Catalog(Box::new(change))));
+        let outcome =
+            state.apply(index, &command(index, Body::Retired(RetiredBody::Catalog(Box::new(change)))));
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
     }
     assert_eq!(backup.catalog().sites_without_credentials(&state).count(), 1);
@@ -217,12 +221,15 @@ fn a_restore_brings_back_ports_weights_and_local_sites() {
         TrafficChange::PortOpened { resource, kind, rules: PortRules::usual(kind) },
         TrafficChange::LocalSiteSet { site: SiteId(2), nodes: Some(vec![]) },
     ] {
-        apply(&mut state, Body::Traffic(Box::new(change)));
+        apply(&mut state, Body::Retired(RetiredBody::Traffic(Box::new(change))));
     }
     let catalog = state.catalog();
     let expected = state.legacy_tables().traffic.clone();
-    apply(&mut state, Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource))));
-    apply(&mut state, Body::Catalog(Box::new(CatalogChange::SiteRemoved(SiteId(2)))));
+    apply(
+        &mut state,
+        Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::ResourceRemoved(resource)))),
+    );
+    apply(&mut state, Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::SiteRemoved(SiteId(2))))));
     assert!(
         state.legacy_tables().traffic.is_empty(),
         "the settings were removed with their objects: {:?}",
@@ -250,11 +257,14 @@ fn a_restore_brings_back_routing_settings() {
         RoutingChange::TargetSet { target: TargetId(5), routing },
         RoutingChange::RedirectSet { resource, path: path("/old"), redirect: Some(redirect) },
     ] {
-        apply(&mut state, Body::Routing(Box::new(change)));
+        apply(&mut state, Body::Retired(RetiredBody::Routing(Box::new(change))));
     }
     let catalog = state.catalog();
     let expected = state.legacy_tables().routing.clone();
-    apply(&mut state, Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource))));
+    apply(
+        &mut state,
+        Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::ResourceRemoved(resource)))),
+    );
     assert_eq!(state.legacy_tables().routing, &Routing::default());
     assert_eq!(restore(&mut state, &catalog), Outcome::Done(None));
     assert_eq!(state.legacy_tables().routing, &expected);
@@ -271,13 +281,15 @@ fn a_restore_brings_back_access_settings_but_not_changed_secrets_or_revoked_keys
     };
     let resource = ResourceId(4);
     let secret = |hash: &str| Some(SharedSecret { generation: 0, hash: format!("$argon2id${hash}") });
-    let set = |pin: &str, rule: &str| AccessChange::Set {
-        resource,
-        settings: Some(Box::new(AccessSettings {
-            pin: secret(pin),
-            rules: vec![rule.to_owned()],
-            ..AccessSettings::default()
-        })),
+    let set = |pin: &str, rule: &str| {
+        AccessChange::Retired(RetiredAccess::Set {
+            resource,
+            settings: Some(Box::new(AccessSettings {
+                pin: secret(pin),
+                rules: vec![rule.to_owned()],
+                ..AccessSettings::default()
+            })),
+        })
     };
     let key = |name: &str| AccessChange::KeyCreated {
         id: format!("{name:0>15}"),
@@ -309,7 +321,7 @@ fn a_restore_brings_back_access_settings_but_not_changed_secrets_or_revoked_keys
     assert_eq!(restore(&mut state, &before), Outcome::Done(None));
     assert_eq!(state.legacy_tables().access[&resource].rules, ["1 deny"]);
 
-    let removal = Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource)));
+    let removal = Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::ResourceRemoved(resource))));
     let mut later = state.clone();
     let index = state.revision().index + 1;
     later.apply(index, &command(0, removal));
@@ -345,25 +357,34 @@ fn a_restore_brings_back_dns_settings_but_not_removed_keys() {
         public: vec![key; 64],
         private: facts::sealed(),
     };
-    let secondary = |key| DnsChange::SecondarySet { zone: zone.clone(), address, key };
+    let secondary = |key| DnsChange::Retired(RetiredDns::SecondarySet { zone: zone.clone(), address, key });
     for change in [
-        DnsChange::PolicySet { resource, policy: AnswerPolicy::All },
-        DnsChange::RegionSet {
+        DnsChange::Retired(RetiredDns::PolicySet { resource, policy: AnswerPolicy::All }),
+        DnsChange::Retired(RetiredDns::RegionSet {
             network: "10.0.0.0/8".parse().expect("a network"),
             region: Some(facts::slug("eu")),
-        },
+        }),
         DnsChange::TransferKeySet { name: key.clone(), secret: Some(facts::sealed()) },
         secondary(Some(key.clone())),
     ] {
         apply(&mut state, dns(change));
     }
-    apply(&mut state, certificates(CertificatesChange::IssuersSet(vec![facts::issuer()])));
+    apply(
+        &mut state,
+        certificates(CertificatesChange::Retired(RetiredCertificates::IssuersSet(vec![facts::issuer()]))),
+    );
     let catalog = state.catalog();
     let expected = state.dns().clone();
     // Removes all of these settings.
-    apply(&mut state, Body::Catalog(Box::new(CatalogChange::ResourceRemoved(resource))));
+    apply(
+        &mut state,
+        Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::ResourceRemoved(resource)))),
+    );
     apply(&mut state, dns(secondary(None)));
-    apply(&mut state, certificates(CertificatesChange::IssuerRemoved(facts::issuer().name)));
+    apply(
+        &mut state,
+        certificates(CertificatesChange::Retired(RetiredCertificates::IssuerRemoved(facts::issuer().name))),
+    );
     let mut other = state.clone();
     assert!(matches!(restore(&mut state, &catalog), Outcome::Done(_)));
     assert_eq!(state.dns(), &expected);
@@ -411,7 +432,7 @@ fn a_second_restore_brings_back_credentials_and_permissions() {
         .iter()
         .skip(4)
         .map(|command| command.body.clone())
-        .chain([key, user].map(|change| Body::Catalog(Box::new(change))))
+        .chain([key, user].map(|change| Body::Retired(RetiredBody::Catalog(Box::new(change)))))
     {
         let index = state.revision().index + 1;
         let outcome = state.apply(index, &command(index, body));
@@ -433,7 +454,7 @@ fn a_second_restore_brings_back_credentials_and_permissions() {
     // This organisation has the same name as the removed one, but is a new one, so it does not get the key.
     let created = CatalogChange::OrgCreated { id: org(), name: "Another".to_owned() };
     let index = other.revision().index + 1;
-    other.apply(index, &command(1_000_000, Body::Catalog(Box::new(created))));
+    other.apply(index, &command(1_000_000, Body::Retired(RetiredBody::Catalog(Box::new(created)))));
     let another = other.catalog();
     assert_eq!(restore(&mut other, &another), Outcome::Done(None));
     assert!(other.api_keys().is_empty());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pangolin_core::model::legacy::{RetiredCertificates, RetiredDns};
 use pangolin_core::{
     Body, ClusterState, HostName, NodeId, Outcome, Timestamp,
     decide::certificates::{Step, account_keys_due, tasks},
@@ -106,11 +107,11 @@ fn a_key_is_removed_after_the_parent_has_the_next_one_and_caches_have_expired() 
 fn signatures_must_expire_even_if_the_parent_changes_quickly() {
     let mut cluster = TestCluster::signed(1);
     let ttl = Some(KEY_TTL * 2);
-    cluster.dns(D::RecordAdded {
+    cluster.dns(D::Retired(RetiredDns::RecordAdded {
         name: zone().into(),
         ttl,
         data: pangolin_core::model::record::RecordData::NullMx,
-    });
+    }));
     cluster.start(2);
     let start = cluster.now;
     assert!(cluster.query_parent([true, true], Some(KeptKey::Next)).is_some());
@@ -161,7 +162,7 @@ fn a_zone_stays_signed_while_ds_records_exist() {
 fn keys_of_a_rollover_are_encrypted_with_the_new_kek_too() {
     let mut cluster = TestCluster::signed(1);
     cluster.start(2);
-    cluster.certificates(C::IssuersSet(vec![issuer()]));
+    cluster.certificates(C::Retired(RetiredCertificates::IssuersSet(vec![issuer()])));
     cluster.certificates(C::AccountKeyMade { directory: DIRECTORY.to_owned(), key: sealed() });
     cluster.certificates(C::NextAccountKeyMade { directory: DIRECTORY.to_owned(), key: sealed() });
     let places = cluster.state.sealed();
@@ -171,19 +172,19 @@ fn keys_of_a_rollover_are_encrypted_with_the_new_kek_too() {
 #[test]
 fn an_account_key_is_replaced_between_orders() {
     let mut cluster = TestCluster::new();
-    cluster.certificates(C::IssuersSet(vec![issuer()]));
+    cluster.certificates(C::Retired(RetiredCertificates::IssuersSet(vec![issuer()])));
     let directory = DIRECTORY.to_owned();
     cluster.certificates(C::AccountKeyMade { directory: directory.clone(), key: sealed() });
     let url = "https://ca.test/account".to_owned();
     cluster.certificates(C::AccountRegistered { directory: directory.clone(), url, caa: vec![] });
     let task = tasks(&cluster.state, None, cluster.now).pop().expect("an order is due");
     let Step::Plan { .. } = task.step else { panic!("{task:?}") };
-    cluster.certificates(C::OrderPlanned {
+    cluster.certificates(C::Retired(RetiredCertificates::OrderPlanned {
         names: task.names,
         generation: task.generation,
         directory: directory.clone(),
         replaces: false,
-    });
+    }));
     let next = Sealed { content: vec![9], ..sealed() };
     cluster.certificates(C::NextAccountKeyMade { directory: directory.clone(), key: next.clone() });
     assert!(account_keys_due(&cluster.state).is_empty(), "the proofs of the order need the current key");
@@ -217,10 +218,12 @@ fn concurrent_changes_of_issuers_are_detected() {
         profile: Some(profile.to_owned()),
         ..issuer()
     };
-    let set = |issuer: Issuer, before: Option<&Issuer>, first| C::IssuerSet {
-        issuer: Box::new(issuer),
-        first,
-        before: before.map(Issuer::digest),
+    let set = |issuer: Issuer, before: Option<&Issuer>, first| {
+        C::Retired(RetiredCertificates::IssuerSet {
+            issuer: Box::new(issuer),
+            first,
+            before: before.map(Issuer::digest),
+        })
     };
     let names = |cluster: &TestCluster| -> Vec<String> {
         cluster.state.issuance().issuers.iter().map(|issuer| issuer.name.to_string()).collect()
@@ -242,6 +245,6 @@ fn concurrent_changes_of_issuers_are_detected() {
     assert!(matches!(cluster.certificates(set(other_account, None, false)), Outcome::Done(_)));
     let same_account = Issuer { directory: "https://one.test/#shop".to_owned(), ..named("other", "a") };
     assert!(matches!(cluster.certificates(set(same_account, None, false)), Outcome::Refused(_)));
-    cluster.certificates(C::IssuerRemoved(slug("two")));
+    cluster.certificates(C::Retired(RetiredCertificates::IssuerRemoved(slug("two"))));
     assert_eq!(names(&cluster), ["one", "shop"]);
 }

@@ -61,7 +61,7 @@ use pangolin_core::{
     model::{
         UpgradeChange,
         cluster::tunnels::{Capacity, TunnelsChange},
-        legacy::CatalogChange,
+        legacy::{CatalogChange, RetiredBody, RetiredTunnels},
         observation::{Attachment, Reachability},
         record::{AdminState, Autopilot, Digest, NodeHealth, NodeRole, NodeSpec, TunnelKey},
     },
@@ -131,7 +131,7 @@ impl Scenario {
     fn add_site(&mut self, name: &str) {
         if self.state.orgs().is_empty() {
             let org = CatalogChange::OrgCreated { id: slug("acme"), name: "Acme".to_owned() };
-            self.change(Body::Catalog(Box::new(org)));
+            self.change(Body::Retired(RetiredBody::Catalog(Box::new(org))));
         }
         let site = CatalogChange::SiteCreated {
             id: None,
@@ -141,7 +141,9 @@ impl Scenario {
             connector_id: format!("{:015}", self.sites.len()),
             connector_secret: Digest([1; 32]),
         };
-        let Some(Object::Site(id)) = self.change(Body::Catalog(Box::new(site))) else { panic!("no site") };
+        let Some(Object::Site(id)) = self.change(Body::Retired(RetiredBody::Catalog(Box::new(site)))) else {
+            panic!("no site")
+        };
         self.sites.insert(name.to_owned(), id);
     }
 
@@ -154,7 +156,8 @@ impl Scenario {
             org: org.clone(),
             name: name.parent().expect("a domain"),
         };
-        let Some(Object::Domain(domain)) = self.change(Body::Catalog(Box::new(domain))) else {
+        let Some(Object::Domain(domain)) = self.change(Body::Retired(RetiredBody::Catalog(Box::new(domain))))
+        else {
             panic!("no domain")
         };
         let resource = CatalogChange::ResourceCreated {
@@ -165,10 +168,12 @@ impl Scenario {
             domain,
             host: name.clone(),
         };
-        let Some(Object::Resource(resource)) = self.change(Body::Catalog(Box::new(resource))) else {
+        let Some(Object::Resource(resource)) =
+            self.change(Body::Retired(RetiredBody::Catalog(Box::new(resource))))
+        else {
             panic!("no resource")
         };
-        self.change(Body::Catalog(Box::new(CatalogChange::TargetCreated {
+        self.change(Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::TargetCreated {
             id: None,
             resource,
             site,
@@ -176,7 +181,7 @@ impl Scenario {
             host: "10.0.0.5".to_owned(),
             port: 8080,
             health_check: None,
-        })));
+        }))));
         let names = vec![name.parent().expect("a domain"), name];
         self.change(facts::certificate(names));
     }
@@ -184,7 +189,10 @@ impl Scenario {
     fn set_capacity(&mut self, name: &str, change: impl Fn(Capacity) -> Capacity) {
         let node = self.node(name);
         let capacity = change(self.state.legacy_tables().capacities.get(&node).copied().unwrap_or_default());
-        self.change(Body::Tunnels(Box::new(TunnelsChange::CapacitySet { node, capacity })));
+        self.change(Body::Tunnels(Box::new(TunnelsChange::Retired(RetiredTunnels::CapacitySet {
+            node,
+            capacity,
+        }))));
     }
 
     /// Returns the answer to `why`.
@@ -217,7 +225,10 @@ impl Scenario {
             }
             ["autopilot", "removes", "the", "dead", "after", seconds, "s"] => {
                 let remove_after_s = Some(seconds.parse().expect("seconds"));
-                self.change(Body::AutopilotChanged(Autopilot { remove_after_s, ..Autopilot::default() }));
+                self.change(Body::Retired(RetiredBody::AutopilotChanged(Autopilot {
+                    remove_after_s,
+                    ..Autopilot::default()
+                })));
             }
             ["voters", ref names @ ..] => {
                 self.voting.voters = names.iter().map(|name| self.node(name)).collect();
@@ -277,7 +288,10 @@ impl Scenario {
             ["site", name, "lies", "in", region] => {
                 let site = self.site(name);
                 let region = Some(slug(region));
-                self.change(Body::Tunnels(Box::new(TunnelsChange::SiteRegionSet { site, region })));
+                self.change(Body::Tunnels(Box::new(TunnelsChange::Retired(RetiredTunnels::SiteRegionSet {
+                    site,
+                    region,
+                }))));
             }
             ["node", name, "leaves"] => {
                 self.change(Body::NodeRemoved(self.node(name)));

@@ -10,7 +10,9 @@ use pangolin_core::{
         certificates::CertificatesChange,
         cluster::tunnels::TunnelsChange,
         dns::DnsChange as D,
-        legacy::{Action, CatalogChange as C, LimitsSet, ObjectChange, TrafficChange},
+        legacy::{
+            Action, CatalogChange as C, LimitsSet, ObjectChange, RetiredBody, RetiredDns, TrafficChange,
+        },
         record::{Digest, KeyScope, Method, NodeSpec, RecordData, RecordKind, RecordSet},
         traffic::{PortKind, PortRules},
     },
@@ -23,7 +25,7 @@ use crate::facts::{self, applied, beginning, command, created, host, sealed, slu
 const KEY: &str = "KEYOFACMEABCDEF";
 
 fn catalog(change: C) -> Body {
-    Body::Catalog(Box::new(change))
+    Body::Retired(RetiredBody::Catalog(Box::new(change)))
 }
 
 fn dns(change: D) -> Body {
@@ -60,7 +62,7 @@ fn apply(state: &mut ClusterState, command: &Command) -> Outcome {
 }
 
 fn record(name: &str, data: RecordData) -> Body {
-    dns(D::RecordAdded { name: host(name).into(), ttl: None, data })
+    dns(D::Retired(RetiredDns::RecordAdded { name: host(name).into(), ttl: None, data }))
 }
 
 fn address() -> RecordData {
@@ -84,7 +86,7 @@ fn resource(name: &str) -> Body {
 
 fn import(replace: bool, name: &str) -> Body {
     let sets = vec![(host(name).into(), RecordSet { ttl: 60, data: vec![address()] })];
-    dns(D::RecordsImported { zone: host("demo.test"), replace, sets })
+    dns(D::Retired(RetiredDns::RecordsImported { zone: host("demo.test"), replace, sets }))
 }
 
 fn domain(name: &str) -> Body {
@@ -93,7 +95,11 @@ fn domain(name: &str) -> Body {
 
 fn port(kind: PortKind) -> Body {
     let rules = PortRules::usual(kind);
-    Body::Traffic(Box::new(TrafficChange::PortOpened { resource: ResourceId(4), kind, rules }))
+    Body::Retired(RetiredBody::Traffic(Box::new(TrafficChange::PortOpened {
+        resource: ResourceId(4),
+        kind,
+        rules,
+    })))
 }
 
 fn certificate(names: &[&str]) -> Body {
@@ -136,7 +142,14 @@ fn only_administrators_can_change_names_that_the_cluster_needs() {
         (record("example.org", text()), true),
         (set("control.demo.test", RecordKind::A, None), false),
         (set("shop.demo.test", RecordKind::A, Some(RecordSet { ttl: 60, data: vec![address()] })), true),
-        (dns(D::RecordRemoved { name: host("demo.test").into(), kind: RecordKind::Txt, data: None }), false),
+        (
+            dns(D::Retired(RetiredDns::RecordRemoved {
+                name: host("demo.test").into(),
+                kind: RecordKind::Txt,
+                data: None,
+            })),
+            false,
+        ),
         (import(false, "shop.demo.test"), true),
         (import(false, "control.demo.test"), false),
         // This would remove the administrators' record at demo.test.
@@ -161,9 +174,12 @@ fn only_administrators_can_change_names_that_the_cluster_needs() {
     ];
     // The same rules apply to objects that are created with their settings.
     let together = cases.iter().filter_map(|(body, allowed)| {
-        let Body::Catalog(change) = body else { return None };
+        let Body::Retired(RetiredBody::Catalog(change)) = body else { return None };
         let action = Action::Catalog((**change).clone());
-        Some((Body::Object(Box::new(ObjectChange { condition: None, action })), *allowed))
+        Some((
+            Body::Retired(RetiredBody::Object(Box::new(ObjectChange { condition: None, action }))),
+            *allowed,
+        ))
     });
     let mut state = cluster(feature::SECOND);
     apply(&mut state, &command(30, record("demo.test", text())));
@@ -216,7 +232,8 @@ fn organisations_have_limits() {
     // One site, one resource, one target, one role, one API key, two domains.
     assert_eq!((used.objects, used.certificates, used.ports), (7, 2, 0));
     let limits = Limits { objects: 9, ports: 1, provisioning_keys: 2, certificates: 3, ..Limits::default() };
-    let set = |limits| Body::LimitsSet(Box::new(LimitsSet { org: slug("acme"), limits }));
+    let set =
+        |limits| Body::Retired(RetiredBody::LimitsSet(Box::new(LimitsSet { org: slug("acme"), limits })));
     assert_eq!(apply(&mut state, &command(30, set(limits))), Outcome::Done(None));
     let mut refused = |body: Body| {
         matches!(apply(&mut state, &command_of_acme(body)), Outcome::Refused(Refusal::Limit { .. }))
@@ -246,7 +263,11 @@ fn organisations_have_limits() {
     // Existing objects remain after the limit is reduced, and can be removed.
     let limits = Limits { objects: 1, ..limits };
     assert_eq!(apply(&mut state, &command(30, set(limits))), Outcome::Done(None));
-    let removed = D::RecordRemoved { name: host("a.example.org").into(), kind: RecordKind::A, data: None };
+    let removed = D::Retired(RetiredDns::RecordRemoved {
+        name: host("a.example.org").into(),
+        kind: RecordKind::A,
+        data: None,
+    });
     assert!(matches!(apply(&mut state, &command_of_acme(dns(removed))), Outcome::Done(_)));
     // Administrators have no limits.
     assert!(matches!(apply(&mut state, &command(30, provisioning_key(3))), Outcome::Done(_)));

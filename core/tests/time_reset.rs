@@ -11,7 +11,7 @@ use pangolin_core::{
             PeopleChange, PersonalToken, SecondFactor, Session, Totp,
         },
         cluster::tunnels::TunnelsChange,
-        legacy::CatalogChange,
+        legacy::{CatalogChange, RetiredBody},
         record::Digest,
     },
     values::{ClientId, SessionId, feature},
@@ -43,7 +43,10 @@ impl Lab {
         let email = "ada@example.com".to_owned();
         let name = "Ada".to_owned();
         let user = CatalogChange::UserCreated { id: None, email, name, administrator: true };
-        let Some(Object::User(user)) = lab.apply(0, Body::Catalog(Box::new(user))) else { panic!("no user") };
+        let Some(Object::User(user)) = lab.apply(0, Body::Retired(RetiredBody::Catalog(Box::new(user))))
+        else {
+            panic!("no user")
+        };
         lab.ada = user;
         lab.apply(
             0,

@@ -13,7 +13,10 @@ use pangolin_core::{
         access::{AccessChange, AccessSettings},
         delegation::{DelegationSeen, ParentAnswer},
         dns::{AnswerPolicy, DnsChange},
-        legacy::{CatalogChange as C, RoutingChange, TargetRouting, TrafficChange},
+        legacy::{
+            CatalogChange as C, RetiredAccess, RetiredBody, RetiredDns, RoutingChange, TargetRouting,
+            TrafficChange,
+        },
         observation::{ConnectorSeen, Reachability, TargetFailure, TargetHealth},
         record::{AdminState, Digest, Method, NodeHealth, NodeRole, NodeSpec, RecordData, TunnelKey},
         routing::{PathMatch, PathRule},
@@ -89,7 +92,7 @@ impl Lab {
     }
 
     fn catalog(&mut self, change: C) -> Option<Object> {
-        self.apply(Body::Catalog(Box::new(change)))
+        self.apply(Body::Retired(RetiredBody::Catalog(Box::new(change))))
     }
 
     fn dns(&mut self, change: DnsChange) {
@@ -97,7 +100,7 @@ impl Lab {
     }
 
     fn record(&mut self, name: &str, data: RecordData) {
-        self.dns(DnsChange::RecordAdded { name: host(name).into(), ttl: None, data });
+        self.dns(DnsChange::Retired(RetiredDns::RecordAdded { name: host(name).into(), ttl: None, data }));
     }
 
     fn change_node(&mut self, n: u8, change: impl FnOnce(&mut NodeSpec)) {
@@ -167,7 +170,10 @@ impl Lab {
 
     fn make_local(&mut self, site: SiteId, nodes: &[u8]) {
         let nodes = Some(nodes.iter().map(|n| self.id(*n)).collect());
-        self.apply(Body::Traffic(Box::new(TrafficChange::LocalSiteSet { site, nodes })));
+        self.apply(Body::Retired(RetiredBody::Traffic(Box::new(TrafficChange::LocalSiteSet {
+            site,
+            nodes,
+        }))));
     }
 
     fn local_site(&mut self, nodes: &[u8]) -> SiteId {
@@ -211,11 +217,11 @@ impl Lab {
             kind: PortKind::Tcp(2222),
             rules: PortRules::usual(PortKind::Tcp(2222)),
         };
-        self.apply(Body::Traffic(Box::new(opened)));
+        self.apply(Body::Retired(RetiredBody::Traffic(Box::new(opened))));
     }
 
     fn policy(&mut self, policy: AnswerPolicy) {
-        self.dns(DnsChange::PolicySet { resource: HELLO, policy });
+        self.dns(DnsChange::Retired(RetiredDns::PolicySet { resource: HELLO, policy }));
     }
 
     fn fail(&mut self, n: u8, target: TargetId) {
@@ -346,7 +352,7 @@ fn changes_need_a_majority_and_traffic_needs_a_data_node() {
         }, 1, &[("n1", ""), ("n3", ""), ("eu", "changes control hello")]),
         ("credentials expire without a majority", 3, |lab| {
             let settings = AccessSettings { public: false, ..AccessSettings::public() };
-            lab.apply(Body::Access(Box::new(AccessChange::Set { resource: HELLO, settings: Some(Box::new(settings)) })));
+            lab.apply(Body::Access(Box::new(AccessChange::Retired(RetiredAccess::Set { resource: HELLO, settings: Some(Box::new(settings)) }))));
             lab.region(&[1, 2]);
         }, 1, &[("n1", ""), ("eu", "changes hello:protected access")]),
     ]);
@@ -357,7 +363,7 @@ fn changes_need_a_majority_and_traffic_needs_a_data_node() {
 fn names_need_the_hosts_that_their_parent_names() {
     fn secondary(lab: &mut Lab, zone: &str) {
         lab.dns(DnsChange::TransferKeySet { name: host("key"), secret: Some(sealed()) });
-        lab.dns(DnsChange::SecondarySet { zone: host(zone), address: (address(53), 53).into(), key: Some(host("key")) });
+        lab.dns(DnsChange::Retired(RetiredDns::SecondarySet { zone: host(zone), address: (address(53), 53).into(), key: Some(host("key")) }));
     }
     check(&[
         ("only the first node", 3, |lab| lab.delegate("demo.test", &[1]), 0,
@@ -470,7 +476,7 @@ fn names_need_a_path_to_a_working_target() {
             let target = lab.target(HELLO, site, Method::Http);
             let rule = PathRule::new(PathMatch::Prefix, "/api").expect("a path");
             let routing = TargetRouting { path: Some(rule), ..TargetRouting::default() };
-            lab.apply(Body::Routing(Box::new(RoutingChange::TargetSet { target, routing })));
+            lab.apply(Body::Retired(RetiredBody::Routing(Box::new(RoutingChange::TargetSet { target, routing }))));
         }, 0, &[("n1", "hello:/api/*")]),
         ("a connector reaches one node", 3, |lab| lab.connect(HOME, true, &[3]), 0, &[("n3", "hello"), ("n2", "")]),
         ("it has three tunnels to one region", 7, |lab| { lab.connect(HOME, true, &[5, 6, 7]); lab.region(&[5, 6, 7]) }, 2,

@@ -12,6 +12,7 @@ use openraft::{
     alias::SnapshotOf,
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
 };
+use pangolin_core::model::legacy::RetiredBody;
 use pangolin_core::{
     Body, ClusterState, Command, Outcome,
     model::{Fault, Refusal, cluster::agreement::is_checkpoint, deadline::Payload},
@@ -182,7 +183,7 @@ fn is_long(command: &Command) -> bool {
             Some(Payload::Batch(batch)) => batch.operations.len() > SHORT_BATCH_MAX,
             payload => payload.is_some(),
         },
-        body => matches!(body, Body::CatalogReplaced { .. } | Body::StagedBatch { .. }),
+        body => matches!(body, Body::Retired(RetiredBody::CatalogReplaced { .. }) | Body::StagedBatch { .. }),
     }
 }
 

@@ -287,10 +287,8 @@ async fn a_node_creates_a_snapshot_on_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_large_and_too_many_changes_are_not_proposed() {
     let group = Group::with_one_node().await;
-    let huge = proposal(Body::Catalog(Box::new(pangolin_core::model::legacy::CatalogChange::OrgChanged {
-        id: "x".parse().expect("slug"),
-        name: "x".repeat(COMMAND_MAX),
-    })));
+    let catalog = pangolin_core::model::record::Digest([1; 32]);
+    let huge = proposal(Body::CatalogStaged { catalog, part: 0, bytes: vec![7; COMMAND_MAX] });
     let error = group.node(1).propose(huge).await.expect_err("too large");
     assert!(matches!(error, ProposeError::TooLarge { .. }), "{error}");
     let behind =
@@ -414,11 +412,11 @@ async fn a_program_with_a_lower_feature_level_stops_without_data_loss() {
 async fn a_failed_change_in_parts_leaves_room_for_its_repetition() {
     let group = Group::with_one_node().await;
     let node = group.node(1);
-    let catalog = pangolin_core::model::record::Digest([1; 32]);
-    let part = |part| Body::CatalogStaged { catalog, part, bytes: vec![7; 128 << 10] };
     // The state has room for 96 MiB, so for only one such change.
-    let mut bodies: Vec<Body> = (0..480).map(part).collect();
-    bodies.push(Body::CatalogReplaced { catalog, parts: 480, from: Revision::default() });
+    let Body::Batch(mut batch) = create_org("large") else { panic!("no batch") };
+    batch.operations[0].action =
+        pangolin_core::model::Action::Put { settings: "x".repeat(60 << 20), created: None };
+    let bodies = batch.into_bodies().expect("parts");
     let first = node.reserve_parts(None, &bodies).await.expect("room");
     let second = node.reserve_parts(None, &bodies).await;
     assert!(matches!(second, Err(ProposeError::StateFull { .. })), "{second:?}");
@@ -428,7 +426,7 @@ async fn a_failed_change_in_parts_leaves_room_for_its_repetition() {
     let room = node.reserve_parts(executed.request, &bodies).await;
     assert!(matches!(room, Ok(None)), "a repetition needs no room: {room:?}");
 
-    commit(node, proposal(part(0))).await;
+    commit(node, proposal(bodies[0].clone())).await;
     drop(first);
     let repeated = node.reserve_parts(None, &bodies).await.expect("room");
     drop(repeated);

@@ -3,12 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, DnsName, Fence, HostName, NodeId, Outcome, Refusal, RequestId,
-    Revision,
-    model::{
-        legacy::CatalogChange,
-        record::{RecordData, RecordKind, RecordSet},
-    },
+    Actor, Cause, ClusterState, DnsName, Fence, HostName, NodeId, Outcome, Refusal, RequestId, Revision,
+    model::record::{RecordData, RecordKind},
     plan::DnsPlan,
     values::ClientId,
 };
@@ -21,7 +17,7 @@ use super::{
     node::RunningNode,
     recorder::Recorder,
     rng::SimRng,
-    setup::{ZONE, key_name},
+    setup::{ZONE, key_name, write_command},
 };
 use crate::history::{Call, DnsAnswer, EventKind};
 
@@ -98,14 +94,13 @@ impl Client {
     }
 
     async fn write(&mut self, node: NodeId, key: String) {
+        let Response::Answered(state) = self.request(node, |cluster| async move { cluster.state() }).await
+        else {
+            return;
+        };
         let value = format!("c{}n{}", self.id, self.serial);
         let op = self.invoke(node, Call::Write { key: key.clone(), value: value.clone() });
-        let data = vec![RecordData::Txt(value.into_bytes())];
-        let change = CatalogChange::RecordSetSet {
-            name: key_name(&key),
-            kind: RecordKind::Txt,
-            set: Some(RecordSet { ttl: 30, data }),
-        };
+        let body = write_command(&state, &key, &value);
         self.serial += 1;
         let mut client = [0; 16];
         client[..8].copy_from_slice(&self.id.to_le_bytes());
@@ -113,7 +108,7 @@ impl Client {
             request: Some(RequestId { client: ClientId(client), serial: self.serial }),
             cause: Cause::new(Actor::Operator("simulator".into()), "load"),
             fence: Fence::None,
-            body: Body::Catalog(Box::new(change)),
+            body,
         };
         let mut written = self.write_through(node, &proposal).await;
         for _ in 0..REPEATS_MAX {

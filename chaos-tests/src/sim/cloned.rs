@@ -8,10 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use pangolin_core::{
     Body, NodeId,
-    model::{
-        legacy::CatalogChange,
-        record::{RecordData, RecordKind, RecordSet},
-    },
+    model::record::{RecordData, RecordKind, RecordSet},
 };
 use pangolin_raft::{Cluster, RaftConfig, Timing};
 use pangolin_storage::{RaftStore, simulated::Disk};
@@ -19,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     network::{Incarnation, Net},
-    setup::{key_name, proposal},
+    setup::{proposal, write_command},
 };
 
 /// Runs a node with `disk` for some time without a connection, and sends it a write. Then it is killed.
@@ -31,9 +28,7 @@ pub(super) async fn run_copy(net: Net, node: NodeId, disk: &Disk, time: Duration
     // No start of the node has this number, so nothing is delivered.
     let transport = net.transport(Incarnation { node, number: 0 });
     let copy = Cluster::start_on(config, transport, RaftStore::simulated(disk)?).await?;
-    let set = Some(RecordSet { ttl: 30, data: vec![RecordData::Txt(b"copy".to_vec())] });
-    let change = CatalogChange::RecordSetSet { name: key_name("copy"), kind: RecordKind::Txt, set };
-    let write = copy.propose(proposal(Body::Catalog(Box::new(change))));
+    let write = copy.propose(proposal(write_command(&copy.state(), "copy", "copy")));
     let (written, ()) = tokio::join!(timeout(time, write), sleep(time));
     disk.crash(usize::MAX);
     tokio::spawn(async move { copy.shutdown().await });

@@ -3,15 +3,15 @@
 use std::net::Ipv4Addr;
 
 use pangolin_core::{
-    Actor, Body, Cause, Fence, HostName, Slug, Timestamp, TokenId,
+    Actor, Body, Cause, ClusterState, Fence, HostName, Timestamp, TokenId,
     model::{
-        NodeAdmitted,
-        legacy::CatalogChange,
-        record::{Digest, JoinToken, NodeRole},
+        Key, Kind, NodeAdmitted,
+        record::{Digest, JoinToken, NodeRole, RecordKind},
     },
     samples,
 };
 use pangolin_raft::Proposal;
+use serde_json::json;
 
 /// The zone of the simulated cluster.
 pub(crate) const ZONE: &str = "sim.example";
@@ -49,10 +49,6 @@ pub(crate) fn proposal(body: Body) -> Proposal {
     Proposal { request: None, cause, fence: Fence::None, body }
 }
 
-fn slug(text: &str) -> Slug {
-    text.parse().expect("a short name")
-}
-
 /// Returns the command that creates the cluster with its first node.
 #[must_use]
 pub(crate) fn cluster_command() -> Body {
@@ -79,17 +75,19 @@ pub(crate) fn node_commands(n: u8) -> [Body; 2] {
 /// Returns the commands that create the organisation and its sites.
 #[must_use]
 pub(crate) fn catalog_commands() -> Vec<Body> {
-    let org = slug("org");
-    let sites = (1..=SITES).map(|n| CatalogChange::SiteCreated {
-        id: None,
-        org: slug("org"),
-        nice_id: None,
-        name: format!("site {n}"),
-        connector_id: format!("connector{n:06}"),
-        connector_secret: Digest([0; 32]),
-    });
-    std::iter::once(CatalogChange::OrgCreated { id: org, name: "org".into() })
-        .chain(sites)
-        .map(|change| Body::Catalog(Box::new(change)))
-        .collect()
+    let site = |n| {
+        let settings = json!({
+            "orgId": "org", "niceId": format!("site-{n}"), "name": format!("site {n}"),
+            "connectorId": format!("connector{n:06}"), "connectorSecret": Digest([0; 32]),
+        });
+        samples::create(Kind::Site, &settings)
+    };
+    std::iter::once(samples::create_org("org")).chain((1..=SITES).map(site)).collect()
+}
+
+/// Returns the command that writes a value. It is refused if the key has changed since `state`.
+#[must_use]
+pub(crate) fn write_command(state: &ClusterState, key: &str, value: &str) -> Body {
+    let key = Key::RecordSet(key_name(key).into(), RecordKind::Txt);
+    samples::put(state, key, &json!({ "ttl": 30, "values": [value] }))
 }

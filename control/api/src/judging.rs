@@ -156,7 +156,6 @@ impl Call {
         let is_long = batch.operations.len() > INLINE_MAX;
         let preview = move || {
             let mut notes = record_changes(&before, &mut batch)?;
-            check_sizes(&before, &Body::Batch(Box::new(batch.clone())), &actor)?;
             let after =
                 before.preview_settings(&batch, actor).map_err(|refusal| refused(&before, refusal))?;
             rule_sites::check_names(&before, &after)?;
@@ -182,7 +181,6 @@ impl Call {
 
     /// Judges another command. It can only open what it contains, so its openings matter only for sessions.
     pub(crate) fn judge_command(&self, body: &Body) -> Result<Findings, ApiFailure> {
-        check_sizes(&self.state, body, &self.principal.actor)?;
         let mut before = self.app.cluster.state().at(now());
         // Accounts record the revision at which their sessions have ended.
         before.advance(before.revision().index + 1);

@@ -21,11 +21,9 @@ use crate::{
         dns::DnsChange,
         dns_provider::ProviderChange,
         floating::FloatingChange,
-        legacy::{CatalogChange, LimitsSet, ObjectChange, RoutingChange, TrafficChange},
-        problems::ProblemsChange,
         record::{
-            AdminState, Authority, Autopilot, Digest, JoinToken, NodeHealth, NodeSpec, RecoveryPublic,
-            Sealed, Settings, TunnelKey,
+            AdminState, Authority, Digest, JoinToken, NodeHealth, NodeSpec, RecoveryPublic, Sealed, Settings,
+            TunnelKey,
         },
     },
     values::{
@@ -165,6 +163,7 @@ impl fmt::Display for Command {
 
 /// The change that a command makes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum Body {
     /// `init` created the cluster with its first node.
     ClusterCreated(Box<ClusterCreated>),
@@ -226,10 +225,6 @@ pub enum Body {
     },
     /// A certificate was issued.
     CertificateIssued(Box<CertificateIssued>),
-    /// The cluster's settings were changed.
-    SettingsChanged(Box<Settings>),
-    /// An object of the catalog was created, changed or removed.
-    Catalog(Box<CatalogChange>),
     /// Every node supports this feature level. From now on it can be used, and older versions can't join.
     FeatureLevelRaised(FeatureLevel),
     /// A step of a rolling upgrade.
@@ -246,21 +241,10 @@ pub enum Body {
         /// Content of the part.
         bytes: Vec<u8>,
     },
-    /// The staged catalog replaces the current one. Revoked and used credentials stay invalid.
-    CatalogReplaced {
-        /// SHA-256 of the complete encoded catalog.
-        catalog: Digest,
-        /// Number of parts.
-        parts: u32,
-        /// The revision from which the catalog was taken.
-        from: Revision,
-    },
     /// A new lineage has started: the cluster was recovered from one node, or from a backup on a new host.
     LineageBegun(Box<LineageBegun>),
     /// An operator has promoted a learner to a voter.
     NodePromoted(NodeId),
-    /// The settings for the automatic management of voters were changed.
-    AutopilotChanged(Autopilot),
     /// The cluster is being dissolved: all nodes except one leave.
     Disbanded {
         /// The node that stays.
@@ -281,16 +265,8 @@ pub enum Body {
     Certificates(Box<CertificatesChange>),
     /// The key-encryption keys were changed, or stored secrets were encrypted with another one.
     Keyring(Box<KeyringChange>),
-    /// Load balancing, ports or local sites were changed.
-    Traffic(Box<TrafficChange>),
     /// Capacities of nodes, regions of sites or provisioning keys were changed.
     Tunnels(Box<TunnelsChange>),
-    /// An object was created with settings, or its settings were changed.
-    Object(Box<ObjectChange>),
-    /// The limits of an organisation were changed.
-    LimitsSet(Box<LimitsSet>),
-    /// Paths, redirects, header fields or trusted proxies were changed.
-    Routing(Box<RoutingChange>),
     /// The access settings or access keys of a resource were changed.
     Access(Box<AccessChange>),
     /// Accounts, sessions, or the access of users to resources were changed.
@@ -312,8 +288,6 @@ pub enum Body {
     People(Box<PeopleChange>),
     /// A device was added or revoked.
     Devices(Box<DeviceChange>),
-    /// Problems have started or ended.
-    Problems(Box<ProblemsChange>),
     /// The leader is about to send alerts to a channel, or has sent them.
     Alerts(Box<AlertsChange>),
     /// The record of a supervised database was replaced.
@@ -348,6 +322,9 @@ pub enum Body {
     PracticeBegun,
     /// The leader has found that visitors can't reach the addresses of a node, or that they can again.
     Withdrawal(super::reach::WithdrawalChange),
+    /// A command of an earlier release, which is only replayed. New variants go before this one.
+    #[serde(skip)]
+    Retired(crate::model::legacy::RetiredBody),
 }
 
 impl Body {
@@ -355,10 +332,7 @@ impl Body {
     #[must_use]
     pub fn confirmation(&self) -> Option<&Confirmation> {
         match self {
-            Self::Identity(change) => match &**change {
-                IdentityChange::Confirmed(confirmation) => Some(confirmation),
-                _ => None,
-            },
+            Self::Identity(change) => change.confirmation(),
             Self::People(change) => match &**change {
                 PeopleChange::Confirmed { confirmation, .. } => Some(confirmation),
                 _ => None,
@@ -383,34 +357,26 @@ impl Body {
             Self::SitePlaced { .. } => "SitePlaced",
             Self::ConnectorRegistered { .. } => "ConnectorRegistered",
             Self::CertificateIssued(_) => "CertificateIssued",
-            Self::SettingsChanged(_) => "SettingsChanged",
-            Self::Catalog(_) => "Catalog",
+            Self::Retired(retired) => retired.name(),
             Self::FeatureLevelRaised(_) => "FeatureLevelRaised",
             Self::Upgrade(_) => "Upgrade",
             Self::RecoveryKeyChanged(_) => "RecoveryKeyChanged",
             Self::CatalogStaged { .. } => "CatalogStaged",
-            Self::CatalogReplaced { .. } => "CatalogReplaced",
             Self::LineageBegun(_) => "LineageBegun",
             Self::NodePromoted(_) => "NodePromoted",
-            Self::AutopilotChanged(_) => "AutopilotChanged",
             Self::Disbanded { .. } => "Disbanded",
             Self::LeadershipHanded { .. } => "LeadershipHanded",
             Self::CertificateRemoved(_) => "CertificateRemoved",
             Self::Dns(change) => change.name(),
             Self::Certificates(_) => "Certificates",
             Self::Keyring(change) => change.name(),
-            Self::Traffic(change) => change.name(),
             Self::Tunnels(change) => change.name(),
-            Self::Object(change) => change.name(),
-            Self::LimitsSet(_) => "LimitsSet",
-            Self::Routing(change) => change.name(),
             Self::Access(change) => change.name(),
             Self::Account(change) => change.name(),
             Self::NodeAuthority(change) => change.name(),
             Self::Identity(change) => change.name(),
             Self::People(change) => change.name(),
             Self::Devices(change) => change.name(),
-            Self::Problems(_) => "Problems",
             Self::Alerts(_) => "Alerts",
             Self::DnsProvider(_) => "DnsProvider",
             Self::ControlHost(_) => "ControlHost",

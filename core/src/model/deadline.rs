@@ -192,7 +192,9 @@ impl Payload {
     pub fn body(&self) -> Body {
         match self {
             Self::Batch(batch) => Body::Batch(batch.clone()),
-            Self::Staged(digest) => Body::StagedBatch { digest: *digest, level: feature::SIXTH },
+            Self::Staged(digest) => {
+                Body::StagedBatch { digest: *digest, level: crate::values::feature::FLOOR }
+            }
         }
     }
 }

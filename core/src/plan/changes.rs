@@ -111,6 +111,7 @@ impl ClusterState {
         let Derived {
             specs,
             index: _,
+            unreadable: _,
             unusual: _,
             oidc_client_ids: _,
             long_objects: _,

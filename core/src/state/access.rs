@@ -20,7 +20,7 @@ const HASH_MAX: usize = 256;
 impl ClusterState {
     pub(crate) fn change_access(&mut self, change: &AccessChange) -> Applied {
         match change {
-            AccessChange::Set { resource, settings } => self.set_access(*resource, settings.as_deref()),
+            AccessChange::Retired(retired) => self.replay_access(retired),
             AccessChange::KeyCreated { id, key } => self.create_access_key(id, key),
             AccessChange::KeyRevoked(id) => {
                 self.publishing.accesses.keys.remove(id).map(|_| None).ok_or_else(|| unknown_key(id))

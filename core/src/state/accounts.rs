@@ -74,10 +74,7 @@ impl ClusterState {
                 self.end_sessions(*user, |session| id.is_none_or(|id| id == session));
                 Ok(None)
             }
-            AccountChange::AccessSet { resource, settings, sign_in } => {
-                self.set_access_and_sign_in(*resource, settings.as_deref(), sign_in.as_ref())
-            }
-            AccountChange::RulesSet { org, rules } => self.set_sign_in_rules(org, *rules),
+            AccountChange::Retired(retired) => self.replay_account(retired),
         }
     }
 

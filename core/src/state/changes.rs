@@ -23,6 +23,7 @@ mod vpn;
 use imbl::{OrdMap, ordmap::DiffItem};
 
 pub(crate) use self::dns::{Difference, added_or_removed, differences};
+use crate::model::legacy::RetiredBody;
 use crate::{
     model::{
         Body, Object,
@@ -112,7 +113,7 @@ impl ClusterState {
             Body::Tunnels(change) => return self.tunnels_change(change),
             Body::People(change) => return self.departure(change),
             Body::Oidc(change) => return self.abandoned_logouts(change),
-            Body::CatalogReplaced { from, .. } => ChangeKind::Restored { from: *from },
+            Body::Retired(RetiredBody::CatalogReplaced { from, .. }) => ChangeKind::Restored { from: *from },
             Body::Batch(batch) => ChangeKind::Restored { from: batch.restores? },
             _ => return None,
         };

@@ -19,15 +19,10 @@ impl ClusterState {
     pub(crate) fn change_dns(&mut self, change: &DnsChange) -> Applied {
         use DnsChange as C;
         match change {
-            C::RecordAdded { name, ttl, data } => self.add_record(name, *ttl, data),
-            C::RecordRemoved { name, kind, data } => self.remove_record(name, *kind, data.as_ref()),
-            C::RecordsImported { zone, replace, sets } => self.import_records(zone, *replace, sets),
-            C::PolicySet { resource, policy } => self.set_policy(*resource, *policy),
-            C::RegionSet { network, region } => self.set_region(*network, region.as_ref()),
+            C::Retired(retired) => self.replay_dns(retired),
             C::SigningStarted { zone, public, private } => self.start_signing(zone, public, private),
             C::SigningStopped(zone) => self.stop_signing(zone),
             C::TransferKeySet { name, secret } => self.set_transfer_key(name, secret.as_ref()),
-            C::SecondarySet { zone, address, key } => self.set_secondary(zone, *address, key.as_ref()),
             C::RolloverStarted { zone, public, private } => self.start_rollover(zone, public, private),
             C::ParentAsked { zone, found, kept } => self.set_parent_records(zone, *found, *kept),
             C::RolloverEnded { zone, kept } => self.end_rollover(zone, *kept),

@@ -10,7 +10,7 @@ use crate::{
             Confirmation, IdentityChange, IdentityProvider, Passkey, ProviderSession, Subject, sessions_of,
         },
     },
-    values::{ResourceId, RoleId, SessionId, Slug, TITLE_MAX, UserId, feature},
+    values::{ResourceId, RoleId, SessionId, Slug, TITLE_MAX, UserId},
 };
 
 /// Maximum number of identity providers.
@@ -33,12 +33,7 @@ fn invalid(reason: impl Into<String>) -> Refusal {
 impl ClusterState {
     pub(crate) fn change_identity(&mut self, change: &IdentityChange) -> Applied {
         match change {
-            IdentityChange::ProviderSet { id, provider } => self.set_provider(id, provider),
-            IdentityChange::ProviderRemoved(id) => self.remove_provider(id),
-            IdentityChange::Confirmed(confirmation) if self.feature_level >= feature::THIRD => {
-                self.confirm_person(confirmation, None, None)
-            }
-            IdentityChange::Confirmed(confirmation) => self.confirm_identity(confirmation),
+            IdentityChange::Retired(retired) => self.replay_identity(retired),
             IdentityChange::SessionsEnded { provider, subject, session } => {
                 self.end_provider_sessions(|known| {
                     let is_user = subject.as_ref().is_none_or(|subject| *subject == known.subject);
@@ -48,24 +43,6 @@ impl ClusterState {
                 Ok(None)
             }
             IdentityChange::PasskeyAdded { id, passkey } => self.add_passkey(id, passkey),
-            IdentityChange::PasskeyRemoved { user, id } => {
-                match self
-                    .authentication
-                    .sign_in_methods
-                    .passkeys
-                    .get(id)
-                    .is_some_and(|passkey| passkey.user == *user)
-                {
-                    true => drop(self.authentication.sign_in_methods.passkeys.remove(id)),
-                    false => return Err(invalid("there is no such passkey")),
-                }
-                Ok(None)
-            }
-            IdentityChange::AccessSet { resource, settings, sign_in, guests } => {
-                self.set_access_and_sign_in(*resource, settings.as_deref(), sign_in.as_ref())?;
-                self.set_guests(*resource, guests)
-            }
-            IdentityChange::MailSet(server) => self.set_mail_server(server.as_deref()),
         }
     }
 
@@ -154,7 +131,7 @@ impl ClusterState {
     }
 
     /// Finds or creates the user, below feature level 3. Returns the user as the object of the command.
-    fn confirm_identity(&mut self, confirmation: &Confirmation) -> Applied {
+    pub(in crate::state) fn confirm_identity(&mut self, confirmation: &Confirmation) -> Applied {
         let Confirmation { provider: id, subject, email, name, roles, .. } = confirmation;
         let provider = self.provider_of(confirmation)?;
         let key = (id.clone(), subject.clone());

@@ -15,7 +15,7 @@ use crate::{
     state::{
         Applied, ClusterState,
         certificates::{CERTIFICATE_NAMES_MAX, CERTIFICATES_MAX},
-        order_limits::{DIRECT_CHANGE_MAX, buckets, is_direct, validated_name, zones},
+        order_limits::{DIRECT_CHANGE_MAX, buckets, is_direct, validated_name},
         retain,
         zones::served_below,
     },
@@ -36,11 +36,7 @@ impl ClusterState {
 
     pub(super) fn change_certificates(&mut self, change: &CertificatesChange) -> Applied {
         match change {
-            CertificatesChange::IssuersSet(issuers) => self.set_issuers(issuers.clone()),
-            CertificatesChange::IssuerSet { issuer, first, before } => {
-                self.set_issuer(issuer, *first, before.as_ref())
-            }
-            CertificatesChange::IssuerRemoved(name) => self.remove_issuer(name),
+            CertificatesChange::Retired(retired) => self.replay_certificates(retired),
             CertificatesChange::NextAccountKeyMade { directory, key } => {
                 self.create_next_account_key(directory, key)
             }
@@ -53,10 +49,6 @@ impl ClusterState {
                 self.register_account(directory, url, caa)
             }
             CertificatesChange::AccountLost { directory, url } => self.unregister_account(directory, url),
-            CertificatesChange::OrderPlanned { names, generation, directory, replaces } => {
-                let domains = zones(self, names);
-                self.plan_order(names, *generation, directory, *replaces, &domains)
-            }
             CertificatesChange::OrderPlannedIn { names, generation, directory, replaces, domains } => {
                 if domains.len() > names.len() {
                     return Err(invalid("each name of an order has one registered domain"));
@@ -139,7 +131,7 @@ impl ClusterState {
         self.tls.issuance.renewals.get_mut(&id).ok_or(Refusal::NotFound(Object::Certificate(id)))
     }
 
-    fn plan_order(
+    pub(in crate::state) fn plan_order(
         &mut self,
         names: &[HostName],
         generation: u64,

@@ -490,8 +490,7 @@ impl ClusterState {
                 self.register_connector(*site, *tunnel_key, version, *multi_homed)
             }
             Body::CertificateIssued(issued) => self.issue_internally(issued),
-            Body::SettingsChanged(settings) => self.change_settings(settings),
-            Body::Catalog(change) => self.change_catalog(change),
+            Body::Retired(retired) => self.replay(retired, command),
             Body::FeatureLevelRaised(level) => self.raise_feature_level(*level),
             Body::Upgrade(change) => self.change_upgrade(change, &command.cause),
             Body::RecoveryKeyChanged(key) => {
@@ -507,33 +506,23 @@ impl ClusterState {
                 Ok(None)
             }
             Body::CatalogStaged { catalog, part, bytes } => self.stage_catalog(*catalog, *part, bytes),
-            Body::CatalogReplaced { catalog, parts, .. } => self.replace_catalog(*catalog, *parts),
             Body::LineageBegun(begun) => self.begin_lineage(begun, &command.cause),
             Body::PracticeBegun => self.begin_practice(),
             Body::Withdrawal(change) => self.change_withdrawal(*change),
             Body::NodePromoted(node) => self.promote_node(*node),
-            Body::AutopilotChanged(autopilot) => self.change_autopilot(*autopilot),
             Body::Disbanded { survivor } => self.disband(*survivor, &command.cause),
             Body::LeadershipHanded { to, .. } => self.check_leadership_transfer(*to),
             Body::CertificateRemoved(id) => self.remove_certificate(*id),
             Body::Dns(change) => self.change_dns(change),
             Body::Certificates(change) => self.change_certificates(change),
             Body::Keyring(change) => self.change_keyring(change),
-            Body::Traffic(change) => self.change_traffic(change),
             Body::Tunnels(change) => self.change_tunnels(change),
-            Body::Object(change) => self.change_object(change, command),
-            Body::LimitsSet(set) => self.set_limits(set),
-            Body::Routing(change) => self.change_routing(change),
             Body::Access(change) => self.change_access(change),
             Body::Account(change) => self.change_account(change),
             Body::NodeAuthority(change) => self.change_node_authority(change),
             Body::Identity(change) => self.change_identity(change),
             Body::People(change) => self.change_people(change),
             Body::Devices(change) => self.change_devices(change),
-            Body::Problems(change) => {
-                self.change_problems(change, &[]);
-                Ok(None)
-            }
             Body::AdvisedProblems(advised) => {
                 self.change_problems(&advised.change, &advised.advice);
                 Ok(None)

@@ -18,14 +18,10 @@ pub use self::{
 use crate::{
     model::{
         Actor, Batch, BatchRefusal, Body, Command, Fault, Key, Limits, Refusal,
-        certificates::CertificatesChange,
-        cluster::tunnels::TunnelsChange,
-        dns::DnsChange,
-        legacy::{Action, CatalogChange, RoutingChange, TrafficChange},
-        record::{KeyScope, RecordData, RecordKind},
-        traffic::PortKind,
+        certificates::CertificatesChange, cluster::tunnels::TunnelsChange, dns::DnsChange,
+        record::RecordKind,
     },
-    state::ClusterState,
+    state::{ClusterState, legacy},
     values::{HostName, Slug, feature},
 };
 
@@ -66,7 +62,7 @@ pub(crate) fn check(before: &ClusterState, after: &ClusterState, command: &Comma
     }
     let of_actor = match before.feature_level() >= feature::THIRD {
         true => self::actors::check(before, after, command)?,
-        false => org_of_key(before, command)?,
+        false => legacy::tenancy::org_of_key(before, command)?,
     };
     let Some(org) = org_of_newcomer(before, command).or(of_actor) else { return Ok(()) };
     check_claims(before, &org, &command.body)?;
@@ -148,18 +144,6 @@ fn check_limits(
     Ok(())
 }
 
-/// Returns the change of the catalog in a command, with or without settings.
-fn catalog_change(body: &Body) -> Option<&CatalogChange> {
-    match body {
-        Body::Catalog(change) => Some(change),
-        Body::Object(change) => match &change.action {
-            Action::Catalog(change) | Action::Create(change, _) => Some(change),
-            Action::Update(..) => None,
-        },
-        _ => None,
-    }
-}
-
 /// Returns whether a command is the first sign-in of a person at an identity provider. Only this one increases the size
 /// of the state permanently, so the others still work if the state is full.
 fn is_first_sign_in(state: &ClusterState, body: &Body) -> bool {
@@ -183,86 +167,21 @@ fn org_of_newcomer(state: &ClusterState, command: &Command) -> Option<Slug> {
     state.sign_in_methods().providers.get(&confirmation.provider)?.org.clone()
 }
 
-/// Returns the organisation for which a command of feature level 2 was proposed. `None` for the cluster and its
-/// administrators.
-fn org_of_key(state: &ClusterState, command: &Command) -> Result<Option<Slug>, Refusal> {
-    if matches!(&command.body, Body::Tunnels(change) if matches!(**change, TunnelsChange::SiteProvisioned { .. }))
-    {
-        return Ok(None);
-    }
-    let Actor::ApiKey(id) = &command.cause.actor else { return Ok(None) };
-    match state.api_keys().get(id).map(|key| &key.scope) {
-        Some(KeyScope::Cluster) => Ok(None),
-        Some(KeyScope::Org(org)) => Ok(Some(org.clone())),
-        None if matches!(
-            command.body,
-            Body::Catalog(_)
-                | Body::Dns(_)
-                | Body::Certificates(_)
-                | Body::Traffic(_)
-                | Body::Tunnels(_)
-                | Body::Routing(_)
-                | Body::Access(_)
-                | Body::Account(_)
-                | Body::Identity(_)
-                | Body::People(_)
-                | Body::Devices(_)
-                | Body::Object(_)
-                | Body::Batch(_)
-        ) =>
-        {
-            Err(Refusal::Forbidden(format!("the API key {id} was deleted")))
-        }
-        None => Ok(None),
-    }
-}
-
 /// Checks whether an organisation can use the names and ports in a change.
 ///
 /// # Errors
 /// [`Refusal::Forbidden`] if only administrators of the cluster can do this.
 pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(), Refusal> {
     let own = OwnNames::of(state);
-    if let Some(change) = catalog_change(body) {
-        return match change {
-            CatalogChange::DomainCreated { name, .. } => {
-                own.check(name, None)?;
-                let assigned = |domain: &crate::model::record::Domain| {
-                    domain.org == *org && name.is_within(&domain.name)
-                };
-                if state.domains().values().any(assigned) {
-                    return Ok(());
-                }
-                Err(Refusal::Forbidden(format!(
-                    "org {org} has no domain above {name}: an administrator of the cluster can add it, with \
-                     `pangolinctl domain create {name} --org {org}`"
-                )))
-            }
-            CatalogChange::ResourceCreated { host, .. } => own.check(host, None),
-            CatalogChange::RecordSetSet { name, kind, .. } => own.check(name, Some(*kind)),
-            _ => Ok(()),
-        };
-    }
     match body {
         Body::Dns(change) => match &**change {
-            DnsChange::RecordAdded { name, data, .. } => own.check(name, Some(data.kind())),
-            DnsChange::RecordRemoved { name, kind, .. } => own.check(name, Some(*kind)),
-            DnsChange::RecordsImported { zone, replace, sets } => {
-                let kind = |set: &crate::model::record::RecordSet| set.data.first().map(RecordData::kind);
-                sets.iter().try_for_each(|(name, set)| own.check(name, kind(set)))?;
-                let replaced =
-                    state.record_sets().keys().filter(|(name, _)| *replace && name.is_within(zone));
-                replaced.into_iter().try_for_each(|(name, kind)| own.check(name, Some(*kind)))
-            }
             DnsChange::SigningStarted { zone, .. }
             | DnsChange::SigningStopped(zone)
-            | DnsChange::SecondarySet { zone, .. }
             | DnsChange::RolloverStarted { zone, .. }
             | DnsChange::ParentAsked { zone, .. }
             | DnsChange::RolloverEnded { zone, .. } => own.check(zone, None),
-            DnsChange::PolicySet { .. } | DnsChange::RegionSet { .. } | DnsChange::TransferKeySet { .. } => {
-                Ok(())
-            }
+            DnsChange::TransferKeySet { .. } => Ok(()),
+            DnsChange::Retired(retired) => legacy::tenancy::check_dns_claims(state, &own, retired),
         },
         Body::Certificates(change) => match &**change {
             CertificatesChange::Imported(certificate) => own.check_certificate(&certificate.names),
@@ -274,24 +193,11 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         Body::CertificateRemoved(id) => {
             state.certificates().get(id).map_or(Ok(()), |known| own.check_certificate(&known.names))
         }
-        Body::Traffic(change) => match &**change {
-            TrafficChange::PortOpened { resource, kind, .. }
-                if state.port_spec(*resource, *kind).is_none() =>
-            {
-                check_port(state, org, *kind)
-            }
-            _ => Ok(()),
-        },
-        Body::Routing(change) if matches!(**change, RoutingChange::ProxySet { .. }) => {
-            Err(Refusal::Forbidden("only administrators of the cluster can trust proxies".to_owned()))
-        }
+        Body::Retired(retired) => legacy::tenancy::check_claims(state, &own, org, retired),
         // `apply` checks a batch when it knows the resulting state.
         Body::Batch(_) | Body::StagedBatch { .. } | Body::CatalogStaged { .. } => Ok(()),
         // These claim no names or ports.
-        Body::Catalog(_)
-        | Body::Object(_)
-        | Body::Routing(_)
-        | Body::Tunnels(_)
+        Body::Tunnels(_)
         | Body::Access(_)
         | Body::Account(_)
         | Body::Identity(_)
@@ -311,7 +217,6 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::SitePlaced { .. }
         | Body::ConnectorRegistered { .. }
         | Body::CertificateIssued(_)
-        | Body::SettingsChanged(_)
         | Body::FeatureLevelRaised(_)
         | Body::Upgrade(_)
         | Body::RecoveryKeyChanged(_)
@@ -321,35 +226,18 @@ pub fn check_claims(state: &ClusterState, org: &Slug, body: &Body) -> Result<(),
         | Body::Vpn(_)
         | Body::Floating(_)
         | Body::Oidc(_)
-        | Body::CatalogReplaced { .. }
         | Body::LineageBegun(_)
         | Body::PracticeBegun
         | Body::Withdrawal(_)
         | Body::NodePromoted(_)
-        | Body::AutopilotChanged(_)
         | Body::Disbanded { .. }
         | Body::LeadershipHanded { .. }
         | Body::Keyring(_)
-        | Body::LimitsSet(_)
-        | Body::Problems(_)
         | Body::AdvisedProblems(_)
         | Body::Alerts(_)
         | Body::DnsProvider(_)
         | Body::Database(_)
         | Body::NodeAuthority(_) => Ok(()),
-    }
-}
-
-fn check_port(state: &ClusterState, org: &Slug, kind: PortKind) -> Result<(), Refusal> {
-    let Limits { first_port, last_port, .. } = state.limits_of(org);
-    match kind {
-        PortKind::Tcp(port) | PortKind::Udp(port) if !(first_port..=last_port).contains(&port) => {
-            Err(Refusal::Forbidden(format!(
-                "org {org} can open the ports {first_port} to {last_port}, not {kind}: an administrator of the \
-                 cluster can change that, with `pangolinctl org limits {org} --port-range`"
-            )))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -397,7 +285,7 @@ impl OwnNames {
         }
     }
 
-    fn check(&self, name: &HostName, kind: Option<RecordKind>) -> Result<(), Refusal> {
+    pub(super) fn check(&self, name: &HostName, kind: Option<RecordKind>) -> Result<(), Refusal> {
         self.claimed_by(name, kind).map_or(Ok(()), |own| Err(forbidden(name, own)))
     }
 

@@ -32,8 +32,7 @@ fn checked_lifetime(seconds: u64) -> Result<Duration, Refusal> {
 impl ClusterState {
     pub(crate) fn change_tunnels(&mut self, change: &TunnelsChange) -> Applied {
         match change {
-            TunnelsChange::CapacitySet { node, capacity } => self.set_capacity(*node, *capacity),
-            TunnelsChange::SiteRegionSet { site, region } => self.set_site_region(*site, region.as_ref()),
+            TunnelsChange::Retired(retired) => self.replay_tunnels(retired),
             TunnelsChange::ProvisioningKeyCreated { id, org, name, secret, uses, lifetime_s } => {
                 let lifetime = lifetime_s.map(checked_lifetime).transpose()?;
                 self.create_provisioning_key(ProvisioningKey {
@@ -61,7 +60,6 @@ impl ClusterState {
             TunnelsChange::InvitationUsed { site, secret, connector_secret } => {
                 self.use_invitation(*site, *secret, *connector_secret)
             }
-            TunnelsChange::RestrictionLifted { org, host } => self.lift_restriction(org, host),
             TunnelsChange::SpareAdded { site, secret, connector_secret } => {
                 self.add_spare(*site, *secret, *connector_secret)
             }

@@ -1,5 +1,6 @@
 //! Certificates and problems of a zone that has only address records.
 
+use pangolin_core::model::legacy::RetiredBody;
 use pangolin_core::{
     decide::certificates::{
         ProofMethod, certificates_due, certificates_unneeded, certificates_wanted, direct_names_change,
@@ -195,7 +196,7 @@ fn the_certificate_of_a_deleted_resource_stays_for_a_week() {
     let mut lab = Lab::with_wildcard();
     let all = lab.settle();
     lab.issue_all();
-    lab.apply(Body::Catalog(Box::new(CatalogChange::ResourceRemoved(ResourceId(4)))));
+    lab.apply(Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::ResourceRemoved(ResourceId(4))))));
     assert_eq!(lab.settle(), all);
     lab.now = START + DAY * 8;
     assert_eq!(lab.settle(), ["*.demo.test", CONTROL]);
@@ -245,7 +246,9 @@ fn a_name_that_always_fails_stays_far_from_the_pause_of_the_authority() {
         [(false, 9, 150..=200), (true, 9, 150..=200), (false, 1, 150..=220), (true, 1, 150..=270)]
     {
         let mut lab = Lab::with_wildcard();
-        lab.apply(Body::Catalog(Box::new(CatalogChange::ResourceRemoved(ResourceId(4)))));
+        lab.apply(Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::ResourceRemoved(ResourceId(
+            4,
+        ))))));
         lab.change(C::IssuersSet(vec![Issuer { rates: Rates::default(), ..issuer() }]));
         lab.settle();
         if was_issued {

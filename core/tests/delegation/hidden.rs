@@ -1,5 +1,6 @@
 //! Records that hide a published name.
 
+use pangolin_core::model::legacy::RetiredDns;
 use pangolin_core::model::{dns::DnsChange, record::RecordData};
 
 use super::*;
@@ -32,7 +33,11 @@ fn only_records_that_lead_away_from_the_nodes_hide_a_name() {
         let mut lab = Lab::new();
         let resource = lab.publish(NAME, Method::Http);
         for (name, data) in &records {
-            let change = DnsChange::RecordAdded { name: host(name).into(), ttl: None, data: data.clone() };
+            let change = DnsChange::Retired(RetiredDns::RecordAdded {
+                name: host(name).into(),
+                ttl: None,
+                data: data.clone(),
+            });
             lab.apply(Body::Dns(Box::new(change)));
         }
         let hidden =

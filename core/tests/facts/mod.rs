@@ -27,8 +27,9 @@ use pangolin_core::{
         },
         dns::{AnswerPolicy, DnsChange},
         legacy::{
-            Action, CatalogChange, HealthCheckPatch, ObjectChange, Patch, RoutingChange, TargetPatch,
-            TargetRouting, TrafficChange,
+            Action, CatalogChange, HealthCheckPatch, ObjectChange, Patch, RetiredAccess, RetiredAccount,
+            RetiredBody, RetiredCertificates, RetiredDns, RetiredIdentity, RetiredTunnels, RoutingChange,
+            TargetPatch, TargetRouting, TrafficChange,
         },
         record::{
             AdminState, Authority, Autopilot, Digest, HealthCheck, JoinToken, KeyScope, Method, NodeHealth,
@@ -362,25 +363,23 @@ pub(crate) mod any {
         let policy = [AnswerPolicy::Home, AnswerPolicy::HomeFirst, AnswerPolicy::All, AnswerPolicy::Nearest];
         let secondary = || (0..3u8).prop_map(|n| SocketAddr::from(([192, 0, 2, n], 53)));
         prop_oneof![
-            (owner(), option::of(any::<u32>()), record_data()).prop_map(|(name, ttl, data)| D::RecordAdded {
-                name,
-                ttl,
-                data
-            }),
-            (owner(), record_data(), any::<bool>()).prop_map(|(name, data, all)| D::RecordRemoved {
-                name,
-                kind: data.kind(),
-                data: (!all).then_some(data)
-            }),
+            (owner(), option::of(any::<u32>()), record_data())
+                .prop_map(|(name, ttl, data)| D::Retired(RetiredDns::RecordAdded { name, ttl, data })),
+            (owner(), record_data(), any::<bool>()).prop_map(|(name, data, all)| D::Retired(
+                RetiredDns::RecordRemoved { name, kind: data.kind(), data: (!all).then_some(data) }
+            )),
             (name(), any::<bool>(), vec((owner(), vec(record_data(), 0..3)), 0..3)).prop_map(
                 |(zone, replace, sets)| {
                     let sets = sets.into_iter().map(|(name, data)| (name, RecordSet { ttl: 60, data }));
-                    D::RecordsImported { zone, replace, sets: sets.collect() }
+                    D::Retired(RetiredDns::RecordsImported { zone, replace, sets: sets.collect() })
                 }
             ),
-            (number(), select(policy.to_vec()))
-                .prop_map(|(id, policy)| D::PolicySet { resource: ResourceId(id), policy }),
-            (network(), option::of(org())).prop_map(|(network, region)| D::RegionSet { network, region }),
+            (number(), select(policy.to_vec())).prop_map(|(id, policy)| D::Retired(RetiredDns::PolicySet {
+                resource: ResourceId(id),
+                policy
+            })),
+            (network(), option::of(org()))
+                .prop_map(|(network, region)| D::Retired(RetiredDns::RegionSet { network, region })),
             (name(), 62..66usize).prop_map(|(zone, bytes)| D::SigningStarted {
                 zone,
                 public: vec![1; bytes],
@@ -389,11 +388,8 @@ pub(crate) mod any {
             name().prop_map(D::SigningStopped),
             (name(), any::<bool>())
                 .prop_map(|(name, exists)| D::TransferKeySet { name, secret: exists.then(sealed) }),
-            (name(), secondary(), option::of(name())).prop_map(|(zone, address, key)| D::SecondarySet {
-                zone,
-                address,
-                key
-            }),
+            (name(), secondary(), option::of(name()))
+                .prop_map(|(zone, address, key)| D::Retired(RetiredDns::SecondarySet { zone, address, key })),
             (name(), 63..66usize).prop_map(|(zone, bytes)| D::RolloverStarted {
                 zone,
                 public: vec![2; bytes],
@@ -458,8 +454,10 @@ pub(crate) mod any {
         let id = || select(&["aaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbb", "short"][..]).prop_map(str::to_owned);
         let capacity = (0..3u16, option::of(0..3u32)).prop_map(|(weight, sites)| Capacity { weight, sites });
         prop_oneof![
-            (node(), capacity).prop_map(|(node, capacity)| F::CapacitySet { node, capacity }),
-            (site(), option::of(org())).prop_map(|(site, region)| F::SiteRegionSet { site, region }),
+            (node(), capacity)
+                .prop_map(|(node, capacity)| F::Retired(RetiredTunnels::CapacitySet { node, capacity })),
+            (site(), option::of(org()))
+                .prop_map(|(site, region)| F::Retired(RetiredTunnels::SiteRegionSet { site, region })),
             (id(), org(), title(), option::of(0..3u32), option::of(0..90_000u64)).prop_map(
                 |(id, org, name, uses, lifetime_s)| F::ProvisioningKeyCreated {
                     id,
@@ -562,8 +560,10 @@ pub(crate) mod any {
             },
         );
         prop_oneof![
-            (number(), access_settings())
-                .prop_map(|(id, settings)| A::Set { resource: ResourceId(id), settings }),
+            (number(), access_settings()).prop_map(|(id, settings)| A::Retired(RetiredAccess::Set {
+                resource: ResourceId(id),
+                settings
+            })),
             (id(), key).prop_map(|(id, key)| A::KeyCreated { id, key: Box::new(key) }),
             id().prop_map(A::KeyRevoked),
             id().prop_map(A::LinkUsed),
@@ -630,10 +630,13 @@ pub(crate) mod any {
             ),
             (user(), option::of(session_id())).prop_map(|(user, id)| A::SessionsEnded { user, id }),
             (number(), access_settings(), option::of(sign_in)).prop_map(|(id, settings, sign_in)| {
-                A::AccessSet { resource: ResourceId(id), settings, sign_in }
+                A::Retired(RetiredAccount::AccessSet { resource: ResourceId(id), settings, sign_in })
             }),
             (org(), any::<bool>(), option::of(0..9u32)).prop_map(|(org, second_factor, session_limit)| {
-                A::RulesSet { org, rules: SignInRules { second_factor, session_limit } }
+                A::Retired(RetiredAccount::RulesSet {
+                    org,
+                    rules: SignInRules { second_factor, session_limit },
+                })
             }),
         ]
         .boxed()
@@ -795,14 +798,19 @@ pub(crate) mod any {
                 Body::ConnectorRegistered { site, tunnel_key: TunnelKey([key; 32]), version, multi_homed }
             }),
             vec(name(), 0..3).prop_map(certificate),
-            any_settings().prop_map(|settings| Body::SettingsChanged(Box::new(settings))),
+            any_settings()
+                .prop_map(|settings| Body::Retired(RetiredBody::SettingsChanged(Box::new(settings)))),
             (0..=feature::NEWEST.0).prop_map(|level| Body::FeatureLevelRaised(FeatureLevel(level))),
             upgrade().prop_map(Body::Upgrade),
             restore_command(),
             node().prop_map(Body::NodePromoted),
             (0..700_000u32, option::of(0..100u32), option::of(0..100u32)).prop_map(
                 |(stable_ms, exchange_after_s, remove_after_s)| {
-                    Body::AutopilotChanged(Autopilot { stable_ms, exchange_after_s, remove_after_s })
+                    Body::Retired(RetiredBody::AutopilotChanged(Autopilot {
+                        stable_ms,
+                        exchange_after_s,
+                        remove_after_s,
+                    }))
                 }
             ),
             node().prop_map(|survivor| Body::Disbanded { survivor }),
@@ -857,13 +865,14 @@ pub(crate) mod any {
             })
         });
         prop_oneof![
-            vec(Just(issuer()), 0..3).prop_map(C::IssuersSet),
+            vec(Just(issuer()), 0..3).prop_map(|value| C::Retired(RetiredCertificates::IssuersSet(value))),
             (select(&["ca", "other"][..]), any::<bool>(), any::<bool>()).prop_map(|(name, first, known)| {
                 let issuer = Issuer { name: slug(name), ..issuer() };
                 let before = known.then(|| issuer.digest());
-                C::IssuerSet { issuer: Box::new(issuer), first, before }
+                C::Retired(RetiredCertificates::IssuerSet { issuer: Box::new(issuer), first, before })
             }),
-            select(&["ca", "other"][..]).prop_map(|name| C::IssuerRemoved(slug(name))),
+            select(&["ca", "other"][..])
+                .prop_map(|name| C::Retired(RetiredCertificates::IssuerRemoved(slug(name)))),
             directory().prop_map(|directory| C::NextAccountKeyMade { directory, key: sealed() }),
             directory().prop_map(|directory| C::AccountKeyChanged { directory }),
             directory().prop_map(|directory| C::AccountKeyKept { directory }),
@@ -875,12 +884,12 @@ pub(crate) mod any {
             }),
             (directory(), directory()).prop_map(|(directory, url)| C::AccountLost { directory, url }),
             (vec(name(), 0..3), 0..4u64, directory(), any::<bool>()).prop_map(
-                |(names, generation, directory, replaces)| C::OrderPlanned {
+                |(names, generation, directory, replaces)| C::Retired(RetiredCertificates::OrderPlanned {
                     names,
                     generation,
                     directory,
                     replaces
-                }
+                })
             ),
             (vec(name(), 0..3), 0..4u64, directory(), any::<bool>(), vec(name(), 0..3)).prop_map(
                 |(names, generation, directory, replaces, domains)| C::OrderPlannedIn {
@@ -928,7 +937,7 @@ pub(crate) mod any {
             (catalog(), 0..3u32, vec(any::<u8>(), 0..20))
                 .prop_map(|(catalog, part, bytes)| Body::CatalogStaged { catalog, part, bytes }),
             (catalog(), 0..3u32).prop_map(|(catalog, parts)| {
-                Body::CatalogReplaced { catalog, parts, from: Revision::default() }
+                Body::Retired(RetiredBody::CatalogReplaced { catalog, parts, from: Revision::default() })
             }),
             (0..4u64, node(), option::of(node_spec())).prop_map(|(lineage, node, spec)| {
                 let from = Revision::default();
@@ -980,11 +989,11 @@ pub(crate) mod any {
             created: Timestamp(1),
         });
         prop_oneof![
-            1 => (id(), provider).prop_map(|(id, provider)| I::ProviderSet { id, provider: Box::new(provider) }),
-            1 => id().prop_map(I::ProviderRemoved),
-            4 => confirmation.prop_map(I::Confirmed),
+            1 => (id(), provider).prop_map(|(id, provider)| I::Retired(RetiredIdentity::ProviderSet { id, provider: Box::new(provider) })),
+            1 => id().prop_map(|value| I::Retired(RetiredIdentity::ProviderRemoved(value))),
+            4 => confirmation.prop_map(|value| I::Retired(RetiredIdentity::Confirmed(value))),
             1 => (0..3u8, passkey).prop_map(|(id, passkey)| I::PasskeyAdded { id: vec![id], passkey }),
-            1 => (user(), 0..3u8).prop_map(|(user, id)| I::PasskeyRemoved { user, id: vec![id] }),
+            1 => (user(), 0..3u8).prop_map(|(user, id)| I::Retired(RetiredIdentity::PasskeyRemoved { user, id: vec![id] })),
             1 => (id(), option::of(0..3u8)).prop_map(|(provider, subject)| I::SessionsEnded {
                 provider,
                 subject: subject.map(|subject| subject.to_string()),
@@ -1005,17 +1014,17 @@ pub(crate) mod any {
     fn body() -> impl Strategy<Value = Body> {
         prop_oneof![
             1 => dns().prop_map(|change| Body::Dns(Box::new(change))),
-            1 => traffic().prop_map(|change| Body::Traffic(Box::new(change))),
+            1 => traffic().prop_map(|change| Body::Retired(RetiredBody::Traffic(Box::new(change)))),
             1 => tunnels().prop_map(|change| Body::Tunnels(Box::new(change))),
-            1 => routing().prop_map(|change| Body::Routing(Box::new(change))),
+            1 => routing().prop_map(|change| Body::Retired(RetiredBody::Routing(Box::new(change)))),
             1 => access().prop_map(|change| Body::Access(Box::new(change))),
             2 => account().prop_map(|change| Body::Account(Box::new(change))),
             1 => identity().prop_map(|change| Body::Identity(Box::new(change))),
             1 => node_authority().prop_map(|change| Body::NodeAuthority(Box::new(change))),
             2 => cluster_change(),
-            1 => object().prop_map(|change| Body::Object(Box::new(change))),
-            1 => user_change().prop_map(|change| Body::Catalog(Box::new(change))),
-            2 => publishing_change().prop_map(|change| Body::Catalog(Box::new(change))),
+            1 => object().prop_map(|change| Body::Retired(RetiredBody::Object(Box::new(change)))),
+            1 => user_change().prop_map(|change| Body::Retired(RetiredBody::Catalog(Box::new(change)))),
+            2 => publishing_change().prop_map(|change| Body::Retired(RetiredBody::Catalog(Box::new(change)))),
         ]
     }
 
@@ -1060,7 +1069,7 @@ pub(crate) mod any {
 /// Returns the first commands of a cluster: two nodes, an organisation with a site, a domain, a resource and a target.
 pub(crate) fn beginning() -> Vec<Command> {
     use CatalogChange as C;
-    let catalog = |change| Body::Catalog(Box::new(change));
+    let catalog = |change| Body::Retired(RetiredBody::Catalog(Box::new(change)));
     let bodies = [
         created(spec("n1", 1)),
         Body::LeaderStarted { term: 1, node: NodeId(1) },

@@ -1,5 +1,6 @@
 //! The actions of problems: where they come from, and how they reach other nodes and alerts.
 
+use pangolin_core::model::legacy::RetiredBody;
 use pangolin_core::{
     model::{
         observation::TargetFault,
@@ -59,11 +60,11 @@ fn the_state_keeps_advice_only_while_its_problem_is_open() {
         facts::upgrade(&mut lab.state, feature::SIXTH);
     }
     with.apply(Body::AdvisedProblems(Box::new(AdvisedProblems::from(start.clone()))));
-    without.apply(Body::Problems(Box::new(start)));
+    without.apply(Body::Retired(RetiredBody::Problems(Box::new(start))));
     assert_eq!(with.state.problems(), without.state.problems());
     assert_ne!(with.state, without.state);
     for lab in [&mut with, &mut without] {
-        lab.apply(Body::Problems(Box::new(end.clone())));
+        lab.apply(Body::Retired(RetiredBody::Problems(Box::new(end.clone()))));
     }
     assert_eq!(with.state, without.state);
 }

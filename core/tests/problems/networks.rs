@@ -1,5 +1,6 @@
 //! What people read about networks: openings, summaries, problems, warnings, `what-if` and `why`.
 
+use pangolin_core::model::legacy::RetiredBody;
 use pangolin_core::{
     UserId,
     access::summary::{AccessSummary, Work},
@@ -185,14 +186,14 @@ fn a_spare_that_does_not_allow_a_network_is_a_warning_and_a_risk() {
 fn warnings_name_addresses_that_do_not_work_as_expected() {
     let mut lab = with_network();
     assert_each_contains(&warnings(&lab.state, LAN), &[]);
-    lab.apply(Body::Catalog(Box::new(CatalogChange::SiteCreated {
+    lab.apply(Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::SiteCreated {
         id: None,
         org: facts::slug("acme"),
         nice_id: None,
         name: "Office".to_owned(),
         connector_id: "onmlkjihgfedcba".to_owned(),
         connector_secret: pangolin_core::model::record::Digest([2; 32]),
-    })));
+    }))));
     let office = *lab.state.sites().keys().next_back().expect("a site");
     let other = ResourceId(400);
     publish(&mut lab, other, "office", office);

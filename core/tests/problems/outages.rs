@@ -1,5 +1,6 @@
 //! Outages over time: crash loops, maintenance, and the loss of all nodes.
 
+use pangolin_core::model::legacy::RetiredBody;
 use pangolin_core::{
     explain::problems::downtime::ClusterDowntimes,
     model::{
@@ -67,7 +68,7 @@ impl Leader {
             if let Some(change) =
                 self.tracker.due(&found, self.lab.state.problems(), Now { steady: time, clock: time })
             {
-                self.lab.apply(Body::Problems(Box::new(change)));
+                self.lab.apply(Body::Retired(RetiredBody::Problems(Box::new(change))));
                 let text = self.lab.state.decisions().all().last().expect("a decision").text();
                 self.events.push(format!("{} {}", self.second, text.split(':').next().unwrap_or_default()));
             }

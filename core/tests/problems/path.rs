@@ -1,5 +1,6 @@
 //! The path of a request: which step a fault marks.
 
+use pangolin_core::model::legacy::RetiredCertificates;
 use pangolin_core::{
     decide::delegation::Delegations,
     explain::why::{NameLookup, PathEvidence, StageVerdict, TargetEvidence, request_path},
@@ -66,7 +67,9 @@ fn a_fault_marks_its_step_and_only_checked_steps_work() {
     }
     fn expire(lab: &mut Lab) {
         let issuers: Vec<Issuer> = vec![facts::issuer()];
-        lab.apply(Body::Certificates(Box::new(CertificatesChange::IssuersSet(issuers))));
+        lab.apply(Body::Certificates(Box::new(CertificatesChange::Retired(
+            RetiredCertificates::IssuersSet(issuers),
+        ))));
         lab.import_certificate(NOW - Duration::from_secs(1));
     }
     // DNS, certificate, node, access, tunnel, application.

@@ -374,8 +374,7 @@ pub(crate) fn with_request_id(body: Body) -> Proposal {
 }
 
 pub(crate) fn create_org(name: &str) -> Body {
-    let id = name.parse().expect("slug");
-    Body::Catalog(Box::new(CatalogChange::OrgCreated { id, name: name.to_owned() }))
+    pangolin_core::samples::create_org(name)
 }
 
 /// Proposes a change until it is committed. The request ID prevents a second execution.

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use pangolin_api::BackupPort;
-use pangolin_core::{
-    Actor, Body, Cause, Fence, RequestId, Revision, model::legacy::CatalogChange, values::ClientId,
-};
+use pangolin_core::{Actor, Body, Cause, Fence, RequestId, Revision, values::ClientId};
 use pangolin_peer::{
     BoundPeers,
     keys::{RecoveryKey, fingerprint},
@@ -74,8 +72,7 @@ impl Host {
     }
 
     async fn org(&self, id: &str) -> Revision {
-        let change = CatalogChange::OrgCreated { id: id.parse().expect("a name"), name: id.to_owned() };
-        self.change(Body::Catalog(Box::new(change))).await
+        self.change(pangolin_core::samples::create_org(id)).await
     }
 }
 

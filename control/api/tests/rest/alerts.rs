@@ -71,11 +71,3 @@ async fn the_heartbeat_is_set_changed_and_deleted_without_showing_secrets() {
         server.send(method, path, "").await.assert_error(Code::NotFound, "there is no heartbeat");
     }
 }
-
-#[tokio::test]
-async fn a_heartbeat_needs_level_6() {
-    let server = Server::at_level(feature::FIFTH).await;
-    let body = json!({ "url": "https://monitor.test/ping" });
-    let response = server.send(Method::PUT, "/heartbeat", body.to_string()).await;
-    assert_eq!(response.body["reason"], "upgrade_unfinished", "{}", response.body);
-}

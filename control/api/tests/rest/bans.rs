@@ -110,9 +110,6 @@ async fn invalid_bans_are_refused_with_the_remedy() {
     ] {
         send(&server, "PUT /ban", body).await.assert_error(Code::Invalid, text);
     }
-    let earlier = Server::at_level(feature::FIFTH).await;
-    let refused = send(&earlier, "PUT /ban", named("198.51.100.7")).await;
-    assert!(refused.body.to_string().contains("upgrade_unfinished"), "{}", refused.body);
 }
 
 #[tokio::test]

@@ -542,7 +542,7 @@ async fn an_organisation_gives_roles_for_a_time_but_invites_nobody() {
 }
 
 #[tokio::test]
-async fn refusals_name_the_limits_and_the_feature_level() {
+async fn refusals_name_the_limits() {
     let lab = Lab::start().await;
     let ban = |number: usize| json!({ "network": format!("198.51.100.{number}") });
     for (time, advice) in
@@ -556,10 +556,4 @@ async fn refusals_name_the_limits_and_the_feature_level() {
     }
     let full = lab.for_an_hour(&operator, "PUT /ban", ban(DEADLINES_MAX)).await;
     full.assert_error(Code::Conflict, &DEADLINES_MAX.to_string());
-
-    let earlier = Server::at_level(feature::FIFTH).await;
-    let id = create_objects(&earlier, "lab").await.resource.resource_id;
-    let line = format!("POST /revert-after/1h/resource/{id}");
-    let refused = operator.call(&earlier, &line, json!({ "enabled": false })).await;
-    assert_eq!(refused.body["reason"], "upgrade_unfinished", "{}", refused.body);
 }

@@ -1,4 +1,4 @@
-//! Routes have the same effect at each feature level from 3 on. Below it, settings can't change.
+//! Routes have the same effect at each feature level from the floor on. Below it, settings can't change.
 
 use http::{Method, StatusCode};
 use pangolin_core::{model::Spec, values::feature};
@@ -75,7 +75,7 @@ const REQUESTS: &str = r#"
     201 PUT /certificate-issuer {"name": "one", "directory": "https://one.test/directory"}
     201 PUT /certificate-issuer {"name": "two", "directory": "https://two.test/directory"}
     201 PUT /certificate-issuer {"name": "two", "directory": "https://two.test/directory", "first": true}
-    400 PUT /certificate-issuer {"name": "three", "directory": "https://two.test/directory"}
+    409 PUT /certificate-issuer {"name": "three", "directory": "https://two.test/directory"}
     200 DELETE /certificate-issuer/two
     201 PUT /identity-provider {"providerId": "sso", "issuer": "https://sso.test", "clientId": "a", "clientSecret": "b"}
     200 DELETE /identity-provider/sso
@@ -108,7 +108,7 @@ fn settings(server: &Server) -> Vec<Value> {
 
 #[tokio::test]
 async fn routes_have_the_same_effect_at_both_levels() {
-    let old = Server::at_level(feature::THIRD).await;
+    let old = Server::at_level(feature::FLOOR).await;
     let new = Server::start().await;
     for server in [&old, &new] {
         create_objects(server, "lab").await;
@@ -124,18 +124,18 @@ async fn routes_have_the_same_effect_at_both_levels() {
         }
         assert_eq!(settings(&old), settings(&new), "{line}");
     }
-    assert_eq!(old.cluster.state().feature_level(), feature::THIRD);
+    assert_eq!(old.cluster.state().feature_level(), feature::FLOOR);
 }
 
 #[tokio::test]
-async fn settings_do_not_change_below_level_3() {
-    let server = Server::at_level(feature::SECOND).await;
+async fn settings_do_not_change_below_the_floor() {
+    let server = Server::at_level(feature::SIXTH).await;
     let before = server.cluster.state().revision();
     for (method, path, body) in [
         (Method::PUT, "/org", json!({ "orgId": "lab" })),
         (Method::POST, "/cluster/autopilot", json!({ "stableMilliseconds": 5 })),
         (Method::POST, "/cluster/restore", json!({ "at": before.to_string() })),
-        (Method::POST, "/database/postgres/adopt", json!({})),
+        (Method::PUT, "/user", json!({ "email": "ada@example.org", "name": "Ada" })),
     ] {
         let response = server.send(method, path, body.to_string()).await;
         let reason = response.body["reason"].as_str();
@@ -145,13 +145,14 @@ async fn settings_do_not_change_below_level_3() {
             "{}",
             response.body
         );
+        assert!(response.body.to_string().contains("pangolinctl leave --node n1"), "{}", response.body);
     }
     assert_eq!(server.cluster.state().revision(), before);
 }
 
 #[tokio::test]
 async fn concurrent_changes_of_one_object_are_all_kept() {
-    for server in [Server::at_level(feature::THIRD).await, Server::start().await] {
+    for server in [Server::at_level(feature::FLOOR).await, Server::start().await] {
         let id = create_objects(&server, "lab").await.resource.resource_id;
         let path = format!("/resource/{id}/access");
         let add =

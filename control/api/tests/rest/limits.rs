@@ -21,7 +21,7 @@ fn site_with_role(name: &str, bytes: usize) -> String {
 
 #[tokio::test]
 async fn an_organisation_cannot_store_long_settings_at_any_level() {
-    for level in [feature::THIRD, feature::NEWEST] {
+    for level in [feature::FLOOR, feature::NEWEST] {
         let server = Server::at_level(level).await;
         let site = format!("/site/{}/settings", create_objects(&server, "lab").await.site.site.site_id);
         let key = server.ok("PUT /api-key", json!({ "name": "key", "scope": { "org": "lab" } })).await;

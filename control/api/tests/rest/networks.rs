@@ -78,14 +78,6 @@ async fn the_site_of_a_newt_gets_no_network() {
     server.ok(PUBLISH, lan(json!(site))).await;
 }
 
-#[tokio::test]
-async fn a_network_needs_a_finished_upgrade() {
-    let server = Server::at_level(feature::FIFTH).await;
-    let site = create_objects(&server, "lab").await.site.site.site_id;
-    let refused = refusal(&server, PUBLISH, lan(json!(site))).await.to_string();
-    assert!(refused.contains("upgrade_unfinished"), "{refused}");
-}
-
 /// Publishes `lan` for all members, and one of its hosts only for Ada. Returns the path of that host's resource.
 async fn publish_nested(server: &Server) -> String {
     let site = create_objects(server, "lab").await.site.site.site_id;
@@ -101,15 +93,6 @@ async fn publish_nested(server: &Server) -> String {
         )
         .await;
     nas
-}
-
-#[tokio::test]
-async fn the_upgrade_lists_who_loses_a_smaller_network() {
-    let server = Server::at_level(feature::SIXTH).await;
-    publish_nested(&server).await;
-    let notes = server.ok("GET /cluster/upgrade", Value::Null).await.to_string();
-    assert!(notes.contains("only nas.lab.example.org decides about 10.0.0.9/32"), "{notes}");
-    assert!(notes.contains("bob@example.com") && !notes.contains("ada@example.com"), "{notes}");
 }
 
 #[tokio::test]

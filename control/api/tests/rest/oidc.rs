@@ -225,15 +225,6 @@ async fn a_new_key_is_announced_or_replaces_all_others() {
 }
 
 #[tokio::test]
-async fn clients_and_keys_need_a_finished_upgrade() {
-    let lab = Lab::new(Server::at_level(feature::FIFTH).await).await;
-    let rotation = TestCaller::operator().call(&lab.server, "POST /oidc-keys/rotate", json!({})).await;
-    for response in [lab.call("POST oidc", json!({ "redirects": ["/a"] })).await, rotation] {
-        assert_eq!(response.body["reason"], "upgrade_unfinished", "{}", response.body);
-    }
-}
-
-#[tokio::test]
 async fn users_in_a_patch_warn_that_the_resource_stays_public() {
     let (lab, _) = Lab::with_client().await;
     let patch = json!({ "access": { "signIn": { "members": false } } });

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use http::header;
 use pangolin_api::Credentials;
+use pangolin_core::model::legacy::RetiredBody;
 use pangolin_core::{
     Actor, Body, Cause, Fence, NodeId, UserId, model::legacy::CatalogChange, values::feature,
 };
@@ -220,31 +221,6 @@ async fn waiting_for_events_ends_with_the_session_and_with_the_rights() {
         };
         let (response, ()) = tokio::join!(ada.call_without_repeats(&server, &line, NONE), end);
         response.assert_error(code, "");
-    }
-}
-
-#[tokio::test]
-async fn during_an_upgrade_sessions_only_read() {
-    let server = Server::at_level(feature::SECOND).await;
-    let user = CatalogChange::UserCreated {
-        id: None,
-        email: "a@example.com".into(),
-        name: "A".into(),
-        administrator: true,
-    };
-    let cause = Cause::new(Actor::Node(NodeId(1)), "");
-    let body = Body::Catalog(Box::new(user));
-    crate::one_node::commit(&server.cluster, Proposal { request: None, cause, fence: Fence::None, body })
-        .await;
-    let id = server.cluster.state().user_with_email("a@example.com").expect("created").id;
-    let ada = server.sign_in(id, 2, 0).await;
-    ada.ok(&server, "GET /orgs", NONE).await;
-    let key = json!({ "name": "k", "scope": "cluster", "readOnly": true });
-    for refused in [
-        ada.call(&server, "PUT /org", json!({ "orgId": "lab" })).await,
-        TestCaller::operator().call(&server, "PUT /api-key", key).await,
-    ] {
-        assert_eq!(refused.body["reason"], "upgrade_unfinished", "{}", refused.body);
     }
 }
 

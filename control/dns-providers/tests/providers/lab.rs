@@ -9,11 +9,14 @@ use pangolin_core::{
         Batch, DnsProviderSpec, Key,
         certificates::{CertificatesChange, OrderProblem, OrderStep, ProblemKind},
         dns_provider::{ProviderChange, ProviderProgress},
-        legacy::CatalogChange,
         record::{AdminState, NodeHealth, NodeSpec},
     },
     state::Connection,
     values::feature,
+};
+use pangolin_core::{
+    model::{IssuerSpec, Key, Kind, Spec},
+    samples,
 };
 use pangolin_dns_providers::{
     Accounts, Api, Leader, NotCommitted, ProviderClient, keep_records, remove_trial_records, try_provider,
@@ -110,9 +113,9 @@ impl Lab {
         lab.apply(Body::TokenCreated(Box::new(facts::token(3, lab.log.now() + Duration::from_secs(60)))));
         lab.apply(facts::admitted(3, third));
         (0..3).for_each(|position| lab.mark(position, NodeHealth::Up));
-        lab.change(CertificatesChange::IssuersSet(vec![facts::issuer()]));
-        let domain = CatalogChange::DomainCreated { id: None, org: slug("acme"), name: host("example.com") };
-        lab.apply(Body::Catalog(Box::new(domain)));
+        let issuer = Spec::from(IssuerSpec::of(0, &facts::issuer())).to_json();
+        lab.apply(samples::put(&lab.state(), Key::Issuer(facts::issuer().name), &issuer));
+        lab.add_domain("example.com");
         lab.elect(0);
         lab
     }
@@ -151,18 +154,16 @@ impl Lab {
 
     /// Publishes names, each in its own domain.
     pub(crate) fn publish(&self, names: &[&str]) {
-        let apply = |change| self.apply(Body::Catalog(Box::new(change)));
         for name in names {
-            apply(CatalogChange::DomainCreated { id: None, org: slug("acme"), name: host(name) });
-            apply(CatalogChange::ResourceCreated {
-                id: None,
-                org: slug("acme"),
-                nice_id: None,
-                name: (*name).to_owned(),
-                domain: *self.state().domains().keys().max().unwrap(),
-                host: host(name),
-            });
+            self.add_domain(name);
+            let domain = *self.state().domains().keys().max().unwrap();
+            let settings = json!({ "orgId": "acme", "niceId": format!("r{domain}"), "name": name, "domainId": domain, "fullDomain": name });
+            self.apply(samples::create(Kind::Resource, &settings));
         }
+    }
+
+    fn add_domain(&self, name: &str) {
+        self.apply(samples::create(Kind::Domain, &json!({ "orgId": "acme", "baseDomain": name })));
     }
 
     /// Runs a future while the time advances. Tokio would advance it whenever a task waits for a socket.
@@ -280,7 +281,14 @@ impl Lab {
         let names = wildcard_names(domain);
         let generation = self.state().issuance().renewal_of(&names).map_or(1, |renewal| renewal.generation);
         let directory = facts::DIRECTORY.to_owned();
-        self.change(CertificatesChange::OrderPlanned { names, generation, directory, replaces: false });
+        let domains = vec![host(domain)];
+        self.change(CertificatesChange::OrderPlannedIn {
+            names,
+            generation,
+            directory,
+            replaces: false,
+            domains,
+        });
         for mut step in facts::order_steps().into_iter().take(3) {
             if let OrderStep::TxtPublished(challenges) = &mut step {
                 challenges.iter_mut().for_each(|challenge| challenge.name = host(domain));

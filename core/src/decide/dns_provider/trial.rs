@@ -99,7 +99,7 @@ impl Connection<'_> {
     #[must_use]
     pub fn webhook_warning(&self) -> Option<String> {
         let finding = match self.spec.webhook_changes {
-            None if self.can_store_trial() => {
+            None if self.spec.provider == DnsApi::Webhook => {
                 "was not tried, so a failover might fail, or leave names without an address"
             }
             Some(WebhookChanges::Neither) => {

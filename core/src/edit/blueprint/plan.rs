@@ -158,7 +158,7 @@ pub fn plan(state: &ClusterState, request: Request<'_>, services: &dyn Services)
     // The warnings about a container that restarts would disappear and return.
     if missing.is_empty() || !errors.is_empty() {
         let refused = [errors.clone(), mistakes].concat();
-        refusals::store(state, &mut site, request.source, &refused, &skipped, planner.waiting_for);
+        refusals::store(&mut site, request.source, &refused, &skipped, planner.waiting_for);
     }
     errors.extend(conflicts);
     errors.truncate(WARNINGS_MAX);

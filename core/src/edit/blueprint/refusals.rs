@@ -17,7 +17,6 @@ const WARNING_MAX: usize = 400;
 
 /// Replaces the stored warnings of a source.
 pub(super) fn store(
-    state: &ClusterState,
     site: &mut SiteSpec,
     source: BlueprintSource,
     refusals: &[String],

@@ -7,7 +7,7 @@ use crate::{
     edit::manifest::{ErrorKind, ManifestError},
     model::{
         AccessSpec, Action, Batch, InvalidSetting, Key, Operation, Refusal, ResourceSpec, RestrictionSpec,
-        Settings as _, Spec,
+        Spec,
     },
     state::ClusterState,
     values::{CollectMap, Slug},

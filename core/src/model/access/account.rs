@@ -6,10 +6,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    model::{
-        access::AccessSettings,
-        record::{Digest, Sealed},
-    },
+    model::record::{Digest, Sealed},
     values::{ResourceId, RoleId, SessionId, Slug, Timestamp, UserId},
 };
 
@@ -139,6 +136,7 @@ pub enum SecondFactor {
 
 /// A change of accounts. Variants are only appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum AccountChange {
     /// A one-time link was created. It replaces earlier links for the same user.
     LinkCreated {
@@ -192,31 +190,12 @@ pub enum AccountChange {
         /// The session. `None`: all of them.
         id: Option<SessionId>,
     },
-    /// The access settings of a resource were replaced, including those for users.
-    AccessSet {
-        /// The resource.
-        resource: ResourceId,
-        /// New access settings. `None`: it is public.
-        settings: Option<Box<AccessSettings>>,
-        /// Which users have access. `None`: accounts give no access.
-        sign_in: Option<SignIn>,
-    },
-    /// The requirements of an organisation were replaced.
-    RulesSet {
-        /// The organisation.
-        org: Slug,
-        /// New requirements.
-        rules: SignInRules,
-    },
+    /// A command of an earlier release, which is only replayed. New variants go before this one.
+    #[serde(skip)]
+    Retired(crate::model::legacy::RetiredAccount),
 }
 
 impl AccountChange {
-    /// Returns whether the change can increase the size of the state.
-    #[must_use]
-    pub fn adds(&self) -> bool {
-        matches!(self, Self::AccessSet { settings: Some(_), .. })
-    }
-
     /// The variant's name, for logs.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -227,8 +206,7 @@ impl AccountChange {
             Self::SecondFactorSet { .. } => "SecondFactorSet",
             Self::SessionOpened { .. } => "SessionOpened",
             Self::SessionsEnded { .. } => "SessionsEnded",
-            Self::AccessSet { .. } => "AccessOfUsersSet",
-            Self::RulesSet { .. } => "SignInRulesSet",
+            Self::Retired(retired) => retired.name(),
         }
     }
 }

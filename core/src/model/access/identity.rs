@@ -7,10 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    model::{
-        access::{AccessSettings, SignIn},
-        record::Sealed,
-    },
+    model::record::Sealed,
     values::{ResourceId, RoleId, SessionId, Slug, Timestamp, UserId},
 };
 
@@ -160,18 +157,8 @@ pub struct Confirmation {
 
 /// A change of these settings, or by a provider. Variants are only appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum IdentityChange {
-    /// A provider was added or replaced.
-    ProviderSet {
-        /// Its name.
-        id: Slug,
-        /// The provider.
-        provider: Box<IdentityProvider>,
-    },
-    /// A provider was removed. Sessions that were opened with it end.
-    ProviderRemoved(Slug),
-    /// A provider has confirmed who a user is. The user is created if necessary, and gets the roles.
-    Confirmed(Confirmation),
     /// A provider has ended sessions.
     SessionsEnded {
         /// The provider.
@@ -181,8 +168,6 @@ pub enum IdentityChange {
         /// ID of the session there. `None`: all of the user.
         session: Option<String>,
     },
-    /// The mail server was replaced or removed.
-    MailSet(Option<Box<MailServer>>),
     /// A user has added a passkey.
     PasskeyAdded {
         /// Credential ID.
@@ -190,24 +175,9 @@ pub enum IdentityChange {
         /// The passkey.
         passkey: Passkey,
     },
-    /// A user has removed a passkey.
-    PasskeyRemoved {
-        /// The user.
-        user: UserId,
-        /// Credential ID.
-        id: Vec<u8>,
-    },
-    /// The access settings of a resource were replaced.
-    AccessSet {
-        /// The resource.
-        resource: ResourceId,
-        /// New access settings. `None`: it is public.
-        settings: Option<Box<AccessSettings>>,
-        /// Which users have access. `None`: accounts give no access.
-        sign_in: Option<SignIn>,
-        /// People who have access with a code that is sent to them: email addresses in lower case, or `*@DOMAIN`.
-        guests: BTreeSet<String>,
-    },
+    /// A command of an earlier release, which is only replayed. New variants go before this one.
+    #[serde(skip)]
+    Retired(crate::model::legacy::RetiredIdentity),
 }
 
 impl SignInMethods {
@@ -224,24 +194,13 @@ impl SignInMethods {
 }
 
 impl IdentityChange {
-    /// Returns whether the change can increase the size of the state.
-    #[must_use]
-    pub fn adds(&self) -> bool {
-        matches!(self, Self::AccessSet { settings: Some(_), .. })
-    }
-
     /// The variant's name, for logs.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
-            Self::ProviderSet { .. } => "IdentityProviderSet",
-            Self::ProviderRemoved(_) => "IdentityProviderRemoved",
-            Self::Confirmed(_) => "IdentityConfirmed",
+            Self::Retired(retired) => retired.name(),
             Self::SessionsEnded { .. } => "ProviderSessionsEnded",
-            Self::MailSet(_) => "MailServerSet",
             Self::PasskeyAdded { .. } => "PasskeyAdded",
-            Self::PasskeyRemoved { .. } => "PasskeyRemoved",
-            Self::AccessSet { .. } => "AccessOfGuestsSet",
         }
     }
 }

@@ -166,6 +166,7 @@ pub struct OidcLogout {
 /// A refused command has no effect, but the second use of a code or token must end its session. So such a use is accepted,
 /// and only the outcome of a first use names the user. A node can repeat a command whose outcome it doesn't know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum OidcChange {
     /// A client has redeemed a code.
     CodeRedeemed {
@@ -175,15 +176,6 @@ pub enum OidcChange {
         until: Timestamp,
         /// The session.
         session: OidcSession,
-    },
-    /// A client has used a refresh token of this session, below feature level 7.
-    Refreshed {
-        /// The session.
-        key: OidcSessionKey,
-        /// SHA-256 of the secret in the token.
-        used: Digest,
-        /// The same for the token that replaces it.
-        next: Digest,
     },
     /// A client has revoked a token.
     Revoked(OidcSessionKey),
@@ -247,6 +239,9 @@ pub enum OidcChange {
         /// The session at the cluster.
         id: SessionId,
     },
+    /// A command of an earlier release, which is only replayed. New variants go before this one.
+    #[serde(skip)]
+    Retired(crate::model::legacy::RetiredOidc),
 }
 
 /// When a new key starts to sign.
@@ -266,7 +261,7 @@ impl OidcChange {
     pub fn name(&self) -> &'static str {
         match self {
             Self::CodeRedeemed { .. } => "OidcCodeRedeemed",
-            Self::Refreshed { .. } => "OidcRefreshed",
+            Self::Retired(retired) => retired.name(),
             Self::Revoked(_) => "OidcRevoked",
             Self::SessionReplaced { .. } => "OidcSessionReplaced",
             Self::KeyAdded { .. } => "OidcKeyAdded",

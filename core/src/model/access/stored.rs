@@ -117,14 +117,8 @@ pub struct Accesses {
 
 /// A change of access settings or keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum AccessChange {
-    /// The access settings of a resource were replaced. `None`: it is public.
-    Set {
-        /// The resource.
-        resource: ResourceId,
-        /// New settings.
-        settings: Option<Box<AccessSettings>>,
-    },
     /// A share link or access token was created.
     KeyCreated {
         /// The public half of its text.
@@ -136,20 +130,23 @@ pub enum AccessChange {
     KeyRevoked(String),
     /// A browser opened a share link whose uses are counted.
     LinkUsed(String),
+    /// A command of an earlier release, which is only replayed. New variants go before this one.
+    #[serde(skip)]
+    Retired(crate::model::legacy::RetiredAccess),
 }
 
 impl AccessChange {
     /// Returns whether the change can increase the size of the state.
     #[must_use]
     pub fn adds(&self) -> bool {
-        matches!(self, Self::Set { settings: Some(_), .. } | Self::KeyCreated { .. })
+        matches!(self, Self::KeyCreated { .. })
     }
 
     /// The variant's name, for logs.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Set { .. } => "AccessSet",
+            Self::Retired(retired) => retired.name(),
             Self::KeyCreated { .. } => "AccessKeyCreated",
             Self::KeyRevoked(_) => "AccessKeyRevoked",
             Self::LinkUsed(_) => "LinkUsed",

@@ -2,20 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Challenge, Issuer, OrderProblem, Window};
+use super::{Challenge, OrderProblem, Window};
 use crate::{
-    model::{
-        CertificateIssued,
-        record::{Digest, Sealed},
-    },
-    values::{CertificateId, HostName, Revision, Slug, Timestamp},
+    model::{CertificateIssued, record::Sealed},
+    values::{CertificateId, HostName, Revision, Timestamp},
 };
 
 /// See [`Body::Certificates`](crate::Body::Certificates). Variants are only appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum CertificatesChange {
-    /// Replaces the complete list of issuers, sorted by preference.
-    IssuersSet(Vec<Issuer>),
     /// The key of a new account was created. The account is not registered yet.
     AccountKeyMade {
         /// Directory URL of the issuer.
@@ -38,17 +34,6 @@ pub enum CertificatesChange {
         directory: String,
         /// Previous URL of the account.
         url: String,
-    },
-    /// A new order is planned.
-    OrderPlanned {
-        /// Names for the certificate.
-        names: Vec<HostName>,
-        /// Generation of the new certificate.
-        generation: u64,
-        /// Directory URL of the issuer.
-        directory: String,
-        /// Whether the order tells the issuer which certificate it replaces.
-        replaces: bool,
     },
     /// An order has reached its next step.
     OrderMoved {
@@ -88,18 +73,6 @@ pub enum CertificatesChange {
         /// Its generation.
         generation: u64,
     },
-    /// An issuer was added or changed.
-    IssuerSet {
-        /// The issuer.
-        issuer: Box<Issuer>,
-        /// Whether it becomes the preferred issuer. Otherwise, a new issuer comes last.
-        first: bool,
-        /// [`Issuer::digest`] on which the change is based. `None`: a new issuer. The command is refused if the issuer
-        /// has changed since.
-        before: Option<Digest>,
-    },
-    /// An issuer was removed.
-    IssuerRemoved(Slug),
     /// An operator has requested another account key. It was created, but the issuer does not use it yet.
     NextAccountKeyMade {
         /// Directory URL of the issuer.
@@ -138,6 +111,9 @@ pub enum CertificatesChange {
         /// Names that no longer need this.
         removed: Vec<HostName>,
     },
+    /// A command of an earlier release, which is only replayed. New variants go before this one.
+    #[serde(skip)]
+    Retired(crate::model::legacy::RetiredCertificates),
 }
 
 /// A step of an order.

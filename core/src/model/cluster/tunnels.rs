@@ -157,21 +157,8 @@ impl TunnelSettings {
 
 /// A change of settings for tunnels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum TunnelsChange {
-    /// The capacity of a node was changed.
-    CapacitySet {
-        /// The node.
-        node: NodeId,
-        /// New capacity.
-        capacity: Capacity,
-    },
-    /// The region of a site was changed.
-    SiteRegionSet {
-        /// The site.
-        site: SiteId,
-        /// New region. `None`: no region.
-        region: Option<Slug>,
-    },
     /// A provisioning key was created.
     ProvisioningKeyCreated {
         /// Public half.
@@ -218,13 +205,6 @@ pub enum TunnelsChange {
         /// SHA-256 of the connector's new secret.
         connector_secret: Digest,
     },
-    /// An operator has lifted the restrictions of a name, at feature level 4. Later levels use a batch.
-    RestrictionLifted {
-        /// The organisation.
-        org: Slug,
-        /// The name.
-        host: crate::values::HostName,
-    },
     /// A spare connector has used its invitation. The other connectors of the site keep their secrets.
     SpareAdded {
         /// The site.
@@ -259,6 +239,9 @@ pub enum TunnelsChange {
         /// The [`secret_id`] of the invitation.
         id: String,
     },
+    /// A command of an earlier release, which is only replayed. New variants go before this one.
+    #[serde(skip)]
+    Retired(crate::model::legacy::RetiredTunnels),
 }
 
 impl TunnelsChange {
@@ -266,14 +249,12 @@ impl TunnelsChange {
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
-            Self::CapacitySet { .. } => "CapacitySet",
-            Self::SiteRegionSet { .. } => "SiteRegionSet",
+            Self::Retired(retired) => retired.name(),
             Self::ProvisioningKeyCreated { .. } => "ProvisioningKeyCreated",
             Self::ProvisioningKeyRemoved(_) => "ProvisioningKeyRemoved",
             Self::SiteProvisioned { .. } => "SiteProvisioned",
             Self::ConnectorInvited { .. } => "ConnectorInvited",
             Self::InvitationUsed { .. } => "InvitationUsed",
-            Self::RestrictionLifted { .. } => "RestrictionLifted",
             Self::SpareAdded { .. } => "SpareAdded",
             Self::ConnectorReported { .. } => "ConnectorReported",
             Self::ConnectorRevoked { .. } => "ConnectorRevoked",

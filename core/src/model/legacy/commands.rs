@@ -297,19 +297,6 @@ pub enum RoutingChange {
 }
 
 impl RoutingChange {
-    /// Returns whether the change can increase the size of the state.
-    #[must_use]
-    pub fn adds(&self) -> bool {
-        match self {
-            Self::TargetSet { routing, .. } => *routing != TargetRouting::default(),
-            Self::HeadersSet { request, response, .. } => {
-                request.iter().chain(response).any(|fields| !fields.is_empty())
-            }
-            Self::RedirectSet { redirect, .. } => redirect.is_some(),
-            Self::ProxySet { source, .. } => source.is_some(),
-        }
-    }
-
     /// The variant's name, for logs.
     #[must_use]
     pub fn name(&self) -> &'static str {

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     model::{
         cluster::rollover::{KeptKey, ParentRecords},
-        record::{RecordData, RecordKind, RecordSet, Sealed},
+        record::Sealed,
     },
-    values::{DnsName, HostName, InvalidValue, ResourceId, Slug, Timestamp},
+    values::{HostName, InvalidValue, ResourceId, Slug, Timestamp},
 };
 
 /// Default TTL of a new record set, in seconds.
@@ -117,48 +117,8 @@ impl Dns {
 
 /// A change of DNS records or settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum DnsChange {
-    /// A value was added to a record set of an operator. The record set is created if necessary.
-    RecordAdded {
-        /// Owner name.
-        name: DnsName,
-        /// New TTL of the record set. `None`: the previous one, or [`DEFAULT_TTL`].
-        ttl: Option<u32>,
-        /// The value.
-        data: RecordData,
-    },
-    /// A value or a complete record set of an operator was removed.
-    RecordRemoved {
-        /// Owner name.
-        name: DnsName,
-        /// Record type.
-        kind: RecordKind,
-        /// The value. `None`: all values.
-        data: Option<RecordData>,
-    },
-    /// Record sets were imported from a zone file. Their values are added to the existing ones.
-    RecordsImported {
-        /// The zone.
-        zone: HostName,
-        /// Whether the operators' existing records of the zone are removed first.
-        replace: bool,
-        /// Owner names and values. The values of a record set can be in several entries.
-        sets: Vec<(DnsName, RecordSet)>,
-    },
-    /// The answer policy of a resource was changed.
-    PolicySet {
-        /// The resource.
-        resource: ResourceId,
-        /// The policy.
-        policy: AnswerPolicy,
-    },
-    /// The region of a client network was changed.
-    RegionSet {
-        /// The network.
-        network: IpNet,
-        /// Region name, as set for nodes. `None`: the rule was removed.
-        region: Option<Slug>,
-    },
     /// A zone is signed from now on.
     SigningStarted {
         /// The zone.
@@ -176,15 +136,6 @@ pub enum DnsChange {
         name: HostName,
         /// Encrypted secret. `None`: the key was removed.
         secret: Option<Sealed>,
-    },
-    /// A secondary of a zone was set or removed. It gets notifications, and can transfer the zone with the key.
-    SecondarySet {
-        /// The zone.
-        zone: HostName,
-        /// Address for notifications.
-        address: SocketAddr,
-        /// Name of the key. `None`: the secondary was removed.
-        key: Option<HostName>,
     },
     /// A rollover has started: the next key of a zone was created, and signs the zone in addition to the current one.
     RolloverStarted {
@@ -213,6 +164,9 @@ pub enum DnsChange {
         /// The key that remains.
         kept: KeptKey,
     },
+    /// A command of an earlier release, which is only replayed. New variants go before this one.
+    #[serde(skip)]
+    Retired(crate::model::legacy::RetiredDns),
 }
 
 impl DnsChange {
@@ -220,15 +174,10 @@ impl DnsChange {
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
-            Self::RecordAdded { .. } => "RecordAdded",
-            Self::RecordRemoved { .. } => "RecordRemoved",
-            Self::RecordsImported { .. } => "RecordsImported",
-            Self::PolicySet { .. } => "PolicySet",
-            Self::RegionSet { .. } => "RegionSet",
+            Self::Retired(retired) => retired.name(),
             Self::SigningStarted { .. } => "SigningStarted",
             Self::SigningStopped(_) => "SigningStopped",
             Self::TransferKeySet { .. } => "TransferKeySet",
-            Self::SecondarySet { .. } => "SecondarySet",
             Self::RolloverStarted { .. } => "RolloverStarted",
             Self::ParentAsked { .. } => "ParentAsked",
             Self::RolloverEnded { .. } => "RolloverEnded",

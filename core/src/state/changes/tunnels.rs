@@ -1,6 +1,7 @@
 //! Changes of capacities, regions, spare connectors and provisioning keys.
 
 use super::{Changes, Edits, Record, States, dns::differences};
+use crate::model::legacy::RetiredTunnels;
 use crate::{
     model::{
         Object,
@@ -15,7 +16,7 @@ impl ClusterState {
     pub(super) fn tunnels_change(&self, change: &TunnelsChange) -> Option<Change> {
         let of_site = |site| Some(self.connectivity.sites.get(site)?.subject(self));
         let (subject, field) = match change {
-            TunnelsChange::RestrictionLifted { org, host } => {
+            TunnelsChange::Retired(RetiredTunnels::RestrictionLifted { org, host }) => {
                 (self.principals.orgs.get(org)?.subject(self), format!("restrictions of {host}"))
             }
             TunnelsChange::ConnectorRevoked { site, id } => (of_site(site)?, format!("connector {id}")),

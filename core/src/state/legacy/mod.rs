@@ -6,6 +6,8 @@
 pub(crate) mod apply;
 pub(crate) mod labels;
 mod object;
+mod replay;
 pub(crate) mod restriction;
+pub(crate) mod tenancy;
 
 pub use apply::Catalog;

@@ -5,7 +5,10 @@ use crate::{
         Body, Object, Refusal,
         access::{AccessChange, AccountChange, IdentityChange},
         cluster::tunnels::{Capacity, TunnelsChange},
-        legacy::{CatalogChange, Patch, RoutingChange, TargetPatch, TrafficChange},
+        legacy::{
+            CatalogChange, Patch, RetiredAccess, RetiredAccount, RetiredBody, RetiredIdentity,
+            RetiredTunnels, RoutingChange, TargetPatch, TrafficChange,
+        },
         record::Autopilot,
         traffic::Share,
     },
@@ -17,7 +20,7 @@ impl Patch {
     /// value.
     pub(crate) fn whole(&self, object: &Object, state: &ClusterState) -> Result<Vec<Body>, Refusal> {
         let missing = || Refusal::NotFound(object.clone());
-        let catalog = |change| vec![Body::Catalog(Box::new(change))];
+        let catalog = |change| vec![Body::Retired(RetiredBody::Catalog(Box::new(change)))];
         Ok(match (self, object) {
             (Self::User { name, administrator }, &Object::User(id)) => {
                 let user = state.users().get(&id).ok_or_else(missing)?;
@@ -66,14 +69,17 @@ impl Patch {
                         priority: priority.unwrap_or(before.priority),
                     };
                     let change = TrafficChange::ShareSet { target: id, share };
-                    whole.push(Body::Traffic(Box::new(change)));
+                    whole.push(Body::Retired(RetiredBody::Traffic(Box::new(change))));
                 }
                 whole
             }
             (Self::RoutedTarget(patch, routing), &Object::Target(target)) => {
                 let mut whole = Self::Target(patch.clone()).whole(object, state)?;
                 let routing = routing.over(&state.publishing.routing.target(target))?;
-                whole.push(Body::Routing(Box::new(RoutingChange::TargetSet { target, routing })));
+                whole.push(Body::Retired(RetiredBody::Routing(Box::new(RoutingChange::TargetSet {
+                    target,
+                    routing,
+                }))));
                 whole
             }
             (Self::Access { enabled, settings }, &Object::Resource(resource)) => {
@@ -81,7 +87,8 @@ impl Patch {
                     Some(_) => Self::Resource { name: None, enabled: *enabled }.whole(object, state)?,
                     None => Vec::new(),
                 };
-                let change = AccessChange::Set { resource, settings: settings.clone() };
+                let change =
+                    AccessChange::Retired(RetiredAccess::Set { resource, settings: settings.clone() });
                 whole.push(Body::Access(Box::new(change)));
                 whole
             }
@@ -92,7 +99,8 @@ impl Patch {
                 };
                 let settings = settings.clone();
                 let sign_in = sign_in.clone();
-                let change = AccountChange::AccessSet { resource, settings, sign_in };
+                let change =
+                    AccountChange::Retired(RetiredAccount::AccessSet { resource, settings, sign_in });
                 whole.push(Body::Account(Box::new(change)));
                 whole
             }
@@ -100,29 +108,37 @@ impl Patch {
                 let settings = settings.clone();
                 let sign_in = sign_in.clone();
                 let guests = guests.clone();
-                let change = IdentityChange::AccessSet { resource, settings, sign_in, guests };
+                let change = IdentityChange::Retired(RetiredIdentity::AccessSet {
+                    resource,
+                    settings,
+                    sign_in,
+                    guests,
+                });
                 vec![Body::Identity(Box::new(change))]
             }
             (Self::Node { weight, sites }, &Object::Node(node)) => {
                 let before = state.tunnels().capacity(node);
                 let weight = weight.unwrap_or(before.weight);
                 let capacity = Capacity { weight, sites: sites.unwrap_or(before.sites) };
-                vec![Body::Tunnels(Box::new(TunnelsChange::CapacitySet { node, capacity }))]
+                vec![Body::Tunnels(Box::new(TunnelsChange::Retired(RetiredTunnels::CapacitySet {
+                    node,
+                    capacity,
+                })))]
             }
             (Self::Port(kind, patch), &Object::Resource(resource)) => {
                 let before = state.publishing.traffic.ports.get(&(resource, *kind));
                 let before = before
                     .ok_or_else(|| Refusal::Invalid(format!("{kind} is not open for resource {resource}")))?;
                 let change = TrafficChange::PortOpened { resource, kind: *kind, rules: patch.over(before) };
-                vec![Body::Traffic(Box::new(change))]
+                vec![Body::Retired(RetiredBody::Traffic(Box::new(change)))]
             }
             (Self::Autopilot { stable_ms, exchange_after_s, remove_after_s }, Object::Cluster) => {
                 let before = state.autopilot();
-                vec![Body::AutopilotChanged(Autopilot {
+                vec![Body::Retired(RetiredBody::AutopilotChanged(Autopilot {
                     stable_ms: stable_ms.unwrap_or(before.stable_ms),
                     exchange_after_s: exchange_after_s.unwrap_or(before.exchange_after_s),
                     remove_after_s: remove_after_s.unwrap_or(before.remove_after_s),
-                })]
+                }))]
             }
             _ => return Err(Refusal::Invalid(format!("{object} does not have these settings"))),
         })

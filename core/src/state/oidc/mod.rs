@@ -51,7 +51,7 @@ impl ClusterState {
             OidcChange::Ended(key) => self.end_oidc_session(&self.clone(), key),
             // `expired.rs` adds its record again, after everything else has followed the end.
             OidcChange::SessionIdle { user, id } => self.end_sessions(*user, |session| session == *id),
-            OidcChange::Refreshed { key, used, next } => return self.refresh(key, *used, *next),
+            OidcChange::Retired(retired) => return self.replay_oidc(retired),
             OidcChange::Revoked(key) => drop(self.remove_oidc_session(key)),
             OidcChange::SessionReplaced { user, from, to } => self.replace_session(*user, *from, *to),
             OidcChange::LogoutsAbandoned { resource, sessions } => {
@@ -124,7 +124,7 @@ impl ClusterState {
         self.authentication.oidc.sessions.remove(key)
     }
 
-    fn refresh(&mut self, key: &OidcSessionKey, used: Digest, next: Digest) -> Applied {
+    pub(in crate::state) fn refresh(&mut self, key: &OidcSessionKey, used: Digest, next: Digest) -> Applied {
         let client = self.oidc_client(key.resource).ok_or_else(|| refused(TokenRefusal::NoClient))?;
         let known = client.check_session(key, self.time).map_err(refused)?.clone();
         if known.latest != used && known.latest != next {

@@ -1,6 +1,7 @@
 //! Checks the rights of the actor when a command is applied, from feature level 3 on. The API has checked them before, but
 //! they can be withdrawn while the command is on its way.
 
+use crate::model::legacy::{RetiredIdentity, RetiredTunnels};
 use crate::{
     model::{
         Actor, ApiKeySpec, Body, Command, Key, Refusal, Spec, UserSpec,
@@ -129,7 +130,7 @@ fn account_of(state: &ClusterState, body: &Body) -> Option<UserId> {
         },
         Body::Identity(change) => match &**change {
             IdentityChange::PasskeyAdded { passkey, .. } => Some(passkey.user),
-            IdentityChange::PasskeyRemoved { user, .. } => Some(*user),
+            IdentityChange::Retired(RetiredIdentity::PasskeyRemoved { user, .. }) => Some(*user),
             _ => None,
         },
         Body::Vpn(change) => match &**change {
@@ -187,7 +188,7 @@ fn owners<'a>(state: &'a ClusterState, body: &'a Body) -> Option<Vec<&'a Slug>> 
         },
         Body::Tunnels(change) => match &**change {
             TunnelsChange::ProvisioningKeyCreated { org, .. }
-            | TunnelsChange::RestrictionLifted { org, .. } => Some(org),
+            | TunnelsChange::Retired(RetiredTunnels::RestrictionLifted { org, .. }) => Some(org),
             TunnelsChange::ProvisioningKeyRemoved(id) => {
                 state.tunnels().provisioning_keys.get(id).map(|key| &key.org)
             }

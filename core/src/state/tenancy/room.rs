@@ -1,6 +1,6 @@
 //! How large the state of the whole cluster can become. Nodes check this before they propose a command.
 
-use super::{catalog_change, is_first_sign_in};
+use super::is_first_sign_in;
 use crate::{
     model::{
         self, BATCH_MAX, Body,
@@ -8,8 +8,6 @@ use crate::{
         certificates::CertificatesChange,
         cluster::tunnels::TunnelsChange,
         deadline::{DeadlineChange, Payload},
-        dns::DnsChange,
-        legacy::{Action, CatalogChange, Patch},
     },
     state::ClusterState,
     values::codec,
@@ -43,7 +41,6 @@ pub fn staged_limit(state: &ClusterState, bodies: &[Body]) -> Option<(usize, usi
             _ if matches!(body, Body::StagedBatch { .. }) || restricted(body).is_some() => {
                 state_limit(state, &Body::Batch(codec::decode(&bytes, BATCH_MAX).ok()?))?
             }
-            Body::CatalogReplaced { .. } => STATE_MAX,
             Body::Deadline(_) => state_limit(state, body)?,
             _ => continue,
         };
@@ -83,25 +80,7 @@ fn restricted(body: &Body) -> Option<&Payload> {
 
 /// Returns whether a command can add an object to the state.
 fn adds(body: &Body) -> bool {
-    use CatalogChange as C;
-    if let Some(change) = catalog_change(body) {
-        return matches!(
-            change,
-            C::OrgCreated { .. }
-                | C::UserCreated { .. }
-                | C::RoleCreated { .. }
-                | C::ApiKeyCreated { .. }
-                | C::SiteCreated { .. }
-                | C::DomainCreated { .. }
-                | C::ResourceCreated { .. }
-                | C::TargetCreated { .. }
-                | C::RecordSetSet { set: Some(_), .. }
-        );
-    }
     match body {
-        Body::Dns(change) => {
-            matches!(**change, DnsChange::RecordAdded { .. } | DnsChange::RecordsImported { .. })
-        }
         Body::Certificates(change) => matches!(**change, CertificatesChange::Imported(_)),
         Body::Tunnels(change) => {
             matches!(
@@ -111,10 +90,7 @@ fn adds(body: &Body) -> bool {
         }
         Body::Batch(batch) => batch.main_changes().any(|operation| operation.expected.is_none()),
         Body::Deadline(change) => matches!(**change, DeadlineChange::Set { .. }),
-        Body::Routing(change) => change.adds(),
         Body::Access(change) => change.adds(),
-        Body::Account(change) => change.adds(),
-        Body::Identity(change) => change.adds(),
         Body::Devices(change) => matches!(**change, DeviceChange::Added { .. }),
         Body::Vpn(change) => matches!(
             **change,
@@ -127,15 +103,6 @@ fn adds(body: &Body) -> bool {
         Body::People(change) => matches!(
             **change,
             PeopleChange::TokenCreated { .. } | PeopleChange::Membership(_, _, MembershipChange::Invited(_))
-        ),
-        Body::Object(change) => matches!(
-            change.action,
-            Action::Update(
-                _,
-                Patch::Access { settings: Some(_), .. }
-                    | Patch::AccessOfUsers { settings: Some(_), .. }
-                    | Patch::AccessOfGuests { settings: Some(_), .. }
-            )
         ),
         _ => false,
     }

@@ -188,34 +188,6 @@ async fn the_host_header_of_a_resource_reaches_earlier_and_later_targets() {
 }
 
 #[tokio::test]
-async fn nothing_that_earlier_nodes_lack_is_stored_during_an_upgrade() {
-    let script = Script::at(Server::at_level(feature::FOURTH).await, "/v1").await;
-    let resource = script.resource().await;
-    script.send(201, &format!("PUT {resource}/rule"), rule("/a/", 1)).await;
-    script.send(201, "PUT /org/lab/role", json!({ "name": "Staff", "description": "All" })).await;
-    for (line, body) in [
-        (format!("PUT /v1{resource}/rule"), rule("/b", 1)),
-        (format!("POST /v1{resource}"), json!({ "setHostHeader": "a.lan" })),
-        (format!("POST /v1{resource}"), json!({ "skipToIdpId": 1 })),
-        (
-            format!("PUT /v1{resource}/target"),
-            json!({ "siteId": script.site, "ip": "a", "port": 1, "hcEnabled": true, "hcPort": 2 }),
-        ),
-        (
-            "PUT /alert-channel".to_owned(),
-            json!({ "channelId": "chat", "format": "discord", "url": "https://hooks.test/api/webhooks/1/a" }),
-        ),
-    ] {
-        let response = TestCaller::operator().call(&script.server, &line, body).await;
-        assert!(
-            response.status.as_u16() >= 400 && response.body.to_string().contains("upgrade"),
-            "{line}: {}",
-            response.body
-        );
-    }
-}
-
-#[tokio::test]
 async fn a_restore_keeps_the_rules_that_a_later_one_has_moved() {
     let script = Script::start("/v1").await;
     let resource = script.resource().await;

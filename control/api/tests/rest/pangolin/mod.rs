@@ -289,21 +289,6 @@ async fn a_rule_keeps_its_id() {
 }
 
 #[tokio::test]
-async fn the_id_of_a_rule_follows_its_priority_during_an_upgrade() {
-    let script = Script::at(Server::at_level(pangolin_core::values::feature::THIRD).await, "/v1").await;
-    let resource = script.resource().await;
-    script.send(201, &format!("PUT {resource}/rule"), rule("/a", 7)).await;
-    let moved = script.send(200, &format!("POST {resource}/rule/7"), json!({ "priority": 8 })).await;
-    assert!(
-        moved["data"]["ruleId"] == 8 && moved["warnings"].to_string().contains("now has the ID 8"),
-        "{moved}"
-    );
-    let native = format!("POST {}/access", resource.replace("public-", ""));
-    script.server.ok(&native, json!({ "rules": { "8": null, "9": "deny path /a" } })).await;
-    assert_eq!(script.get(&format!("{resource}/rules")).await["rules"][0]["ruleId"], 9);
-}
-
-#[tokio::test]
 async fn fields_are_converted_or_refused() {
     let script = Script::start("/v1").await;
     let resource = script.resource().await;

@@ -7,11 +7,12 @@ use http_body_util::BodyExt as _;
 use pangolin_core::{
     Actor, Body, Cause, Fence, HostName, Object, ResourceId, UserId,
     access::PlannedAccess,
-    model::{
-        access::{AccessChange, AccessSettings, AccountChange, SharedSecret},
-        legacy::CatalogChange,
-    },
+    model::access::{AccessChange, AccessSettings, AccountChange, SharedSecret},
     plan::plan,
+    samples,
+};
+use pangolin_core::{
+    model::{Key, Kind},
     samples,
 };
 use pangolin_identity::password;
@@ -21,6 +22,7 @@ use pangolin_peer::{
 };
 use pangolin_raft::{Proposal, RaftConfig};
 use pangolin_test_support::HANG_LIMIT;
+use serde_json::json;
 use tokio::{runtime::Handle, time::timeout};
 
 use crate::gate::*;
@@ -109,16 +111,12 @@ impl Lab {
     }
 
     async fn publish(&mut self) {
-        let org: pangolin_core::Slug = "lab".parse().expect("a name");
-        let change = |change| Body::Catalog(Box::new(change));
-        self.change(change(CatalogChange::OrgCreated { id: org.clone(), name: "Lab".into() })).await;
-        let name = "lab.example".parse().expect("a domain");
-        let domain = CatalogChange::DomainCreated { id: None, org: org.clone(), name };
-        let Some(Object::Domain(domain)) = self.change(change(domain)).await else { panic!("no domain") };
-        let host = self.host.clone();
-        let name = "Wiki".to_owned();
-        let resource = CatalogChange::ResourceCreated { id: None, org, nice_id: None, name, domain, host };
-        let Some(Object::Resource(resource)) = self.change(change(resource)).await else {
+        self.change(samples::create_org("lab")).await;
+        let domain = samples::create(Kind::Domain, &json!({ "orgId": "lab", "baseDomain": "lab.example" }));
+        let Some(Object::Domain(domain)) = self.change(domain).await else { panic!("no domain") };
+        let settings = json!({ "orgId": "lab", "niceId": "wiki", "name": "Wiki", "domainId": domain, "fullDomain": self.host });
+        let Some(Object::Resource(resource)) = self.change(samples::create(Kind::Resource, &settings)).await
+        else {
             panic!("no resource")
         };
         self.resource = resource;
@@ -126,23 +124,17 @@ impl Lab {
     }
 
     pub(crate) async fn set_pin(&self, pin: &str) {
-        let pin = Some(SharedSecret { generation: 0, hash: password::hash(pin).expect("a hash") });
-        let settings = Some(Box::new(AccessSettings { pin, ..AccessSettings::default() }));
-        let change = AccessChange::Set { resource: self.resource, settings };
-        self.change(Body::Access(Box::new(change))).await;
+        let state = self.gate.cluster.state();
+        let key = Key::Resource(self.resource);
+        let mut settings = state.spec(&key).expect("the resource").to_json();
+        settings["access"] = json!({ "pin": password::hash(pin).expect("a hash") });
+        self.change(samples::put(&state, key, &settings)).await;
     }
 
     /// Creates a user with the password `correct-horse`.
     pub(crate) async fn add_user(&self, email: &str, name: &str) -> UserId {
-        let user = CatalogChange::UserCreated {
-            id: None,
-            email: email.to_owned(),
-            name: name.to_owned(),
-            administrator: false,
-        };
-        let Some(Object::User(user)) = self.change(Body::Catalog(Box::new(user))).await else {
-            panic!("no user")
-        };
+        let user = samples::create(Kind::User, &json!({ "email": email, "name": name }));
+        let Some(Object::User(user)) = self.change(user).await else { panic!("no user") };
         let password = password::hash("correct-horse").expect("a hash");
         self.change(Body::Account(Box::new(AccountChange::PasswordSet { user, password, keep: None }))).await;
         user
