@@ -638,7 +638,7 @@ fn accounts() -> Vec<Body> {
         }),
     ];
     let changes = changes.map(|change| Body::Account(Box::new(change)));
-    changes.into_iter().chain([Body::Object(Box::new(update))]).collect()
+    changes.into_iter().chain([Body::Retired(RetiredBody::Object(Box::new(update)))]).collect()
 }
 
 /// A new authority for the nodes, sign-ins with an identity provider and a passkey, and a mail server.
@@ -813,7 +813,7 @@ fn access() -> Vec<Body> {
     let patch = Patch::Access { enabled: Some(true), settings: Some(Box::new(settings)) };
     let update = ObjectChange { condition: None, action: Action::Update(Object::Resource(resource), patch) };
     let changes = changes.map(|change| Body::Access(Box::new(change)));
-    changes.into_iter().chain([Body::Object(Box::new(update))]).collect()
+    changes.into_iter().chain([Body::Retired(RetiredBody::Object(Box::new(update)))]).collect()
 }
 
 /// An invitation is used, the request is repeated, and another connector uses the same invitation.

@@ -599,7 +599,7 @@ fn accounts_of_a_provider_from_level_2_get_the_same_rules() {
     let confirmation =
         Confirmation { provider: slug("corp"), subject, email, name, roles, id, session: None };
     for change in [
-        IdentityChange::ProviderSet { id: slug("corp"), provider },
+        IdentityChange::Retired(RetiredIdentity::ProviderSet { id: slug("corp"), provider }),
         IdentityChange::Retired(RetiredIdentity::Confirmed(confirmation)),
     ] {
         lab.apply(Body::Identity(Box::new(change))).expect("accepted");

@@ -7,38 +7,37 @@ use pangolin_core::{
     access::{Access, AccessPolicy, check_access, rule_warnings},
     model::rules::{ParsedRule, Rule, print_rule, rule_to_store},
     samples,
-    values::feature::{SECOND, THIRD},
+    values::feature::SECOND,
 };
 use proptest::prelude::*;
 
 #[test]
 fn rules_are_printed_as_they_are_understood() {
     // The level is the first one at which all nodes understand the rule in this way.
-    for (typed, printed, level) in [
-        ("10  DENY country NOT de, at", "deny country not DE,AT", SECOND),
-        ("10 allow net 10.0.0.0/8 192.0.2.7", "allow net 10.0.0.0/8,192.0.2.7/32", SECOND),
-        ("10 pass asn AS64496 AND method post", "pass asn 64496 and method POST", SECOND),
-        ("10 off path /my docs/*", "off path /my%20docs/*", SECOND),
+    for (typed, printed) in [
+        ("10  DENY country NOT de, at", "deny country not DE,AT"),
+        ("10 allow net 10.0.0.0/8 192.0.2.7", "allow net 10.0.0.0/8,192.0.2.7/32"),
+        ("10 pass asn AS64496 AND method post", "pass asn 64496 and method POST"),
+        ("10 off path /my docs/*", "off path /my%20docs/*"),
         (
             "10 deny time Fri-Mon,wed 8:00-18:30 europe/berlin",
             "deny time mon,wed,fri-sun 08:00-18:30 Europe/Berlin",
-            SECOND,
         ),
-        ("10 deny", "deny", SECOND),
-        ("10 deny net not 192.0.2.0/24", "deny net not 192.0.2.0/24", THIRD),
-        ("10 deny net ::ffff:192.0.2.7", "deny net 192.0.2.7/32", THIRD),
-        ("10 allow Device", "allow device", THIRD),
-        ("10 deny device NOT and method PUT", "deny device not and method PUT", THIRD),
-        ("10 deny method not GET", "deny method not GET", THIRD),
-        ("10 deny path not /public/*", "deny path not /public/*", THIRD),
-        ("10 deny path /a/*, /b/* /c/*", "deny path /a/*,/b/*,/c/*", THIRD),
-        ("10 deny path /my%20docs/*", "deny path /my%20docs/*", THIRD),
-        ("10 deny time sat-sun 00:00-24:00 UTC", "deny time sat-sun 00:00-24:00 UTC", THIRD),
-        ("10 deny time mon-sun 06:00-06:00 UTC", "deny time daily 06:00-06:00 UTC", THIRD),
-        ("10 deny time not mon-fri 08:00-18:00 UTC", "deny time not mon-fri 08:00-18:00 UTC", THIRD),
+        ("10 deny", "deny"),
+        ("10 deny net not 192.0.2.0/24", "deny net not 192.0.2.0/24"),
+        ("10 deny net ::ffff:192.0.2.7", "deny net 192.0.2.7/32"),
+        ("10 allow Device", "allow device"),
+        ("10 deny device NOT and method PUT", "deny device not and method PUT"),
+        ("10 deny method not GET", "deny method not GET"),
+        ("10 deny path not /public/*", "deny path not /public/*"),
+        ("10 deny path /a/*, /b/* /c/*", "deny path /a/*,/b/*,/c/*"),
+        ("10 deny path /my%20docs/*", "deny path /my%20docs/*"),
+        ("10 deny time sat-sun 00:00-24:00 UTC", "deny time sat-sun 00:00-24:00 UTC"),
+        ("10 deny time mon-sun 06:00-06:00 UTC", "deny time daily 06:00-06:00 UTC"),
+        ("10 deny time not mon-fri 08:00-18:00 UTC", "deny time not mon-fri 08:00-18:00 UTC"),
     ] {
-        let (stored, needed) = rule_to_store(typed).expect(typed);
-        assert_eq!((print_rule(&stored), needed), (Some((10, printed.to_owned())), level), "{typed}");
+        let stored = rule_to_store(typed).expect(typed);
+        assert_eq!(print_rule(&stored), Some((10, printed.to_owned())), "{typed}");
         assert_eq!(rule_warnings(&stored), [""; 0], "{typed}");
     }
 }

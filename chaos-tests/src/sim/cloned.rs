@@ -6,10 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use pangolin_core::{
-    Body, NodeId,
-    model::record::{RecordData, RecordKind, RecordSet},
-};
+use pangolin_core::NodeId;
 use pangolin_raft::{Cluster, RaftConfig, Timing};
 use pangolin_storage::{RaftStore, simulated::Disk};
 use tokio::time::{sleep, timeout};

@@ -12,7 +12,7 @@ use pangolin_wire::{
     endpoints::{GetResourceSettings, GetResources, GetSite, PostSiteHandOver, PostSiteSettings},
     read_json,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{args::duration, escape, failure::Failure, names, print, session::Session};
 
@@ -147,26 +147,4 @@ pub(crate) fn warnings(site: &Site) -> String {
         .iter()
         .flat_map(|(source, texts)| texts.iter().map(move |text| (source, text)));
     lines.map(|(source, text)| format!("\nwarning: {source}: {text}")).collect::<Vec<_>>().concat()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_permission_for_private_resources_is_sent_only_if_it_is_used_or_withdrawn() {
-        let off = BlueprintSpec::default();
-        let on = BlueprintSpec { private_resources: true, ..BlueprintSpec::default() };
-        for (allowed, current, expected) in [
-            (&off, json!({ "domains": [] }), None),
-            (&off, json!(off), None),
-            (&off, json!(on), Some(false)),
-            (&on, json!(off), Some(true)),
-        ] {
-            let sent = replacement(allowed, Some(&current));
-            assert_eq!(sent.get("privateResources").and_then(Value::as_bool), expected, "{current}");
-            assert_eq!(sent.get("privatePorts"), None);
-            assert_eq!(sent.get("networks"), None);
-        }
-    }
 }

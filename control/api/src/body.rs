@@ -56,7 +56,7 @@ pub(crate) fn reject_empty(body: &str) -> Result<(), ApiFailure> {
 /// Parses the body of a request. An empty body is the same as an empty object.
 pub(crate) fn parse<T: DeserializeOwned>(body: &str) -> Result<T, ApiFailure> {
     let body = if body.is_empty() { "{}" } else { body };
-    let json = &mut serde_json::Deserializer::from_slice(body.as_bytes());
+    let json = &mut serde_json::Deserializer::from_str(body);
     let JsonObject(value) = serde_path_to_error::deserialize(&mut *json).map_err(invalid_json)?;
     json.end().map_err(|error| {
         ApiFailure::invalid(format!("the request body contains more than one JSON value: {error}"))
@@ -69,7 +69,7 @@ pub(crate) fn overridden_fields(body: &str) -> Vec<String> {
     if body.len() > REQUEST_BODY_MAX || !body.contains("\"settings\"") {
         return Vec::new();
     }
-    let body: Value = serde_json::from_slice(body.as_bytes()).unwrap_or_default();
+    let body: Value = serde_json::from_str(body).unwrap_or_default();
     let warn = |path| {
         format!("{path} has no effect, because settings.{path} has another value: send only one of them")
     };
@@ -128,7 +128,7 @@ mod tests {
             (r#"{"enabled": true, "name": null, "settings": {"enabled": true, "name": "a"}}"#, None),
             (r#"{"name": "settings"}"#, None),
         ] {
-            let warnings = overridden_fields(body.as_bytes());
+            let warnings = overridden_fields(body);
             let paths: Vec<&str> = warnings.iter().filter_map(|text| text.split(' ').next()).collect();
             assert_eq!(paths, Vec::from_iter(expected), "{body}");
         }
@@ -163,10 +163,10 @@ mod tests {
             (r#"{"port": "#, None),
             ("[]", None),
         ] {
-            let failure = parse::<pangolin_wire::CreateTarget>(body.as_bytes()).expect_err(body);
+            let failure = parse::<pangolin_wire::CreateTarget>(body).expect_err(body);
             assert_eq!(failure.field.as_deref(), field, "{body}");
         }
-        let failure = parse::<pangolin_wire::SetHeaders>(br#"{"requestHeaders": [{"value": "x"}]}"#);
+        let failure = parse::<pangolin_wire::SetHeaders>(r#"{"requestHeaders": [{"value": "x"}]}"#);
         assert_eq!(failure.expect_err("no name").field.as_deref(), Some("requestHeaders[0].name"));
     }
 }

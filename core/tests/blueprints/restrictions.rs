@@ -502,7 +502,6 @@ fn protection_from_before_the_upgrade_stays() {
     edit(&mut state, Kind::Resource, "shop", &json!({ "access": { "rules": ["10 deny path /x"] } }));
     labels(&mut state, "a", &containers, &[]);
     assert!(state.restricted_names(&slug("acme")).next().is_none());
-    assert_eq!(restriction::upgrade_notes(&state).len(), 2);
     facts::upgrade(&mut state, feature::NEWEST);
     labels(&mut state, "a", &[("wiki", ""), ("shop", PIN), ("news", "")], &[]);
     assert_eq!(

@@ -195,7 +195,6 @@ fn run(level: FeatureLevel, story: &str) {
                 }
             }
             "upgrade" => {
-                warnings = restriction::upgrade_notes(&state).join("; ");
                 facts::upgrade(&mut state, feature::NEWEST);
                 assert!(before.spec_changes(&state).all(|change| change.key.kind() == Kind::Restriction));
             }
@@ -497,27 +496,4 @@ fn a_person_whom_one_side_names_gets_in_while_the_other_admits_their_role() {
         commit_as(&mut state, Actor::Leader(NodeId(1)), batch);
         assert_eq!(admitted(&state), expected);
     }
-}
-
-#[test]
-fn the_notes_of_an_upgrade_name_lost_protection_and_exceeded_limits() {
-    let mut state = with_people(feature::THIRD);
-    labels(&mut state, "a", &[("wiki", "")], &[]);
-    let declared = state.clone();
-    let key = find(&state, Kind::Resource, "wiki");
-    let mut batch = Batch::default();
-    set_access(&mut state, "members");
-    // A node of version 0.3 writes the declaration as it is.
-    batch.put(&state, key.clone(), declared.spec(&key).expect("there"));
-    let site = SiteId(find(&state, Kind::Site, "a").id().expect("an ID"));
-    commit_as(&mut state, Actor::Connector(site), batch);
-    let mut batch = Batch::default();
-    put(&mut batch, &state, &Key::Org(slug("acme")), &json!({ "name": "Acme", "limits": { "objects": 2 } }));
-    request(&mut state, batch);
-    let notes = restriction::upgrade_notes(&state);
-    assert!(
-        notes[0].starts_with("access to wiki.apps.acme.example has changed")
-            && notes[1].contains("of 2 objects"),
-        "{notes:?}"
-    );
 }

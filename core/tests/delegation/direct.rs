@@ -180,7 +180,10 @@ fn a_wildcard_can_be_an_alias_in_a_domain_with_other_name_servers() {
 fn failed_orders_leave_the_limit_of_the_domain_to_other_names() {
     let mut lab = Lab::with_wildcard();
     let rates = Rates { zone: Some(Rate { burst: 1, every_ms: 3_600_000 }), ..Rates::default() };
-    lab.change(C::IssuersSet(vec![Issuer { rates, ..issuer() }]));
+    lab.change(C::Retired(pangolin_core::model::legacy::RetiredCertificates::IssuersSet(vec![Issuer {
+        rates,
+        ..issuer()
+    }])));
     lab.settle();
     lab.fail(DAY);
     assert_eq!(lab.due(), [CONTROL]);
@@ -249,7 +252,10 @@ fn a_name_that_always_fails_stays_far_from_the_pause_of_the_authority() {
         lab.apply(Body::Retired(RetiredBody::Catalog(Box::new(CatalogChange::ResourceRemoved(ResourceId(
             4,
         ))))));
-        lab.change(C::IssuersSet(vec![Issuer { rates: Rates::default(), ..issuer() }]));
+        lab.change(C::Retired(pangolin_core::model::legacy::RetiredCertificates::IssuersSet(vec![Issuer {
+            rates: Rates::default(),
+            ..issuer()
+        }])));
         lab.settle();
         if was_issued {
             lab.issue_all();

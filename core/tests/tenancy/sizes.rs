@@ -3,7 +3,7 @@
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Command, FeatureLevel, Outcome, ResourceId, SiteId, TargetId,
     model::{Action, Batch, Key, Operation, Secret, certificates::CertificatesChange},
-    state::tenancy::{STATE_MAX, check_sizes, largest_org, staged_limit, state_limit, usage},
+    state::tenancy::{STATE_MAX, largest_org, staged_limit, state_limit, usage},
     values::feature,
 };
 use serde_json::{Value, json};
@@ -82,15 +82,12 @@ fn long_settings_and_imported_certificates_count_by_their_size() {
 }
 
 #[test]
-fn sizes_are_refused_before_the_proposal_until_apply_counts_them() {
+fn apply_counts_sizes_from_level_4() {
     for level in [feature::THIRD, feature::FOURTH] {
         let (state, key) = cluster(level, 50);
         for body in [change(&state, &SITE, &long_role(100 * 512)), large_certificate()] {
             let operator = Actor::Operator("root".to_owned());
-            assert!(
-                check_sizes(&state, &body, &operator).is_ok() && state.after(body.clone(), operator).is_ok()
-            );
-            assert_eq!(check_sizes(&state, &body, &key).is_err(), level == feature::THIRD);
+            assert!(state.after(body.clone(), operator).is_ok());
             assert_eq!(is_applied(&mut state.clone(), &key, body), level == feature::THIRD);
         }
     }

@@ -18,8 +18,6 @@ use smoltcp::{
 
 /// Length of an IPv4 header without options.
 pub(crate) const IP_HEADER: usize = 20;
-/// Length of the IP and UDP headers. A datagram needs no fragments if it is shorter than the MTU by this number.
-pub(crate) const UDP_OVERHEAD: usize = IP_HEADER + 8;
 /// Length of the IP and TCP headers without options.
 pub(crate) const TCP_OVERHEAD: u16 = 40;
 const HOP_LIMIT: u8 = 64;

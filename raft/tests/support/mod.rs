@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use pangolin_core::{
     Actor, Body, Cause, ClusterId, Fence, NodeId, RequestId,
-    model::{ClusterCreated, legacy::CatalogChange},
+    model::ClusterCreated,
     plan::{PeerPlan, PlannedPeer},
     samples,
     values::ClientId,

@@ -125,7 +125,7 @@ fn an_unreadable_period_is_an_error() {
     let periods = Periods::open(dir.path().into()).expect("opened");
     periods.put(Table::Hours, Timestamp(START), &7_u8).expect("written");
     let error = periods.get::<String>(Table::Hours, Timestamp(START)).expect_err("another type");
-    assert!(matches!(error, StorageError::History { path, .. } if path == dir.path()));
+    assert!(matches!(error, crate::StorageError::History { path, .. } if path == dir.path()));
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use pangolin_core::{
-    Body, ClusterState, HostName, ResourceId, SiteId, Slug,
+    ClusterState, HostName, ResourceId, SiteId, Slug,
     edit::{blueprint, restriction},
-    model::{Batch, BlueprintSource, Key, ResourceSpec, cluster::tunnels::TunnelsChange},
+    model::{Batch, BlueprintSource, Key, ResourceSpec},
     values::listed,
 };
 use pangolin_wire::{

@@ -3,7 +3,7 @@
 //! The node that responds needs no file of another node, because its own archive of the log contains that revision.
 
 use pangolin_core::Revision;
-use pangolin_wire::{BackupSummary, BackupSummaryList, Code};
+use pangolin_wire::{BackupSummaryList, Code};
 
 use super::backup::ask_for_summaries;
 use crate::{call::Call, failure::ApiFailure};

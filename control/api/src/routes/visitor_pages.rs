@@ -43,6 +43,7 @@ async fn set_maintenance(call: CallTo<PostMaintenance>) -> Reply<PostMaintenance
     let edit = |spec: &mut ResourceSpec| change.apply(&mut spec.maintenance, now).map_err(ApiFailure::from);
     let changed = call.update(Key::Resource(id), edit).await.map_err(rename_field("maintenance.", ""))?;
     let resource = resource::render(&changed.state, call.view_of(&changed).resource(id)?);
+    let repeats = change.repeat.as_ref().is_some_and(|text| !text.trim().is_empty());
     let starts = change.enabled == Some(true) || change.start.is_some() || repeats;
     let warning = (starts && !resource.ports.is_empty()).then(|| {
         format!(

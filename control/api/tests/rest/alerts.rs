@@ -1,7 +1,6 @@
 //! Alert channels and the heartbeat. `tests/alerts` of the node tests the delivery.
 
 use http::Method;
-use pangolin_core::values::feature;
 use pangolin_wire::Code;
 use serde_json::{Value, json};
 

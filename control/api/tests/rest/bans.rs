@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use ipnet::IpNet;
-use pangolin_core::{
-    model::{BAN_REASON_MAX, BANS_MAX, BanSpec, Batch, ClusterSpec, Key},
-    values::feature,
-};
+use pangolin_core::model::{BAN_REASON_MAX, BANS_MAX, BanSpec, Batch, ClusterSpec, Key};
 use pangolin_wire::{Code, Moment};
 use serde_json::{Value, json};
 

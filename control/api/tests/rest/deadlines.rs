@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::Method;
-use pangolin_core::{model::deadline::DEADLINES_MAX, values::feature};
+use pangolin_core::model::deadline::DEADLINES_MAX;
 use pangolin_wire::{Code, REQUEST_ID_HEADER, REVISION_HEADER};
 use serde_json::{Value, json};
 use uuid::Uuid;

@@ -6,7 +6,6 @@ use pangolin_core::{
         cluster::tunnels::{ConnectorHost, TunnelsChange},
         record::TunnelKey,
     },
-    values::feature,
 };
 use serde_json::{Value, json};
 

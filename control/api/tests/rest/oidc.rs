@@ -1,6 +1,6 @@
 //! Clients of OpenID Connect, their effect on the other access routes, and the signing keys.
 
-use pangolin_core::{ResourceId, model::OidcSpec, values::feature};
+use pangolin_core::{ResourceId, model::OidcSpec};
 use pangolin_wire::{Code, REQUEST_ID_HEADER};
 use serde_json::{Value, json};
 

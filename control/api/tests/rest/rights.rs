@@ -4,11 +4,7 @@ use std::time::Duration;
 
 use http::header;
 use pangolin_api::Credentials;
-use pangolin_core::model::legacy::RetiredBody;
-use pangolin_core::{
-    Actor, Body, Cause, Fence, NodeId, UserId, model::legacy::CatalogChange, values::feature,
-};
-use pangolin_raft::Proposal;
+use pangolin_core::UserId;
 use pangolin_wire::{Code, REQUEST_ID_HEADER};
 use serde_json::{Value, json};
 

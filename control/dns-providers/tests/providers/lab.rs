@@ -6,17 +6,14 @@ use pangolin_core::{
     Body, ClusterState, HostName, NodeId, Outcome, Timestamp,
     decide::dns_provider::{Gap, ProviderError, Trial},
     model::{
-        Batch, DnsProviderSpec, Key,
+        Batch, DnsProviderSpec, IssuerSpec, Key, Kind, Spec,
         certificates::{CertificatesChange, OrderProblem, OrderStep, ProblemKind},
         dns_provider::{ProviderChange, ProviderProgress},
         record::{AdminState, NodeHealth, NodeSpec},
     },
+    samples,
     state::Connection,
     values::feature,
-};
-use pangolin_core::{
-    model::{IssuerSpec, Key, Kind, Spec},
-    samples,
 };
 use pangolin_dns_providers::{
     Accounts, Api, Leader, NotCommitted, ProviderClient, keep_records, remove_trial_records, try_provider,
@@ -29,7 +26,7 @@ use tokio::{
 };
 
 use crate::{
-    facts::{self, full, host, slug},
+    facts::{self, full, host},
     stand_in::{StandIn, TOKEN},
 };
 

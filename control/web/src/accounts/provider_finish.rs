@@ -5,7 +5,7 @@ use pangolin_core::{
     Body, Object, Refusal, Revision, Slug, UserId,
     model::{
         ProviderSpec,
-        access::{AccountRefusal, Confirmation, IdentityChange, PeopleChange, SecondFactor},
+        access::{AccountRefusal, Confirmation, PeopleChange, SecondFactor},
         observation::SignInService,
     },
     values::SessionId,

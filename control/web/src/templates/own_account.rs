@@ -259,11 +259,9 @@ impl Account<'_> {
                             small { @if !session.device.is_empty() { (device(&session.device)) ", " } (tr_html!("signed in {time}", time = time(session.since))) }
                             @if !session.gets_logout { small { (tr!("To end it completely, also sign out in the application.")) } }
                         }
-                        @if let Some(id) = &session.id {
-                            form method="post" action=(action("end-application-session")) {
-                                input type="hidden" name="session" value=(id);
-                                button .plain type="submit" aria-label=(tr!("End the session at {host}", host = session.host)) { (tr!("End")) }
-                            }
+                        form method="post" action=(action("end-application-session")) {
+                            input type="hidden" name="session" value=(session.id);
+                            button .plain type="submit" aria-label=(tr!("End the session at {host}", host = session.host)) { (tr!("End")) }
                         }
                     }
                 }
@@ -412,7 +410,7 @@ mod tests {
             }],
             application_sessions: &[ApplicationSession {
                 name: evil.into(),
-                id: Some(text()),
+                id: text(),
                 host: text(),
                 device: text(),
                 since: Timestamp(0),

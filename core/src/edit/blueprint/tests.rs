@@ -196,21 +196,14 @@ fn variables_are_inserted() {
 }
 
 #[test]
-fn newer_settings_are_left_out_during_an_upgrade() {
+fn the_provider_and_the_request_of_a_health_check_are_read() {
     let target = json!({ "hostname": "web", "port": 80, "path-match": "prefix", "healthcheck": { "port": 9000, "path": "/up" } });
     let app = json!({ "full-domain": "app.test", "auth": { "sso-enabled": true, "auto-login-idp": 1 }, "targets": [target] });
     let document = json!({ "x-auth": {}, "public-resources": { "app": app } });
-    for (level, expected) in [
-        (feature::FOURTH, json!([2, null, {}, null])),
-        (feature::FIFTH, json!([0, "1", { "path": "/up" }, { "port": 9000 }])),
-    ] {
-        let found = with_defaults(|defaults| convert(&document, defaults)).unwrap().at_level(level);
-        let warnings = found.warnings.len();
-        let entry = only(Ok(found)).unwrap();
-        let target = &entry["targets"][0];
-        assert_eq!(
-            json!([warnings, entry["sign_in_provider"], target["health_check"], target["health_request"]]),
-            expected
-        );
-    }
+    let entry = only(with_defaults(|defaults| convert(&document, defaults))).unwrap();
+    let target = &entry["targets"][0];
+    assert_eq!(
+        json!([entry["sign_in_provider"], target["health_check"], target["health_request"]]),
+        json!(["1", { "path": "/up" }, { "port": 9000 }])
+    );
 }

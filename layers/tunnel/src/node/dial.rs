@@ -23,7 +23,6 @@ use super::TunnelLayer;
 use crate::{
     error::DialError,
     liveness::{FlowGuard, Pace},
-    packet::UDP_OVERHEAD,
     slow_line,
     stack::Stack,
     stream::{TunnelDatagrams, TunnelStream, prefer_bbr, with_timers},

@@ -115,7 +115,6 @@ struct Inner {
     key: TunnelKey,
     /// For the handshakes of stream connections.
     secret: SecretKey,
-    mtu: u16,
     backend: Backend,
     /// Whether the node has selected the backend itself.
     is_automatic: bool,
@@ -192,7 +191,6 @@ impl TunnelLayer {
             listen: opened.listen,
             key: config.key.public(),
             secret: config.key.clone(),
-            mtu: config.mtu,
             backend: opened.backend,
             is_automatic: config.backend == BackendChoice::Auto,
             device: opened.device,

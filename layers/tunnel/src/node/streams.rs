@@ -337,7 +337,7 @@ mod tests {
         let broken = Connection::new(Role::Node, Arc::default());
         let unused = ReadyConnection {
             connection: broken.clone(),
-            id: None,
+            id: ConnectionId::random(),
             flows: CarriedFlows::All,
             is_direct: false,
             transports: mpsc::channel(1).0,

@@ -1,7 +1,5 @@
 //! The requests of public clients: Terraform providers, Kubernetes controllers, allow lists and widgets.
 
-use pangolin_core::values::feature;
-
 use super::*;
 
 #[tokio::test]

@@ -7,12 +7,8 @@ use http_body_util::BodyExt as _;
 use pangolin_core::{
     Actor, Body, Cause, Fence, HostName, Object, ResourceId, UserId,
     access::PlannedAccess,
-    model::access::{AccessChange, AccessSettings, AccountChange, SharedSecret},
+    model::{Key, Kind, access::AccountChange},
     plan::plan,
-    samples,
-};
-use pangolin_core::{
-    model::{Key, Kind},
     samples,
 };
 use pangolin_identity::password;
@@ -124,7 +120,7 @@ impl Lab {
     }
 
     pub(crate) async fn set_pin(&self, pin: &str) {
-        let state = self.gate.cluster.state();
+        let state = self.gate.cluster.effective_state();
         let key = Key::Resource(self.resource);
         let mut settings = state.spec(&key).expect("the resource").to_json();
         settings["access"] = json!({ "pin": password::hash(pin).expect("a hash") });

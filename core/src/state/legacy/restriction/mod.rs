@@ -2,7 +2,6 @@
 
 mod convert;
 mod record;
-mod serve;
 
 use std::borrow::Cow;
 
