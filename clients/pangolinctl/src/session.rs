@@ -321,14 +321,7 @@ impl Session {
         if self.is_json() {
             return self.print_json(&answer.data);
         }
-        let Ok(data) = self.parse(answer) else {
-            // A table with a guessed value could be wrong.
-            print::remark(
-                "The node has sent values that this pangolinctl does not know, so it prints JSON. Upgrade pangolinctl.",
-            );
-            return print::json(&answer.data);
-        };
-        print::line(&human(data))
+        print::line(&self.parse(answer).map_or_else(|_| unknown_values(answer), human))
     }
 
     /// Prints the result of a change: the data of the response as JSON, or its message.
@@ -383,6 +376,14 @@ fn program_with_connection(global: &Global) -> String {
     }
     words.extend(text(&global.key_file).map(|file| format!("--key-file {}", shell_word(file))));
     words.join(" ")
+}
+
+/// Returns the data of a response of a later version as JSON, because a table with a guessed value could be wrong.
+pub(crate) fn unknown_values(answer: &ClientResponse) -> String {
+    print::remark(
+        "The node has sent values that this pangolinctl does not know, so it prints JSON. Upgrade pangolinctl.",
+    );
+    format!("{:#}", answer.data)
 }
 
 /// Returns the body of a request to an endpoint.

@@ -126,9 +126,11 @@ async fn fetch(session: &Session, args: &Status) -> Result<String, Failure> {
         let pretty = !args.watch;
         return Ok(if pretty { format!("{:#}", answer.data) } else { answer.data.to_string() });
     }
-    let problems = session.parse_exact(&problems)?;
+    let (Ok(status), Ok(problems)) = (session.parse(&answer), session.parse_exact(&problems)) else {
+        return Ok(crate::session::unknown_values(&answer));
+    };
     let floating = floating::section(session).await.map(floating::short_table);
-    Ok(human(&session.parse(&answer)?, &problems, floating, args.details))
+    Ok(human(&status, &problems, floating, args.details))
 }
 
 fn human(status: &ClusterStatus, list: &ProblemList, floating: Option<String>, details: bool) -> String {

@@ -468,3 +468,33 @@ async fn completions_are_printed_without_a_node() {
     let output = command(&["completions", "bash"]).output().await.expect("a process");
     assert!(output.status.success() && text(&output.stdout).contains("_pangolinctl()"));
 }
+
+#[tokio::test]
+async fn a_response_with_an_unknown_value_is_printed_as_json() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let server = Server::start().await;
+    let mut status: serde_json::Value =
+        serde_json::from_str(&ok(&server, &["status", "--json"]).await).expect("JSON");
+    status["nodes"][0]["raft"] = "observer".into();
+    let body =
+        serde_json::json!({ "success": true, "error": false, "message": "", "status": 200, "data": status })
+            .to_string();
+    let dir = tempfile::tempdir().expect("a directory");
+    let socket = dir.path().join("later.sock");
+    let listener = tokio::net::UnixListener::bind(&socket).expect("a socket");
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let _ = stream.read(&mut [0; 4096]).await;
+            let head = format!(
+                "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
+                body.len()
+            );
+            let _ = stream.write_all((head + &body).as_bytes()).await;
+        }
+    });
+    let output =
+        command(&["--socket", socket.to_str().expect("text"), "status"]).output().await.expect("it runs");
+    assert!(output.status.success() && text(&output.stdout).contains("\"observer\""), "{output:?}");
+    assert!(text(&output.stderr).contains("Upgrade pangolinctl"), "{output:?}");
+}
