@@ -163,3 +163,21 @@ fn each_form_of_a_search_is_found() {
         assert_eq!(searched_words(code, constants).first().copied(), expected, "{code}");
     }
 }
+
+/// Nodes compare the outcomes of commands, so the sentence of a refusal can never be corrected. Those of 0.7 remain.
+#[test]
+fn apply_gets_no_further_refusals_with_a_sentence() {
+    let files = product_files(vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src/state")]);
+    let count = |(_, code): &(_, String)| {
+        let code = product_code(code);
+        ["Refusal::Invalid(", "Refusal::Forbidden(", "(invalid(", " invalid("]
+            .map(|call| code.matches(call).count())
+            .iter()
+            .sum::<usize>()
+    };
+    let found: usize = files.iter().map(count).sum();
+    assert_eq!(
+        found, 999,
+        "refuse with a variant that has the values, such as a `Fault`; lower this number if you remove one"
+    );
+}
