@@ -389,10 +389,10 @@ async fn restore_and_check(cluster: &mut Cluster, backups: &Path, release: &Path
 }
 
 /// Sends requests whose names or reasons are stored in the state.
-fn leave_texts_in_the_state(cluster: &Cluster, node: usize) {
+fn leave_texts_in_the_state(cluster: &Cluster, node: usize, step: usize) {
     let zone = &cluster.options.zone;
-    let host = format!("texts-{node}.{zone}");
-    let name = format!("record-{node}.{zone}");
+    let host = format!("texts-{step}.{zone}");
+    let name = format!("record-{step}.{zone}");
     let target = ["target", "create", "--resource", &host, "--site", "lab", "--ip", "::1", "--port", "80"];
     for (arguments, is_accepted) in [
         (&["resource", "create", &host][..], true),
@@ -408,19 +408,23 @@ fn leave_texts_in_the_state(cluster: &Cluster, node: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the programs of a release, which scripts/night.sh builds"]
-async fn a_running_cluster_is_upgraded_from_an_earlier_release() {
-    let (mut cluster, ..) = start_release(Options::for_test().expect("options")).await;
+async fn a_running_cluster_is_upgraded_rolled_back_and_upgraded_again() {
+    let (mut cluster, release, _) = start_release(Options::for_test().expect("options")).await;
     let current = cluster.programs.pangolind.clone();
     let mut site = Site::publish(&cluster, "lab", "hello", None).await.expect("a site");
     site.wait_for_tunnels(&cluster, TIMEOUT).await.expect("tunnels");
     let https = cluster.https_client().await.expect("the authority");
-    for upgraded in 0..3 {
+    let previous = release.join("pangolind");
+    let mut written = Vec::new();
+    let steps =
+        [&current, &previous, &current].into_iter().flat_map(|program| [0, 1, 2].map(|node| (node, program)));
+    for (step, (upgraded, program)) in steps.enumerate() {
         let others: Vec<Prober> = (0..3)
             .filter(|node| *node != upgraded)
             .map(|node| Prober::start(https.clone(), cluster.nodes[node].https(), &site.host))
             .collect();
         cluster.nodes[upgraded].terminate(TIMEOUT).expect("a clean shutdown");
-        cluster.nodes[upgraded].set_program(&current);
+        cluster.nodes[upgraded].set_program(program);
         cluster.nodes[upgraded].start_ready().await.expect("it starts");
         cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
         site.wait_until_served_by(&cluster, &https, upgraded).await.expect("served");
@@ -432,13 +436,15 @@ async fn a_running_cluster_is_upgraded_from_an_earlier_release() {
         // Nodes with either version accept changes.
         for node in &cluster.nodes {
             let client = node.client().with_deadline(TIMEOUT);
-            crate::hosts::create_org(&client, &format!("{}-{upgraded}", node.name)).await;
+            let org = format!("{}-{step}", node.name);
+            crate::hosts::create_org(&client, &org).await;
+            written.push(org);
         }
-        leave_texts_in_the_state(&cluster, upgraded);
+        leave_texts_in_the_state(&cluster, upgraded, step);
         // The nodes compare their states at checkpoints, and one with a different state stops.
         let client = cluster.nodes[upgraded].client().with_deadline(TIMEOUT);
         for second in 0..CHECKPOINT_PERIOD.as_secs() + 5 {
-            crate::hosts::create_org(&client, &format!("later-{upgraded}-{second}")).await;
+            crate::hosts::create_org(&client, &format!("later-{step}-{second}")).await;
             sleep(Duration::from_secs(1)).await;
         }
         cluster.wait_until_healthy(TIMEOUT).await.expect("no node has stopped");
@@ -447,4 +453,8 @@ async fn a_running_cluster_is_upgraded_from_an_earlier_release() {
     assert!(finished.success, "{finished:?}");
     let status = cluster.status().await.expect("a status");
     assert_eq!(status.feature_level, feature::NEWEST);
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    for org in written {
+        client.get::<Value>(&format!("/org/{org}")).await.expect("no write is lost");
+    }
 }

@@ -8,6 +8,7 @@ mod deadlines;
 mod headline;
 mod health_checks;
 mod heartbeat;
+mod levels;
 mod networks;
 mod oidc;
 mod outages;
