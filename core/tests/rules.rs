@@ -7,7 +7,6 @@ use pangolin_core::{
     access::{Access, AccessPolicy, check_access, rule_warnings},
     model::rules::{ParsedRule, Rule, print_rule, rule_to_store},
     samples,
-    values::feature::SECOND,
 };
 use proptest::prelude::*;
 

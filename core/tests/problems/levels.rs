@@ -43,7 +43,7 @@ fn an_old_state_is_raised_to_the_floor_as_soon_as_no_node_prevents_it() {
     let error = floor::check(&lab.state).expect_err("below the floor").to_string();
     assert!(error.contains("`pangolinctl leave --node n3`"), "{error}");
     let removal = Body::NodeRemoved(lab.nodes[2]);
-    assert!(floor::is_allowed_below(&Actor::Operator("root".into()), &removal));
+    assert!(floor::is_allowed_below(&pangolin_core::Actor::Operator("root".into()), &removal));
     lab.apply(removal);
     assert_eq!(level_after(&mut lab, Duration::ZERO), feature::FLOOR);
     assert_eq!(floor::check(&lab.state), Ok(()));
