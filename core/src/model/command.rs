@@ -231,10 +231,9 @@ pub enum Body {
     Upgrade(UpgradeChange),
     /// The recovery key for backups was replaced.
     RecoveryKeyChanged(RecoveryPublic),
-    /// One part of an earlier catalog, stored until [`Body::CatalogReplaced`] applies the complete catalog. Part 0
-    /// discards parts that were stored before.
+    /// One part of a long batch, stored until [`Body::StagedBatch`] applies it. Part 0 discards parts that were stored before.
     CatalogStaged {
-        /// SHA-256 of the complete encoded [`Catalog`](crate::state::legacy::Catalog).
+        /// SHA-256 of all parts together.
         catalog: Digest,
         /// Number of the part, from 0.
         part: u32,
@@ -312,7 +311,7 @@ pub enum Body {
     Vpn(Box<VpnChange>),
     /// A floating address is added, assigned or removed.
     Floating(Box<FloatingChange>),
-    /// Like [`Self::Problems`], with the actions that alerts offer.
+    /// Problems have started or ended. They have the actions that alerts offer.
     AdvisedProblems(Box<super::problems::AdvisedProblems>),
     /// An application has got or revoked tokens of OpenID Connect, or the key for them was replaced.
     Oidc(Box<OidcChange>),

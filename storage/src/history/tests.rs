@@ -105,7 +105,7 @@ fn damage_is_an_error_but_not_a_torn_end_or_a_file_of_a_later_version() {
         fs::write(&path, [&whole[..zeros], &[0; 4096]].concat()).expect("written");
         assert_eq!(read(&files, all()).0, [0], "zeros from byte {zeros}");
     }
-    let mut damaged = whole.clone();
+    let mut damaged = whole;
     damaged[first - 1] ^= 1;
     let other = pack("no requests").expect("packed");
     let length = u32::try_from(other.len()).expect("short");

@@ -27,7 +27,7 @@ pub struct SignInMethods {
     pub mail: Option<MailServer>,
     /// Passkeys of users by credential ID.
     pub passkeys: OrdMap<Vec<u8>, Passkey>,
-    /// Guests of resources, see [`IdentityChange::AccessSet`].
+    /// Guests of resources.
     pub(crate) guests: OrdMap<ResourceId, BTreeSet<String>>,
 }
 

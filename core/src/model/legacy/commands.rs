@@ -259,7 +259,7 @@ impl TrafficChange {
     }
 }
 
-/// See [`Body::Routing`](crate::model::Body::Routing).
+/// See [`RetiredBody::Routing`](super::RetiredBody::Routing).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoutingChange {
     /// The settings of a target were changed.

@@ -276,7 +276,7 @@ pub enum RetiredDns {
     RecordAdded {
         /// Owner name.
         name: DnsName,
-        /// New TTL of the record set. `None`: the previous one, or [`DEFAULT_TTL`].
+        /// New TTL of the record set. `None`: the previous one, or the default.
         ttl: Option<u32>,
         /// The value.
         data: RecordData,

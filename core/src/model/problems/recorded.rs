@@ -40,7 +40,7 @@ pub struct ProblemRecord {
     pub ended: Option<(Revision, Timestamp)>,
 }
 
-/// See [`Body::Problems`](crate::Body::Problems).
+/// See [`Body::AdvisedProblems`](crate::Body::AdvisedProblems).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProblemsChange {
     /// Problems that have started, or have become more severe.
