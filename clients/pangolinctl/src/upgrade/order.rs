@@ -3,7 +3,7 @@
 use pangolin_core::{
     NodeId,
     model::record::{AdminState, NodeHealth, UpgradeStep},
-    values::sort,
+    values::{feature::FLOOR, sort},
 };
 use pangolin_wire::{ClusterStatus, NodeStatus, RaftPart};
 
@@ -31,9 +31,21 @@ pub(super) fn remaining_nodes(status: &ClusterStatus, target: Option<&Target>) -
     remaining.into_iter().map(|node| node.id).collect()
 }
 
+/// Why this version can't be installed one node at a time.
+pub(super) fn floor_obstacle(status: &ClusterStatus) -> Option<String> {
+    let level = status.feature_level;
+    let remedy = if status.common_level >= FLOOR {
+        "run `pangolinctl upgrade finish` first"
+    } else {
+        "upgrade to version 0.7 with its own pangolinctl first, and finish that upgrade"
+    };
+    (level < FLOOR)
+        .then(|| format!("the cluster is at feature level {level}, but this version needs {FLOOR}: {remedy}"))
+}
+
 /// Why `next` must not be taken out of service now.
 pub(super) fn obstacles(status: &ClusterStatus, next: Option<NodeId>) -> Vec<String> {
-    let mut obstacles = Vec::new();
+    let mut obstacles = Vec::from_iter(floor_obstacle(status));
     if let Some(reason) = &status.partial {
         obstacles.push(format!("the status is incomplete: {reason}"));
     }
@@ -196,7 +208,7 @@ pub(super) fn name(status: &ClusterStatus, id: NodeId) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use pangolin_core::{FeatureLevel, Revision, SiteId, Timestamp, model::record::NodeRole};
+    use pangolin_core::{Revision, SiteId, Timestamp, model::record::NodeRole};
     use pangolin_wire::{LeaderStatus, Moment, QuorumStatus, SiteStatus, UpgradeNodeStatus, UpgradeStatus};
 
     use super::*;
@@ -212,7 +224,7 @@ pub(super) mod tests {
             admin: AdminState::Active,
             address: ([127, 0, 0, 1], 7420).into(),
             version: "1.0.0".into(),
-            feature_level: FeatureLevel(1),
+            feature_level: FLOOR,
             started_at: Some(Moment(Timestamp(1))),
             serving: Some(true),
             applied: Some(Revision { lineage: 1, index: 9 }),
@@ -227,7 +239,7 @@ pub(super) mod tests {
             started_at: Moment(Timestamp(1)),
             cause: "operator root".to_owned(),
             rollback: false,
-            feature_level: FeatureLevel(1),
+            feature_level: FLOOR,
             nodes: steps
                 .iter()
                 .map(|(id, step)| UpgradeNodeStatus {
@@ -250,8 +262,8 @@ pub(super) mod tests {
             revision: Revision { lineage: 1, index: 9 },
             nodes: vec![node(1), node(5), node(9)],
             sites: vec![],
-            feature_level: FeatureLevel(1),
-            common_level: FeatureLevel(1),
+            feature_level: FLOOR,
+            common_level: FLOOR,
             upgrade,
             remarks: vec![],
             notes: None,
@@ -422,5 +434,16 @@ pub(super) mod tests {
         assert!(!has_spare(&alone, NodeId(1)));
         let electing = ClusterStatus { leader: None, ..healthy };
         assert!(obstacles(&electing, None)[0].contains("no leader"));
+    }
+
+    #[test]
+    fn an_unfinished_upgrade_to_the_previous_version_is_an_obstacle() {
+        let sixth = pangolin_core::values::feature::SIXTH;
+        for (common_level, remedy) in
+            [(FLOOR, "`pangolinctl upgrade finish`"), (sixth, "upgrade to version 0.7")]
+        {
+            let status = ClusterStatus { feature_level: sixth, common_level, ..status(&[]) };
+            assert!(obstacles(&status, None)[0].contains(remedy), "{remedy}");
+        }
     }
 }

@@ -57,6 +57,10 @@ pub(super) async fn run(session: &Session, options: &Run, rollback: bool) -> Res
 /// Starts an upgrade after a backup, or continues the current one.
 async fn open(session: &Session, options: &Run, rollback: bool) -> Result<ClusterStatus, Failure> {
     let status = fetch_status(session).await?;
+    // Also for an open upgrade, which is then the one to the previous version.
+    if let Some(obstacle) = order::floor_obstacle(&status).filter(|_| !rollback) {
+        return Err(Failure::new(obstacle));
+    }
     match &status.upgrade {
         Some(open) if open.rollback == rollback => {
             print::remark("Continuing the interrupted upgrade.");

@@ -1,6 +1,6 @@
 //! Tables of clusters in which some nodes were upgraded or downgraded by hand.
 
-use pangolin_core::{FeatureLevel, model::record::NodeHealth};
+use pangolin_core::{model::record::NodeHealth, values::feature::NEWEST};
 
 use super::*;
 use crate::upgrade::order::{remaining_nodes, tests::status};
@@ -84,7 +84,7 @@ fn nodes_whose_features_are_not_enabled_yet_can_keep_their_version() {
         ("2. 2>3! 2.", "n9 to 3, n1 to 3"),
         ("2! 2! 2!", ""),
     ] {
-        let status = ClusterStatus { common_level: FeatureLevel(2), ..cluster(words) };
+        let status = ClusterStatus { common_level: NEWEST, ..cluster(words) };
         assert_eq!(tasks(&status), expected, "{words}");
     }
 }
