@@ -7,7 +7,8 @@
 use crate::{
     model::{
         Actor, Body,
-        access::{AccountChange, PeopleChange},
+        access::{AccessChange, AccountChange, DeviceChange, OidcChange, PeopleChange, VpnChange},
+        cluster::tunnels::TunnelsChange,
     },
     state::ClusterState,
     values::{
@@ -76,17 +77,32 @@ pub fn is_allowed_below(actor: &Actor, body: &Body) -> bool {
         | Body::NodeAuthority(_)
         | Body::Upgrade(_)
         | Body::FeatureLevelRaised(_) => true,
-        _ => !actor.is_operator() || is_about_session(body),
+        // The lost node can also be the primary of a database.
+        Body::Database(_) => true,
+        _ => !actor.is_operator() || uses_or_withdraws_access(body),
     }
 }
 
-/// Returns whether a command opens, confirms or ends a session.
-fn is_about_session(body: &Body) -> bool {
+/// Returns whether a command only uses access that a person has, or withdraws access.
+fn uses_or_withdraws_access(body: &Body) -> bool {
     match body {
-        Body::Account(change) => {
-            matches!(**change, AccountChange::SessionOpened { .. } | AccountChange::SessionsEnded { .. })
+        Body::Account(change) => !matches!(**change, AccountChange::LinkCreated { .. }),
+        Body::People(change) => {
+            matches!(**change, PeopleChange::FactorUsed(..) | PeopleChange::CredentialRemoved { .. })
         }
-        Body::People(change) => matches!(**change, PeopleChange::FactorUsed(..)),
+        Body::Access(change) => matches!(**change, AccessChange::KeyRevoked(_)),
+        Body::Devices(change) => !matches!(**change, DeviceChange::Added { .. }),
+        Body::Oidc(change) => !matches!(**change, OidcChange::KeyAdded { .. }),
+        Body::Vpn(change) => matches!(
+            **change,
+            VpnChange::ProfileUnlocked(..) | VpnChange::Admitted(..) | VpnChange::AdmissionEnded(..)
+        ),
+        Body::Tunnels(change) => matches!(
+            **change,
+            TunnelsChange::ProvisioningKeyRemoved(_)
+                | TunnelsChange::ConnectorRevoked { .. }
+                | TunnelsChange::InvitationRevoked { .. }
+        ),
         _ => false,
     }
 }

@@ -44,6 +44,14 @@ fn an_old_state_is_raised_to_the_floor_as_soon_as_no_node_prevents_it() {
     assert!(error.contains("`pangolinctl leave --node n3`"), "{error}");
     let removal = Body::NodeRemoved(lab.nodes[2]);
     assert!(floor::is_allowed_below(&pangolin_core::Actor::Operator("root".into()), &removal));
+    let revocation = pangolin_core::model::access::AccessChange::KeyRevoked("a".into());
+    for (body, is_allowed) in [(Body::Access(revocation.into()), true), (Body::Batch(Box::default()), false)]
+    {
+        assert_eq!(
+            floor::is_allowed_below(&pangolin_core::Actor::Operator("root".into()), &body),
+            is_allowed
+        );
+    }
     lab.apply(removal);
     assert_eq!(level_after(&mut lab, Duration::ZERO), feature::FLOOR);
     assert_eq!(floor::check(&lab.state), Ok(()));
