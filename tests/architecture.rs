@@ -257,7 +257,8 @@ fn one_program_contains_all_integration_tests_of_a_crate() {
 const EARLIER_CODE: &[&str] = &[
     "legacy::Retired",
     "RetiredBody",
-    "Change::Retired(",
+    "RetiredDns",
+    "RetiredCertificates",
     "CatalogChange",
     "legacy::apply",
     "state::tables",

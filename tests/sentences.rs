@@ -177,7 +177,7 @@ fn apply_gets_no_further_refusals_with_a_sentence() {
     };
     let found: usize = files.iter().map(count).sum();
     assert_eq!(
-        found, 999,
+        found, 240,
         "refuse with a variant that has the values, such as a `Fault`; lower this number if you remove one"
     );
 }

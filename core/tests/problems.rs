@@ -815,12 +815,3 @@ fn a_rule_that_no_node_can_evaluate_is_a_problem_if_it_refuses_visitors() {
         }
     }
 }
-
-#[test]
-fn new_kinds_of_problems_wait_for_their_feature_level() {
-    use ProblemKind::{Application, Disk, Rule, State};
-    for (level, expected) in [(feature::THIRD, [Application, Disk]), (feature::FOURTH, [Rule, State])] {
-        let lab = Lab { state_size: 80 << 20, ..with_rules(level, &["10 deny country FR"], Some(false)) };
-        assert_eq!(lab.problems().iter().map(|problem| problem.kind).collect::<Vec<_>>(), expected);
-    }
-}

@@ -89,5 +89,5 @@ pub(crate) fn catalog_commands() -> Vec<Body> {
 #[must_use]
 pub(crate) fn write_command(state: &ClusterState, key: &str, value: &str) -> Body {
     let key = Key::RecordSet(key_name(key).into(), RecordKind::Txt);
-    samples::put(state, key, &json!({ "ttl": 30, "values": [value] }))
+    samples::put(state, key, &json!({ "ttl": 30, "values": [format!("\"{value}\"")] }))
 }

@@ -71,86 +71,6 @@ pub(super) fn add_resources(state: &mut ClusterState, name: &str, resources: &Va
 }
 
 #[test]
-fn during_an_upgrade_restrictions_act_as_in_the_last_release() {
-    let users = json!({ "public": false, "signIn": { "members": true } });
-    let own_pin = "$argon2id$1$999999";
-    let deny = |numbered: &[&str]| json!({ "rules": numbered });
-    // What the site declares first, the operator's change, what it declares then, and what is served.
-    for (first, access, then, expected) in [
-        (String::new(), users.clone(), String::new(), "users"),
-        (String::new(), users.clone(), PIN.to_owned(), "users"),
-        (String::new(), users.clone(), rules("allow:/a deny:/*"), "users pass:/a deny:/*"),
-        (rules("pass:/a/b allow:/a/*"), users.clone(), rules("allow:/a/*"), "users pass:/a/*"),
-        (
-            rules("pass:/a/b allow:/a/*"),
-            users.clone(),
-            rules("pass:/a/b allow:/a/*"),
-            "users pass:/a/b allow:/a/*",
-        ),
-        (String::new(), json!({ "public": false, "pin": own_pin }), PIN.to_owned(), "999999"),
-        (PIN.to_owned(), deny(&["1 allow path /x", "2 deny"]), PIN.to_owned(), "012345 pass:/x deny"),
-        (String::new(), json!({ "device": true }), PIN.to_owned(), "device 012345"),
-        (PIN.to_owned(), users.clone(), "auth.pincode=654321".to_owned(), "users 654321"),
-        (PIN.to_owned(), users, String::new(), "users"),
-        (format!("{PIN} {SSO}"), json!({ "pin": null }), format!("{PIN} {SSO}"), "users"),
-        (PIN.to_owned(), json!({ "requestsPerMinute": 5 }), String::new(), "public"),
-        (PIN.to_owned(), json!({ "public": true }), PIN.to_owned(), "012345"),
-        (
-            String::new(),
-            deny(&["10 deny path /x"]),
-            rules("allow:/* deny:/a"),
-            "public deny:/x allow:/* deny:/a",
-        ),
-        (String::new(), deny(&["1 allow path /x", "2 deny"]), String::new(), "public allow:/x deny"),
-        (
-            rules("allow:/a"),
-            deny(&["10 allow path /a", "20 deny path /x"]),
-            rules("allow:/a deny:/b"),
-            "public allow:/a deny:/x deny:/b",
-        ),
-        (
-            rules("allow:/a"),
-            deny(&["10 allow path /a", "20 deny path /x"]),
-            rules("allow:/*"),
-            "public deny:/x allow:/*",
-        ),
-        (rules("allow:/a deny:/*"), deny(&["20 deny path /*"]), rules("pass:/a deny:/*"), "public deny:/*"),
-    ] {
-        let mut state = permissive(cluster_at(feature::FOURTH));
-        labels(&mut state, "a", &[("wiki", &first)], &[]);
-        // The API hashes PINs, so this can't use `edit`.
-        let key = find(&state, Kind::Resource, "wiki");
-        let mut batch = Batch::default();
-        let mut json = state.spec(&key).expect("there").to_json();
-        access
-            .as_object()
-            .expect("fields")
-            .iter()
-            .for_each(|(name, value)| json["access"][name] = value.clone());
-        put(&mut batch, &state, &key, &json);
-        request(&mut state, batch);
-
-        let check = |state: &mut ClusterState, key: &str, gone: &[&str]| {
-            let containers = [(key, &*format!("{AT_WIKI} {then}")), ("other", "")];
-            assert_eq!(labels(state, "a", &containers, gone).errors, [""; 0]);
-            assert_eq!(served(state, "wiki"), expected, "{access}, then {then}");
-            assert_eq!(
-                labels(state, "a", &containers, &[]).batch.changes().count(),
-                0,
-                "{access}, then {then}"
-            );
-        };
-        check(&mut state, "wiki", &[]);
-        check(&mut state, "docs", &["wiki"]);
-        labels(&mut state, "a", &[], &["docs"]);
-        withdraw(&mut state, WEEK);
-        assert_eq!(enabled(&state, "docs"), None);
-        state = ClusterState::decode(&state.encode().expect("encoded")).expect("decoded");
-        check(&mut state, "third", &[]);
-    }
-}
-
-#[test]
 fn an_undo_adds_a_restriction_and_an_operator_lifts_it() {
     let mut state = permissive(cluster());
     labels(&mut state, "a", &[("wiki", PIN)], &[]);
@@ -500,8 +420,6 @@ fn protection_from_before_the_upgrade_stays() {
     labels(&mut state, "a", &containers, &[]);
     edit(&mut state, Kind::Resource, "wiki", &json!({ "access": { "public": false, "signIn": {} } }));
     edit(&mut state, Kind::Resource, "shop", &json!({ "access": { "rules": ["10 deny path /x"] } }));
-    labels(&mut state, "a", &containers, &[]);
-    assert!(state.restricted_names(&slug("acme")).next().is_none());
     facts::upgrade(&mut state, feature::NEWEST);
     labels(&mut state, "a", &[("wiki", ""), ("shop", PIN), ("news", "")], &[]);
     assert_eq!(

@@ -365,16 +365,16 @@ fn undo_and_restore_change_only_the_side_of_the_operator() {
 #[test]
 fn an_upgrade_admits_nobody_new() {
     for story in [
-        "site ann bob; set ann bob cy; upgrade; warns user cy@example.com; = ann bob cy; site ann; = ann",
+        "site ann bob; set ann bob cy; upgrade; = ann bob cy; site ann; = ann",
         "site 111111 allow:/*; set 111111 pass:/a allow:/*; upgrade; site 111111 allow:/*; = 111111 /b /c",
         "site allow:/a allow:/b deny:/*; set public deny:/x allow:/a allow:/b deny:/*; upgrade; site allow:/a deny:/*; = /a",
         "site ann bob; set ann; upgrade; undo; = ann bob; site ann; = ann",
         "site 111111; set 222222; upgrade; undo; site 333333; = 333333",
         "site public; set ann; upgrade; site public; = ann",
-        "site public; set members; upgrade; quiet; site sso; = members",
-        "site public; set 111111 deny:/a; upgrade; quiet; lift; = /a /b /c",
+        "site public; set members; upgrade; site sso; = members",
+        "site public; set 111111 deny:/a; upgrade; lift; = /a /b /c",
         "site public; set public deny:/a; upgrade; site allow:/*; = /b /c; set public allow:/*; unrestricted",
-        "site public; set public allow:/a deny:/*; upgrade; warns allow path /a; site public; = /a",
+        "site public; set public allow:/a deny:/*; upgrade; site public; = /a",
         "site 111111 allow:/a; set 111111; upgrade; site 111111 allow:/a; = 111111",
         "hand-over public allow:/a allow:/b deny:/*; upgrade; site allow:/a allow:/c deny:/*; = /a",
         "site public; set public deny:/a; backup; upgrade; lift; restore; site public; = /b /c",

@@ -18,8 +18,7 @@ fn adoption() -> Body {
 }
 
 #[test]
-fn a_change_needs_the_feature_level_and_the_current_version() {
-    assert_eq!(adoption().feature_level(), feature::THIRD);
+fn a_change_needs_the_current_version() {
     let mut state = applied(&beginning());
     upgrade(&mut state, feature::THIRD);
     for (before, is_done) in

@@ -114,10 +114,6 @@ fn names_stay_with_dns_validation_where_it_might_work() {
         prepare(&mut lab);
         assert_eq!(lab.settle(), [""; 0], "case {case}");
     }
-    let mut lab = Lab::new();
-    lab.answer("demo.test", ParentAnswer::Missing);
-    lab.answer_all(&addresses(&[1, 2]));
-    assert_eq!(lab.settle(), [""; 0], "during an upgrade");
 }
 
 #[test]

@@ -276,8 +276,7 @@ fn the_loss_of_all_nodes_is_recorded_once() {
     for (times, expected) in cases {
         let mut lab = Lab::new();
         report_downtimes(&mut lab, times);
-        assert_eq!(record_downtimes(&mut lab), None, "earlier versions can't read it");
-        facts::upgrade(&mut lab.state, feature::SIXTH);
+        facts::upgrade(&mut lab.state, feature::FLOOR);
         let text = record_downtimes(&mut lab);
         assert_eq!(text.is_some(), expected.is_some(), "{text:?}");
         assert!(text.as_ref().zip(expected).is_none_or(|(text, start)| text.starts_with(start)), "{text:?}");

@@ -139,7 +139,9 @@ async fn a_response_without_the_deadline_is_an_error() {
     let unconfirmed =
         json!({ "success": true, "error": false, "status": 200, "message": "done", "data": {} });
     let change = words("org rules lab --no-rule 10 --revert-after 1h");
-    for (envelope, part) in [(earlier, "need version 0.6"), (unconfirmed, "the response has no deadline")] {
+    for (envelope, part) in
+        [(earlier, "probably has an earlier version"), (unconfirmed, "the response has no deadline")]
+    {
         let errors = output_for(&envelope, &change).await.1;
         assert!(errors.contains(part), "{errors}");
     }
