@@ -84,6 +84,7 @@ impl Visitors {
                 .write_all(format!("GET / HTTP/1.1\r\nHost: {host}\r\n{fields}\r\n").as_bytes())
                 .await
                 .ok()?;
+            stream.flush().await.ok()?;
             let mut head = Vec::new();
             while !head.ends_with(b"\r\n\r\n") {
                 head.push(stream.read_u8().await.ok()?);
@@ -109,6 +110,8 @@ async fn assert_all_echo(websockets: &mut [Connection]) {
     for websocket in &mut *websockets {
         // A text frame whose mask is zero (RFC 6455 §5.2).
         websocket.write_all(b"\x81\x81\0\0\0\0x").await.expect("the WebSocket is open");
+        // TLS keeps the bytes if the task has used up its turn.
+        websocket.flush().await.expect("the WebSocket is open");
     }
     for websocket in websockets {
         let mut echo = [0; 3];
