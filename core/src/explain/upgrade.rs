@@ -35,7 +35,7 @@ const CHANGES: &[Change] = &[
     },
     Change {
         level: feature::EIGHTH,
-        summary: "connectors before 0.7 are reported as a problem. Upgrade them first, because upgraded nodes refuse their streams",
+        summary: "upgraded connectors finish their requests when they stop. Any before 0.7 get no streams, so upgrade those first",
         describe: old_connectors,
     },
 ];
@@ -52,7 +52,8 @@ pub fn upgrade_notes(state: &ClusterState) -> Vec<String> {
 /// Returns the changes that a node can't describe because it supports only `level`. They might not affect its cluster.
 #[must_use]
 pub fn notes_unknown_at(level: FeatureLevel) -> Vec<String> {
-    changes_above(level).map(|change| note(change.summary)).collect()
+    let version = env!("CARGO_PKG_VERSION");
+    changes_above(level).map(|change| format!("after an upgrade to {version}: {}", change.summary)).collect()
 }
 
 fn changes_above(level: FeatureLevel) -> impl Iterator<Item = &'static Change> {

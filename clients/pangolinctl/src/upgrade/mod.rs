@@ -88,7 +88,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
 }
 
 async fn finish(session: &Session) -> Result<(), Failure> {
-    notes::print(session, &run::fetch_status(session).await?).await?;
+    notes::print(&notes::of_installed_version(session).await?);
     let failure = match session.send(PostUpgrade, &UpgradeAction::Finish).await {
         Ok(answer) => return session.done(&answer),
         Err(failure) if failure.is_temporary() => return Err(failure),
@@ -110,7 +110,7 @@ async fn plan(session: &Session) -> Result<(), Failure> {
     let mut answer = session.call(GetStatus).await?;
     let status: ClusterStatus = session.parse(&answer)?;
     let remaining = order::remaining_nodes(&status, versions::find_target(&status).as_ref());
-    let notes = notes::read(session, &status).await?;
+    let notes = notes::of_this_version(session, &status).await?;
     answer.data["plan"] = json!({
         "notes": notes,
         "next": remaining.iter().map(|id| order::name(&status, *id)).collect::<Vec<_>>(),

@@ -5,19 +5,24 @@ use pangolin_wire::{ClusterStatus, UpgradeNotes, endpoints::GetUpgradeNotes};
 
 use crate::{failure::Failure, print, session::Session};
 
-/// Returns the notes of the node. As long as one might have an earlier version, it adds those that only this program knows.
-pub(super) async fn read(session: &Session, status: &ClusterStatus) -> Result<Vec<String>, Failure> {
-    let mut notes = session.parse::<UpgradeNotes>(&session.call(GetUpgradeNotes).await?)?.notes;
-    if notes.is_empty() || status.nodes.iter().all(|node| node.feature_level == status.common_level) {
-        notes.extend(notes_unknown_at(status.common_level));
-    }
+/// Returns what changes with the version that the responding node runs.
+pub(super) async fn of_installed_version(session: &Session) -> Result<Vec<String>, Failure> {
+    Ok(session.parse::<UpgradeNotes>(&session.call(GetUpgradeNotes).await?)?.notes)
+}
+
+/// Also returns what changes with the version of this program, as long as a node lacks it.
+pub(super) async fn of_this_version(
+    session: &Session,
+    status: &ClusterStatus,
+) -> Result<Vec<String>, Failure> {
+    let mut notes = of_installed_version(session).await?;
+    notes.extend(notes_unknown_at(status.common_level));
     Ok(notes)
 }
 
-/// Prints the notes to standard error.
-pub(super) async fn print(session: &Session, status: &ClusterStatus) -> Result<(), Failure> {
-    for note in read(session, status).await? {
+/// Prints notes to standard error.
+pub(super) fn print(notes: &[String]) {
+    for note in notes {
         print::remark(&format!("Note: {note}"));
     }
-    Ok(())
 }

@@ -47,7 +47,7 @@ pub(super) async fn run(session: &Session, options: &Run, rollback: bool) -> Res
         return print::line(&format!("{all} run the previous version again."));
     }
     // Only upgraded nodes know what changes in this cluster.
-    notes::print(session, &status).await?;
+    notes::print(&notes::of_installed_version(session).await?);
     print::line(&format!(
         "{all} run the new version. If everything works, run `pangolinctl upgrade finish`. To go back instead, \
          run `pangolinctl upgrade rollback` within 24 hours."
@@ -86,7 +86,7 @@ async fn open(session: &Session, options: &Run, rollback: bool) -> Result<Cluste
             return Err(Failure::new(format!("the cluster is not ready for an upgrade: {obstacle}"))
                 .hint("To see all problems, run `pangolinctl upgrade plan`."));
         }
-        notes::print(session, &status).await?;
+        notes::print(&notes::of_this_version(session, &status).await?);
         match options.without_backup {
             true => print::remark("Starting without a backup (--without-backup)."),
             false => back_up(session).await?,
