@@ -246,7 +246,13 @@ async fn set_issuer(call: CallTo<PutIssuer>) -> Reply<PutIssuer> {
         let before = state.issuance().issuers.iter().take_while(|known| known.name != wanted.name).count();
         Ok(Some(IssuerSpec::of(if wanted.first { 0 } else { before }, &issuer).into()))
     };
-    let changed = call.replace(&Key::Issuer(wanted.name.clone()), change).await?;
+    let changed = call.replace(&Key::Issuer(wanted.name.clone()), change).await.map_err(|mut failure| {
+        if failure.reason == Some("exists") {
+            failure.message = format!("two issuers can't have the same directory: {failure}");
+            failure.field = Some("directory".to_owned());
+        }
+        failure
+    })?;
     let warning = match issuer_named(&changed.state, &wanted.name) {
         Some(issuer) if wanted.external_key.is_some() => external_key_warning(&call, issuer).await,
         _ => None,
