@@ -57,7 +57,7 @@ async fn a_learner_can_be_promoted_and_each_command_is_recorded_once() {
     let request = |method: &str, path: &str| format!("{method} /api/v1{path}");
     let promote = request("POST", &format!("/node/{fourth}/promote"));
     let output = ctl_ok(&cluster, 0, &["node", "promote", "n4"]);
-    assert!(output.contains(&format!("node {fourth} is a voter")), "{output}");
+    assert!(output.contains("node n4 is a voter"), "{output}");
     wait_for_raft_part(&cluster, learner, RaftPart::Voter).await;
     // During the change, the status counts the earlier voters.
     wait_for("an even number of voters", async || voters(&cluster).await.filter(|count| *count == 4)).await;
