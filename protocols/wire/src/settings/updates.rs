@@ -116,10 +116,12 @@ impl UpdateFields {
     fn body(&self, patch: Value) -> Map<String, Value> {
         let named =
             |setting: &Setting| Some((self.name_of(&setting.path)?.to_owned(), setting.get(&patch)?.clone()));
-        if self.names.is_empty() {
-            return into_fields(patch);
+        match (self.names, self.kind) {
+            // Outside `settings`, `priority` has the meaning that it has in Pangolin's API.
+            ([], Kind::Target) if patch != json!({}) => into_fields(json!({ "settings": patch })),
+            ([], _) => into_fields(patch),
+            _ => Setting::all(self.kind).iter().filter_map(named).collect(),
         }
-        Setting::all(self.kind).iter().filter_map(named).collect()
     }
 
     fn patch(&self, body: Map<String, Value>) -> Result<Value, InvalidSetting> {
