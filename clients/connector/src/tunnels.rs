@@ -103,8 +103,6 @@ impl Tunnels {
             let key = self.key.borrow().clone();
             let (tunnels, task) = SiteTunnels::open(key, address, self.mtu, &self.backend).await?;
             let task = if self.plain { task.without_probes() } else { task };
-            // Visitors wait until a single tunnel has been replaced, so its failure must be detected before they arrive.
-            let task = if self.max_tunnels == 1 { task.without_pauses() } else { task };
             tracing::info!(%address, backend = %tunnels.backend(), "tunnels opened");
             let stop = shutdown.child_token();
             let mut task = pin!(task.run(stop.clone()));

@@ -115,8 +115,6 @@ pub struct SiteTask {
     pub(super) wake_sender: mpsc::Sender<Wake>,
     wakes: mpsc::Receiver<Wake>,
     probing: bool,
-    /// Whether idle tunnels pause their probes.
-    has_pauses: bool,
     /// Time of the next probes.
     probe_at: Instant,
 }
@@ -151,7 +149,6 @@ impl SiteTask {
             wake_sender,
             wakes,
             probing: true,
-            has_pauses: true,
             probe_at: Instant::now(),
         }
     }
@@ -160,13 +157,6 @@ impl SiteTask {
     #[must_use]
     pub fn without_probes(mut self) -> Self {
         self.probing = false;
-        self
-    }
-
-    /// Keeps the probes of idle tunnels frequent.
-    #[must_use]
-    pub fn without_pauses(mut self) -> Self {
-        self.has_pauses = false;
         self
     }
 
@@ -448,8 +438,7 @@ impl SiteTask {
         let round_trip = self.liveness.round_trip(node.node);
         if !round_trip.is_zero() {
             probe::write_round_trip(&mut request, round_trip);
-        } else if self.has_pauses && self.paths.get(&node.node).is_some_and(|path| path.pauses.can_pause(now))
-        {
+        } else if self.paths.get(&node.node).is_some_and(|path| path.pauses.can_pause(now)) {
             Activity::Idle.write_to(&mut request);
         }
         if self.tunnel_use.lock().closing.contains(&node.node) {
