@@ -194,6 +194,10 @@ impl Entry {
         self.failed_tests >= FAILED_TESTS_MAX
     }
 
+    fn seen_by_others(&self) -> Reachability {
+        self.closing_since.map_or(self.seen, |since| Reachability { alive: false, since })
+    }
+
     fn alive(&self, now: Instant) -> bool {
         self.is_receiving(now) && !self.is_blocked()
     }
@@ -562,10 +566,12 @@ impl<K: Ord + Copy> Liveness<K> {
 
     /// The state of all tunnels. A closing one is not alive.
     pub(crate) fn seen(&self) -> BTreeMap<K, Reachability> {
-        let seen = |entry: &Entry| {
-            entry.closing_since.map_or(entry.seen, |since| Reachability { alive: false, since })
-        };
-        self.0.iter().map(|(id, entry)| (*id, seen(entry))).collect()
+        self.0.iter().map(|(id, entry)| (*id, entry.seen_by_others())).collect()
+    }
+
+    /// The same for one tunnel.
+    pub(crate) fn seen_of(&self, id: K) -> Option<Reachability> {
+        self.0.get(&id).map(Entry::seen_by_others)
     }
 }
 

@@ -36,7 +36,7 @@ impl TunnelLayer {
         let limit = TESTS_MAX - running.len() - sites.len();
         sites.extend(state.liveness.peers_to_measure(now, limit));
         for site in sites {
-            let Some(address) = state.sites.get(&site).map(|peer| peer.address) else { continue };
+            let Some(address) = state.sites.get(site).map(|peer| peer.address) else { continue };
             running.spawn(self.clone().test_connection(site, address));
         }
     }

@@ -208,7 +208,7 @@ impl TunnelLayer {
     /// Ends the pause of a live tunnel on both sides.
     fn begin_flow(&self, site: SiteId) -> Result<NewFlow, DialError> {
         let mut state = self.0.state.lock();
-        let address = state.sites.get(&site).ok_or(DialError::UnknownSite(site))?.address;
+        let address = state.sites.get(site).ok_or(DialError::UnknownSite(site))?.address;
         let guard = state.liveness.flow_guard(site).ok_or(DialError::NotConnected(site))?;
         let pace = state.liveness.pace(site);
         let round_trip = state.liveness.round_trip(site);

@@ -65,7 +65,7 @@ impl State {
         while batch.len() < BATCH_SIZE
             && let Some(address) = self.handshake_queue.pop_front()
         {
-            if self.by_address.get(&address).is_some_and(|site| !self.liveness.is_alive(*site)) {
+            if self.sites.at_address(address).is_some_and(|site| !self.liveness.is_alive(site)) {
                 batch.push(address);
             }
         }

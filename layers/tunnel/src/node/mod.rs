@@ -17,7 +17,7 @@ mod run;
 mod streams;
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, VecDeque},
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
     time::{Duration, Instant},
@@ -48,7 +48,7 @@ use self::{
     dial::NodeNetwork,
     endpoints::Endpoints,
     missing_probes::MissingProbes,
-    peers::SitePeer,
+    peers::{SiteChange, SitePeers},
     streams::{NODE_CONNECTIONS_MAX, SiteStreams},
 };
 use crate::{
@@ -142,10 +142,7 @@ struct Inner {
 
 struct State {
     revision: Option<Revision>,
-    /// The last plan, from which `sites` are derived.
-    plan: TunnelPlan,
-    sites: BTreeMap<SiteId, SitePeer>,
-    by_address: HashMap<Ipv4Addr, SiteId>,
+    sites: SitePeers,
     liveness: Liveness<SiteId>,
     missing_probes: MissingProbes,
     /// The result of the last [`network_test`].
@@ -199,9 +196,7 @@ impl TunnelLayer {
             applying: tokio::sync::Mutex::new(()),
             state: Mutex::new(State {
                 revision: None,
-                plan: TunnelPlan::default(),
-                sites: BTreeMap::new(),
-                by_address: HashMap::new(),
+                sites: SitePeers::default(),
                 liveness: Liveness::new(),
                 missing_probes: MissingProbes::default(),
                 is_network_dropped: false,
@@ -263,19 +258,17 @@ impl TunnelLayer {
         if let Some(planned) = plan.address.filter(|planned| *planned != self.0.address) {
             return Err(TunnelError::OtherAddress { planned, opened: self.0.address });
         }
-        let are_same = peers::are_same(&self.0.state.lock().plan, plan);
-        let wanted = (!are_same).then(|| peers::wanted(plan, self.0.key));
-        let change = {
+        let (update, change) = {
             let mut state = self.0.state.lock();
             if let Some(applied) = state.revision.filter(|applied| revision < *applied) {
                 return Err(TunnelError::OldRevision { given: revision, applied });
             }
-            let mut change =
-                wanted.as_ref().map(|wanted| peers::change(&state.sites, wanted)).unwrap_or_default();
+            let update = state.sites.compare(plan, self.0.key);
+            let mut change = update.of_device();
             for peer in &mut change.add {
                 peer.endpoint = state.endpoints.take_previous(peer.key);
             }
-            change
+            (update, change)
         };
         if !change.is_empty() {
             tracing::debug!(
@@ -287,16 +280,33 @@ impl TunnelLayer {
         let restored: Vec<Ipv4Addr> = restored.map(|peer| peer.address).collect();
         self.0.device.change(change).await?;
         let mut state = self.0.state.lock();
-        (state.revision, state.plan) = (Some(revision), plan.clone());
-        let Some(wanted) = wanted else { return Ok(()) };
-        state.set_sites(wanted);
+        state.revision = Some(revision);
+        for change in &update.sites {
+            state.reset_tunnel(change);
+        }
+        self.publish_tunnels(&state, update.sites.iter().map(|change| change.site));
+        state.sites.apply(update);
         if !restored.is_empty() {
             tracing::info!(sites = restored.len(), "starting handshakes with sites after a restart");
             state.handshake_queue.extend(restored);
             self.0.handshakes_queued.notify_one();
         }
-        self.0.seen.send_replace(state.liveness.seen());
         Ok(())
+    }
+
+    /// Updates these sites in [`TunnelLayer::seen`].
+    fn publish_tunnels(&self, state: &State, sites: impl IntoIterator<Item = SiteId>) {
+        self.0.seen.send_if_modified(|seen| {
+            let mut is_modified = false;
+            for site in sites {
+                is_modified = true;
+                match state.liveness.seen_of(site) {
+                    Some(current) => seen.insert(site, current),
+                    None => seen.remove(&site),
+                };
+            }
+            is_modified
+        });
     }
 
     /// Which sites have a live tunnel to this node, according to probes inside the tunnel. Sites whose connector has
@@ -349,10 +359,10 @@ impl TunnelLayer {
         let mut state = self.0.state.lock();
         if state.liveness.record_move(site, Instant::now(), clock::now()) {
             tracing::info!(%site, "the connector closed its tunnel to this node");
-            if let Some(key) = state.sites.get(&site).and_then(|peer| peer.key) {
+            if let Some(key) = state.sites.get(site).and_then(|peer| peer.key) {
                 state.endpoints.forget(key);
             }
-            self.0.seen.send_replace(state.liveness.seen());
+            self.publish_tunnels(&state, [site]);
         }
     }
 
@@ -373,11 +383,10 @@ impl TunnelLayer {
     pub async fn stats(&self) -> Result<BTreeMap<SiteId, SiteStats>, TunnelError> {
         let readings = self.0.device.read().await?;
         let state = self.0.state.lock();
-        let by_key = state.sites_by_key();
         Ok(readings
             .into_iter()
             .filter_map(|reading| {
-                let site = *by_key.get(&reading.key)?;
+                let site = state.sites.with_key(reading.key)?;
                 let streams = state.streams.get(&site);
                 let stats = SiteStats {
                     last_handshake: reading.last_handshake,
@@ -395,29 +404,17 @@ impl TunnelLayer {
 }
 
 impl State {
-    fn set_sites(&mut self, wanted: BTreeMap<SiteId, SitePeer>) {
-        let wall = clock::now();
-        for (site, peer) in &self.sites {
-            if wanted.get(site) != Some(peer) {
-                self.liveness.remove(*site);
-                self.streams.remove(site);
-            }
+    /// Forgets everything about the tunnel of a site that has changed.
+    fn reset_tunnel(&mut self, SiteChange { site, after, .. }: &SiteChange) {
+        self.liveness.remove(*site);
+        self.streams.remove(site);
+        if after.is_some_and(|peer| peer.key.is_some()) {
+            self.liveness.add(*site, clock::now());
         }
-        for (site, peer) in &wanted {
-            if peer.key.is_some() && self.sites.get(site) != Some(peer) {
-                self.liveness.add(*site, wall);
-            }
-        }
-        self.by_address = wanted.iter().map(|(site, peer)| (peer.address, *site)).collect();
-        self.sites = wanted;
     }
 
     /// Returns the bytes that have arrived in the stream connections of a site, which WireGuard does not count.
     fn stream_bytes_from(&self, site: SiteId) -> u64 {
         self.streams.get(&site).map_or(0, |streams| streams.counters.received())
-    }
-
-    fn sites_by_key(&self) -> HashMap<TunnelKey, SiteId> {
-        self.sites.iter().filter_map(|(site, peer)| Some((peer.key?, *site))).collect()
     }
 }

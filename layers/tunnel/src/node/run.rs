@@ -30,6 +30,9 @@ use crate::{
 /// Minimum interval for reading the counters. It grows, so that reading takes at most one fiftieth of the time.
 const COUNTER_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const COUNTER_TIME_SHARE: u32 = 50;
+/// Dead tunnels are detected later by up to this many times the duration of a search for them, but at most by the delay.
+const EXPIRY_TIME_SHARE: u32 = 200;
+const EXPIRY_DELAY_MAX: Duration = Duration::from_millis(100);
 /// Interval for checking that the interface exists.
 const INTERFACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval for testing whether the host drops the packets of the tunnel network.
@@ -179,7 +182,7 @@ impl TunnelLayer {
     /// Records a probe. Returns the activity for its response; none if no site has this address.
     fn record_probe(&self, received: &Received) -> Option<Activity> {
         let mut state = self.0.state.lock();
-        let site = *state.by_address.get(received.from.ip())?;
+        let site = state.sites.at_address(*received.from.ip())?;
         // Tests of the packet size don't end a pause.
         if received.length > probe::LEN && state.liveness.pace(site) == Pace::Paused {
             return Some(Activity::Unknown);
@@ -191,13 +194,13 @@ impl TunnelLayer {
         }
         if state.liveness.record_probe(site, now, clock::now()) {
             tracing::info!(%site, "tunnel is alive");
-            self.0.seen.send_replace(state.liveness.seen());
+            self.publish_tunnels(&state, [site]);
         }
         if received.length == probe::LEN
             && state.liveness.set_closing(site, received.is_closing, clock::now())
         {
             tracing::info!(%site, is_closing = received.is_closing, "the connector has changed its selection of this node");
-            self.0.seen.send_replace(state.liveness.seen());
+            self.publish_tunnels(&state, [site]);
         }
         Some(state.liveness.negotiate_pause(site, received.activity, now))
     }
@@ -210,7 +213,11 @@ impl TunnelLayer {
         let mut next_reading = Instant::now();
         let mut tests = JoinSet::new();
         loop {
-            let next_expiry = self.0.state.lock().liveness.next_expiry(Instant::now());
+            let began = Instant::now();
+            let next_expiry = self.0.state.lock().liveness.next_expiry(began);
+            // When thousands of tunnels fail, each has its own expiry, and a pass over all of them must find many.
+            let next_expiry =
+                next_expiry.max(began + (began.elapsed() * EXPIRY_TIME_SHARE).min(EXPIRY_DELAY_MAX));
             tokio::select! {
                 () = tokio::time::sleep_until(next_expiry.into()) => self.update_liveness(),
                 () = tokio::time::sleep_until(next_reading.into()) => {
@@ -351,12 +358,11 @@ impl TunnelLayer {
 impl State {
     /// Records WireGuard's counters. Returns those of the sites without a recent probe.
     fn record_counters(&mut self, readings: &[PeerState], now: Instant) -> Vec<Reading> {
-        let by_key = self.sites_by_key();
         let mut unprobed = Vec::new();
         for reading in readings {
-            let Some(&site) = by_key.get(&reading.key) else { continue };
+            let Some(site) = self.sites.with_key(reading.key) else { continue };
             let sends_probes =
-                self.liveness.has_probed(site) || self.sites.get(&site).is_some_and(|peer| peer.sends_probes);
+                self.liveness.has_probed(site) || self.sites.get(site).is_some_and(|peer| peer.sends_probes);
             if !sends_probes || !self.liveness.is_receiving(site, now) {
                 unprobed.push(Reading { site, received: reading.received, sends_probes });
             }
@@ -379,7 +385,7 @@ impl State {
     }
 
     fn addresses(&self, sites: &[SiteId]) -> Vec<Ipv4Addr> {
-        sites.iter().filter_map(|site| self.sites.get(site)).map(|peer| peer.address).collect()
+        sites.iter().filter_map(|site| self.sites.get(*site)).map(|peer| peer.address).collect()
     }
 }
 

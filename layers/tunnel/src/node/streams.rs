@@ -120,7 +120,7 @@ impl TunnelLayer {
         let is_excluded = org.is_some()
             && self.0.stream_slots.available_permits() <= RESERVED_CONNECTIONS
             && used_by_org() >= FEW_CONNECTIONS;
-        let peer = *state.sites.get(&site)?;
+        let peer = *state.sites.get(site)?;
         let key = peer.key?;
         let streams = state.streams.entry(site).or_insert_with(|| SiteStreams {
             ready: Vec::new(),
