@@ -180,7 +180,7 @@ async fn fill_a_node(path: Path) {
     if path == Path::Streams {
         ctl(&cluster, "site update home --streams true");
         let name = format!("pangolin_tunnel_stream_connections{{encrypted=\"once\",{site_label}");
-        wait_for("the streams", async || (metric(&name) >= 4.0).then_some(())).await;
+        wait_for("the streams", async || (metric(&name) >= 1.0).then_some(())).await;
     }
     assert_eq!(metric("pangolin_edge_connection_limit "), size.connections as f64, "too few open files");
     let visitors =

@@ -9,7 +9,7 @@ use std::{
 use pangolin_core::{NodeId, model::record::TunnelKey};
 use pangolin_tunnel::control::{
     SiteNetworks,
-    messages::{Check, Connect, FromNode, OfferedNode, StreamSetting, Sync, TargetStrings, parse_key},
+    messages::{Check, Connect, FromNode, OfferedNode, Sync, TargetStrings, parse_key},
 };
 
 /// The target of a flow.
@@ -55,8 +55,6 @@ pub struct DesiredState {
     pub checks: BTreeMap<u64, Check>,
     /// The networks. A `connect` keeps them, so that their flows outlast a new control socket.
     pub networks: Arc<SiteNetworks>,
-    /// Whether to open stream connections although UDP works. A `connect` keeps it, too.
-    pub streams: StreamSetting,
 }
 
 impl DesiredState {
@@ -77,8 +75,8 @@ impl DesiredState {
             }
             FromNode::Nodes(list) => self.nodes = nodes(list.nodes, &mut errors),
             FromNode::Networks(networks) => self.networks = Arc::new(networks),
-            FromNode::Streams(setting) => self.streams = setting,
             FromNode::Pong(_)
+            | FromNode::Streams(_)
             | FromNode::ExitNodes(_)
             | FromNode::HealthRequest(_)
             | FromNode::BlueprintResult(_)

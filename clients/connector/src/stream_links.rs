@@ -1,4 +1,4 @@
-//! Keeps the stream connections to the nodes, in which TCP flows need no packets. While there is none, flows use WireGuard.
+//! Keeps as many stream connections to each node as that node grants. While there is none, flows use WireGuard.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -8,12 +8,12 @@ use pangolin_host::task;
 use pangolin_http::Backoff;
 use pangolin_tunnel::{
     site::{OpenWebSocket, SiteNode, SiteTunnels},
-    streams::{CONNECTIONS, CarriedFlows, StreamSocket},
+    streams::StreamSocket,
 };
 use tokio::{
     sync::Mutex,
-    task::JoinSet,
-    time::{Instant, sleep},
+    task::{AbortHandle, JoinSet},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -24,7 +24,7 @@ use crate::{
 
 /// A sign-in is used for further WebSockets for this time. Its token is valid for five minutes.
 const SIGN_IN_LIFETIME: Duration = Duration::from_secs(120);
-/// A connection that ends earlier counts as a failure. A node at its limit closes it right after the handshake.
+/// A connection that ends earlier counts as a failure. A reverse proxy can close it right after the handshake.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
 /// The pause before connections are opened again. A reverse proxy can refuse each attempt.
 const RETRY: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(300) };
@@ -36,24 +36,17 @@ pub(crate) struct StreamLinks {
     nodes: BTreeMap<NodeId, NodeLinks>,
 }
 
-/// The stream connections that a tunnel should have.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct WantedStreams {
-    /// The address of the node's edge.
-    pub(crate) control: SocketAddr,
-    pub(crate) flows: CarriedFlows,
-}
-
 /// A change of this replaces the connections.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Route {
-    wanted: WantedStreams,
+    /// The address of the node's edge.
+    control: SocketAddr,
     uses_proxy: bool,
 }
 
 struct NodeLinks {
     key: TunnelKey,
-    /// The route of the current connections; none if no streams are wanted.
+    /// The route of the current connections; none if the address of the edge is not known.
     route: Option<Route>,
     /// Dropping it retires the current connections. Their streams continue.
     retire: Option<DropGuard>,
@@ -71,13 +64,13 @@ impl StreamLinks {
         self.tunnels.stream_connections(node)
     }
 
-    /// Opens and retires connections. `wanted` returns `None` if a tunnel should use no streams.
+    /// Follows the nodes and their addresses. `control` returns that of the edge of a node.
     /// While a tunnel is dead, nothing changes, so that its connections can continue after an outage.
     pub(crate) fn update(
         &mut self,
         nodes: &[SiteNode],
         is_alive: impl Fn(NodeId) -> bool,
-        wanted: impl Fn(NodeId) -> Option<WantedStreams>,
+        control: impl Fn(NodeId) -> Option<SocketAddr>,
     ) {
         self.nodes.retain(|id, links| nodes.iter().any(|node| node.node == *id && node.key == links.key));
         let uses_proxy = *self.access.uses_proxy.borrow();
@@ -89,18 +82,17 @@ impl StreamLinks {
                 tasks: JoinSet::new(),
             });
             while links.tasks.try_join_next().is_some() {}
-            let route = wanted(node.node).map(|wanted| Route { wanted, uses_proxy });
+            let route = control(node.node).map(|control| Route { control, uses_proxy });
             if std::mem::replace(&mut links.route, route) == route {
                 continue;
             }
             drop(links.retire.take());
-            let Some(Route { wanted: WantedStreams { control, flows }, .. }) = route else { continue };
+            let Some(Route { control, .. }) = route else { continue };
             let access = Arc::clone(&self.access);
             let task = LinkTask {
                 opener: Arc::new(Opener { access, node: node.node, control, last: Mutex::default() }),
                 tunnels: self.tunnels.clone(),
                 node: *node,
-                flows,
                 retire: CancellationToken::new(),
             };
             links.retire = Some(task.retire.clone().drop_guard());
@@ -154,13 +146,47 @@ fn log_failure(server: &impl std::fmt::Display, error: &SignInError) {
     tracing::debug!(endpoint = %server, %error, "failed to open a stream connection");
 }
 
-/// Keeps [`CONNECTIONS`] connections to one node until they are retired.
+/// Keeps the connections to one node until they are retired.
 struct LinkTask {
     opener: Arc<Opener>,
     tunnels: SiteTunnels,
     node: SiteNode,
-    flows: CarriedFlows,
     retire: CancellationToken,
+}
+
+/// A connection that is not retired. Dropping it retires it.
+struct OpenConnection {
+    task: AbortHandle,
+    _retire: DropGuard,
+}
+
+/// How a connection has ended.
+enum Ending {
+    Retired,
+    /// It has failed after [`STABLE_AFTER`].
+    Lost,
+    /// It has failed before that, or was never opened.
+    Refused,
+}
+
+/// When the next connection can be opened. Only one that has worked shortens the pauses again, not the return of the tunnel:
+/// a busy node loses probes, and must not get further attempts for that.
+struct Retry {
+    failures: u32,
+    not_before: Instant,
+}
+
+impl Retry {
+    fn record(&mut self, ending: &Ending) {
+        match ending {
+            Ending::Retired => return,
+            Ending::Lost => self.failures = 0,
+            Ending::Refused => {}
+        }
+        let pause = RETRY.doubled(self.failures).mul_f64(0.5 + rand::random::<f64>() / 2.0);
+        self.not_before = Instant::now() + pause;
+        self.failures = self.failures.saturating_add(1);
+    }
 }
 
 impl LinkTask {
@@ -170,53 +196,53 @@ impl LinkTask {
         while running.join_next().await.is_some() {}
     }
 
-    async fn keep_open(&self, running: &mut JoinSet<()>) {
-        let mut failures = 0_u32;
-        let mut paths = self.tunnels.paths();
+    async fn keep_open(&self, running: &mut JoinSet<Ending>) {
         let node = self.node.node;
+        let mut paths = self.tunnels.paths();
+        let mut grants = self.tunnels.granted_streams();
+        let mut open: Vec<OpenConnection> = Vec::new();
+        let mut retry = Retry { failures: 0, not_before: Instant::now() };
         loop {
-            if !paths.borrow().get(&node).is_some_and(|seen| seen.alive) {
-                if paths.wait_for(|paths| paths.get(&node).is_some_and(|seen| seen.alive)).await.is_err() {
+            let granted = grants.borrow_and_update().get(&node).copied().unwrap_or(0);
+            let is_alive = paths.borrow_and_update().get(&node).is_some_and(|seen| seen.alive);
+            open.retain(|connection| !connection.task.is_finished());
+            open.truncate(granted);
+            tokio::select! {
+                // The end of a connection is first, because it moves the time of the next one.
+                biased;
+                Some(ending) = running.join_next() => retry.record(&ending.unwrap_or(Ending::Refused)),
+                () = sleep_until(retry.not_before), if is_alive && open.len() < granted => {
+                    match Box::pin(self.open(running)).await {
+                        Some(connection) => open.push(connection),
+                        None => retry.record(&Ending::Refused),
+                    }
+                    if open.len() == granted {
+                        tracing::info!(%node, count = granted, "stream connections opened");
+                    }
+                }
+                Ok(()) = grants.changed() => {}
+                changed = paths.changed() => if changed.is_err() {
                     return;
-                }
-                failures = 0;
+                },
             }
-            while running.try_join_next().is_some() {}
-            Box::pin(self.open_missing(running)).await;
-            if running.len() == CONNECTIONS {
-                tracing::info!(%node, "stream connections opened");
-                let opened_at = Instant::now();
-                running.join_next().await;
-                if opened_at.elapsed() >= STABLE_AFTER {
-                    failures = 0;
-                }
-            }
-            sleep(RETRY.doubled(failures).mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
-            failures = failures.saturating_add(1);
         }
     }
 
-    async fn open_missing(&self, running: &mut JoinSet<()>) {
+    async fn open(&self, running: &mut JoinSet<Ending>) -> Option<OpenConnection> {
         let node = self.node.node;
-        while running.len() < CONNECTIONS
-            && let Some(socket) = self.opener.open().await
-        {
-            let opener = Arc::clone(&self.opener);
-            let connection = match self
-                .tunnels
-                .start_streams(socket, self.node, self.flows, opener, self.retire.clone())
-                .await
-            {
-                Ok(connection) => connection,
-                Err(error) => {
-                    return tracing::debug!(%node, %error, "failed to start a stream connection");
-                }
-            };
-            running.spawn(task::boxed(async move {
-                if let Err(error) = connection.await {
-                    tracing::info!(%node, %error, "stream connection closed");
-                }
-            }));
-        }
+        let socket = self.opener.open().await?;
+        let opener = Arc::clone(&self.opener);
+        let retire = CancellationToken::new();
+        let started = self.tunnels.start_streams(socket, self.node, opener, retire.clone()).await;
+        let connection = started
+            .inspect_err(|error| tracing::debug!(%node, %error, "failed to start a stream connection"))
+            .ok()?;
+        let opened_at = Instant::now();
+        let task = running.spawn(task::boxed(async move {
+            let Err(error) = connection.await else { return Ending::Retired };
+            tracing::info!(%node, %error, "stream connection closed");
+            if opened_at.elapsed() >= STABLE_AFTER { Ending::Lost } else { Ending::Refused }
+        }));
+        Some(OpenConnection { task, _retire: retire.drop_guard() })
     }
 }

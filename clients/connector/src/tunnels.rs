@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     pin::pin,
     sync::Arc,
@@ -19,7 +19,6 @@ use pangolin_tunnel::{
     network::NETWORK_PORT,
     reason::REASON_PORT,
     site::{SiteBackend, SiteNode, SiteTunnels},
-    streams::CarriedFlows,
 };
 use tokio::{
     sync::{Notify, watch},
@@ -40,7 +39,7 @@ use crate::{
     now,
     over_tls::{Transport, Transports},
     status::{Status, TunnelStatus},
-    stream_links::{StreamLinks, WantedStreams},
+    stream_links::StreamLinks,
     udp_endpoints::EndpointNames,
 };
 
@@ -228,7 +227,7 @@ impl Tunnels {
                         )
                         .await;
                     let is_alive = |node| seen.get(&node).is_some_and(|seen| seen.alive);
-                    streams.update(&nodes, is_alive, |node| wanted_streams(node, &desired, &transports));
+                    streams.update(&nodes, is_alive, |node| edge_address(node, &desired));
                 }
                 self.update_status(&desired, &nodes, &closing, &seen, &transports, &streams);
                 let round_trips = tunnels.round_trips();
@@ -340,17 +339,8 @@ impl Tunnels {
     }
 }
 
-/// Returns the stream connections that a tunnel should have. If its datagrams go over TLS anyway, all flows use streams.
-fn wanted_streams(node: NodeId, desired: &DesiredState, transports: &Transports) -> Option<WantedStreams> {
-    let offered = desired.nodes.iter().find(|offered| offered.id == node)?;
-    let flows = if desired.streams.enabled || matches!(transports.selected(node), Some((Transport::Tls, _))) {
-        CarriedFlows::All
-    } else if desired.streams.for_requests {
-        CarriedFlows::Requests
-    } else {
-        return None;
-    };
-    Some(WantedStreams { control: offered.control.parse().ok()?, flows })
+fn edge_address(node: NodeId, desired: &DesiredState) -> Option<SocketAddr> {
+    desired.nodes.iter().find(|offered| offered.id == node)?.control.parse().ok()
 }
 
 /// Returns the current tunnels that are not selected. One to a node that was removed, or has another key, ends immediately.

@@ -55,6 +55,7 @@ pub fn packets(bytes: &[u8]) {
         let _ = is_allowed(bytes, Ipv4Addr::from(to), |port| port % 2 == 0);
     }
     let _ = Probe::decode(bytes);
+    assert!(crate::probe::grant_in(bytes) <= Some(crate::streams::CONNECTIONS));
     let _ = parse_tcp(bytes);
     network_streams(bytes);
     crate::streams::fuzz(bytes);

@@ -99,8 +99,8 @@ pub(crate) struct FlowGuard {
 }
 
 impl FlowGuard {
-    fn has_clones(&self) -> bool {
-        Arc::strong_count(&self.count) > 1
+    fn clones(&self) -> usize {
+        Arc::strong_count(&self.count) - 1
     }
 }
 
@@ -269,7 +269,7 @@ impl<K: Ord + Copy> Liveness<K> {
     /// Returns the activity for the response to the probe that was just recorded, and begins the pause if it grants one.
     pub(crate) fn negotiate_pause(&mut self, id: K, requested: Activity, now: Instant) -> Activity {
         match self.0.get(&id) {
-            Some(entry) if entry.flows.has_clones() => Activity::InUse,
+            Some(entry) if entry.flows.clones() > 0 => Activity::InUse,
             Some(entry) if requested == Activity::Idle && entry.seen.alive && entry.failed_tests == 0 => {
                 self.pause(id, now);
                 Activity::Idle
@@ -289,6 +289,11 @@ impl<K: Ord + Copy> Liveness<K> {
     /// Whether the probes of this tunnel are paused.
     pub(crate) fn pace(&self, id: K) -> Pace {
         self.0.get(&id).map_or(Pace::Frequent, |entry| entry.pace)
+    }
+
+    /// Returns the number of open flows in a tunnel.
+    pub(crate) fn flows(&self, id: K) -> usize {
+        self.0.get(&id).map_or(0, |entry| entry.flows.clones())
     }
 
     /// Returns the guard for a new flow; none if the tunnel is dead.

@@ -5,6 +5,8 @@
 //! sequence number (32 bits, big-endian). The shortage is here because a connector without descriptors can't open a control socket. Versions
 //! before 0.6 send zero for the shortage and the activity, and ignore both. Nodes before 0.7 ignore that a tunnel is closing.
 //!
+//! In place of the shortage, a response has the number of stream connections that the site can have, plus one.
+//!
 //! A site never asks for a pause on a [slow line](crate::slow_line). It sends its round trip instead of the activity.
 //!
 //! Longer probes test whether packets of that size arrive. A response is
@@ -14,6 +16,8 @@ use std::time::Duration;
 
 pub use pangolin_core::model::cluster::tunnels::{PROBE_PORT, probe_rule};
 use pangolin_core::model::observation::Shortage;
+
+use crate::streams::CONNECTIONS;
 
 /// How often a site probes each node. Four probes are sent per lifetime, so three can be lost in a row.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,6 +29,10 @@ pub const PROBE_LIFETIME: Duration = Duration::from_secs(1);
 /// ends the pause. It is far below the 30 seconds after which many routers forget a UDP mapping.
 pub(crate) const IDLE_PAUSE: Duration = Duration::from_millis(2500);
 
+/// A tunnel whose flows stay open for this time is busy. The check of a TCP target ends after 2.5 seconds, and the edge keeps the
+/// connection of a visitor for at least 4.
+pub(crate) const BUSY_AFTER: Duration = Duration::from_secs(3);
+
 /// Payload that keeps a tunnel open, triggers a handshake, opens the flow of probes in a firewall, or ends a pause. It is not a
 /// probe and gets no response.
 pub(crate) const KEEPALIVE: &[u8] = b"PGK";
@@ -33,6 +41,8 @@ pub(crate) const KEEPALIVE: &[u8] = b"PGK";
 pub(crate) const LEN: usize = 12;
 /// Offset of the shortage.
 const SHORTAGE: usize = 5;
+/// Offset of the granted stream connections in a response.
+const GRANT: usize = 5;
 /// Offset of the activity.
 const ACTIVITY: usize = 6;
 /// Offset of the byte that asks the node to open no more flows.
@@ -47,6 +57,18 @@ pub(crate) fn is_closing(bytes: &[u8]) -> bool {
 /// Lets an encoded request ask for that.
 pub(crate) fn mark_closing(bytes: &mut [u8; LEN]) {
     bytes[CLOSING] = 1;
+}
+
+/// Returns the number of stream connections that an encoded response grants; none if it says nothing about them.
+pub(crate) fn grant_in(bytes: &[u8]) -> Option<usize> {
+    Some(usize::from(bytes.get(GRANT)?.checked_sub(1)?).min(CONNECTIONS))
+}
+
+/// Writes this number into an encoded response.
+pub(crate) fn write_grant(bytes: &mut [u8], connections: usize) {
+    if let Some(byte) = bytes.get_mut(GRANT) {
+        *byte = connections.min(CONNECTIONS) as u8 + 1;
+    }
 }
 
 /// The smallest value at [`ACTIVITY`] that is a round trip, and the unit of these values.
@@ -171,6 +193,12 @@ mod tests {
             for shortage in [None, Some(Shortage::OpenFiles), Some(Shortage::Connections)] {
                 let bytes = probe.encode_with(shortage);
                 assert_eq!((Probe::decode(&bytes), Probe::shortage_in(&bytes)), (Some(probe), shortage));
+            }
+            assert_eq!(grant_in(&probe.encode()), None);
+            for connections in 0..=CONNECTIONS {
+                let mut bytes = probe.encode();
+                write_grant(&mut bytes, connections);
+                assert_eq!((Probe::decode(&bytes), grant_in(&bytes)), (Some(probe), Some(connections)));
             }
             assert_eq!(Activity::of(&probe.encode()), Activity::Unknown);
             for activity in [Activity::Unknown, Activity::Idle, Activity::InUse] {

@@ -293,7 +293,7 @@ impl LiveUpdates {
                     },
                     Ok(()) = stream_use.changed() => {
                         let current = stream_use.borrow_and_update().clone();
-                        self.edge.renew_local(&(&current.used ^ &known_stream_use.used));
+                        self.edge.renew_local(&current.changed_since(&known_stream_use));
                         let stalled = current.stalled.difference(&known_stream_use.stalled);
                         stalled.for_each(|site| self.edge.forget_local(*site));
                         known_stream_use = current;

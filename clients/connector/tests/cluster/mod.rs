@@ -486,7 +486,7 @@ async fn tunnels_use_tls_if_udp_is_blocked() {
     assert_eq!(over_tls, [("n1", true), ("n2", false)]);
     assert!(current_status.control.server.is_some(), "{current_status:?}");
 
-    nodes[0].wait_for_stream_connections(pangolin_tunnel::streams::CONNECTIONS).await;
+    nodes[0].wait_for_stream_connections(1).await;
     for node in &nodes {
         wait_for_response(node, 40_001, true).await;
         let streams = node.layer.stats().await.unwrap()[&SITE].streams;
@@ -514,14 +514,14 @@ async fn the_setting_of_the_site_switches_streams_without_ending_flows() {
     node.wait_until_connected().await;
     wait_for_response(node, 40_001, true).await;
     shared.change_site(|site| site.uses_streams = true);
-    node.wait_for_stream_connections(pangolin_tunnel::streams::CONNECTIONS).await;
+    node.wait_for_stream_connections(1).await;
     let mut open = node.layer.dial_tcp(SITE, 40_001, HANG_LIMIT).await.unwrap();
     assert_eq!(node.layer.stats().await.unwrap()[&SITE].streams, 1);
-    until(node.layer.stream_use(), |sites| sites.used.contains(&SITE)).await;
+    until(node.layer.stream_use(), |sites| sites.used.contains_key(&SITE)).await;
 
     shared.change_site(|site| site.uses_streams = false);
     node.wait_for_stream_connections(1).await;
-    until(node.layer.stream_use(), |sites| !sites.used.contains(&SITE)).await;
+    until(node.layer.stream_use(), |sites| !sites.used.contains_key(&SITE)).await;
     open.write_all(b"hallo").await.unwrap();
     open.shutdown().await.unwrap();
     let mut answer = String::new();
@@ -535,7 +535,7 @@ async fn the_setting_of_the_site_switches_streams_without_ending_flows() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_use_streams_only_with_the_setting_of_the_site() {
-    use pangolin_tunnel::streams::{CONNECTIONS, FlowClass};
+    use pangolin_tunnel::streams::FlowClass;
 
     let mut tasks = JoinSet::new();
     let (shared, nodes) = cluster(1).await;
@@ -553,7 +553,7 @@ async fn sessions_use_streams_only_with_the_setting_of_the_site() {
     };
 
     shared.change_site(|site| site.uses_http_streams = true);
-    node.wait_for_stream_connections(CONNECTIONS).await;
+    node.wait_for_stream_connections(1).await;
     assert!(uses_stream(FlowClass::Requests).await);
     // On a busy host, a single attempt can be late.
     let in_wireguard = async { while uses_stream(FlowClass::Session).await {} };
@@ -566,6 +566,29 @@ async fn sessions_use_streams_only_with_the_setting_of_the_site() {
         }
     };
     timeout(HANG_LIMIT, changed).await.expect("sessions change to streams");
+    connector.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_gets_more_stream_connections_under_load() {
+    use pangolin_tunnel::streams::CONNECTIONS;
+
+    let mut tasks = JoinSet::new();
+    let (shared, nodes) = cluster(1).await;
+    let node = &nodes[0];
+    let tcp = tcp_target(&mut tasks).await;
+    shared.change_site(|site| {
+        site.targets = vec![target(1, Method::Tcp, tcp)];
+        site.uses_http_streams = true;
+    });
+    let connector = connect(&shared, &[node]);
+    node.wait_until_connected().await;
+    wait_for_response(node, 40_001, true).await;
+    until(node.layer.stream_use(), |sites| sites.used.get(&SITE) == Some(&1)).await;
+
+    let dial = || node.layer.dial_tcp(SITE, 40_001, HANG_LIMIT);
+    let _flows = [dial().await.unwrap(), dial().await.unwrap()];
+    until(node.layer.stream_use(), |sites| sites.used.get(&SITE) == Some(&CONNECTIONS)).await;
     connector.stop().await;
 }
 
@@ -589,7 +612,7 @@ async fn udp_relay(tasks: &mut JoinSet<()>, server: SocketAddr, block: Cancellat
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_uses_a_connection_for_requests_if_udp_has_just_become_blocked() {
-    use pangolin_tunnel::streams::{CONNECTIONS, FlowClass};
+    use pangolin_tunnel::streams::FlowClass;
 
     let mut tasks = JoinSet::new();
     let (shared, nodes) = cluster(1).await;
@@ -604,7 +627,7 @@ async fn a_session_uses_a_connection_for_requests_if_udp_has_just_become_blocked
     });
     let connector = connect(&shared, &[node]);
     node.wait_until_connected().await;
-    node.wait_for_stream_connections(CONNECTIONS).await;
+    node.wait_for_stream_connections(1).await;
     wait_for_response(node, 40_001, true).await;
     // Its traffic keeps the tunnel alive, so the connector does not change to TLS yet.
     let mut busy = node.layer.dial_tcp(SITE, 40_001, HANG_LIMIT).await.unwrap();
@@ -644,7 +667,7 @@ async fn a_stream_stays_open_when_udp_becomes_blocked() {
     });
     let connector = connect(&shared, &[node]);
     node.wait_until_connected().await;
-    node.wait_for_stream_connections(pangolin_tunnel::streams::CONNECTIONS).await;
+    node.wait_for_stream_connections(1).await;
     wait_for_response(node, 40_001, true).await;
     let mut open = node.layer.dial_tcp(SITE, 40_001, HANG_LIMIT).await.unwrap();
     assert!(!node.control.is_over_tls(SITE));
@@ -653,6 +676,7 @@ async fn a_stream_stays_open_when_udp_becomes_blocked() {
     until(node.layer.seen(), |seen| !seen[&SITE].alive).await;
     until(node.layer.seen(), |seen| seen[&SITE].alive).await;
     assert!(node.control.is_over_tls(SITE));
+    assert_eq!(node.layer.stats().await.unwrap()[&SITE].stream_connections, 1, "it is not replaced");
     open.write_all(b"hallo").await.unwrap();
     let mut answer = [0; 10];
     timeout(HANG_LIMIT, open.read_exact(&mut answer)).await.expect("a response").unwrap();

@@ -449,7 +449,7 @@ pub struct NodeList {
     pub nodes: Vec<OfferedNode>,
 }
 
-/// `pangolin/streams`.
+/// `pangolin/streams`. Connectors after 0.7 follow the responses to their probes instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StreamSetting {

@@ -78,11 +78,16 @@ impl Drop for DatagramSlot {
     }
 }
 
-/// Forwards datagrams between a WebSocket and WireGuard at `to` until either side closes the connection.
+/// Forwards datagrams between a WebSocket and WireGuard at `to` until either side closes the connection. It calls `note_datagram`
+/// before it delivers one of the connector.
 ///
 /// # Errors
 /// The reason for an unexpected end.
-pub(super) async fn forward<S>(ws: WebSocketStream<S>, to: SocketAddr) -> Result<(), String>
+pub(super) async fn forward<S>(
+    ws: WebSocketStream<S>,
+    to: SocketAddr,
+    note_datagram: impl FnMut(),
+) -> Result<(), String>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -91,7 +96,7 @@ where
     let queue = SendQueue::default();
     // A direction that is full must not stop the other one.
     tokio::select! {
-        ended = deliver(incoming, &socket) => ended,
+        ended = deliver(incoming, &socket, note_datagram) => ended,
         error = collect(&socket, &queue) => Err(error.to_string()),
         error = queue.send_to(outgoing) => Err(error.to_string()),
     }
@@ -101,13 +106,17 @@ where
 async fn deliver(
     mut frames: impl Stream<Item = Result<Message, WsError>> + Unpin,
     wireguard: &UdpSocket,
+    mut note_datagram: impl FnMut(),
 ) -> Result<(), String> {
     loop {
         let frame = timeout(IDLE_TIMEOUT, frames.next()).await.map_err(|_| "no data from the connector")?;
         match frame {
             // A rejected datagram is lost, as on any network. `try_send` would lose the first one, a handshake,
             // because it fails until the socket is known to be writable.
-            Some(Ok(Message::Binary(datagram))) => drop(wireguard.send(&datagram).await),
+            Some(Ok(Message::Binary(datagram))) => {
+                note_datagram();
+                let _ = wireguard.send(&datagram).await;
+            }
             Some(Ok(Message::Ping(_) | Message::Pong(_))) => {}
             Some(Ok(Message::Close(_)) | Err(WsError::ConnectionClosed)) | None => return Ok(()),
             Some(Ok(_)) => return Err("received a frame that is not binary".to_owned()),
@@ -169,7 +178,7 @@ mod tests {
         let to = wireguard.local_addr().unwrap();
         let (near, far) = tokio::io::duplex(64 << 10);
         let far = WebSocketStream::from_raw_socket(far, Role::Server, Some(limits())).await;
-        let task = tokio::spawn(forward(far, to));
+        let task = tokio::spawn(forward(far, to, || ()));
         (WebSocketStream::from_raw_socket(near, Role::Client, None).await, wireguard, task)
     }
 

@@ -461,8 +461,7 @@ impl ControlService {
         if let Some(address) = reached_at {
             self.site_control.reached_at(address);
         }
-        let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        let address = request.extensions().get().map_or(unknown, |RemoteAddress(address)| *address);
+        let address = remote_address(&request);
         let (guard, commands) = match self.attached.admit(signed_in.site, address) {
             Ok(admitted) => admitted,
             Err(error) => return error_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
@@ -506,13 +505,22 @@ impl ControlService {
             );
         };
         let stop = self.stop.clone();
+        let tunnels = self.site_control.tunnels().cloned();
+        let source = remote_address(&request).ip();
         self.sockets.spawn(task::boxed(async move {
             let _slot = slot;
             let Some(upgraded) = upgraded(request).await else { return };
             let limits = Some(datagram_limits());
             let ws = WebSocketStream::from_raw_socket(upgraded, Role::Server, limits).await;
             tracing::info!(%site, "tunnel over TLS opened");
-            let ended = stop.run_until_cancelled(Box::pin(forward(ws, wireguard))).await;
+            // A connector opens the WebSocket before it knows whether UDP works. Only a datagram shows that it uses it.
+            let mut in_use = None;
+            let note_datagram = || {
+                in_use.get_or_insert_with(|| {
+                    tunnels.as_ref().map(|layer| layer.begin_tls_tunnel(site, source))
+                });
+            };
+            let ended = stop.run_until_cancelled(Box::pin(forward(ws, wireguard, note_datagram))).await;
             let reason = ended.and_then(Result::err);
             tracing::info!(%site, reason, "tunnel over TLS closed");
         }));
@@ -526,7 +534,9 @@ impl ControlService {
                 Err(response) => return *response,
             };
         let org = self.site_control.sharing_org(site);
-        let Some(slot) = self.site_control.tunnels().and_then(|tunnels| tunnels.admit_streams(site, org))
+        let source = remote_address(&request).ip();
+        let Some(slot) =
+            self.site_control.tunnels().and_then(|tunnels| tunnels.admit_streams(site, org, source))
         else {
             return error_response(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -593,6 +603,11 @@ where
         Err(_) => (StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time".to_owned()),
     };
     Err(Box::new(error_response(status, &message)))
+}
+
+fn remote_address<B>(request: &Request<B>) -> SocketAddr {
+    let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+    request.extensions().get().map_or(unknown, |RemoteAddress(address)| *address)
 }
 
 fn is_for_streams<B>(request: &Request<B>) -> bool {

@@ -72,6 +72,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// a handshake arrives too early, WireGuard retries only after 5 s.
 const PEER_INSTALL_TIME: Duration = Duration::from_millis(150);
 
+/// A connector of 0.7 ignores the node's budget, and always opens four stream connections. With more sites, it gets none for requests.
+const UNBUDGETED_SITES_MAX: usize = 1000;
+
 /// Limits for tungstenite.
 pub(super) fn limits() -> WebSocketConfig {
     WebSocketConfig::default()
@@ -357,14 +360,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.step(Event::Send(Box::new(FromNode::Networks(networks)))).await
     }
 
-    /// Sends the site's setting for streams if it has changed. Connectors that can carry networks also have streams.
+    /// Sends the site's setting for streams if it has changed. Only connectors of 0.7 read it, and they can carry networks.
     async fn send_streams(&mut self) -> Result<(), End> {
         let is_understood = self.networks.is_supported && self.session.is_configured();
-        let current =
-            self.plan.borrow().sites.get(&self.site).map(|site| StreamSetting {
-                enabled: site.uses_streams,
-                for_requests: site.uses_http_streams,
-            });
+        let plan = Arc::clone(&self.plan.borrow());
+        let current = plan.sites.get(&self.site).map(|site| StreamSetting {
+            enabled: site.uses_streams,
+            for_requests: site.uses_http_streams && plan.sites.len() <= UNBUDGETED_SITES_MAX,
+        });
         let current = current.filter(|_| is_understood);
         let sent = std::mem::replace(&mut self.streams, current);
         let Some(setting) = current.filter(|_| current != sent) else { return Ok(()) };

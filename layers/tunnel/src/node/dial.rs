@@ -107,8 +107,7 @@ impl TunnelLayer {
         state.liveness.is_alive(site) && state.liveness.pace(site) == Pace::Paused
     }
 
-    /// Opens a stream if the site has a connection that is ready for it. Otherwise it connects through WireGuard. If the
-    /// response is late, it tries both, because TCP or UDP can be blocked.
+    /// Connects on the path that [`super::path::select`] returns. If the response is late, it also tries the other one.
     async fn connect_flow(
         &self,
         site: SiteId,
@@ -117,7 +116,7 @@ impl TunnelLayer {
         class: FlowClass,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
-        let Some(connection) = self.stream_connection(site, class) else {
+        let Some(connection) = self.first_connection(site, class) else {
             return tokio::select! {
                 biased;
                 result = self.connect_tcp(site, address, port, timeout) => result,
@@ -146,10 +145,10 @@ impl TunnelLayer {
         }
     }
 
-    /// Opens a stream in any connection, after WireGuard has had the time to respond. This includes the connections for requests.
+    /// Opens a stream after WireGuard has had the time to respond.
     async fn open_late_stream(&self, site: SiteId, port: u16, class: FlowClass) -> Option<TunnelStream> {
         tokio::time::sleep(LATE_AFTER).await;
-        let connection = self.stream_connection(site, FlowClass::Requests)?;
+        let connection = self.spare_connection(site, class)?;
         connection.open(port, class).await?.ok().map(TunnelStream::stream)
     }
 
@@ -212,8 +211,10 @@ impl TunnelLayer {
         let guard = state.liveness.flow_guard(site).ok_or(DialError::NotConnected(site))?;
         let pace = state.liveness.pace(site);
         let round_trip = state.liveness.round_trip(site);
+        let now = Instant::now();
+        state.streams.record_flow(site, now);
         if pace == Pace::Paused {
-            state.liveness.wake(site, Instant::now());
+            state.liveness.wake(site, now);
             drop(state);
             // The node's loop repeats it while the probe is late.
             if let Err(error) = self.send_keepalive(address) {

@@ -2,16 +2,19 @@
 //!
 //! `backend` opens one WireGuard device, and `peers` adapts it to each plan. The loop in `run` decides which tunnels
 //! are alive: from the probes of connectors, or with `connection_tests` for those that send none. `dial` opens
-//! connections only through live tunnels. It prefers the connections in `streams`. `endpoints` and `handshakes` bring Newts back after a restart, and
+//! connections only through live tunnels. `path` selects between WireGuard and the connections in `streams`, which `budget` shares among the
+//! sites. `endpoints` and `handshakes` bring Newts back after a restart, and
 //! `missing_probes` and `network_test` detect a firewall on this host.
 
 mod backend;
+mod budget;
 mod connection_tests;
 mod dial;
 mod endpoints;
 mod handshakes;
 mod missing_probes;
 mod network_test;
+mod path;
 mod peers;
 mod run;
 mod streams;
@@ -35,7 +38,7 @@ use pangolin_core::{
 };
 use pangolin_host::clock;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
@@ -49,12 +52,13 @@ use self::{
     endpoints::Endpoints,
     missing_probes::MissingProbes,
     peers::{SiteChange, SitePeers},
-    streams::{NODE_CONNECTIONS_MAX, SiteStreams},
+    streams::{NodeStreams, SiteStreams},
 };
 use crate::{
     error::TunnelError,
     key::SecretKey,
     liveness::Liveness,
+    streams::StreamCounters,
     wireguard::{Device, KernelDevice},
 };
 
@@ -135,7 +139,6 @@ struct Inner {
     needs_other_backend: CancellationToken,
     /// Notified when sites were added to [`State::handshake_queue`].
     handshakes_queued: Notify,
-    stream_slots: Arc<Semaphore>,
     /// Cancelled when the task has ended.
     closed: CancellationToken,
 }
@@ -152,7 +155,7 @@ struct State {
     endpoints: Endpoints,
     /// Tunnel addresses of the sites with which this node starts a handshake.
     handshake_queue: VecDeque<Ipv4Addr>,
-    streams: BTreeMap<SiteId, SiteStreams>,
+    streams: NodeStreams,
 }
 
 impl TunnelLayer {
@@ -203,7 +206,7 @@ impl TunnelLayer {
                 shortages: BTreeMap::new(),
                 endpoints: Endpoints::default(),
                 handshake_queue: VecDeque::new(),
-                streams: BTreeMap::new(),
+                streams: NodeStreams::new(),
             }),
             seen: watch::Sender::new(BTreeMap::new()),
             endpoints: watch::Sender::new(SiteEndpoints::new()),
@@ -213,7 +216,6 @@ impl TunnelLayer {
             stream_use: watch::Sender::default(),
             needs_other_backend: CancellationToken::new(),
             handshakes_queued: Notify::new(),
-            stream_slots: Arc::new(Semaphore::new(NODE_CONNECTIONS_MAX)),
             closed: CancellationToken::new(),
         });
         let layer = Self(inner);
@@ -387,7 +389,7 @@ impl TunnelLayer {
             .into_iter()
             .filter_map(|reading| {
                 let site = state.sites.with_key(reading.key)?;
-                let streams = state.streams.get(&site);
+                let streams = state.streams.of(site);
                 let stats = SiteStats {
                     last_handshake: reading.last_handshake,
                     received: reading.received + state.stream_bytes_from(site),
@@ -407,7 +409,7 @@ impl State {
     /// Forgets everything about the tunnel of a site that has changed.
     fn reset_tunnel(&mut self, SiteChange { site, after, .. }: &SiteChange) {
         self.liveness.remove(*site);
-        self.streams.remove(site);
+        self.streams.remove(*site);
         if after.is_some_and(|peer| peer.key.is_some()) {
             self.liveness.add(*site, clock::now());
         }
@@ -415,6 +417,6 @@ impl State {
 
     /// Returns the bytes that have arrived in the stream connections of a site, which WireGuard does not count.
     fn stream_bytes_from(&self, site: SiteId) -> u64 {
-        self.streams.get(&site).map_or(0, |streams| streams.counters.received())
+        self.streams.counters(site).map_or(0, StreamCounters::received)
     }
 }

@@ -24,6 +24,7 @@ use crate::{
     liveness::{COUNTER_INTERVAL, PROBE_LATE, Pace, ReceivedBytes},
     probe::{self, Activity, KEEPALIVE, PROBE_PORT, Probe, probe_rule},
     stack::Stack,
+    streams::StreamCounters,
     wireguard::{PeerState, is_interface_gone},
 };
 
@@ -164,10 +165,8 @@ impl TunnelLayer {
             match probes.next().await {
                 Ok(received) => {
                     if let Some(Probe::Request(sequence)) = received.probe
-                        && let Some(activity) = self.record_probe(&received)
+                        && let Some(response) = self.answer_probe(&received, sequence)
                     {
-                        let mut response = Probe::Response(sequence).padded(received.length);
-                        activity.write_to(&mut response);
                         probes.respond(received.from, &response);
                     }
                 }
@@ -179,18 +178,20 @@ impl TunnelLayer {
         }
     }
 
-    /// Records a probe. Returns the activity for its response; none if no site has this address.
-    fn record_probe(&self, received: &Received) -> Option<Activity> {
+    /// Records a probe, and returns its response; none if no site has this address.
+    fn answer_probe(&self, received: &Received, sequence: u32) -> Option<Vec<u8>> {
+        let mut response = Probe::Response(sequence).padded(received.length);
         let mut state = self.0.state.lock();
         let site = state.sites.at_address(*received.from.ip())?;
         // Tests of the packet size don't end a pause.
         if received.length > probe::LEN && state.liveness.pace(site) == Pace::Paused {
-            return Some(Activity::Unknown);
+            return Some(response);
         }
         let now = Instant::now();
         state.shortages.extend(received.shortage.map(|shortage| (site, (shortage, now))));
         if received.length == probe::LEN {
             state.liveness.record_reported_round_trip(site, received.round_trip, now);
+            probe::write_grant(&mut response, state.grant_streams(site, now));
         }
         if state.liveness.record_probe(site, now, clock::now()) {
             tracing::info!(%site, "tunnel is alive");
@@ -202,7 +203,8 @@ impl TunnelLayer {
             tracing::info!(%site, is_closing = received.is_closing, "the connector has changed its selection of this node");
             self.publish_tunnels(&state, [site]);
         }
-        Some(state.liveness.negotiate_pause(site, received.activity, now))
+        state.liveness.negotiate_pause(site, received.activity, now).write_to(&mut response);
+        Some(response)
     }
 
     /// `socket` is the probe socket, if probes pass the firewall of the host.
@@ -371,7 +373,7 @@ impl State {
                 let received = ReceivedBytes {
                     in_packets: reading.received,
                     in_streams: self.stream_bytes_from(site),
-                    sent_in_streams: self.streams.get(&site).map_or(0, |streams| streams.counters.sent()),
+                    sent_in_streams: self.streams.counters(site).map_or(0, StreamCounters::sent),
                 };
                 self.liveness.record_data_between_probes(site, received, now);
                 continue;

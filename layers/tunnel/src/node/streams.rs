@@ -1,33 +1,48 @@
 //! The stream connections of the sites. They end with the tunnel whose keys they have proved.
+//!
+//! The `budget` decides how many a connector opens. The limits here only stop one that opens more, and leave room for the
+//! connections that are retired, or broken without notice.
 
 use std::{
-    collections::BTreeSet,
-    net::Ipv4Addr,
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::{IpAddr, Ipv4Addr},
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures_util::future::BoxFuture;
-use pangolin_core::{SiteId, Slug, model::record::TunnelKey};
-use pangolin_host::refusals::{Limit, LimitRefusal};
+use pangolin_core::{
+    SiteId, Slug,
+    model::{reach::Family, record::TunnelKey},
+};
+use pangolin_host::{
+    descriptors,
+    refusals::{Limit, LimitRefusal},
+};
 use pangolin_http::BoundConnection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_tungstenite::{WebSocketStream, tungstenite::protocol};
 use tokio_util::sync::CancellationToken;
 
-use super::{State, TunnelLayer};
+use super::{
+    State, TunnelLayer,
+    budget::{Demand, StreamBudget},
+    path::{self, Path, StreamScope, TunnelCondition},
+};
 use crate::slow_line;
 use crate::streams::{
-    self, CONNECTIONS, CarriedFlows, Connection, ConnectionId, FlowClass, Greeting, Role, StreamCounters,
-    StreamError, StreamSocket, Transport, TransportIo, websocket_limits,
+    self, CONNECTIONS, Connection, ConnectionId, FlowClass, Greeting, Role, StreamCounters, StreamError,
+    StreamSocket, Transport, TransportIo, websocket_limits,
 };
 
 /// Most stream connections of one site, including those that are starting, retired, or broken without notice.
 const SITE_CONNECTIONS_MAX: usize = 4 * CONNECTIONS;
-/// Most stream connections of all sites. Each needs a socket, and about 300 kB after a long transfer.
-pub(super) const NODE_CONNECTIONS_MAX: usize = 4096;
-/// Connections only for requests are refused if the node has this many. The others are for sites that have no UDP, or their own setting.
-const REQUEST_CONNECTIONS_MAX: usize = 2048;
+/// The stream connections that a node grants. Each needs a socket, and about 300 kB after a long transfer.
+const BUDGET: usize = 3072;
+/// They get at most one of this many parts of the open files.
+const FILES_PARTS: u64 = 4;
+/// Most stream connections of all sites.
+const NODE_CONNECTIONS_MAX: usize = 2 * BUDGET;
 /// The last ones are only for organisations with few, so that one can't exclude the others.
 const RESERVED_CONNECTIONS: usize = 1024;
 const FEW_CONNECTIONS: usize = 128;
@@ -38,17 +53,126 @@ const STALLED_AFTER: Duration = Duration::from_secs(4);
 /// Which sites use streams.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamUse {
-    /// The sites whose new TCP connections use streams.
-    pub used: BTreeSet<SiteId>,
+    /// The sites whose new requests use streams, each with the number of its connections.
+    pub used: BTreeMap<SiteId, usize>,
     /// Those whose stream connections have stopped responding, so that new connections use WireGuard.
     pub stalled: BTreeSet<SiteId>,
+}
+
+impl StreamUse {
+    /// Returns the sites whose open flows would be better on the path of a new one: they have begun or stopped to use streams,
+    /// or have more connections.
+    #[must_use]
+    pub fn changed_since(&self, before: &Self) -> BTreeSet<SiteId> {
+        let gained = self.used.iter().filter(|(site, count)| before.used.get(*site) < Some(*count));
+        let lost = before.used.keys().filter(|site| !self.used.contains_key(*site));
+        gained.map(|(site, _)| site).chain(lost).copied().collect()
+    }
+}
+
+/// What a node knows about the TLS connections of its sites.
+pub(super) struct NodeStreams {
+    by_site: HashMap<SiteId, SiteStreams>,
+    budget: StreamBudget,
+    slots: Arc<Semaphore>,
+    /// Each slot has a clone of its organisation's value.
+    slots_by_org: HashMap<Slug, Arc<()>>,
+    /// The number of WebSockets in which each site sends its datagrams.
+    tls_tunnels: HashMap<SiteId, usize>,
+    /// Where the last connection of each site and family has come from.
+    sources: BTreeMap<(SiteId, Family), IpAddr>,
+}
+
+impl NodeStreams {
+    pub(super) fn new() -> Self {
+        let limit =
+            usize::try_from(descriptors::usable() / FILES_PARTS).map_or(BUDGET, |files| files.min(BUDGET));
+        Self {
+            by_site: HashMap::new(),
+            budget: StreamBudget::new(limit, Instant::now()),
+            slots: Arc::new(Semaphore::new(NODE_CONNECTIONS_MAX)),
+            slots_by_org: HashMap::new(),
+            tls_tunnels: HashMap::new(),
+            sources: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn of(&self, site: SiteId) -> Option<&SiteStreams> {
+        self.by_site.get(&site)
+    }
+
+    pub(super) fn counters(&self, site: SiteId) -> Option<&StreamCounters> {
+        self.of(site).map(|streams| &*streams.counters)
+    }
+
+    pub(super) fn record_flow(&mut self, site: SiteId, now: Instant) {
+        self.budget.record_flow(site, now);
+    }
+
+    /// Ends the stream connections of a site.
+    pub(super) fn remove(&mut self, site: SiteId) {
+        self.by_site.remove(&site);
+        for family in Family::ALL {
+            self.sources.remove(&(site, family));
+        }
+    }
+
+    fn record_source(&mut self, site: SiteId, source: IpAddr) {
+        self.sources.insert((site, Family::of(source)), source.to_canonical());
+    }
+
+    /// Returns the connection for a new stream, if one is ready.
+    fn connection(&self, site: SiteId, class: FlowClass) -> Option<&Connection> {
+        let streams = self.of(site).filter(|streams| !streams.is_stalled)?;
+        let ready = streams.ready.iter().filter_map(|ready| Some((ready.connection.load(class)?, ready)));
+        ready.min_by_key(|(load, _)| *load).map(|(_, ready)| &ready.connection)
+    }
+}
+
+impl State {
+    fn select_path(&self, site: SiteId, class: FlowClass, has_connection: bool) -> Path {
+        let scope = self.sites.planned(site).map_or(StreamScope::Nothing, StreamScope::of);
+        let is_over_tls = self.streams.tls_tunnels.contains_key(&site);
+        path::select(class, TunnelCondition { scope, is_over_tls, has_connection })
+    }
+
+    /// Returns whether any flow to a site would use a stream connection, if it had one.
+    fn wants_streams(&self, site: SiteId) -> bool {
+        self.select_path(site, FlowClass::Requests, true) == Path::Stream
+    }
+
+    /// Records a probe of a site, and returns the number of stream connections that it can have.
+    pub(super) fn grant_streams(&mut self, site: SiteId, now: Instant) -> usize {
+        let flows = self.liveness.flows(site);
+        let demand = Demand {
+            wants_streams: self.wants_streams(site),
+            is_over_tls: self.streams.tls_tunnels.contains_key(&site),
+            flows,
+            has_long_stream: flows > 0 && self.streams.of(site).is_some_and(SiteStreams::has_long_stream),
+        };
+        self.streams.budget.grant(site, demand, now)
+    }
+}
+
+/// Marks the tunnel of a site as one over TLS, until it is dropped.
+pub(crate) struct TlsTunnel {
+    layer: TunnelLayer,
+    site: SiteId,
+}
+
+impl Drop for TlsTunnel {
+    fn drop(&mut self) {
+        let tunnels = &mut self.layer.0.state.lock().streams.tls_tunnels;
+        if let Some(count @ 2..) = tunnels.remove(&self.site) {
+            tunnels.insert(self.site, count - 1);
+        }
+    }
 }
 
 /// A connection that has completed its handshake.
 struct ReadyConnection {
     connection: Connection,
     id: ConnectionId,
-    flows: CarriedFlows,
     /// Whether its last transport has no inner TLS.
     is_direct: bool,
     transports: mpsc::Sender<Box<dyn TransportIo>>,
@@ -58,7 +182,6 @@ struct ReadyConnection {
 pub(super) struct SiteStreams {
     /// Oldest first.
     ready: Vec<ReadyConnection>,
-    org: Option<Slug>,
     slots: Arc<Semaphore>,
     /// For new transports of existing connections, if no other slot is free.
     resume_slots: Arc<Semaphore>,
@@ -79,6 +202,15 @@ impl SiteStreams {
         self.ready.iter().filter(|ready| ready.is_direct).count()
     }
 
+    fn has_long_stream(&self) -> bool {
+        self.ready.iter().any(|ready| ready.connection.has_long_stream())
+    }
+
+    /// Returns the connections that are not retired, or left over from an earlier connector.
+    fn current(&self) -> impl Iterator<Item = &Connection> {
+        self.ready.iter().map(|ready| &ready.connection).filter(|connection| connection.is_current())
+    }
+
     fn check(&mut self, now: Instant) {
         let received = self.counters.received();
         let limit = slow_line::extend(STALLED_AFTER, self.counters.round_trip());
@@ -86,7 +218,8 @@ impl SiteStreams {
             self.received_at = now;
             self.is_stalled = false;
         } else if now - self.received_at >= limit {
-            self.is_stalled |= self.ready.iter().any(|ready| ready.connection.waited() >= limit);
+            let is_late = self.current().any(|connection| connection.waited() >= limit);
+            self.is_stalled |= is_late;
         }
     }
 }
@@ -107,24 +240,41 @@ pub(crate) struct StreamSlot {
     ended: CancellationToken,
     is_only_for_resuming: bool,
     _permits: Vec<OwnedSemaphorePermit>,
+    _of_org: Option<Arc<()>>,
 }
 
 impl TunnelLayer {
+    /// Returns the addresses from which connectors have last opened stream connections and tunnels over TLS.
+    #[must_use]
+    pub fn connector_addresses(&self) -> BTreeSet<IpAddr> {
+        self.0.state.lock().streams.sources.values().copied().collect()
+    }
+
+    /// Records that the datagrams of a site arrive in a WebSocket from `source`.
+    pub(crate) fn begin_tls_tunnel(&self, site: SiteId, source: IpAddr) -> TlsTunnel {
+        let streams = &mut self.0.state.lock().streams;
+        streams.record_source(site, source);
+        *streams.tls_tunnels.entry(site).or_default() += 1;
+        TlsTunnel { layer: self.clone(), site }
+    }
+
     /// Returns a slot; none if the site has no tunnel here, or a limit is reached. `org` is none if it is the only one.
-    pub(crate) fn admit_streams(&self, site: SiteId, org: Option<Slug>) -> Option<StreamSlot> {
+    pub(crate) fn admit_streams(
+        &self,
+        site: SiteId,
+        org: Option<Slug>,
+        source: IpAddr,
+    ) -> Option<StreamSlot> {
         let mut state = self.0.state.lock();
-        let used_by_org = || -> usize {
-            let own = state.streams.values().filter(|streams| streams.org == org);
-            own.map(|streams| SITE_CONNECTIONS_MAX - streams.slots.available_permits()).sum()
-        };
-        let is_excluded = org.is_some()
-            && self.0.stream_slots.available_permits() <= RESERVED_CONNECTIONS
-            && used_by_org() >= FEW_CONNECTIONS;
         let peer = *state.sites.get(site)?;
         let key = peer.key?;
-        let streams = state.streams.entry(site).or_insert_with(|| SiteStreams {
+        let node = &mut state.streams;
+        node.record_source(site, source);
+        let of_org = org.map(|org| Arc::clone(node.slots_by_org.entry(org).or_default()));
+        let is_excluded = node.slots.available_permits() <= RESERVED_CONNECTIONS
+            && of_org.as_ref().is_some_and(|slots| Arc::strong_count(slots) > FEW_CONNECTIONS + 1);
+        let streams = node.by_site.entry(site).or_insert_with(|| SiteStreams {
             ready: Vec::new(),
-            org: None,
             resume_slots: Arc::new(Semaphore::new(CONNECTIONS)),
             slots: Arc::new(Semaphore::new(SITE_CONNECTIONS_MAX)),
             counters: Arc::default(),
@@ -133,10 +283,8 @@ impl TunnelLayer {
             received_at: Instant::now(),
             is_stalled: false,
         });
-        streams.org = org;
         let acquire = |slots: &Arc<Semaphore>| Arc::clone(slots).try_acquire_owned().ok();
-        let ordinary =
-            if is_excluded { None } else { acquire(&streams.slots).zip(acquire(&self.0.stream_slots)) };
+        let ordinary = if is_excluded { None } else { acquire(&streams.slots).zip(acquire(&node.slots)) };
         let is_only_for_resuming = ordinary.is_none();
         let permits = match ordinary {
             Some((of_site, of_node)) => vec![of_site, of_node],
@@ -160,34 +308,43 @@ impl TunnelLayer {
             ended: streams.ended.clone(),
             is_only_for_resuming,
             _permits: permits,
+            _of_org: of_org,
         })
     }
 
-    /// Returns the connection for a new stream, if one is ready. The connector has replaced all but the newest ones.
-    pub(super) fn stream_connection(&self, site: SiteId, class: FlowClass) -> Option<Connection> {
+    /// Returns the connection for a new flow; none if it should try WireGuard first.
+    pub(super) fn first_connection(&self, site: SiteId, class: FlowClass) -> Option<Connection> {
         let state = self.0.state.lock();
-        let streams = state.streams.get(&site).filter(|streams| !streams.is_stalled)?;
-        let newest = streams.ready.iter().rev().take(CONNECTIONS);
-        let suitable = newest.filter(|ready| ready.flows.includes(class)).map(|ready| &ready.connection);
-        let ready = suitable.filter_map(|connection| Some((connection.load(class)?, connection)));
-        ready.min_by_key(|(load, _)| *load).map(|(_, connection)| connection.clone())
+        let connection = state.streams.connection(site, class);
+        match state.select_path(site, class, connection.is_some()) {
+            Path::Stream => connection.cloned(),
+            Path::WireGuard => None,
+        }
     }
 
-    /// Updates [`TunnelLayer::stream_use`]. Call it periodically.
+    /// Returns the connection for a flow that gets no response in WireGuard.
+    pub(super) fn spare_connection(&self, site: SiteId, class: FlowClass) -> Option<Connection> {
+        self.0.state.lock().streams.connection(site, class).cloned()
+    }
+
+    /// Updates [`TunnelLayer::stream_use`], and frees what is no longer used. Call it periodically.
     pub(super) fn report_streams(&self) {
         let now = Instant::now();
         let mut current = StreamUse::default();
         let mut state = self.0.state.lock();
-        let State { streams: by_site, liveness, .. } = &mut *state;
-        for (site, streams) in by_site {
+        let State { streams: node, liveness, .. } = &mut *state;
+        node.budget.expire(now);
+        node.slots_by_org.retain(|_, slots| Arc::strong_count(slots) > 1);
+        for (site, streams) in &mut node.by_site {
             streams.counters.set_round_trip(liveness.round_trip(*site));
             streams.check(now);
             if streams.is_stalled {
                 current.stalled.insert(*site);
-            } else if !streams.ready.iter().all(|ready| ready.connection.is_retired()) {
-                current.used.insert(*site);
+            } else {
+                current.used.insert(*site, streams.current().count());
             }
         }
+        current.used.retain(|site, count| *count > 0 && state.wants_streams(*site));
         drop(state);
         if *self.0.stream_use.borrow() != current {
             self.0.stream_use.send_replace(current);
@@ -212,22 +369,22 @@ impl StreamSlot {
         let socket = StreamSocket { socket, binding };
         let Transport { mut io, is_direct } =
             Transport::accept(socket, &self.layer.0.secret, self.key, self.address).await?;
-        let Greeting { id, resumes, flows } = Greeting::receive(&mut io).await?;
+        let Greeting { id, resumes } = Greeting::receive(&mut io).await?;
         if resumes {
             return self.resume(id, io, is_direct).await;
         }
-        let used = NODE_CONNECTIONS_MAX - self.layer.0.stream_slots.available_permits();
-        if self.is_only_for_resuming || (flows == CarriedFlows::Requests && used > REQUEST_CONNECTIONS_MAX) {
-            if used > REQUEST_CONNECTIONS_MAX {
-                LimitRefusal::at(Limit::StreamConnections).record();
-            }
+        if self.is_only_for_resuming {
             return Err(StreamError::TooMany);
         }
         let connection = Connection::new(Role::Node, Arc::clone(&self.counters));
         let (transports, replacements) = mpsc::channel(1);
 
-        let new = ReadyConnection { connection: connection.clone(), id, flows, is_direct, transports };
-        self.change(|ready| ready.push(new));
+        let new = ReadyConnection { connection: connection.clone(), id, is_direct, transports };
+        self.change(|ready| {
+            // The connector might have been restarted during an outage, and then the others would only delay flows.
+            ready.iter().for_each(|other| other.connection.doubt());
+            ready.push(new);
+        });
         // The table refuses streams from a connector before this is called.
         let ended = streams::drive(io, connection.clone(), replacements, |_, _| {}).await;
         self.change(|ready| ready.retain(|other| !other.connection.is_same(&connection)));
@@ -257,14 +414,12 @@ impl StreamSlot {
         if self.ended.is_cancelled() {
             return None;
         }
-        Some(change(&mut state.streams.get_mut(&self.site)?.ready))
+        Some(change(&mut state.streams.by_site.get_mut(&self.site)?.ready))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use pangolin_core::{
         Epoch, NodeId, Revision,
         plan::{SiteTunnel, TunnelPlan},
@@ -309,7 +464,7 @@ mod tests {
             networks: Vec::new(),
             published: Vec::new(),
             uses_streams: false,
-            uses_http_streams: false,
+            uses_http_streams: true,
         };
         let plan = TunnelPlan {
             address: Some(NODE_ADDRESS),
@@ -338,11 +493,10 @@ mod tests {
         let unused = ReadyConnection {
             connection: broken.clone(),
             id: ConnectionId::random(),
-            flows: CarriedFlows::All,
             is_direct: false,
             transports: mpsc::channel(1).0,
         };
-        layer.admit_streams(SITE, None).unwrap().change(|ready| ready.push(unused));
+        layer.admit_streams(SITE, None, endpoint.ip()).unwrap().change(|ready| ready.push(unused));
         assert!(layer.dial_tcp(SITE, PORT, HANG_LIMIT).await.is_ok());
         assert!(broken.load(FlowClass::Requests).is_none(), "the dial has tried it first");
     }

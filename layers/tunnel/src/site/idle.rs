@@ -5,13 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::probe::{Activity, IDLE_PAUSE};
+use crate::probe::{Activity, BUSY_AFTER, IDLE_PAUSE};
 
 /// Time without pauses after a tunnel was opened, or after any tunnel was busy or has changed its state.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
-/// A tunnel whose flows stay open for this time is busy. The check of a TCP target ends after 2.5 seconds, and the edge keeps the
-/// connection of a visitor for at least 4.
-const BUSY_AFTER: Duration = Duration::from_secs(3);
 /// Longest round trip with pauses. A node that ends a pause needs a probe within a second, also if one packet is lost.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 

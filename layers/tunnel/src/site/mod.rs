@@ -118,6 +118,7 @@ pub struct SiteTunnels {
     tunnel_use: Arc<parking_lot::Mutex<TunnelUse>>,
     wakes: mpsc::Sender<Wake>,
     streams: Arc<StreamListener>,
+    granted_streams: watch::Receiver<BTreeMap<NodeId, usize>>,
 }
 
 /// Why and when the connector has last refused a flow.
@@ -172,6 +173,7 @@ impl SiteTunnels {
             last_shortage,
             tunnel_use: Arc::clone(&task.tunnel_use),
             wakes: task.wake_sender.clone(),
+            granted_streams: task.granted_streams.subscribe(),
             streams: Arc::new(StreamListener::new(key, address, Arc::clone(&task.stream_counters))),
         };
         Ok((tunnels, task))

@@ -112,6 +112,7 @@ pub struct SiteTask {
     pub(super) last_shortage: LastShortage,
     pub(super) tunnel_use: Arc<Mutex<TunnelUse>>,
     pub(super) stream_counters: CountersByNode,
+    pub(super) granted_streams: watch::Sender<BTreeMap<NodeId, usize>>,
     pub(super) wake_sender: mpsc::Sender<Wake>,
     wakes: mpsc::Receiver<Wake>,
     probing: bool,
@@ -146,6 +147,7 @@ impl SiteTask {
             last_shortage: LastShortage::default(),
             tunnel_use: Arc::default(),
             stream_counters: CountersByNode::default(),
+            granted_streams: watch::Sender::default(),
             wake_sender,
             wakes,
             probing: true,
@@ -223,6 +225,7 @@ impl SiteTask {
             self.round_trips.lock().remove(node.node);
             self.tunnel_use.lock().remove(node.node);
             self.stream_counters.lock().remove(&node.node);
+            self.granted_streams.send_if_modified(|grants| grants.remove(&node.node).is_some());
         }
         for node in change.add {
             self.paths.insert(node.node, Path::new(node));
@@ -258,6 +261,9 @@ impl SiteTask {
         let is_size_test = self.full_size.entry(node).or_default().record_response(sequence);
         if !is_size_test {
             self.tunnel_use.lock().record_response(node, Activity::of(payload), now);
+        }
+        if let Some(granted) = probe::grant_in(payload) {
+            self.granted_streams.send_if_modified(|grants| grants.insert(node, granted) != Some(granted));
         }
         let round_trip =
             if is_size_test { None } else { self.round_trips.lock().record_response(node, sequence, now) };

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use pangolin_core::NodeId;
+use pangolin_core::{NodeId, model::observation::Reachability};
 use pangolin_host::task;
 use pangolin_http::Backoff;
 use parking_lot::Mutex;
@@ -25,8 +25,8 @@ use crate::{
     key::SecretKey,
     stream::TunnelStream,
     streams::{
-        self, CarriedFlows, Connection, ConnectionId, Greeting, Role, Stream, StreamCounters, StreamError,
-        StreamSocket, Transport, TransportIo,
+        self, Connection, ConnectionId, Greeting, Role, Stream, StreamCounters, StreamError, StreamSocket,
+        Transport, TransportIo,
     },
 };
 
@@ -107,11 +107,10 @@ impl SiteTunnels {
         &self,
         socket: StreamSocket,
         node: SiteNode,
-        flows: CarriedFlows,
         opener: Arc<dyn OpenWebSocket>,
         retire: CancellationToken,
     ) -> Result<BoxFuture<'static, Result<(), StreamError>>, StreamError> {
-        let greeting = Greeting { id: ConnectionId::random(), resumes: false, flows };
+        let greeting = Greeting { id: ConnectionId::random(), resumes: false };
         let Transport { io, .. } = self.streams.start_transport(socket, node, greeting).await?;
         let counters = Arc::clone(self.streams.counters.lock().entry(node.node).or_default());
         let connection = Connection::new(Role::Connector, counters);
@@ -137,6 +136,12 @@ impl SiteTunnels {
                 never = keeper.test_after_failures() => match never {},
             }
         }))
+    }
+
+    /// Returns how many stream connections each node grants. During an outage, its last number stays.
+    #[must_use]
+    pub fn granted_streams(&self) -> watch::Receiver<BTreeMap<NodeId, usize>> {
+        self.granted_streams.clone()
     }
 
     /// Returns the number of stream connections to a node that respond.
@@ -178,6 +183,9 @@ impl TransportKeeper {
         let greeting = Greeting { resumes: true, ..self.greeting };
         let mut failures = 0_u32;
         loop {
+            if !self.connection.is_in_use() {
+                self.wait_for_tunnel().await;
+            }
             if let Some(socket) = self.opener.open().await
                 && let Ok(transport) = self.tunnels.streams.start_transport(socket, self.node, greeting).await
             {
@@ -185,6 +193,20 @@ impl TransportKeeper {
             }
             sleep(RESUME_RETRY.doubled(failures).mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
             failures = failures.saturating_add(1);
+        }
+    }
+
+    /// Waits for the return of a dead tunnel, and then for the old transport. Its node might only have been busy, and new
+    /// transports for all its idle sites would keep it so.
+    async fn wait_for_tunnel(&self) {
+        let is_alive = |paths: &BTreeMap<NodeId, Reachability>| {
+            paths.get(&self.node.node).is_some_and(|seen| seen.alive)
+        };
+        let mut paths = self.tunnels.paths();
+        if !is_alive(&paths.borrow()) {
+            // The channel closes only when the tunnels end, which also ends this connection.
+            let _ = paths.wait_for(is_alive).await;
+            sleep(self.connection.late_after()).await;
         }
     }
 

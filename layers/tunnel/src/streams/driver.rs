@@ -119,6 +119,7 @@ impl Driver {
             return false;
         }
         table.is_broken = false;
+        table.is_doubted = false;
         table.waiting_since = None;
         table.hold();
         drop(table);

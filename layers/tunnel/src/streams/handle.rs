@@ -111,9 +111,29 @@ impl Connection {
         Arc::ptr_eq(&self.table, &other.table)
     }
 
-    /// Returns whether it only finishes its streams.
-    pub(crate) fn is_retired(&self) -> bool {
-        self.table.lock().is_retired
+    /// Opens no streams in this connection until it has responded to a ping.
+    pub(crate) fn doubt(&self) {
+        self.change(|table| {
+            table.is_doubted = true;
+            table.ping();
+        });
+    }
+
+    /// Returns whether it is neither retired nor doubted.
+    pub(crate) fn is_current(&self) -> bool {
+        let table = self.table.lock();
+        !table.is_retired && !table.is_doubted
+    }
+
+    /// Returns whether it has a session, or receives a long transfer.
+    pub(crate) fn has_long_stream(&self) -> bool {
+        let table = self.table.lock();
+        table.sessions > 0 || table.growth > 0
+    }
+
+    /// Returns whether its end would reset a stream.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.table.lock().is_in_use()
     }
 
     /// Returns the load; none if the connection is not ready for a stream.
@@ -127,7 +147,7 @@ impl Connection {
             FlowClass::Requests => Load { is_avoided: has_sessions, is_second_choice: has_growth, streams },
             FlowClass::Session => Load { is_avoided: has_growth, is_second_choice: !has_sessions, streams },
         };
-        (table.can_open() && !is_late).then_some(load)
+        (table.can_open() && !is_late && !table.is_doubted).then_some(load)
     }
 
     /// Opens a stream to a tunnel port, and waits until the connector accepts it. Returns none if the connection can't carry it.

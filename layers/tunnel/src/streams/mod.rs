@@ -9,8 +9,8 @@
 //! A connection outlives its transport. Each side keeps the bytes that the other one has not confirmed (`replay`). If a transport
 //! breaks or stops responding, the connector opens another one, and both continue there (`resume`).
 //!
-//! Only the node opens streams. WireGuard's probes still decide whether a tunnel is alive, and WireGuard carries a flow if no
-//! connection is ready.
+//! Only the node opens streams, and its responses to probes say how many connections the site can have. WireGuard's probes still decide
+//! whether a tunnel is alive, and WireGuard carries a flow if no connection is ready.
 
 mod driver;
 mod frame;
@@ -48,7 +48,7 @@ pub(crate) use self::{
 };
 use crate::stream::prefer_bbr;
 
-/// Number of stream connections of a tunnel. A lost packet delays only the streams of its own connection.
+/// Number of stream connections of a tunnel with load. A lost packet delays only the streams of its own connection.
 pub const CONNECTIONS: usize = 4;
 /// The value of `clientType` with which a WebSocket for datagrams carries streams instead.
 pub const CLIENT_TYPE: &str = "streams";
@@ -83,21 +83,6 @@ pub enum StreamError {
     /// The tunnel was removed.
     #[error("the tunnel has ended")]
     TunnelEnded,
-}
-
-/// Which flows a stream connection carries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CarriedFlows {
-    /// Only HTTP requests. Sessions stay in WireGuard, where a lost packet of another flow does not delay them.
-    Requests,
-    /// All TCP flows.
-    All,
-}
-
-impl CarriedFlows {
-    pub(crate) fn includes(self, class: FlowClass) -> bool {
-        self == Self::All || class == FlowClass::Requests
-    }
 }
 
 /// The traffic of all stream connections of a tunnel, and what they know about its line.

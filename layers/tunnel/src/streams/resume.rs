@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::{
-    CarriedFlows, StreamError,
+    StreamError,
     driver::Driver,
     handle::{Connection, Stream},
     table::Role,
@@ -39,19 +39,17 @@ impl ConnectionId {
     }
 }
 
-/// The first bytes of the connector in a transport.
+/// The first bytes of the connector in a transport. One unused byte follows these fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Greeting {
     pub(crate) id: ConnectionId,
     /// Whether the connection has had a transport before.
     pub(crate) resumes: bool,
-    pub(crate) flows: CarriedFlows,
 }
 
 impl Greeting {
     pub(crate) async fn send(self, io: &mut (impl AsyncWrite + Unpin)) -> Result<(), StreamError> {
-        let has_sessions = self.flows == CarriedFlows::All;
-        let bytes = [&self.id.0.to_be_bytes()[..], &[self.resumes.into(), has_sessions.into()]].concat();
+        let bytes = [&self.id.0.to_be_bytes()[..], &[self.resumes.into(), 0]].concat();
         in_time(ROUND_TRIP_MAX, send(io, &bytes)).await
     }
 
@@ -59,8 +57,8 @@ impl Greeting {
         in_time(ROUND_TRIP_MAX, async {
             let id = ConnectionId(io.read_u128().await?);
             let resumes = io.read_u8().await? != 0;
-            let flows = if io.read_u8().await? == 0 { CarriedFlows::Requests } else { CarriedFlows::All };
-            Ok(Self { id, resumes, flows })
+            io.read_u8().await?;
+            Ok(Self { id, resumes })
         })
         .await
     }

@@ -140,6 +140,8 @@ pub(super) struct Table {
     reported: u64,
     /// Whether the transport has failed, and there is no new one yet.
     pub(super) is_broken: bool,
+    /// At the node: whether its connector might be gone. The next frame disproves that.
+    pub(super) is_doubted: bool,
     pub(super) streams: BTreeMap<u32, Entry>,
     /// At the node: how many of them are sessions.
     pub(super) sessions: usize,
@@ -173,6 +175,7 @@ impl Table {
             received: 0,
             reported: 0,
             is_broken: false,
+            is_doubted: false,
             streams: BTreeMap::new(),
             sessions: 0,
             last_id: 0,
@@ -346,6 +349,7 @@ impl Table {
     /// Applies a part of the received bytes.
     pub(super) fn receive(&mut self, piece: Piece<'_>, effects: &mut Effects) -> Result<(), StreamError> {
         self.waiting_since = None;
+        self.is_doubted = false;
         let header = match piece {
             Piece::Header(header) => header,
             Piece::Data { id, bytes } => {
