@@ -27,8 +27,8 @@ use crate::network::ALLOWED_NETWORKS_MAX;
 /// Maximum number of sockets of one site. A connector has one, but after a network failure the old one stays open until
 /// it times out. One more closes the oldest, so that old sockets never prevent a connector from reconnecting.
 pub(super) const SITE_SOCKETS_MAX: usize = 4;
-/// Maximum number of sockets of this node. Each needs about 50 kB, so all of them stay within 200 MB.
-pub(super) const SOCKETS_MAX: usize = 4096;
+/// Maximum number of sockets of this node. A single node has room for 10,000 sites, also while half of them replace their sockets.
+pub(super) const SOCKETS_MAX: usize = 16_384;
 /// Queue length of commands to one socket. They are handled immediately, unless the socket is blocked in a write that
 /// will time out.
 const COMMANDS_MAX: usize = 8;

@@ -78,7 +78,8 @@ const UNBUDGETED_SITES_MAX: usize = 1000;
 /// Limits for tungstenite.
 pub(super) fn limits() -> WebSocketConfig {
     WebSocketConfig::default()
-        .read_buffer_size(16 << 10)
+        // Each socket keeps its buffer, and most messages are pings.
+        .read_buffer_size(1 << 10)
         .max_message_size(Some(CONNECTOR_FRAME_MAX))
         .max_frame_size(Some(CONNECTOR_FRAME_MAX))
         .max_write_buffer_size(2 * NODE_MESSAGE_MAX)
