@@ -117,7 +117,10 @@ for part in "${parts[@]}"; do
             start reconnect 85 reconnect.sh --cycles 60 --labs 3
             start reconnect-plain 85 reconnect.sh --stock --cycles 40 --labs 2
             ;;
-        storm) start storm 115 reconnect.sh storm ;;
+        storm)
+            start storm 300 reconnect.sh storm
+            start storm-single 450 reconnect.sh storm --nodes 1 --sites 10000
+            ;;
         witness) for count in 0 1000 10000; do start "witness-$count" 40 witness --seconds 15 --resources "$count"; done ;;
         dashboard) start dashboard 150 dashboard.sh --seconds 10 --kills 2 ;;
         watching) start watching 240 watching.sh ;;

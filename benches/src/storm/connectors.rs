@@ -1,5 +1,4 @@
-//! Runs the connectors of many sites in one process. Each has its own id, key, control socket and WireGuard socket. The
-//! tunnels only carry probes.
+//! Runs the connectors of many sites in one process. Each has its own id, key, control socket and WireGuard socket.
 
 use std::{path::PathBuf, time::Duration};
 

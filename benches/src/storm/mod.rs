@@ -1,7 +1,8 @@
-//! Measures how soon thousands of sites reconnect at the same time: after the loss of the node with most tunnels, after its
-//! restart, and after a network failure of all sites. The connectors run in a few processes.
+//! Measures what thousands of idle sites cost, and how soon all of them serve a request again: after the loss of the node with most
+//! tunnels, after its restart, after its pause, and after a network failure of all sites. The connectors run in a few processes.
 
 pub(crate) mod connectors;
+mod visits;
 
 use std::{
     collections::BTreeSet,
@@ -15,24 +16,29 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use pangolin_chaos::{process::Process, site::ORG, testbed::network::missing};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pangolin_chaos::{
+    process::Process,
+    site::{ORG, Owner},
+    testbed::network::missing,
+};
 use pangolin_core::NodeId;
 use pangolin_wire::{CreateSite, CreatedSite, SiteStatus};
 use serde::Serialize;
 use serde_json::json;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::time::sleep;
 
 use self::connectors::Credentials;
 use crate::{
     check::Check,
     print_line,
-    processes::{cpu_seconds, resident_mb},
+    processes::{anonymous_mb, cpu_seconds},
     sample::round,
     traffic::lab::Lab,
 };
 
-/// Nodes of the cluster.
-const NODES: u8 = 3;
+/// Most connectors in one process. Each needs up to five open files.
+const SITES_PER_PROCESS: usize = 2500;
 /// Number of sites that are created in parallel.
 const PARALLEL_CREATIONS: usize = 16;
 /// Time limit for the creation of a site.
@@ -40,11 +46,15 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit until all sites are back, after which the program fails.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(240);
 /// Interval of status requests. A response contains all sites, which costs the node some milliseconds.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Duration of the network failure.
-const LINKS_DOWN_TIME: Duration = Duration::from_secs(20);
-/// Idle time before each event. In the first one, the CPU time of an idle cluster is measured.
-const IDLE_TIME: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Duration of the pause, and of the network failure.
+const FAULT_TIME: Duration = Duration::from_secs(20);
+/// Time after the start in which the probes pause, and the sites get their stream connections.
+const SETTLING_TIME: Duration = Duration::from_secs(35);
+/// Idle time before each event. In the first one, the cost of an idle site is measured.
+const IDLE_TIME: Duration = Duration::from_secs(15);
+/// Maximum heap of an idle site with its application, in kB.
+const SITE_KB_MAX: f64 = 100.0;
 /// Maximum time until all sites are back, in seconds.
 const BACK_SECONDS_MAX: f64 = 60.0;
 /// Maximum CPU seconds per second of the busiest node in this time.
@@ -57,15 +67,15 @@ pub(crate) struct Options {
     /// Number of sites
     #[arg(long, default_value_t = 2000)]
     sites: usize,
-    /// Number of tunnels per site; the cluster moves a single one, like that of a Newt
-    #[arg(long, default_value_t = 1)]
+    /// Number of nodes; a single one is restarted after it is killed
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
+    nodes: u8,
+    /// Most tunnels per site; the cluster moves a single one, like that of a Newt
+    #[arg(long, default_value_t = 3)]
     tunnels: usize,
     /// Number of source addresses of the sites, as if they were in different networks
     #[arg(long, default_value_t = 2000)]
     places: u16,
-    /// Number of processes for the connectors
-    #[arg(long, default_value_t = 2)]
-    processes: usize,
 }
 
 /// Results of one event.
@@ -73,12 +83,23 @@ pub(crate) struct Options {
 struct EventResults {
     /// Name of the event.
     what: String,
-    /// Time until every site has its tunnels and a control socket again.
+    /// Time until every site has its tunnels and a control socket, and has then served a request.
     seconds: f64,
+    /// The part of this time before the requests.
+    connected_seconds: f64,
+    /// Requests that had to be repeated.
+    failed_requests: usize,
     /// CPU seconds per second of each node in this time; zero for a node that does not run.
     cores: Vec<f64>,
-    /// Memory of each running node at the end, in MB.
-    memory_mb: Vec<f64>,
+    /// Heap of each running node at the end, in MB.
+    heap_mb: Vec<f64>,
+}
+
+/// The start of an event.
+struct Start {
+    at: Instant,
+    /// The CPU time of each node so far, in seconds; zero for a node that does not run.
+    cpu: Vec<f64>,
 }
 
 /// Measures, prints the results, and returns whether they are within the limits.
@@ -89,27 +110,34 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
     if let Some(missing) = missing() {
         bail!("can't run this measurement: {missing}");
     }
-    ensure!((1..=usize::from(NODES)).contains(&options.tunnels), "--tunnels must be 1 to {NODES}");
-    ensure!(options.sites > 0 && options.places > 0, "--sites and --places must be at least 1");
+    ensure!(
+        options.sites > 0 && options.places > 0 && options.tunnels > 0,
+        "--sites, --places and --tunnels must be at least 1"
+    );
     let mut storm = Storm::start(options).await?;
     let results = match storm.run_events().await {
         Ok(results) => results,
         Err(error) => return Err(error.context(storm.lab.log_tails())),
     };
-    let mut checks = Vec::new();
-    // There are no limits for the start and the idle time.
-    for event in &results[2..] {
-        let cores = event.cores.iter().copied().fold(0.0, f64::max);
-        checks.push(Check::at_most(format!("{}: all back, s", event.what), event.seconds, BACK_SECONDS_MAX));
+    let [_start, idle, events @ ..] = &results[..] else { bail!("the results are incomplete") };
+    let site_kb = round((largest(&idle.heap_mb) - storm.empty_heap_mb) * 1024.0 / options.sites as f64);
+    let mut checks = vec![Check::at_most("heap of an idle site, kB", site_kb, SITE_KB_MAX)];
+    for event in events {
+        let cores = largest(&event.cores);
+        checks.push(Check::at_most(format!("{}: all serve, s", event.what), event.seconds, BACK_SECONDS_MAX));
         checks.push(Check::at_most(format!("{}: cores of the busiest node", event.what), cores, CORES_MAX));
     }
     checks.iter().for_each(|check| print_line(&check.line()));
     let ok = checks.iter().all(|check| check.ok);
     let figures = json!({
-        "bench": "storm", "sites": options.sites, "places": options.places, "tunnels": options.tunnels, "told": results, "checks": checks, "ok": ok,
+        "bench": "storm", "nodes": options.nodes, "sites": options.sites, "places": options.places, "tunnels": options.tunnels, "told": results, "checks": checks, "ok": ok,
     });
     print_line(&figures.to_string());
     Ok(ok)
+}
+
+fn largest(values: &[f64]) -> f64 {
+    values.iter().copied().fold(0.0, f64::max)
 }
 
 /// The connectors and the cluster. Fields are dropped in order, so connectors end before the cluster.
@@ -117,46 +145,44 @@ struct Storm {
     connectors: Vec<Process>,
     lab: Lab,
     tunnels: usize,
-    sites: usize,
+    /// The name of each site's application.
+    hosts: Vec<String>,
+    /// The heap of the largest node before the sites were created.
+    empty_heap_mb: f64,
 }
 
 impl Storm {
     async fn start(options: &Options) -> Result<Self> {
-        let mut lab = Lab::start(NODES, options.tunnels).await?;
+        let tunnels = options.tunnels;
+        let mut lab = Lab::start(options.nodes, tunnels).await?;
         lab.set_source_addresses(source_addresses(options.places))?;
-        let mut storm = Self { connectors: Vec::new(), lab, tunnels: options.tunnels, sites: options.sites };
+        let mut storm = Self { connectors: Vec::new(), lab, tunnels, hosts: Vec::new(), empty_heap_mb: 0.0 };
+        storm.empty_heap_mb = largest(&storm.heap_mb()?);
         let began = Instant::now();
-        let credentials = storm.create_sites().await?;
+        let creations = stream::iter(0..options.sites).map(|number| storm.create_site(number));
+        let created: Vec<_> = creations.buffer_unordered(PARALLEL_CREATIONS).try_collect().await?;
+        let (credentials, hosts): (Vec<_>, Vec<_>) = created.into_iter().unzip();
+        storm.hosts = hosts;
         print_line(&format!("{} sites created in {:.1} s", options.sites, began.elapsed().as_secs_f64()));
-        for (number, share) in
-            credentials.chunks(options.sites.div_ceil(options.processes.max(1))).enumerate()
-        {
+        for (number, share) in credentials.chunks(SITES_PER_PROCESS).enumerate() {
             let process = storm.start_connectors(number, share)?;
             storm.connectors.push(process);
         }
         Ok(storm)
     }
 
-    async fn create_sites(&self) -> Result<Vec<Credentials>> {
-        let mut requests = JoinSet::new();
-        let mut sites = Vec::new();
-        for number in 0..self.sites {
-            if requests.len() >= PARALLEL_CREATIONS {
-                sites.extend(requests.join_next().await.transpose()?.transpose()?);
-            }
-            let client = self.lab.cluster.any_node()?.client().with_deadline(CREATION_TIMEOUT);
-            requests.spawn_local(async move {
-                let name = format!("site {number}");
-                let site = CreateSite { name, ..CreateSite::default() };
-                let created: CreatedSite = client.put(&format!("/org/{ORG}/site"), &site).await?;
-                let secret = created.secret.context("the response contains no secret")?;
-                anyhow::Ok(Credentials { id: created.site.newt_id, secret })
-            });
-        }
-        while let Some(site) = requests.join_next().await {
-            sites.push(site??);
-        }
-        Ok(sites)
+    /// Creates a site with an application, and returns its credentials and the name. All sites have the same backend.
+    async fn create_site(&self, number: usize) -> Result<(Credentials, String)> {
+        let cluster = &self.lab.cluster;
+        let client = cluster.any_node()?.client().with_deadline(CREATION_TIMEOUT);
+        let site = CreateSite { name: format!("site {number}"), ..CreateSite::default() };
+        let created: CreatedSite = client.put(&format!("/org/{ORG}/site"), &site).await?;
+        let secret = created.secret.context("the response contains no secret")?;
+        let label = format!("app{number}");
+        let host = Owner::of_zone(cluster)
+            .publish(cluster, created.site.site_id, &label, self.lab.backend())
+            .await?;
+        Ok((Credentials { id: created.site.newt_id, secret }, host))
     }
 
     /// Starts a process with the connectors of these sites.
@@ -184,25 +210,38 @@ impl Storm {
     /// Runs the events one after the other, with the start and an idle time first.
     async fn run_events(&mut self) -> Result<Vec<EventResults>> {
         let all: BTreeSet<NodeId> = self.ids().await?;
-        let mut results = vec![self.wait_until_back("start", Instant::now(), &all, self.tunnels).await?];
-        let before = (Instant::now(), self.cpu()?);
+        let start = self.begin_event()?;
+        self.wait_until_connected("start", &start, &all).await?;
+        let mut results = vec![self.finish_event("start", &start, start.at.elapsed(), 0)?];
+        sleep(SETTLING_TIME).await;
+        let start = self.begin_event()?;
         sleep(IDLE_TIME).await;
-        results.push(self.finish_event("idle", before)?);
+        results.push(self.finish_event("idle", &start, Duration::ZERO, 0)?);
+        results.push(self.wait_until_served("first requests", &all).await?);
+
+        sleep(IDLE_TIME).await;
         let victim = self.victim().await?;
-        let id = self.node_id(victim).await?;
-        let began = Instant::now();
+        let others = &all - &BTreeSet::from([self.node_id(victim).await?]);
         self.lab.cluster.nodes[victim].kill();
-        let others: BTreeSet<NodeId> = all.iter().copied().filter(|node| *node != id).collect();
-        results
-            .push(self.wait_until_back("node killed", began, &others, self.tunnels.min(others.len())).await?);
-        sleep(IDLE_TIME).await;
+        if !others.is_empty() {
+            results.push(self.wait_until_served("node killed", &others).await?);
+            sleep(IDLE_TIME).await;
+        }
+        let start = self.begin_event()?;
         self.lab.cluster.nodes[victim].start_ready().await?;
-        results.push(self.wait_until_back("node restarted", Instant::now(), &all, self.tunnels).await?);
+        results.push(self.measure_return("node restarted", &start, &all).await?);
+
+        sleep(IDLE_TIME).await;
+        self.lab.cluster.nodes[victim].process().context("the node has ended")?.freeze();
+        sleep(FAULT_TIME).await;
+        self.lab.cluster.nodes[victim].process().context("the node has ended")?.thaw();
+        results.push(self.wait_until_served("node paused", &all).await?);
+
         sleep(IDLE_TIME).await;
         self.lab.disconnect_site()?;
-        sleep(LINKS_DOWN_TIME).await;
+        sleep(FAULT_TIME).await;
         self.lab.reconnect_site()?;
-        results.push(self.wait_until_back("all links down", Instant::now(), &all, self.tunnels).await?);
+        results.push(self.wait_until_served("all links down", &all).await?);
         Ok(results)
     }
 
@@ -236,46 +275,86 @@ impl Storm {
         nodes.map(|node| node.process().map_or(Ok(0.0), |process| cpu_seconds(&[process.pid()]))).collect()
     }
 
+    fn heap_mb(&mut self) -> Result<Vec<f64>> {
+        let processes = self.lab.cluster.nodes.iter_mut().filter_map(|node| node.process());
+        processes.map(|process| anonymous_mb(process.pid())).collect()
+    }
+
+    fn begin_event(&mut self) -> Result<Start> {
+        Ok(Start { at: Instant::now(), cpu: self.cpu()? })
+    }
+
     /// Prints and returns the results of an event.
-    fn finish_event(&mut self, what: &str, (began, before): (Instant, Vec<f64>)) -> Result<EventResults> {
-        let took = began.elapsed().as_secs_f64();
+    fn finish_event(
+        &mut self,
+        what: &str,
+        start: &Start,
+        connected_after: Duration,
+        failed_requests: usize,
+    ) -> Result<EventResults> {
+        let took = start.at.elapsed().as_secs_f64();
         let period = took.max(CPU_PERIOD_MIN);
-        let used = self.cpu()?.into_iter().zip(before).map(|(now, before)| (now - before).max(0.0));
-        let cores: Vec<f64> = used.map(|used| round(used / period)).collect();
-        let nodes =
-            self.lab.cluster.nodes.iter_mut().filter_map(|node| node.process().map(|process| process.pid()));
-        let memory_mb = nodes.map(resident_mb).collect::<Result<_>>()?;
-        let results = EventResults { what: what.to_owned(), seconds: round(took), cores, memory_mb };
+        let used = self.cpu()?.into_iter().zip(&start.cpu).map(|(now, before)| (now - before).max(0.0));
+        let results = EventResults {
+            what: what.to_owned(),
+            seconds: round(took),
+            connected_seconds: round(connected_after.as_secs_f64()),
+            failed_requests,
+            cores: used.map(|used| round(used / period)).collect(),
+            heap_mb: self.heap_mb()?,
+        };
         print_line(&format!(
-            "{:<22} {:>6.1} s, cores of the nodes {:?}, MB {:?}",
-            results.what, results.seconds, results.cores, results.memory_mb
+            "{what:<16} {:>6.1} s, connected after {:.1} s, {failed_requests} failed requests, cores of the nodes {:?}, heap in MB {:?}",
+            results.seconds, results.connected_seconds, results.cores, results.heap_mb
         ));
         Ok(results)
     }
 
-    /// Waits until every site has a control socket and this number of tunnels at these nodes.
-    async fn wait_until_back(
+    /// Measures an event that begins now.
+    async fn wait_until_served(&mut self, what: &str, nodes: &BTreeSet<NodeId>) -> Result<EventResults> {
+        let start = self.begin_event()?;
+        self.measure_return(what, &start, nodes).await
+    }
+
+    /// Waits until every site is connected to these nodes, and has served a request through one of them.
+    async fn measure_return(
         &mut self,
         what: &str,
-        began: Instant,
+        start: &Start,
         nodes: &BTreeSet<NodeId>,
-        tunnels: usize,
     ) -> Result<EventResults> {
-        let before = (began, self.cpu()?);
+        self.wait_until_connected(what, start, nodes).await?;
+        let connected_after = start.at.elapsed();
+        let failed = visits::visit_all(&self.lab, &self.hosts, start.at + RECONNECT_TIMEOUT)
+            .context(what.to_owned())?;
+        // The status right after a fault can still be that from before it.
+        self.wait_until_connected(what, start, nodes).await?;
+        self.finish_event(what, start, connected_after, failed)
+    }
+
+    /// Waits until every site has a control socket and its tunnels at these nodes.
+    async fn wait_until_connected(
+        &mut self,
+        what: &str,
+        start: &Start,
+        nodes: &BTreeSet<NodeId>,
+    ) -> Result<()> {
+        let tunnels = self.tunnels.min(nodes.len());
+        // The lab has a site in addition to these.
+        let all = self.hosts.len() + 1;
         loop {
             let back = match self.lab.cluster.status().await {
                 Ok(status) => status.sites.iter().filter(|site| is_back(site, nodes, tunnels)).count(),
                 Err(_) => 0,
             };
-            // The lab has a site in addition to these.
-            if back > self.sites {
-                return self.finish_event(what, before);
+            if back == all {
+                return Ok(());
             }
             for process in &mut self.connectors {
                 ensure!(process.exit_status().is_none(), "the connectors have ended\n{}", process.tail());
             }
-            let late = began.elapsed() > RECONNECT_TIMEOUT;
-            ensure!(!late, "{what}: {back} of {} sites are back after {RECONNECT_TIMEOUT:?}", self.sites + 1);
+            let is_late = start.at.elapsed() > RECONNECT_TIMEOUT;
+            ensure!(!is_late, "{what}: {back} of {all} sites are back after {RECONNECT_TIMEOUT:?}");
             sleep(POLL_INTERVAL).await;
         }
     }

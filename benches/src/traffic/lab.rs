@@ -1,7 +1,7 @@
 //! A cluster, a site and a visitor, each host in its own network namespace.
 
 use std::{
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::{Duration, Instant},
 };
 
@@ -126,7 +126,7 @@ impl Lab {
         self.wait_for_streams(0)
     }
 
-    /// Lets HTTP requests use WireGuard, as in an upgraded cluster.
+    /// Lets HTTP requests use WireGuard.
     ///
     /// # Errors
     /// The command fails.
@@ -210,6 +210,11 @@ impl Lab {
     /// Host name of the published service.
     pub(crate) fn host(&self) -> &str {
         &self.site.host
+    }
+
+    /// Returns the address of the published service on the host of the site.
+    pub(crate) fn backend(&self) -> SocketAddr {
+        self.site.backend_at
     }
 
     /// Returns the process id of the connector, if it runs.

@@ -351,3 +351,18 @@ async fn the_last_bytes_of_a_node_that_has_ended_during_an_outage_are_never_read
     let read = accepted.recv().await.unwrap().read(&mut [0]).await;
     assert_eq!(read.unwrap_err().kind(), ErrorKind::ConnectionReset);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_doubted_connection_gets_streams_only_after_it_has_responded() {
+    for is_cut in [false, true] {
+        let pair = Pair::start();
+        if is_cut {
+            pair.line.is_cut.cancel();
+            sleep(SECOND).await;
+        }
+        pair.node.doubt();
+        assert!(pair.node.load(Requests).is_none());
+        sleep(SECOND / 2).await;
+        assert_eq!(pair.node.load(Requests).is_none(), is_cut);
+    }
+}
