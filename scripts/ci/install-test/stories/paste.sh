@@ -70,6 +70,8 @@ run n1 "systemctl stop pangolin"
 expect spare "$as_other $line" "Connected as a spare"
 echo "Without the node that has printed the line and added the package, another one sends its copy."
 run n1 "systemctl start pangolin; pangolinctl package remove riscv64"
+# The unit of the connector hides most of /proc. In this list, the host follows the state, and an address follows the host.
+for host in site spare; do expect n1 "pangolinctl site connector list home" "[a-z] +$host +[0-9]+[.]"; done
 
 invite n3 garage
 on box 'mv /usr/bin/docker /root'
