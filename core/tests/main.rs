@@ -33,6 +33,7 @@ mod restore;
 mod revert;
 mod rollover;
 mod rules;
+mod safe_defaults;
 mod scenarios;
 mod summaries;
 mod tenancy;

@@ -115,8 +115,12 @@ async fn an_upgraded_cluster_gets_the_defaults_that_nobody_has_switched_off() {
 
     finish_upgrade(&cluster).await;
     let settings = wait_for_defaults(&client).await;
-    let switches = ["clearCookies", "watchTargets", "scanners", "translatePages", "requestsOnDisk"];
-    assert_eq!(json!(switches.map(|name| &settings[name])), json!([true, true, "observe", false, false]));
+    let switches =
+        ["clearCookies", "watchTargets", "httpStreams", "scanners", "translatePages", "requestsOnDisk"];
+    assert_eq!(
+        json!(switches.map(|name| &settings[name])),
+        json!([true, true, true, "observe", false, false])
+    );
     for (id, is_verified) in targets.iter().zip([true, false]) {
         let target: Value = client.get(&format!("/target/{id}")).await.expect("a target");
         assert_eq!(target["tlsVerify"], is_verified, "{target}");

@@ -21,9 +21,10 @@ struct Switch {
     switch_on: fn(&mut ClusterSpec) -> bool,
 }
 
-const SWITCHES: [Switch; 4] = [
+const SWITCHES: [Switch; 5] = [
     Switch { setting: "clearCookies", switch_on: |spec| !std::mem::replace(&mut spec.clear_cookies, true) },
     Switch { setting: "watchTargets", switch_on: |spec| !std::mem::replace(&mut spec.watch_targets, true) },
+    Switch { setting: "httpStreams", switch_on: |spec| !std::mem::replace(&mut spec.http_streams, true) },
     Switch {
         setting: "translatePages",
         switch_on: |spec| !std::mem::replace(&mut spec.translate_pages, true),
@@ -43,7 +44,7 @@ fn observe_scanners(spec: &mut ClusterSpec) -> bool {
 #[must_use]
 pub fn of_new_cluster(state: &ClusterState, current: &ClusterSpec) -> ClusterSpec {
     // An upgrade leaves `requests_on_disk` to the operator, because it stores personal data.
-    let mut spec = ClusterSpec { requests_on_disk: true, http_streams: true, ..current.clone() };
+    let mut spec = ClusterSpec { requests_on_disk: true, ..current.clone() };
     for switch in &SWITCHES {
         (switch.switch_on)(&mut spec);
     }

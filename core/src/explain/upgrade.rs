@@ -61,8 +61,8 @@ const CHANGES: &[Change] = &[
     },
     Change {
         level: feature::EIGHTH,
-        summary: "clearCookies, watchTargets, translatePages and the observation of scanners are switched on, unless you have \
-                  switched them off, and https targets are verified if they pass",
+        summary: "clearCookies, watchTargets, httpStreams, translatePages and the observation of scanners are switched on, unless \
+                  you have switched them off, and https targets are verified if they pass",
         describe: switches,
     },
 ];

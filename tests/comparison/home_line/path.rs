@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// Returns the setting `httpStreams` of the cluster. `PANGOLIN_TEST_UPGRADED=1` switches it off, as in an upgraded cluster.
+/// Returns the setting `httpStreams` of the cluster. `PANGOLIN_TEST_UPGRADED=1` switches it off, as in a cluster of 0.6 whose upgrade is
+/// not finished.
 pub(super) fn has_http_streams() -> bool {
     std::env::var_os("PANGOLIN_TEST_UPGRADED").is_none()
 }
