@@ -39,5 +39,6 @@ mod summaries;
 mod tenancy;
 mod texts;
 mod time_reset;
+mod trust;
 mod upgrades;
 mod what_if;

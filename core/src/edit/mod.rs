@@ -14,3 +14,4 @@ pub mod pangolin;
 pub mod restriction;
 pub mod revert;
 pub mod rule_sites;
+pub mod trust;

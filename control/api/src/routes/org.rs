@@ -40,24 +40,7 @@ async fn create(call: CallTo<PutOrg>) -> Reply<PutOrg> {
         _ => None,
     })?;
     let org = render(call.view_of(&changed).org(&id)?);
-    Ok(ApiResponse::new(changed.revision, format!("org {id} created"), org)
-        .with_warnings(lost_trust(&call.state)))
-}
-
-/// Returns the warning for a new organisation, if the only one so far is trusted for that reason alone.
-fn lost_trust(state: &ClusterState) -> Option<String> {
-    let site = state.sites().values().next()?;
-    let org = &site.org;
-    let is_lost =
-        state.trusts_checks_of(site.id) && state.org_spec(org).is_some_and(|spec| !spec.trust_checks);
-    let has_effect = state.nodes().len() > 1
-        && state.topology().all_public_addresses().any(|address| !address.is_loopback());
-    (is_lost && has_effect).then(|| {
-        format!(
-            "the failed checks of the sites of {org} no longer move addresses, because it is not the only organisation: to \
-             trust it, run `pangolinctl settings org {org} --trust-checks true`"
-        )
-    })
+    Ok(ApiResponse::new(changed.revision, format!("org {id} created"), org))
 }
 
 async fn list(call: CallTo<GetOrgs>) -> Reply<GetOrgs> {

@@ -19,6 +19,7 @@ use pangolin_core::{
             deadline::{Edit, Revert, Timeline},
         },
         rule_sites,
+        trust::KeptTrust,
     },
     model::{
         Batch, BatchRefusal, Fault, Key,
@@ -120,6 +121,8 @@ impl Judge<'_> {
         let call = self.call;
         self.check_level(&before, &batch).await?;
         let named = named_keys(&batch);
+        let trust = KeptTrust::needed_by(&before, &batch);
+        let earlier = trust.as_ref().and_then(|trust| self.keep_trust(&before, trust, &mut batch));
         let is_long = batch.operations.len() > INLINE_MAX;
         let mut on_copy = || -> Result<_, ApiFailure> {
             let changed = batch.changes().map(|operation| operation.key.clone()).collect();
@@ -148,12 +151,14 @@ impl Judge<'_> {
         let questions = consequence.questions(&harms)?;
         self.check_sign_in(&judgement.openings, "this change gives access, so it")?;
 
+        notes.extend(trust.and_then(|trust| trust_note(&before, &trust)));
         notes.extend(call.org_rule_warnings(&before, &after));
         notes.extend(rule_sites::warnings(&before, &after, || call.app.node.situation()));
         notes.extend(call.recreated_target_warnings(&before, &after));
         notes.extend(call.check_new_ports(&before, &after, self.is_dry_run).await?);
         let PreparedBatch { bodies, notes: later, temporary } =
             Box::pin(call.prepare_batch(&before, batch, &named, edit)).await?;
+        let bodies = earlier.into_iter().chain(bodies).collect();
         notes.extend(later);
         if let Some(change) = temporary {
             // The leader reverts it without the caller, and waits for no confirmation.
@@ -169,6 +174,18 @@ impl Judge<'_> {
             commands: Commands { before, bodies, kind: CommandKind::Usual { named }, findings },
             questions,
         })
+    }
+
+    /// Adds the trust in the first organisation to a batch. For a batch with a deadline, returns it as a command to propose before
+    /// the batch, because the new organisation stays after the deadline. That command has no effect on its own.
+    fn keep_trust(&self, before: &ClusterState, trust: &KeptTrust, batch: &mut Batch) -> Option<Body> {
+        if self.call.request.revert_after.is_none() {
+            trust.add_to(before, batch);
+            return None;
+        }
+        let mut permanent = Batch::default();
+        trust.add_to(before, &mut permanent);
+        Some(Body::Batch(Box::new(permanent)))
     }
 
     /// Judges another command. It can only open what it contains, so its openings matter only for sessions.
@@ -318,6 +335,19 @@ fn settings_warnings(before: &ClusterState, after: &ClusterState) -> Vec<String>
         changed_dead_rules(before, after),
     ]
     .concat()
+}
+
+/// Returns the warning about the kept trust, if the cluster has addresses that can move. The first organisation can be a customer's.
+fn trust_note(state: &ClusterState, trust: &KeptTrust) -> Option<String> {
+    let org = &trust.org;
+    let has_effect = state.nodes().len() > 1
+        && state.topology().all_public_addresses().any(|address| !address.is_loopback());
+    has_effect.then(|| {
+        format!(
+            "org {org} stays trusted, so the failed checks of its sites can move addresses. If it is not your own, run \
+             `pangolinctl settings org {org} --trust-checks false`"
+        )
+    })
 }
 
 /// A harm that is saved is also a warning, because `--yes` confirms it unseen.

@@ -77,3 +77,53 @@ async fn names_can_not_end_a_line_or_reverse_the_text_around_them() {
         }
     }
 }
+
+/// Returns the organisations that have `trustChecks`.
+fn trusted_orgs(server: &Server) -> Vec<String> {
+    let state = server.cluster.state();
+    let trusted = state.orgs().keys().filter(|org| state.org_spec(org).is_some_and(|spec| spec.trust_checks));
+    trusted.map(ToString::to_string).collect()
+}
+
+fn manifest(org: &str) -> Value {
+    json!({ "version": 1, "manifest": "shop", "org": org, "sites": { "a": {} } })
+}
+
+#[tokio::test]
+async fn every_writer_of_a_second_organisation_keeps_the_trust_in_the_first() {
+    for (line, body) in
+        [("PUT /org", json!({ "orgId": "acme" })), ("PUT /org/acme/manifest/shop", manifest("acme"))]
+    {
+        let server = Server::start().await;
+        server.ok("PUT /org", json!({ "orgId": "lab" })).await;
+        assert!(trusted_orgs(&server).is_empty());
+        let response = TestCaller::operator().call(&server, line, body).await;
+        assert!(response.status.is_success(), "{line}: {}", response.body);
+        assert!(!response.body["warnings"].to_string().contains("trustChecks"), "{}", response.body);
+        assert_eq!(trusted_orgs(&server), ["lab"], "{line}");
+
+        let key = server.key(json!({ "scope": { "org": "lab" } })).await;
+        let mut own = manifest("lab");
+        own["org_rules"] = json!(["deny path /admin"]);
+        key.ok(&server, "PUT /org/lab/manifest/shop", own).await;
+        assert_eq!(trusted_orgs(&server), ["lab"], "a manifest does not contain the setting");
+
+        server.ok("POST /settings/org:lab", json!({ "trustChecks": false })).await;
+        server.ok("PUT /org", json!({ "orgId": "third" })).await;
+        assert!(trusted_orgs(&server).is_empty(), "the operator has decided");
+    }
+}
+
+#[tokio::test]
+async fn the_trust_in_the_first_organisation_outlasts_a_deadline() {
+    let server = Server::start().await;
+    server.ok("PUT /org", json!({ "orgId": "lab" })).await;
+    let mut document = manifest("acme");
+    document["domains"] = json!({ "acme.example": {} });
+    document["resources"] = json!({ "wiki": { "host": "wiki.acme.example" } });
+    server.ok("PUT /revert-after/1h/org/acme/manifest/shop", document).await;
+    server.ok("POST /deadline/1/revert", Value::Null).await;
+    let state = server.cluster.state();
+    assert!(state.resources().is_empty() && state.orgs().len() == 2);
+    assert_eq!(trusted_orgs(&server), ["lab"]);
+}

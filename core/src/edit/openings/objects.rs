@@ -7,6 +7,7 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use super::{Judge, OpeningKind, unprotected_ports};
 use crate::{
     access::org_rules::OrgRules,
+    edit::trust::is_kept_trust,
     model::{
         ClusterSpec, Key, Spec, TargetSpec, UserSpec,
         access::{ANY_DOMAIN, IdentityProvider, includes_guest},
@@ -56,6 +57,7 @@ impl Judge<'_> {
                 self.compare_target_in_networks(*id);
             }
             Key::Cluster => self.compare_proxies(),
+            Key::Org(_) if is_kept_trust(before, after, key) => return,
             Key::Org(org) => {
                 self.compare_org_rules(org);
                 self.compare_org(org);

@@ -9,6 +9,7 @@ use super::{
     is_replaced, prepare, replaced::SecretHistory, report, restrictions, sealed,
 };
 use crate::{
+    edit::trust::is_kept_trust,
     model::{
         Actor, Key, Kind, RestrictionSpec, Spec, ZoneSpec,
         decision::{ChangeKind, Decision},
@@ -80,6 +81,10 @@ pub fn undo(
         }
         if is_replaced(before, now, key) || is_replaced(after, now, key) {
             return Err(conflict(key, String::new()));
+        }
+        // With an organisation that was added later, the first one still needs the setting.
+        if is_kept_trust(before, after, key) && now.orgs().keys().any(|org| !after.orgs().contains_key(org)) {
+            continue;
         }
         // A zone has settings only while one of them is set.
         let empty = (key.kind() == Kind::Zone).then(|| Spec::from(ZoneSpec::default()));

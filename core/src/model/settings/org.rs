@@ -65,7 +65,7 @@ pub struct OrgSpec {
     #[schemars(with = "BTreeMap<String, BanSpec>", extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "ban exempt"))]
     pub ban_exemptions: BanEntries,
     /// If its sites can't reach a node from outside, DNS answers and floating addresses leave that node. Only administrators of
-    /// the cluster can change this. The only organisation of a cluster is always trusted.
+    /// the cluster can change this. The only organisation of a cluster is always trusted, and gets this setting when a second one is added.
     #[serde(default)]
     #[schemars(title = "Trust the checks of its sites", extend("x-level" = 7, "x-restore" = "current"))]
     #[schemars(extend("x-group" = "limits", "x-writer" = "administrator"))]
