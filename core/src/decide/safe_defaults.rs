@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    model::{Batch, ClusterSpec, Key, Object, ScannerMode, TargetSpec},
+    model::{Batch, ClusterSpec, Key, Object, OrgSpec, ScannerMode, TargetSpec, decision::ChangeKind},
     state::ClusterState,
-    values::{TargetId, feature},
+    values::{Slug, TargetId, feature},
 };
 
 /// The value of [`ClusterSpec::defaults_level`] after all defaults of this version were adopted.
@@ -80,6 +80,35 @@ pub fn targets_to_verify(state: &ClusterState) -> impl Iterator<Item = TargetId>
     unverified.filter(|id| !was_edited(state, &Object::Target(**id), "tlsVerify")).copied()
 }
 
+/// Returns the organisation that was trusted as the only one, until an earlier version added a second. None if an operator has decided
+/// about the trust in any organisation, or if the history leaves a doubt: after a deletion, the oldest one can be a customer's.
+#[must_use]
+pub fn org_to_trust(state: &ClusterState) -> Option<&Slug> {
+    let orgs = state.orgs();
+    let is_decided = |org: &Slug| {
+        state.org_spec(org).is_some_and(|spec| spec.trust_checks)
+            || was_edited(state, &Object::Org(org.clone()), "trustChecks")
+    };
+    if orgs.len() < 2 || orgs.keys().any(is_decided) {
+        return None;
+    }
+    let oldest = orgs.values().min_by_key(|org| org.created_at)?;
+    if orgs.values().any(|other| other.id != oldest.id && other.created_at == oldest.created_at) {
+        return None;
+    }
+    let decisions = state.decisions().all();
+    let changes = decisions.iter().flat_map(|decision| &decision.changes);
+    let mut of_orgs = changes.filter(|change| matches!(change.subject.object, Object::Org(_)));
+    let first = of_orgs.next()?;
+    let was_first =
+        matches!(first.what, ChangeKind::Made) && first.subject.object == Object::Org(oldest.id.clone());
+    // Organisations that were created later can be deleted without a doubt.
+    let was_deleted = of_orgs.any(|change| {
+        matches!(change.what, ChangeKind::Gone) && change.subject.object == first.subject.object
+    });
+    (was_first && !was_deleted).then_some(&oldest.id)
+}
+
 /// Returns the batch that adopts the defaults. The targets in `passed` have passed their verification with the settings in `tested`.
 #[must_use]
 pub fn adopt(state: &ClusterState, tested: &ClusterState, passed: &BTreeSet<TargetId>) -> Batch {
@@ -88,6 +117,11 @@ pub fn adopt(state: &ClusterState, tested: &ClusterState, passed: &BTreeSet<Targ
         ClusterSpec { defaults_level: LEVEL, ..state.cluster_spec().cloned().unwrap_or_default() };
     switch_on(state, &mut cluster);
     batch.put(state, Key::Cluster, &cluster.into());
+    if let Some(org) = org_to_trust(state)
+        && let Some(spec) = state.org_spec(org)
+    {
+        batch.put(state, Key::Org(org.clone()), &OrgSpec { trust_checks: true, ..spec.clone() }.into());
+    }
     for id in passed {
         if let Some(spec) = state.target_spec(*id).filter(|spec| Some(*spec) == tested.target_spec(*id)) {
             batch.put(state, Key::Target(*id), &TargetSpec { tls_verify: true, ..spec.clone() }.into());

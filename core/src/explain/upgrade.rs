@@ -65,6 +65,11 @@ const CHANGES: &[Change] = &[
                   you have switched them off, and https targets are verified if they pass",
         describe: switches,
     },
+    Change {
+        level: feature::EIGHTH,
+        summary: "with several organisations, the outside checks of the first one are trusted again, unless you have set trustChecks",
+        describe: trusted_org,
+    },
 ];
 
 /// Returns what changes for a cluster when it reaches the feature level of this version.
@@ -166,6 +171,15 @@ fn switches(state: &ClusterState) -> Vec<String> {
     Vec::from_iter(
         listed(settings).map(|names| format!("these settings are switched on, as in a new cluster: {names}")),
     )
+}
+
+fn trusted_org(state: &ClusterState) -> Vec<String> {
+    Vec::from_iter(safe_defaults::org_to_trust(state).map(|org| {
+        format!(
+            "org {org} is trusted again, as when it was the only one, so the failed checks of its sites can move addresses. If it \
+             is not your own, run `pangolinctl settings org {org} --trust-checks false` afterwards"
+        )
+    }))
 }
 
 /// Returns the note about a target of [`safe_defaults::targets_to_verify`]. `problem` is the result of the test of its certificate.
