@@ -155,7 +155,7 @@ pub struct RaftConfig {
     pub node: NodeId,
     /// Its state directory. Log and snapshots are in `raft/` below it.
     pub dir: PathBuf,
-    /// Must be the same on all nodes.
+    /// Nodes can have different timings.
     pub timing: Timing,
     /// Entries between two snapshots.
     pub snapshot_every: u64,

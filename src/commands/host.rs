@@ -11,7 +11,7 @@ use std::{
 use anyhow::Context as _;
 use clap::Args;
 use pangolin_core::{Slug, decode_text, values::typed::short_name};
-use pangolin_node::node::config::{Config, Interfaces, is_private};
+use pangolin_node::node::config::{Config, Interfaces, TimingChoice, is_private};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -34,6 +34,13 @@ const WITH_HTTP3: &str = "
 [edge]
 # Browsers can also use HTTP/3, on UDP port 443. If a firewall blocks it, they use TCP.
 http3 = true
+";
+
+/// The section of a new configuration for a host that is far from other nodes.
+const DISTANT: &str = "
+[peer]
+# Other nodes are far away: /usr/share/doc/pangolin-cluster/nodes.md
+timing = \"wan\"
 ";
 
 /// Settings of this host for a new configuration.
@@ -123,6 +130,14 @@ impl Host {
             + if args.behind_web_server { BEHIND_WEB_SERVER } else { WITH_HTTP3 };
         let config = Config::of_host(&text, path)?;
         Ok(Self { config, is_new: true, text: Some(text) })
+    }
+
+    /// Adds the timing `wan` to a new configuration. Returns false for an existing file, which stays as it is.
+    pub(crate) fn add_wan_timing(&mut self) -> bool {
+        let Some(text) = &mut self.text else { return false };
+        text.push_str(DISTANT);
+        self.config.timing = Some(TimingChoice::Wan);
+        true
     }
 
     /// Writes the configuration if it is new. Without a call of [`NewFile::keep`], the file is deleted again.

@@ -13,6 +13,7 @@ use pangolin_node::{
     cluster::membership::{self, FindingKind, Invitation, JoinOptions, Joined},
     node::{config::Config, state_dir::StateDir},
 };
+use pangolin_raft::Timing;
 use pangolin_wire::{Client, ClusterStatus, Zone, ZoneList};
 use zeroize::Zeroizing;
 
@@ -73,7 +74,8 @@ pub(crate) fn join(options: &Join) -> anyhow::Result<()> {
     };
     let wanted = JoinOptions { invitation: text.parse()? };
     let runtime = runtime()?;
-    let (host, role) = match existing {
+    let mut peer_addresses = wanted.invitation.nodes.clone();
+    let (mut host, role) = match existing {
         Some(host) => (host, None),
         None => {
             let found = runtime.block_on(membership::newcomer(&wanted.invitation))?;
@@ -86,6 +88,8 @@ pub(crate) fn join(options: &Join) -> anyhow::Result<()> {
                      `pangolinctl node remove {old}` after the join."
                 ));
             }
+            let responding = found.nodes.iter().filter(|(name, _)| !found.absent.contains(name));
+            peer_addresses = responding.map(|(_, address)| *address).collect();
             (host, found.role)
         }
     };
@@ -109,10 +113,23 @@ pub(crate) fn join(options: &Join) -> anyhow::Result<()> {
         check_ports(&runtime, &host.config, &wanted)?;
     }
 
+    let excessive = match host.config.timing {
+        Some(_) => None,
+        None => runtime.block_on(membership::excessive_round_trip(&peer_addresses)),
+    };
+    let is_in_file = excessive.is_some() && host.add_wan_timing();
     let file = host.write()?;
     let joined = runtime.block_on(membership::join(&host.config, &wanted));
     let Joined { node, role } = joined.map_err(|error| options.config.advise(error))?;
     file.keep();
+    if let Some(round_trip) = excessive {
+        let stored = if is_in_file { Ok(()) } else { state_dir.set_distant_voters(true) };
+        remark(&match stored {
+            Ok(()) => timing_remark(round_trip),
+            // The host has joined, so the command must continue.
+            Err(error) => format!("warning: other nodes are far away, so set peer.timing = \"wan\": {error}"),
+        });
+    }
     let is_name_server = role == NodeRole::Data;
     let role = match role {
         NodeRole::Data => "",
@@ -150,6 +167,21 @@ pub(crate) fn join(options: &Join) -> anyhow::Result<()> {
         advice.inspect(|advice| remark(&format!("\n{advice}")));
     }
     Ok(())
+}
+
+/// Returns the remark for a node that uses the timing `wan` because of this round trip.
+fn timing_remark(round_trip: Duration) -> String {
+    // From this round trip on, a leader with `lan` no longer waits for the responses to its heartbeats.
+    let urgent = if round_trip >= Timing::lan().election_min {
+        " Restart those one by one when `pangolinctl status` says so, because changes can fail at this distance."
+    } else {
+        ""
+    };
+    format!(
+        "A round trip to another node needs {} ms, so this node uses the election timing \"wan\". Nodes without peer.timing \
+         use it from their next start.{urgent}",
+        round_trip.as_millis()
+    )
 }
 
 /// Returns the records that the parent zones need for this node, and the advice about failover. None if the node does not return its zones.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pangolin_core::{NodeId, model::record::NodeRole, plan::peers_of};
 use pangolin_peer::{BoundPeers, Peers, Service};
-use pangolin_raft::{Cluster, RaftConfig, Timing};
+use pangolin_raft::{Cluster, RaftConfig};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -18,6 +18,7 @@ use super::{
     removal::detect_removal,
     state_dir::{Member, StateDir},
     tasks::Tasks,
+    timing::{NodeTiming, record_distance},
     watchdog::notify_progress,
 };
 use crate::{
@@ -62,11 +63,12 @@ pub(super) async fn start_core(config: Config, member: Member, tasks: &mut Tasks
     let node = identity.node;
     let spec = spec_of(&config, identity.key.spki_digest(), tunnel_key.public());
     let state_dir = StateDir::new(&config.state_dir);
+    let timing = NodeTiming::select(config.timing, &state_dir)?;
     let keyring = keyring.map(|keyring| Keys::new(keyring, state_dir.keyring_file()));
 
     let (peers, peers_task) = BoundPeers::bind(config.peer_listen).await?.start(identity, tasks.traffic());
     peers.set_plan(known);
-    let cluster = start_raft(&config, node, &peers, tasks).await?;
+    let cluster = start_raft(&config, timing, node, &peers, tasks).await?;
     if bootstrap.is_some() && !cluster.is_bootstrapped() {
         cluster.bootstrap().await?;
     }
@@ -74,7 +76,7 @@ pub(super) async fn start_core(config: Config, member: Member, tasks: &mut Tasks
     let (recovery, proof) = state_dir.recovery()?.map_or((None, None), |(key, proof)| (Some(key), proof));
     let stores = start_stores(&config, &ctx, keyring.as_ref(), recovery.is_some(), tasks)?;
     tasks.spawn("lineage", detect_new_lineage(cluster.clone(), peers.clone(), shutdown.clone()));
-    let backend = start_backend(&config, &ctx, role, keyring.clone(), stores, tasks)?;
+    let backend = start_backend(&config, timing, &ctx, role, keyring.clone(), stores, tasks)?;
     serve_peers(&backend, role, tasks);
 
     // Not before the log has been read: a node that responds to probes counts as working.
@@ -85,6 +87,7 @@ pub(super) async fn start_core(config: Config, member: Member, tasks: &mut Tasks
     tasks.spawn("removal", detect_removal(cluster.clone(), peers, backend.left.clone(), shutdown.clone()));
     let agreement = AgreementCheck { ctx: ctx.clone(), state_dir: state_dir.clone() };
     tasks.spawn("agreement", agreement.run(shutdown.clone()));
+    tasks.spawn("distance", record_distance(ctx.clone(), state_dir.clone(), shutdown.clone()));
     let renewal = Renewal { state_dir, backend: backend.clone() };
     tasks.spawn("own certificate", renewal.run(shutdown.clone()));
     let initial = InitialRecords { created: bootstrap.map(|created| *created), recovery, proof };
@@ -103,16 +106,10 @@ pub(super) async fn start_core(config: Config, member: Member, tasks: &mut Tasks
     })
 }
 
-fn timing(config: &Config) -> Timing {
-    match config.timing {
-        TimingChoice::Lan => Timing::lan(),
-        TimingChoice::Wan => Timing::wan(),
-    }
-}
-
 /// Reads the log, and starts Raft.
 async fn start_raft(
     config: &Config,
+    timing: NodeTiming,
     node: NodeId,
     peers: &Peers,
     tasks: &mut Tasks,
@@ -125,7 +122,7 @@ async fn start_raft(
         None => !clock::can_pause().await,
     };
     let raft = RaftConfig {
-        timing: timing(config),
+        timing: timing.times(),
         lease_reads,
         loss: state_dir.loss()?,
         report_progress: notify_progress,
@@ -218,8 +215,13 @@ fn start_stores(
 }
 
 /// Starts the failover of supervised databases, and the socket for their agents.
-fn start_databases(config: &Config, ctx: &NodeContext, tasks: &mut Tasks) -> anyhow::Result<Databases> {
-    let lease_s = match config.timing {
+fn start_databases(
+    config: &Config,
+    timing: NodeTiming,
+    ctx: &NodeContext,
+    tasks: &mut Tasks,
+) -> anyhow::Result<Databases> {
+    let lease_s = match timing.choice {
         TimingChoice::Lan => 10,
         TimingChoice::Wan => 20,
     };
@@ -234,6 +236,7 @@ fn start_databases(config: &Config, ctx: &NodeContext, tasks: &mut Tasks) -> any
 /// Creates the parts that the API uses. The layers add themselves when they start.
 fn start_backend(
     config: &Config,
+    timing: NodeTiming,
     ctx: &NodeContext,
     role: NodeRole,
     keyring: Option<Keys>,
@@ -244,15 +247,9 @@ fn start_backend(
     let own_proofs = OwnProofs::new(&config.dns, Arc::clone(&edge));
     ctx.peers.serve(Service::Txt, Arc::new(own_proofs.clone()));
     let delegation = DelegationWatch::new(config);
-    let leader_tasks = LeaderTasks::new(
-        ctx.clone(),
-        keyring.clone(),
-        own_proofs,
-        delegation,
-        timing(config),
-        &config.state_dir,
-    );
-    let databases = start_databases(config, ctx, tasks)?;
+    let leader_tasks =
+        LeaderTasks::new(ctx.clone(), keyring.clone(), own_proofs, delegation, timing, &config.state_dir);
+    let databases = start_databases(config, timing, ctx, tasks)?;
     let stopping = CancellationToken::new();
     let zones =
         Zones::new(ctx, keyring.clone(), config.dns_resolvers.clone(), leader_tasks.delegation_refresh());

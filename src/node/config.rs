@@ -63,11 +63,10 @@ pub enum ConfigError {
 }
 
 /// Distance between the nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TimingChoice {
     /// One location: heartbeat 200 ms, election 250 to 500 ms.
-    #[default]
     Lan,
     /// Several locations: heartbeat 200 ms, election 1000 to 2000 ms.
     Wan,
@@ -112,8 +111,8 @@ pub struct Config {
     pub peer_listen: SocketAddr,
     /// Address to which other nodes connect.
     pub peer_advertise: SocketAddr,
-    /// Distance between the nodes.
-    pub timing: TimingChoice,
+    /// Distance between the nodes. None: depends on the round trips that the node has measured before its start.
+    pub timing: Option<TimingChoice>,
     /// Whether a leader answers reads alone for a moment. None: depends on the host.
     pub lease_reads: Option<bool>,
     /// Addresses for HTTPS.

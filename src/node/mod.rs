@@ -24,6 +24,7 @@ mod signals;
 mod startup;
 pub mod state_dir;
 pub mod tasks;
+pub mod timing;
 mod watchdog;
 mod witness;
 

@@ -11,6 +11,7 @@
 //! connections     Postgres and Valkey from `init`, until the cluster has stored them
 //! history/        requests, visits, usage and outages
 //! first-settings  other settings from `init`, until the cluster has stored them
+//! distant         voters were too far away for the timing `lan`
 //! begun           this node has taken part in the cluster: without raft/, it must not start
 //! diverged        the state of this node differed from that of the majority: it must not start
 //! forked          other nodes have another history: it must not start. Lists the changes that only this node has
@@ -18,6 +19,7 @@
 //! ```
 
 mod connections;
+mod distant;
 mod first_settings;
 mod keys;
 mod rollback;
@@ -42,7 +44,7 @@ use pangolin_tunnel::SecretKey;
 use zeroize::Zeroizing;
 
 /// The files that move into the directory `left-SECONDS` when a node has left.
-const LEFT_BEHIND: [&str; 17] = [
+const LEFT_BEHIND: [&str; 18] = [
     "identity.json",
     "begun",
     "node.key",
@@ -57,6 +59,7 @@ const LEFT_BEHIND: [&str; 17] = [
     "endpoints",
     "connections",
     "first-settings",
+    distant::FILE,
     rollback::LOSS,
     rollback::FORKED,
     rollback::COPIED,

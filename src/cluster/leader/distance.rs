@@ -1,7 +1,6 @@
 //! Warns if the round trips between the voters are too long for the timing of elections.
 //!
-//! The timing must be the same on every node, so it is configured. Nodes that derived it from their own measurements would
-//! disagree, and elections would take longer.
+//! A node keeps its timing while it runs. [`crate::node::timing`] selects the one for its next start.
 
 use std::{
     collections::BTreeMap,
@@ -11,18 +10,20 @@ use std::{
 use pangolin_core::{ClusterState, NodeId, values::CollectMap};
 use pangolin_raft::Timing;
 
-/// Round trips must be too long for this time before there is a warning.
+use crate::node::{config::TimingChoice, timing::NodeTiming};
+
+/// Round trips must be too long for this time before they count.
 const LASTING: Duration = Duration::from_secs(30);
 
 /// Since when the round trip to each voter has been too long.
 #[derive(Debug, Default)]
-pub(super) struct Distance {
+pub(crate) struct Distance {
     far_since: BTreeMap<NodeId, Instant>,
 }
 
 impl Distance {
     /// Adds measurements. Returns the voters whose round trips have been too long for [`LASTING`].
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         timing: Timing,
         round_trips: impl IntoIterator<Item = (NodeId, Duration)>,
@@ -39,7 +40,7 @@ impl Distance {
 }
 
 /// The remark for operators. None if the timing is suitable.
-pub(super) fn advice(state: &ClusterState, timing: Timing, far: &[(NodeId, Duration)]) -> Option<String> {
+pub(super) fn advice(state: &ClusterState, timing: NodeTiming, far: &[(NodeId, Duration)]) -> Option<String> {
     if far.is_empty() {
         return None;
     }
@@ -51,15 +52,27 @@ pub(super) fn advice(state: &ClusterState, timing: Timing, far: &[(NodeId, Durat
             format!("{name} {} ms", round_trip.as_millis())
         })
         .collect();
-    let remedy = if timing == Timing::lan() {
-        "set peer.timing = \"wan\" in the configuration of every node, and restart them one by one, to avoid \
-         unnecessary elections"
-    } else {
-        "unnecessary elections are possible, and no timing setting covers these distances"
+    // From this round trip on, a leader with `lan` no longer waits for the responses to its heartbeats.
+    let is_urgent = far.iter().any(|(_, round_trip)| *round_trip >= Timing::lan().election_min);
+    let remedy = match timing.choice {
+        TimingChoice::Wan => {
+            "unnecessary elections are possible, and no timing setting covers these distances"
+        }
+        TimingChoice::Lan if timing.is_configured => {
+            "remove peer.timing = \"lan\" from the configuration of each node that has it, and restart the nodes one by one, to \
+             avoid unnecessary elections"
+        }
+        TimingChoice::Lan if is_urgent => {
+            "nodes without peer.timing use \"wan\" from their next start. Restart them one by one now, because changes can \
+             fail at this distance"
+        }
+        TimingChoice::Lan => {
+            "nodes without peer.timing use \"wan\" from their next start. Unnecessary elections are possible until then"
+        }
     };
     Some(format!(
         "round trips from the leader exceed {} ms, the limit of the current election timing: {}; {remedy}",
-        timing.round_trip_max().as_millis(),
+        timing.times().round_trip_max().as_millis(),
         named.join(", ")
     ))
 }
@@ -85,13 +98,19 @@ mod tests {
     }
 
     #[test]
-    fn the_remark_contains_nodes_times_and_the_setting() {
+    fn the_remark_contains_nodes_times_and_the_remedy() {
+        use TimingChoice::{Lan, Wan};
         let state = ClusterState::default();
-        assert_eq!(advice(&state, Timing::lan(), &[]), None);
-        let far = [(NodeId(7), Duration::from_millis(83))];
-        let lan = advice(&state, Timing::lan(), &far).expect("an advice");
-        assert!(lan.contains("50 ms") && lan.contains("node 7 83 ms") && lan.contains("\"wan\""), "{lan}");
-        let wan = advice(&state, Timing::wan(), &far).expect("an advice");
-        assert!(wan.contains("no timing setting covers"), "{wan}");
+        assert_eq!(advice(&state, NodeTiming { choice: Lan, is_configured: false }, &[]), None);
+        for (choice, is_configured, millis, parts) in [
+            (Lan, false, 83, ["50 ms", "node 7 83 ms", "from their next start", "possible until then"]),
+            (Lan, false, 250, ["50 ms", "node 7 250 ms", "from their next start", "one by one now"]),
+            (Lan, true, 83, ["50 ms", "node 7 83 ms", "remove peer.timing", "restart"]),
+            (Wan, false, 450, ["400 ms", "node 7 450 ms", "are possible", "no timing setting covers"]),
+        ] {
+            let far = [(NodeId(7), Duration::from_millis(millis))];
+            let text = advice(&state, NodeTiming { choice, is_configured }, &far).expect("an advice");
+            assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+        }
     }
 }

@@ -4,7 +4,7 @@ mod blueprints;
 pub(crate) mod certificates;
 mod deadlines;
 pub mod delegation;
-mod distance;
+pub(crate) mod distance;
 pub(crate) mod dns_providers;
 mod issuance;
 mod keyring;
@@ -32,7 +32,7 @@ use pangolin_core::{
     model::record::{AdminState, NodeRole},
 };
 use pangolin_dns_providers::Accounts;
-use pangolin_raft::{Leader, Proposal, Timing};
+use pangolin_raft::{Leader, Proposal};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -42,7 +42,7 @@ use self::delegation::DelegationWatch;
 use crate::{
     cluster::admin::dns_trials::OpenTrials,
     errors::with_cause,
-    node::{NodeContext, clock, keys::Keys, pace::rest_after},
+    node::{NodeContext, clock, keys::Keys, pace::rest_after, timing::NodeTiming},
     watching::reports::challenge_records::OwnProofs,
 };
 
@@ -68,7 +68,7 @@ pub struct LeaderTasks {
     /// The trials of DNS providers.
     pub(crate) dns_trials: OpenTrials,
     /// Timing of elections.
-    timing: Timing,
+    timing: NodeTiming,
     members: Mutex<members::Members>,
     distance: Mutex<distance::Distance>,
 }
@@ -81,7 +81,7 @@ impl LeaderTasks {
         keyring: Option<Keys>,
         own_proofs: OwnProofs,
         delegation: DelegationWatch,
-        timing: Timing,
+        timing: NodeTiming,
         state_dir: &std::path::Path,
     ) -> Self {
         Self {
@@ -230,7 +230,7 @@ impl LeaderTasks {
     #[must_use]
     pub fn timing_advice(&self, state: &ClusterState, voting: &Voting) -> Option<String> {
         let measured = voting.voters.iter().filter_map(|node| Some((*node, self.ctx.peers.rtt(*node)?)));
-        let far = self.distance.lock().update(self.timing, measured, Instant::now());
+        let far = self.distance.lock().update(self.timing.times(), measured, Instant::now());
         distance::advice(state, self.timing, &far)
     }
 

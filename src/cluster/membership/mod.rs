@@ -6,6 +6,7 @@
 //! a new lineage from a log or a backup. Only `join_handler`, `join_checks` and `renew` run inside a node.
 
 pub(crate) mod check;
+mod distance;
 mod first_settings;
 mod init;
 mod invitation;
@@ -25,6 +26,7 @@ use std::{
 };
 
 pub use check::{Listener, listeners};
+pub use distance::excessive_round_trip;
 pub use first_settings::FirstSettings;
 #[cfg(test)]
 pub(crate) use init::a_host;

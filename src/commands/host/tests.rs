@@ -110,3 +110,17 @@ fn new_nodes_use_http3_unless_they_are_behind_a_web_server() {
         assert_eq!(host.config.http3, !behind_web_server);
     }
 }
+
+#[test]
+fn only_a_new_configuration_gets_the_timing_for_distant_nodes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("pangolin.toml");
+    let args = HostArgs { name: Some(slug("n2")), addresses: vec![ip("127.0.0.1")], ..HostArgs::default() };
+    let mut host = Host::new(&path, &args, None, &[]).expect("a host");
+    assert_eq!(host.config.timing, None);
+    assert!(host.add_wan_timing());
+    host.write().expect("written").keep();
+    let mut existing = Host::existing(&path, &args).expect("valid").expect("a file");
+    assert_eq!(existing.config.timing, Some(TimingChoice::Wan));
+    assert!(!existing.add_wan_timing());
+}

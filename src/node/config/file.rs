@@ -78,9 +78,9 @@ pub(super) struct PeerSection {
     pub(super) listen: Option<SocketAddr>,
     /// Where other nodes connect to. The default follows `peer.listen` if you set that.
     pub(super) advertise: Option<SocketAddr>,
-    /// `lan` for round trips up to 50 ms between nodes, `wan` for up to 400 ms. It must be the same on every node.
-    #[serde(default)]
-    pub(super) timing: TimingChoice,
+    /// `lan` for round trips up to 50 ms between nodes, `wan` for up to 400 ms. Default: `wan` if the node has measured more than 50 ms
+    /// before its start, else `lan`.
+    pub(super) timing: Option<TimingChoice>,
     /// Whether a leader that had contact to a majority in the last 200 ms answers reads without asking again. Default: `false` in
     /// virtual machines, else `true`.
     pub(super) lease_reads: Option<bool>,
