@@ -3,13 +3,16 @@
 
 #![expect(clippy::print_stdout, reason = "the output of a failed test shows which problems were listed")]
 
-use std::time::Duration;
+use std::{
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 
 use pangolin_chaos::{
     connector::Connector,
     testbed::routed::{
-        Family, GREETER_PORT, Layout, NetworkFault, Port, RoutedBed, RoutedOptions, edit_config,
-        read_greeting,
+        Blocked, Family, GREETER_PORT, LastingVisitor, Layout, NetworkFault, Port, Receiver, RoutedBed,
+        RoutedOptions, edit_config, read_greeting,
     },
 };
 use pangolin_wire::{Explanation, ProblemList};
@@ -174,4 +177,159 @@ async fn a_newt_counts_through_its_tunnel() {
     until("DNS drops the node", || (answers()? == [address]).then_some(()));
     expect_problems(&bed, &[&format!("n{} can't be reached from the internet", home + 1)]);
     until("a page", || bed.visit(address).ok());
+}
+
+/// A cluster whose visitors keep their connections while only checks fail.
+struct Visited {
+    visitors: Vec<LastingVisitor>,
+    receiver: Receiver,
+    bed: RoutedBed,
+}
+
+impl Visited {
+    fn new(bed: RoutedBed, addresses: &[IpAddr]) -> Self {
+        let receiver = bed.add_receiver().expect("a receiver");
+        let visit = |address: &IpAddr| {
+            until("a page", || bed.visit(*address).ok());
+            bed.keep_visiting(*address).expect("a visitor")
+        };
+        let visited = Self { visitors: addresses.iter().map(visit).collect(), receiver, bed };
+        visited.expect_responses();
+        wait_until_reached(&visited.bed);
+        visited
+    }
+
+    /// Waits for another response on each connection.
+    #[track_caller]
+    fn expect_responses(&self) {
+        for visitor in &self.visitors {
+            let responses = || visitor.responses().expect("an open connection");
+            let before = responses();
+            until("another response", || (responses() > before).then_some(()));
+        }
+    }
+
+    /// Waits until the only problem about ports and addresses has a summary with this start and end. `why` starts the attempts.
+    #[track_caller]
+    fn expect_warning(&self, application: &str, start: &str, end: &str) {
+        let mut last = Vec::new();
+        let mut next_question = Instant::now();
+        let list = until(&format!("the warning `{start} … {end}`"), || {
+            if last.is_empty() && Instant::now() >= next_question {
+                // It fails while the leadership moves.
+                let _ = self.bed.try_pangolinctl(0, &format!("why {application}"), "");
+                next_question = Instant::now() + QUESTION_INTERVAL;
+            }
+            let list = problems(&self.bed)?;
+            let found = port_problems(&list);
+            if found != last {
+                println!("problems: {found:?}");
+            }
+            last = found;
+            matches!(&last[..], [only] if only.starts_with(start) && only.ends_with(end)).then_some(list)
+        });
+        assert!(list.applications.iter().all(|one| one.state != "fails"), "{}", list.summary);
+    }
+
+    /// Checks that the heartbeat continues, no connection was cut, and no critical alert was sent.
+    #[track_caller]
+    fn expect_no_outage(&self) {
+        let before = self.receiver.heartbeats().len();
+        until("another heartbeat", || (self.receiver.heartbeats().len() > before).then_some(()));
+        self.expect_responses();
+        let alerts = self.receiver.alerts().expect("alerts");
+        let mut alerted = alerts.iter().flat_map(|alert| &alert.problems);
+        assert!(alerted.all(|problem| problem.severity != "critical"), "{alerts:#?}");
+    }
+
+    #[track_caller]
+    fn repair(&self, fault: NetworkFault) {
+        self.bed.network.repair(fault).expect("no firewall");
+        until("the end of the warning", || port_problems(&problems(&self.bed)?).is_empty().then_some(()));
+    }
+
+    #[track_caller]
+    fn expect_all_in_dns(&self) {
+        let answers = self.bed.resolve(0, "web.demo.test", Family::V4).expect("an answer");
+        assert_eq!(answers, node_addresses());
+    }
+}
+
+fn port_problems(list: &ProblemList) -> Vec<String> {
+    let about_ports =
+        list.problems.iter().filter(|one| ["blocked_port", "floating"].contains(&one.kind.as_str()));
+    about_ports.map(|problem| problem.summary.clone()).collect()
+}
+
+fn node_addresses() -> [IpAddr; 3] {
+    [0, 1, 2].map(|node| Family::V4.node_address(node))
+}
+
+/// More frequent questions would use up the budget for attempts.
+const QUESTION_INTERVAL: Duration = Duration::from_secs(10);
+const SITE_FAILS: &str = "site demo/home can't connect to";
+
+#[tokio::test]
+async fn a_holder_that_bans_a_site_keeps_its_floating_address_and_its_visitors() {
+    let Some(bed) = start(RoutedOptions { floating: true, ..RoutedOptions::new(Layout::Three) }).await else {
+        return;
+    };
+    let node = holder(&bed, Family::V4);
+    let visited = Visited::new(bed, &[Family::V4.floating_address()]);
+    visited.bed.network.inject(NetworkFault::SiteBanned { node, site: 0 }).expect("a firewall");
+    visited.expect_warning("web", SITE_FAILS, &format!("of n{} over IPv4", node + 1));
+    until("the withdrawal", || {
+        let list = problems(&visited.bed)?;
+        list.problems.iter().any(|problem| problem.remedy.contains("DNS answers leave out")).then_some(())
+    });
+    visited.expect_no_outage();
+
+    // A new visitor ends the failure, while the withdrawal continues.
+    visited.bed.visit(Family::V4.node_address(node)).expect("a page");
+    visited.expect_no_outage();
+    assert_eq!(holder(&visited.bed, Family::V4), node);
+}
+
+#[tokio::test]
+async fn a_site_that_blocks_a_port_or_ipv6_is_one_warning() {
+    let Some(bed) = start(RoutedOptions::new(Layout::Three)).await else { return };
+    let _greeter = bed.publish_greeter().expect("a service");
+    let visited = Visited::new(bed, &node_addresses());
+
+    let port = NetworkFault::SiteFirewall(0, Blocked::TcpPort(GREETER_PORT));
+    visited.bed.network.inject(port).expect("a firewall");
+    visited.expect_warning("ssh", &format!("{SITE_FAILS} port 2222 of n1, n2 and n3 over IPv4"), "");
+    visited.expect_no_outage();
+    visited.repair(port);
+
+    visited.bed.network.inject(NetworkFault::SiteFirewall(0, Blocked::Ipv6)).expect("a firewall");
+    visited.expect_warning("web", SITE_FAILS, "of n1, n2 and n3 over IPv6");
+    visited.expect_no_outage();
+    visited.expect_all_in_dns();
+}
+
+#[tokio::test]
+async fn a_site_that_drops_tcp_causes_no_outage() {
+    let Some(bed) = start(RoutedOptions::new(Layout::Three)).await else { return };
+    let visited = Visited::new(bed, &node_addresses());
+    visited.bed.network.inject(NetworkFault::SiteFirewall(0, Blocked::Tcp)).expect("a firewall");
+    visited.expect_warning("web", &format!("{SITE_FAILS} port 443 of n1, n2 and n3 over IPv"), "");
+    visited.expect_no_outage();
+    visited.expect_all_in_dns();
+}
+
+#[tokio::test]
+async fn nodes_that_admit_only_a_cdn_stay_in_dns() {
+    let Some(bed) = start(RoutedOptions::new(Layout::Three)).await else { return };
+    let addresses = node_addresses();
+    let visited = Visited::new(bed, &addresses);
+    for node in 0..addresses.len() {
+        visited.bed.network.inject(NetworkFault::OnlyVisitorAdmitted(node)).expect("a firewall");
+    }
+    let warning = "the nodes seem to admit only some clients at port 443";
+    visited.expect_warning("web", warning, "such as a CDN");
+    visited.bed.visit(addresses[0]).expect("a new connection of the CDN");
+    visited.expect_no_outage();
+    visited.expect_all_in_dns();
+    visited.expect_warning("web", warning, "such as a CDN");
 }

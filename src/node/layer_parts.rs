@@ -458,6 +458,7 @@ impl LayerParts<'_> {
                 ctx: ctx.clone(),
                 edge: self.edge.clone(),
                 dns: self.dns.clone(),
+                tunnel: self.tunnel.clone(),
                 traffic: backend.traffic.clone(),
                 is_behind_traefik: config
                     .traefik

@@ -279,6 +279,10 @@ pub struct Report {
     pub reached_limits: Vec<super::capacity::ReachedLimit>,
     /// The field `paused_until` of its block lists.
     pub block_list_pauses: BTreeMap<Slug, Timestamp>,
+    /// While the checks of a port fail: when visitors have last acknowledged data on open connections, at each port.
+    pub served_visitors: BTreeMap<super::reach::PublicPort, Timestamp>,
+    /// While the checks of a port fail: until when new visitors had arrived steadily, at each port at which that has ended.
+    pub steady_visitors: BTreeMap<super::reach::PublicPort, Timestamp>,
 }
 
 /// The networks that a spare connector would carry after a takeover.
@@ -482,6 +486,8 @@ impl Report {
             block_lists: BTreeMap::new(),
             refused_pages: BTreeMap::new(),
             reached_limits: Vec::new(),
+            served_visitors: BTreeMap::new(),
+            steady_visitors: BTreeMap::new(),
             ..self
         }
     }

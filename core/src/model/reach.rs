@@ -15,6 +15,8 @@ use crate::values::{NodeId, SiteId, Timestamp};
 
 /// How long an arrival or a failure counts.
 pub const EVIDENCE_LIFETIME: Duration = Duration::from_secs(3600);
+/// How long a visitor counts that was served on an open connection.
+pub const SERVED_LIFETIME: Duration = Duration::from_secs(60);
 /// Number of failed attempts in a row that count as a failure. One can be a short outage of the site's line.
 pub const FAILED_ATTEMPTS_MIN: u32 = 2;
 
@@ -96,6 +98,12 @@ impl PublicPort {
     pub fn family(&self) -> Family {
         Family::of(self.address.ip())
     }
+
+    /// Returns whether another port has the same use and family.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        self.usage == other.usage && self.family() == other.family()
+    }
 }
 
 /// What a data node knows about its own ports. Times are those of its steady clock.
@@ -125,6 +133,14 @@ pub struct PortEvidence {
     pub recovered_at: Option<Timestamp>,
     /// Whether another node has ever connected to it.
     pub was_reached_by_nodes: bool,
+}
+
+impl PortEvidence {
+    /// Returns the start of the latest failure, of a site or of the other nodes, also if an arrival has outweighed it.
+    #[must_use]
+    pub fn failing_since(&self) -> Option<Timestamp> {
+        self.failures.values().map(|failure| failure.since).chain(self.blocked_since).max()
+    }
 }
 
 /// The failed attempts of one site since its last arrival.

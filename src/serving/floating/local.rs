@@ -10,11 +10,11 @@ use pangolin_edge::EdgeError;
 use tracing::{debug, info, warn};
 
 use super::{
-    connections,
     frames::{Claim, Mac},
     interface::Interface,
     neighbours::Neighbours,
 };
+use crate::serving::sockets;
 
 /// How often the lifetime of the address is renewed.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -205,7 +205,7 @@ impl LocalAddress {
 
     fn remove(&mut self) -> io::Result<()> {
         if self.renewed_at.take().is_some() {
-            if let Err(error) = connections::reset(self.address) {
+            if let Err(error) = sockets::reset(self.address) {
                 warn!(address = %self.address, %error, "failed to reset the connections to a floating address; idle clients will notice the move late");
             }
             self.interface.remove(self.address)?;

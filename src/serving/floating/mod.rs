@@ -5,7 +5,6 @@
 //! announces it on a shared network, and `router` directs it at a provider, but only in an epoch that a leader has just confirmed.
 
 mod address;
-mod connections;
 mod frames;
 mod interface;
 mod local;

@@ -8,6 +8,7 @@ use std::{
 
 use pangolin_core::{
     SiteId, Slug, Timestamp,
+    decide::reach::ReachView,
     model::{
         cluster::inquiry::{ATTEMPTS_MAX, AttemptResult},
         reach::{FailureCause, Family, PortUse, PublicPort, ReachReport},
@@ -100,7 +101,9 @@ impl Checks {
     /// Notes the clients that have arrived from outside.
     pub(super) fn note_arrivals(&mut self, arrivals: &[Arrival], inside: &Inside) {
         for arrival in arrivals {
-            let port = ports::of_arrival(arrival, self.records.keys().copied(), |own| inside.is_on_host(own));
+            let port = ports::of_local(arrival.local, arrival.kind, self.records.keys().copied(), |own| {
+                inside.is_on_host(own)
+            });
             let Some(port) = port else { continue };
             if arrival.kind == ArrivalKind::Marked {
                 self.marked.insert(port, arrival.at);
@@ -109,8 +112,20 @@ impl Checks {
                 && let Some(record) = self.records.get_mut(&port)
             {
                 record.note_arrival(arrival.at);
+                if !self.sites.has_address(arrival.peer) {
+                    record.note_visitor(arrival.at);
+                }
             }
         }
+    }
+
+    /// Returns until when visitors had arrived steadily at each port at which that has ended. Empty unless a port fails.
+    pub(super) fn steady_visitors(&self, now: Timestamp) -> BTreeMap<PublicPort, Timestamp> {
+        if !self.records.values().any(PortRecord::fails) {
+            return BTreeMap::new();
+        }
+        let ends = self.records.iter().filter_map(|(port, record)| Some((*port, record.steady_until(now)?)));
+        ends.collect_map()
     }
 
     /// Follows the sites and the other nodes, and returns the report.
@@ -132,13 +147,16 @@ impl Checks {
         self.doubts = doubts(around);
         let doubted_since = self.doubts.values().map(|doubt| doubt.since).max();
         let recovered_at = last_recovery(around);
+        let changed_at = last_changes(around);
+        let view = ReachView { state, seen, now };
         for (port, record) in &mut self.records {
+            record.filtered_site = view.outweighed_sites(node, *port).first().map(|(site, _)| *site);
             if port.usage != PortUse::DnsOverUdp {
                 let tests =
                     seen.fresh(now).filter_map(|(_, other)| other.port_checks.get(&node)?.get(&port.address));
                 record.note_tests(tests.map(Option::is_none).max(), now);
             }
-            if changes.has_new_contact && record.fails() {
+            if changes.has_new_contact && (record.fails() || record.filtered_site.is_some()) {
                 record.want(Priority::Asked);
             } else if changes.has_new_contact && record.evidence.is_overdue {
                 record.want(Priority::Soon);
@@ -158,6 +176,12 @@ impl Checks {
                 let is_rerouted = rerouted.contains(&port.family());
                 if changes.has_lost_tunnel || is_rerouted || is_doubted || might_be_repaired {
                     record.want(Priority::Urgent);
+                }
+            } else if let Some(change) = changed_at.get(&(port.usage, port.family())) {
+                // Only attempts at all nodes show whether the site's own network blocks the port.
+                let opposite = if record.fails() { change.recovery } else { change.failure };
+                if record.last_attempt() < opposite {
+                    record.want(Priority::Asked);
                 }
             }
             record.update_evidence(doubted_since, now);
@@ -211,6 +235,7 @@ impl Checks {
         let doubting = open.and_then(|doubt| doubt.site);
         let rank = |site| {
             (
+                record.site_to_repeat(now) != Some(site),
                 record.failures_of(site),
                 doubting != Some(site),
                 record.evidence.arrived_sites.get(&site).copied(),
@@ -332,6 +357,32 @@ fn last_recovery(around: Surroundings<'_>) -> Option<Timestamp> {
         around.seen.on_own_clock(id, https.filter_map(|(_, evidence)| evidence.recovered_at).max()?)
     });
     of_nodes.max()
+}
+
+/// When the attempts of a trusted site at a port have last begun and ceased to fail, on this node's clock.
+#[derive(Default)]
+struct LastChange {
+    failure: Option<Timestamp>,
+    recovery: Option<Timestamp>,
+}
+
+/// Returns the last changes at any node, for the ports that have had one.
+fn last_changes(around: Surroundings<'_>) -> BTreeMap<(PortUse, Family), LastChange> {
+    let mut changes: BTreeMap<_, LastChange> = BTreeMap::new();
+    for (id, report) in around.seen.fresh(around.now) {
+        for (port, evidence) in &report.reach.ports {
+            let trusted = evidence.failures.iter().filter(|(site, _)| around.state.trusts_checks_of(**site));
+            let failure = trusted.map(|(_, failure)| failure.since).max();
+            if failure.is_none() && evidence.recovered_at.is_none() {
+                continue;
+            }
+            let on_own_clock = |time: Option<Timestamp>| around.seen.on_own_clock(id, time?);
+            let known = changes.entry((port.usage, port.family())).or_default();
+            known.failure = known.failure.max(on_own_clock(failure));
+            known.recovery = known.recovery.max(on_own_clock(evidence.recovered_at));
+        }
+    }
+    changes
 }
 
 /// Returns the latest doubt in each family: the failure of a trusted site at any port, or that of the nodes at HTTPS.

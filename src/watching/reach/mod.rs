@@ -3,17 +3,19 @@
 //! The edge and the DNS server note who arrives at each of the `ports`, and `inside` decides who has come from outside. If nobody
 //! has, or something has changed, this task asks a connector of one of a few `sites` to try the port. Each port has a `record`,
 //! which says when that is due, and the `budget` limits the traffic. `checks` combines them, and this file does the I/O.
+//! While a port fails, `served` looks for visitors on open connections.
 
 mod budget;
 mod checks;
 mod inside;
 mod ports;
 mod record;
+mod served;
 mod sites;
 
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, future::join, stream::FuturesUnordered};
 use pangolin_api::{TrafficQuery, TrafficReply};
 use pangolin_core::model::{
     cluster::inquiry::{AttemptResult, Inquiry, InquiryResult},
@@ -21,6 +23,7 @@ use pangolin_core::model::{
 };
 use pangolin_dns::DnsServer;
 use pangolin_edge::Edge;
+use pangolin_tunnel::TunnelLayer;
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
@@ -85,6 +88,8 @@ pub struct ReachTask {
     pub edge: Edge,
     /// Its DNS server.
     pub dns: DnsServer,
+    /// Its tunnels.
+    pub tunnel: TunnelLayer,
     /// Sends inquiries to the nodes with the control sockets.
     pub traffic: Traffic,
     /// Whether Traefik has the public port for HTTPS.
@@ -113,7 +118,7 @@ impl ReachTask {
                 }
             }
         };
-        shutdown.run_until_cancelled(checking).await;
+        shutdown.run_until_cancelled(join(checking, served::watch(&self.ctx, &self.tunnel))).await;
         Ok(())
     }
 
@@ -137,6 +142,7 @@ impl ReachTask {
         self.note_arrivals(checks, &inside);
         let report: ReachReport =
             checks.update(Surroundings { node: ctx.node, state: &state, seen: &seen, inside: &inside, now });
+        ctx.findings.steady_visitors.send_replace(checks.steady_visitors(now));
         ctx.findings.reach.send_if_modified(|known| std::mem::replace(known, report) != *known);
         ctx.reach.waiting.send_modify(|waiting| {
             checks.ask(&std::mem::take(&mut waiting.new), now);

@@ -14,7 +14,7 @@ use pangolin_core::{
     },
     values::CollectMap,
 };
-use pangolin_host::arrivals::{Arrival, ArrivalKind};
+use pangolin_host::arrivals::ArrivalKind;
 
 /// Most ports of resources that a node checks at each address. The lowest numbers come first.
 const PUBLISHED_MAX: usize = 128;
@@ -68,16 +68,17 @@ pub(super) fn attempt(port: PublicPort) -> Attempt {
     }
 }
 
-/// Returns the port at which a client has arrived. If a router has forwarded the address, only a single one can be recognised.
-pub(super) fn of_arrival(
-    arrival: &Arrival,
+/// Returns the port that has an address on this host. If a router has forwarded the address, only a single one can be recognised.
+pub(super) fn of_local(
+    address: SocketAddr,
+    kind: ArrivalKind,
     ports: impl Iterator<Item = PublicPort>,
     is_on_host: impl Fn(IpAddr) -> bool,
 ) -> Option<PublicPort> {
-    let local = arrival.local.ip().to_canonical();
+    let local = address.ip().to_canonical();
     let same_number: Vec<PublicPort> = ports
-        .filter(|port| port.address.port() == arrival.local.port() && port.family() == Family::of(local))
-        .filter(|port| (port.usage == PortUse::DnsOverUdp) == (arrival.kind == ArrivalKind::Datagram))
+        .filter(|port| port.address.port() == address.port() && port.family() == Family::of(local))
+        .filter(|port| (port.usage == PortUse::DnsOverUdp) == (kind == ArrivalKind::Datagram))
         .collect();
     if let Some(exact) = same_number.iter().find(|port| port.address.ip() == local) {
         return Some(*exact);
@@ -105,9 +106,8 @@ fn an_arrival_proves_only_its_own_address_and_port() {
         ("203.0.113.1:80", ArrivalKind::Connection, false, None),
     ] {
         let local = local.parse().expect("an address");
-        let arrival = Arrival { local, kind, peer: [198, 51, 100, 7].into(), at: Default::default() };
         let found =
-            of_arrival(&arrival, ports.iter().copied(), |address| !is_forwarded || address == floating);
+            of_local(local, kind, ports.iter().copied(), |address| !is_forwarded || address == floating);
         assert_eq!(
             found.map(|port| format!("{:?} {}", port.usage, port.address)).as_deref(),
             expected,

@@ -37,6 +37,26 @@ const QUICK_HTTPS_REPEATS: u32 = 60;
 /// Most sites that are remembered for a port.
 const SITES_MAX: usize = 8;
 
+/// Arrivals without a pause of [`PAUSE_OF_VISITORS`].
+#[derive(Clone, Copy, Debug, Default)]
+struct ArrivalSeries {
+    first: Timestamp,
+    last: Timestamp,
+}
+
+impl ArrivalSeries {
+    fn add(&mut self, at: Timestamp) {
+        if at.since(self.last) >= PAUSE_OF_VISITORS {
+            self.first = at;
+        }
+        self.last = self.last.max(at);
+    }
+
+    fn is_steady(self) -> bool {
+        self.last.since(self.first) >= STEADY_VISITORS
+    }
+}
+
 /// One port.
 #[derive(Debug)]
 pub(super) struct PortRecord {
@@ -44,8 +64,12 @@ pub(super) struct PortRecord {
     /// What the report contains.
     pub(super) evidence: PortEvidence,
     last_arrival: Option<Timestamp>,
-    /// The first arrival after the last pause.
-    first_arrival: Timestamp,
+    /// The latest arrivals.
+    arrivals: ArrivalSeries,
+    /// The same without those of the checking sites.
+    visitors: ArrivalSeries,
+    /// A site that fails at all nodes, although an arrival has outweighed its failure here.
+    pub(super) filtered_site: Option<SiteId>,
     /// When the last attempt began.
     last_attempt: Option<Timestamp>,
     /// When the last attempt of each site in `evidence.failures` began.
@@ -66,7 +90,9 @@ impl PortRecord {
             is_https,
             evidence: PortEvidence::default(),
             last_arrival: None,
-            first_arrival: Timestamp::default(),
+            arrivals: ArrivalSeries::default(),
+            visitors: ArrivalSeries::default(),
+            filtered_site: None,
             last_attempt: None,
             last_failures: BTreeMap::new(),
             streak: 0,
@@ -128,11 +154,30 @@ impl PortRecord {
             has_passed(self.last_attempt, pause).then_some(priority)
         } else if !has_passed(self.last_attempt, interval) {
             None
-        } else if self.is_https && self.last_arrival >= Some(self.first_arrival + STEADY_VISITORS) {
+        } else if self.site_to_repeat(now).is_some() {
+            Some(Priority::Soon)
+        } else if self.is_https && self.arrivals.is_steady() {
             has_passed(self.last_arrival, PAUSE_OF_VISITORS).then_some(Priority::Soon)
         } else {
             has_passed(self.last_arrival, interval).then_some(Priority::Routine)
         }
+    }
+
+    /// Returns the filtered site, if its next attempt is due. Visitors don't replace it, because only it ends the site's problem.
+    pub(super) fn site_to_repeat(&self, now: Timestamp) -> Option<SiteId> {
+        self.filtered_site
+            .filter(|site| self.last_failures.get(site).is_some_and(|at| now.since(*at) >= HTTPS_INTERVAL))
+    }
+
+    /// Notes that an arrival is not that of a checking site.
+    pub(super) fn note_visitor(&mut self, at: Timestamp) {
+        self.visitors.add(at);
+    }
+
+    /// Returns until when visitors had arrived steadily, if they have paused since.
+    pub(super) fn steady_until(&self, now: Timestamp) -> Option<Timestamp> {
+        let last = self.visitors.last;
+        (self.visitors.is_steady() && now.since(last) >= PAUSE_OF_VISITORS).then_some(last)
     }
 
     /// Returns how often the attempts of a site have failed since its last arrival.
@@ -143,9 +188,7 @@ impl PortRecord {
     /// Notes an arrival from outside.
     pub(super) fn note_arrival(&mut self, at: Timestamp) {
         let has_failed = self.fails();
-        if self.last_arrival.is_none_or(|last| at.since(last) >= PAUSE_OF_VISITORS) {
-            self.first_arrival = at;
-        }
+        self.arrivals.add(at);
         self.last_arrival = self.last_arrival.max(Some(at));
         self.evidence.is_overdue = false;
         // The failures of a site stay outweighed until its own attempt arrives, so the next fault would be missed.
@@ -255,9 +298,8 @@ impl PortRecord {
         if std::mem::replace(&mut self.was_failing, is_failing) && !is_failing {
             self.evidence.recovered_at = Some(now);
         }
-        let own =
-            self.evidence.failures.values().map(|failure| failure.since).chain(self.evidence.blocked_since);
-        let needed_after = own.chain(doubted_since).max().map(|since| since + 2 * CLOCK_MARGIN);
+        let needed_after =
+            self.evidence.failing_since().max(doubted_since).map(|since| since + 2 * CLOCK_MARGIN);
         if self.evidence.arrival <= needed_after.max(Some(now - REPORTED_AGE_MAX)) {
             self.evidence.arrival = self.last_arrival;
         }
@@ -291,6 +333,25 @@ mod tests {
         assert_eq!([459, 460].map(|second| record.due(1, at(second))), [None, Some(Priority::Routine)]);
         (490..=500).for_each(|second| record.note_arrival(at(second)));
         assert_eq!([502, 503].map(|second| record.due(1, at(second))), [None, Some(Priority::Soon)]);
+    }
+
+    #[test]
+    fn a_site_that_fails_at_all_nodes_tries_again_although_visitors_arrive() {
+        let mut record = reached();
+        record.note_failure(SITE, at(60), FailureCause::Timeout);
+        (61..=120).for_each(|second| record.note_arrival(at(second)));
+        assert_eq!(record.due(1, at(120)), None);
+        record.filtered_site = Some(SITE);
+        assert_eq!([119, 120].map(|second| record.due(1, at(second))), [None, Some(Priority::Soon)]);
+    }
+
+    #[test]
+    fn the_end_of_steady_visitors_is_known_after_a_pause() {
+        let mut record = reached();
+        (10..=14).for_each(|second| record.note_visitor(at(second)));
+        assert_eq!(record.steady_until(at(30)), None);
+        record.note_visitor(at(15));
+        assert_eq!([17, 18].map(|second| record.steady_until(at(second))), [None, Some(at(15))]);
     }
 
     #[test]

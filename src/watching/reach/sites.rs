@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
@@ -249,6 +249,11 @@ impl CheckingSites {
     ) -> Option<(FailureCause, Timestamp)> {
         let site = self.known.get(&id).filter(|site| Family::of(site.address.ip()) == family)?;
         site.symptoms.failure(!self.untried.contains_key(&(id, family)), now)
+    }
+
+    /// Returns whether a client has the address of a selected site, so that it might be an attempt.
+    pub(super) fn has_address(&self, client: IpAddr) -> bool {
+        self.known.values().any(|site| site.address.ip().to_canonical() == client.to_canonical())
     }
 
     pub(super) fn note_untried(&mut self, site: SiteId, family: Family, now: Timestamp) {

@@ -12,6 +12,7 @@ use pangolin_core::{
         downtime::Downtime,
         floating::FloatingReport,
         observation::{BackupStep, HostAddress, LastSuccess, TargetFailure},
+        reach::PublicPort,
         record::Digest,
     },
 };
@@ -52,6 +53,8 @@ pub struct Findings {
     pub crowdsec: Sender<Option<pangolin_core::model::crowdsec::CrowdSecSeen>>,
     pub alert_tests: Sender<BTreeMap<Slug, pangolin_core::Timestamp>>,
     pub reach: Sender<pangolin_core::model::reach::ReachReport>,
+    pub served_visitors: Sender<BTreeMap<PublicPort, pangolin_core::Timestamp>>,
+    pub steady_visitors: Sender<BTreeMap<PublicPort, pangolin_core::Timestamp>>,
     pub floating_claims: Sender<BTreeMap<IpAddr, Option<[u8; 6]>>>,
     pub site_networks: Sender<BTreeMap<pangolin_core::SiteId, BTreeSet<ipnet::IpNet>>>,
     pub block_lists: Sender<BTreeMap<Slug, pangolin_core::model::block_lists::BlockListSeen>>,

@@ -92,6 +92,7 @@ impl Reporter {
         let mut floating = self.ctx.findings.floating.subscribe();
         let mut location_files = self.ctx.findings.location_files.subscribe();
         let mut reach = self.ctx.findings.reach.subscribe();
+        let mut served_visitors = self.ctx.findings.served_visitors.subscribe();
         let mut block_lists = self.ctx.findings.block_lists.subscribe();
         let mut refused_pages = self.ctx.findings.refused_pages.subscribe();
         let mut deliveries = Deliveries::default();
@@ -180,6 +181,8 @@ impl Reporter {
                 allowed_networks: allowed_networks.borrow_and_update().clone(),
                 spare_networks: spare_networks.borrow().clone(),
                 reach: reach.borrow_and_update().clone(),
+                served_visitors: served_visitors.borrow_and_update().clone(),
+                steady_visitors: self.ctx.findings.steady_visitors.borrow().clone(),
                 floating_claims: self.ctx.findings.floating_claims.borrow().clone(),
                 site_networks: self.ctx.findings.site_networks.borrow().clone(),
                 block_list_pauses: lists
@@ -209,6 +212,7 @@ impl Reporter {
                     Ok(()) = floating.changed() => {}
                     Ok(()) = location_files.changed() => {}
                     Ok(()) = reach.changed() => {}
+                    Ok(()) = served_visitors.changed() => {}
                     Ok(()) = block_lists.changed() => {}
                     Ok(()) = refused_pages.changed() => {}
                     else => std::future::pending().await,

@@ -18,6 +18,7 @@ use super::{
     greeter::{GREETER_PORT, Greeter},
     network::{Family, RoutedNetwork},
     receiver::Receiver,
+    visitor::LastingVisitor,
 };
 use crate::{
     cluster::{Backend, COMMAND_TIMEOUT, Cluster, Node, Options, START_TIMEOUT, Timing},
@@ -229,6 +230,16 @@ impl RoutedBed {
             ensure!(response.status == StatusCode::OK, "status {}", response.status);
             Ok(())
         })
+    }
+
+    /// Lets the visitor request the application of the first site continuously, over one connection to an address.
+    ///
+    /// # Errors
+    /// The thread can't be started.
+    pub fn keep_visiting(&self, address: IpAddr) -> Result<LastingVisitor> {
+        let host = self.sites.first().context("there is no site")?.host.clone();
+        let at = SocketAddr::new(address, PORTS.https);
+        LastingVisitor::start(self.network.visitor(), self.https.clone(), at, host)
     }
 
     /// Asks the name server of a node as the visitor, over IPv4, and returns the sorted addresses of a name.

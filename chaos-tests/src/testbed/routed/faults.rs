@@ -44,6 +44,21 @@ pub enum NetworkFault {
     SiteLineLost(usize),
     /// The gateway of the site does not forward the packets of one node, or of all hosts.
     SiteOutage(SiteOutage),
+    /// The gateway of the site drops some of its traffic.
+    SiteFirewall(usize, Blocked),
+    /// A firewall on the node's host drops all packets from the IPv4 address of a site, as fail2ban does.
+    SiteBanned { node: usize, site: usize },
+    /// A firewall on the node's host admits new connections to port 443 only from the IPv4 address of the visitor, as for a CDN.
+    OnlyVisitorAdmitted(usize),
+}
+
+/// The traffic that the firewall of a site drops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    Tcp,
+    Ipv6,
+    /// Outgoing connections to this port.
+    TcpPort(u16),
 }
 
 /// An outage at the gateway of a site, in both directions.
@@ -164,6 +179,31 @@ impl RoutedNetwork {
                 table: format!("inet {OUTAGE_TABLE}"),
                 hook: "forward",
                 rules: outage.rules(),
+            }),
+            NetworkFault::SiteFirewall(site, blocked) => Change::Filter(Filter {
+                host: &self.sites[site].gateway,
+                table: "inet firewall".to_owned(),
+                hook: "forward",
+                rules: match blocked {
+                    Blocked::Tcp => "meta l4proto tcp drop".to_owned(),
+                    Blocked::Ipv6 => "meta nfproto ipv6 drop".to_owned(),
+                    Blocked::TcpPort(number) => format!("tcp dport {number} drop"),
+                },
+            }),
+            NetworkFault::SiteBanned { node, site } => Change::Filter(Filter {
+                host: self.node(node),
+                table: format!("inet banned_{site}"),
+                hook: "input",
+                rules: format!("ip saddr {} drop", Self::site_address(site)),
+            }),
+            NetworkFault::OnlyVisitorAdmitted(node) => Change::Filter(Filter {
+                host: self.node(node),
+                table: "inet only_visitor".to_owned(),
+                hook: "input",
+                rules: format!(
+                    "ip saddr {} accept\n iifname \"eth0\" tcp dport 443 tcp flags & (syn | ack) == syn drop",
+                    Self::visitor_address()
+                ),
             }),
         }
     }

@@ -29,9 +29,11 @@ mod faults;
 mod greeter;
 mod network;
 mod receiver;
+mod visitor;
 
 pub use bed::{Layout, RoutedBed, RoutedOptions, edit_config};
-pub use faults::{NetworkFault, Port, SiteOutage};
+pub use faults::{Blocked, NetworkFault, Port, SiteOutage};
 pub use greeter::{GREETER_PORT, Greeter, read_greeting};
 pub use network::{Family, RoutedNetwork};
 pub use receiver::{Alert, AlertedProblem, Receiver};
+pub use visitor::LastingVisitor;

@@ -195,6 +195,16 @@ impl RoutedNetwork {
         RECEIVER_LINE.ipv4(2).into()
     }
 
+    /// Returns the IPv4 address of [`Self::visitor`].
+    pub(super) fn visitor_address() -> IpAddr {
+        VISITOR_LINE.ipv4(2).into()
+    }
+
+    /// Returns the public IPv4 address of a site.
+    pub(super) fn site_address(site: usize) -> IpAddr {
+        Line::of_site(site as u8).ipv4(2).into()
+    }
+
     /// Returns the address of a node on the private bridge.
     #[must_use]
     pub fn private_address(node: usize) -> IpAddr {

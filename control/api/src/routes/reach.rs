@@ -88,7 +88,7 @@ pub(super) fn add_name_servers(checked: &mut ZoneCheck, situation: &Situation, n
                         "{name} ({address}) was reached only by other nodes, not from outside"
                     ));
                 }
-                PortVerdict::NotChecked => {
+                PortVerdict::NotChecked | PortVerdict::Filtered(_) => {
                     checked.unchecked.push(format!("{name} ({address}) is not checked from outside"))
                 }
             }

@@ -6,11 +6,11 @@
 
 mod holder;
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 pub use holder::{ADDRESS_LIFETIME, CONFIRM_INTERVAL, Holder, HolderStep, HolderView, LINK_HANDOVER};
 
-use super::reach::ReachView;
+use super::reach::{PortFailure, ReachView};
 use crate::{
     model::{
         Actor, Body, Cause, Command, Fence,
@@ -24,6 +24,8 @@ use crate::{
 };
 
 const UNREACHED: &str = "visitors can't reach it";
+/// The claim of a single site moves an address only after this time, in which the holder can report that it serves visitors.
+const SINGLE_SITE_DELAY: Duration = Duration::from_secs(5);
 
 /// One floating address, with the current reports of the nodes.
 #[derive(Clone, Copy)]
@@ -91,7 +93,7 @@ impl<'a> FloatingView<'a> {
     }
 
     /// Returns why visitors would not reach a node. The holder loses the address for the failures of sites only with a withdrawal,
-    /// which limits how often that can happen.
+    /// which limits how often that can happen, and only while they last and it serves no visitors, because a move cuts them off.
     fn why_unreached(&self, id: NodeId) -> Option<&'static str> {
         let family = Family::of(self.address);
         let failure = self.reach().https_failure(id, family).map(|(_, failure)| failure).filter(|failure| {
@@ -102,8 +104,15 @@ impl<'a> FloatingView<'a> {
                 Some("its port for HTTPS is blocked")
             }
             Some(_) if self.known.holder != Some(id) => Some(UNREACHED),
+            Some(failure) if self.awaits_visitors(&failure) => None,
+            None if self.known.holder == Some(id) => None,
             _ => self.state.topology.is_withdrawn(id, family).then_some(UNREACHED),
         }
+    }
+
+    fn awaits_visitors(&self, failure: &PortFailure<'_>) -> bool {
+        failure.only_site().is_some()
+            && failure.since.is_some_and(|since| self.now.since(since) < SINGLE_SITE_DELAY)
     }
 
     /// Returns why visitors would not reach a node, if another one is better. Behind some routers, no node reaches another one.

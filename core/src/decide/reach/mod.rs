@@ -5,12 +5,15 @@
 //! everything else uses its verdict: `withdrawal` for DNS answers and floating addresses, and `visitors` for applications.
 //!
 //! A node sees an arrival itself, while a failure is only a claim. So one arrival outweighs all failures that began before it.
+//! `filters` recognises the remaining failures that affect only the checks.
 
+mod filters;
 mod visitors;
 pub(super) mod withdrawal;
 
 use std::{collections::BTreeMap, time::Duration};
 
+pub use filters::{Filter, FilteredChecks};
 pub use visitors::{Reach, ResourceReach, uses_of};
 pub use withdrawal::{WITHDRAWAL_MAX, WITHDRAWAL_MIN};
 
@@ -43,6 +46,8 @@ pub enum PortVerdict<'a> {
     ByNodes,
     /// Sites or all other nodes fail to connect.
     NotReached(PortFailure<'a>),
+    /// They fail, but probably because of a filter that does not affect visitors.
+    Filtered(FilteredChecks<'a>),
     /// Nothing outside its host has tried it.
     NotChecked,
 }
@@ -56,7 +61,7 @@ impl<'a> PortVerdict<'a> {
 }
 
 /// Who fails to reach a port. At least one of the lists has an entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortFailure<'a> {
     /// The sites whose attempts fail.
     pub sites: BTreeMap<SiteId, FailureCause>,
@@ -73,6 +78,13 @@ impl PortFailure<'_> {
     #[must_use]
     pub fn is_certain(&self) -> bool {
         self.is_confirmed || !self.nodes.is_empty()
+    }
+
+    /// Returns the site, if the failure is only the claim of a single one. The node sees a missing route itself.
+    #[must_use]
+    pub fn only_site(&self) -> Option<SiteId> {
+        let (site, cause) = self.sites.first_key_value()?;
+        (self.sites.len() == 1 && self.nodes.is_empty() && *cause != FailureCause::NoRoute).then_some(*site)
     }
 }
 
@@ -126,6 +138,20 @@ impl<'a> ReachView<'a> {
     /// Returns whether visitors reach a port of a node.
     #[must_use]
     pub fn judge(&self, node: NodeId, port: PublicPort) -> PortVerdict<'a> {
+        match self.judge_checks(node, port) {
+            PortVerdict::NotReached(failure) => match self.filter_of(node, port, &failure) {
+                Some(filter) => {
+                    let reach = self.remaining_reach(node, port);
+                    PortVerdict::Filtered(FilteredChecks { filter, failure, reach })
+                }
+                None => PortVerdict::NotReached(failure),
+            },
+            verdict => verdict,
+        }
+    }
+
+    /// Returns the verdict that follows from checks and arrivals alone. It is never [`PortVerdict::Filtered`].
+    fn judge_checks(&self, node: NodeId, port: PublicPort) -> PortVerdict<'a> {
         let Some(report) = self.report(node) else { return PortVerdict::NotChecked };
         let evidence = report.reach.ports.get(&port);
         // A live tunnel shows that link and route are as they were. That is all that Newt can add.
@@ -197,11 +223,7 @@ impl<'a> ReachView<'a> {
     /// Returns whether an attempt of a site has arrived at this port number of any node. Many home lines block some ports.
     fn has_arrived_from(&self, site: SiteId, port: PublicPort) -> bool {
         let mut all = self.seen.fresh(self.now).flat_map(|(_, report)| &report.reach.ports);
-        all.any(|(other, evidence)| {
-            other.usage == port.usage
-                && other.family() == port.family()
-                && evidence.arrived_sites.contains_key(&site)
-        })
+        all.any(|(other, evidence)| other.is_like(&port) && evidence.arrived_sites.contains_key(&site))
     }
 
     /// Returns whether a site has reached any port in a family after a time of the clock of `node`. Otherwise, its own line can
@@ -296,7 +318,31 @@ impl<'a> ReachView<'a> {
     /// Returns the certain failure of HTTPS at a node, if none of its own addresses in a family is reached.
     #[must_use]
     pub fn https_failure(&self, node: NodeId, family: Family) -> Option<(PublicPort, PortFailure<'a>)> {
-        let failure = |port| Some((port, self.judge(node, port).failure().filter(PortFailure::is_certain)?));
+        self.failure_at_all_addresses(node, family, PortVerdict::failure)
+    }
+
+    /// Like [`Self::https_failure`], but also if a filter seems to affect only one site. The node might still be closed for new
+    /// visitors, and leaving DNS ends no connection.
+    #[must_use]
+    pub fn possible_https_failure(
+        &self,
+        node: NodeId,
+        family: Family,
+    ) -> Option<(PublicPort, PortFailure<'a>)> {
+        self.failure_at_all_addresses(node, family, |verdict| match verdict {
+            PortVerdict::Filtered(FilteredChecks { filter: Filter::OfSite(_), failure, .. }) => Some(failure),
+            verdict => verdict.failure(),
+        })
+    }
+
+    fn failure_at_all_addresses(
+        &self,
+        node: NodeId,
+        family: Family,
+        failure_of: fn(PortVerdict<'a>) -> Option<PortFailure<'a>>,
+    ) -> Option<(PublicPort, PortFailure<'a>)> {
+        let failure =
+            |port| Some((port, failure_of(self.judge(node, port)).filter(PortFailure::is_certain)?));
         let all: Option<Vec<_>> = self.https_ports(node, family).into_iter().map(failure).collect();
         all?.into_iter().max_by_key(|(_, failure)| failure.is_confirmed)
     }

@@ -43,6 +43,7 @@ impl Reach {
     pub fn of(verdict: &PortVerdict<'_>) -> Self {
         match verdict {
             PortVerdict::NotReached(_) => Self::NotReached,
+            PortVerdict::Filtered(checks) => checks.reach,
             PortVerdict::NotChecked => Self::NotChecked,
             PortVerdict::ByNodes => Self::ByNodes,
             PortVerdict::Outside => Self::Outside,

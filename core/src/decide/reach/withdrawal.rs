@@ -54,7 +54,7 @@ pub(in crate::decide) fn decide(view: ReachView<'_>, leadership: Leadership) -> 
 impl ReachView<'_> {
     /// Returns the withdrawal of a node's addresses with its reason, if one is due.
     fn due_withdrawal(&self, node: &Node, family: Family) -> Option<(WithdrawalChange, String)> {
-        let (port, failure) = self.https_failure(node.id, family)?;
+        let (port, failure) = self.possible_https_failure(node.id, family)?;
         // Visitors can still arrive at its floating address.
         if self.has_arrival_since(node.id, family, failure.since?) {
             return None;
@@ -78,7 +78,7 @@ impl ReachView<'_> {
             return false;
         }
         self.https_ports(other.id, family).into_iter().any(|own| {
-            if matches!(self.judge(other.id, own), PortVerdict::NotReached(_))
+            if matches!(self.judge_checks(other.id, own), PortVerdict::NotReached(_))
                 || self.has_recovered_within(other.id, own, REPEAT_TIME)
             {
                 return false;
@@ -95,8 +95,20 @@ impl ReachView<'_> {
             let is_change = self.evidence(node, port).is_some_and(|evidence| evidence.was_reached_by_nodes)
                 || self.tests(other.id, own).values().any(Option::is_none);
             (failure.is_confirmed && failure.sites.iter().any(is_better_for))
-                || (is_change && is_reached && self.is_blocked_for_nodes(failure))
+                || (is_change
+                    && is_reached
+                    && self.is_blocked_for_nodes(failure)
+                    && !self.fails_same_tests(other.id, own))
         })
+    }
+
+    /// Returns whether all tests of a port fail, also those of a node whose own link works. An arrival there then only shows that
+    /// a firewall admits some clients.
+    fn fails_same_tests(&self, node: NodeId, port: PublicPort) -> bool {
+        let has_link = |tester: &NodeId| {
+            self.https_ports(*tester, port.family()).into_iter().any(|own| self.has_link(*tester, own))
+        };
+        self.has_lost_nodes(node, port) && self.tests(node, port).keys().any(has_link)
     }
 
     /// Returns how long a withdrawal lasts at least.
@@ -119,7 +131,7 @@ impl ReachView<'_> {
     fn reason_to_return(&self, node: &Node, family: Family, withdrawal: &Withdrawal) -> Option<String> {
         let report = self.report(node.id)?;
         if self.now.since(withdrawal.since) < self.least_duration(node.id, family, withdrawal)
-            || self.https_failure(node.id, family).is_some()
+            || self.possible_https_failure(node.id, family).is_some()
         {
             return None;
         }

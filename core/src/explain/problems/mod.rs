@@ -17,6 +17,7 @@ mod deadlines;
 mod delegation;
 mod dns_providers;
 pub mod downtime;
+mod filters;
 mod first_pages;
 mod floating;
 mod health_checks;

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
 };
 
-use super::{Situation, delegation::needs_no_name_server};
+use super::{Situation, delegation::needs_no_name_server, filters::Filters};
 use crate::{
     decide::{
         delegation::Delegations,
@@ -155,7 +155,9 @@ pub(super) fn blocked(situation: &Situation) -> Vec<ClusterProblem> {
         problems.extend(http3.map(|address| of_http3(situation, node, *address)));
         problems.extend(own.authority_error.as_ref().map(|error| for_authority(situation, node, error)));
     }
-    problems.extend(of_all_https(situation, &https));
+    let filters = Filters::find(situation);
+    problems.extend(of_all_https(situation, &https, &filters));
+    problems.extend(filters.problems(situation));
     problems.extend(published.iter().filter_map(|(port, failing)| of_resource(situation, *port, failing)));
     problems
 }
@@ -223,11 +225,16 @@ impl Failing<'_> {
 }
 
 /// Returns the problems of HTTPS. If it fails in the same way at all nodes, the cause is in front of them, and is one problem.
-fn of_all_https(situation: &Situation, faults: &BTreeMap<NodeId, HttpsFault<'_>>) -> Vec<ClusterProblem> {
+fn of_all_https(
+    situation: &Situation,
+    faults: &BTreeMap<NodeId, HttpsFault<'_>>,
+    filters: &Filters<'_>,
+) -> Vec<ClusterProblem> {
     let mut problems = Vec::new();
     for (id, fault) in faults {
         problems.extend(
-            of_https(situation, fault, &situation.name_of(*id)).or_else(|| of_waiting(situation, *id)),
+            of_https(situation, fault, &situation.name_of(*id))
+                .or_else(|| of_waiting(situation, *id, filters)),
         );
     }
     let Some(first) = faults.values().next() else { return problems };
@@ -255,16 +262,23 @@ fn of_all_https(situation: &Situation, faults: &BTreeMap<NodeId, HttpsFault<'_>>
     problems
 }
 
-/// Returns the problem of a withdrawn node at which nothing fails any more. It continues the problem of the failure.
-fn of_waiting(situation: &Situation, id: NodeId) -> Option<ClusterProblem> {
+/// Returns the problem of a withdrawn node at which visitors no longer fail. It continues the problem of the failure.
+fn of_waiting(situation: &Situation, id: NodeId, filters: &Filters<'_>) -> Option<ClusterProblem> {
     let state = &situation.state;
     let node = state.nodes().get(&id)?;
-    if !state.topology.has_withdrawal(id) {
+    if !state.topology.has_withdrawal(id) || filters.explains_withdrawal(situation, id) {
         return None;
     }
+    let mut ports = situation.seen.last(id)?.reach.ports.iter();
+    let cause =
+        if ports.any(|(port, evidence)| port.usage == PortUse::Https && evidence.failing_since().is_some()) {
+            "its checks have failed, but nothing shows any more that visitors fail too"
+        } else {
+            "visitors could not reach it, but no check fails any more"
+        };
     let texts = (
         format!("{} is still withdrawn, and waits for its return", node.spec.name),
-        "visitors could not reach it, but no check fails any more".to_owned(),
+        cause.to_owned(),
         format!(
             "No action is necessary. It returns when it is reached from outside, after a wait of {} s to {} min.",
             WITHDRAWAL_MIN.as_secs(),
