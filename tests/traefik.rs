@@ -12,6 +12,7 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use pangolin_chaos::{
     cluster::{Cluster, START_TIMEOUT},
+    dns::{self, Kind},
     https::Https,
     process::Process,
     site::{ORG, Site},
@@ -206,8 +207,9 @@ async fn traefik_applies_middlewares_in_both_arrangements() {
     }
 
     cluster.wait_until_healthy(TIMEOUT).await.expect("healthy");
-    cluster.nodes[0].kill();
     traefiks[0].process.kill();
+    expect_withdrawal(&cluster, 0, host).await;
+    cluster.nodes[0].kill();
     for at in &public[1..] {
         expect(&https, *at, (host, &credentials), &marked).await;
     }
@@ -216,6 +218,25 @@ async fn traefik_applies_middlewares_in_both_arrangements() {
     for at in &public[1..] {
         expect(&https, *at, (host, &credentials), &["http/1.1 421", "traefik does not pass on"]).await;
     }
+
+    traefiks[NODE_IN_FRONT].process.kill();
+    expect_withdrawal(&cluster, NODE_IN_FRONT, host).await;
+}
+
+/// Waits until DNS answers leave out a node whose Traefik is down, and a problem says so.
+async fn expect_withdrawal(cluster: &Cluster, position: usize, host: &str) {
+    let node = &cluster.nodes[position];
+    wait_for(&format!("DNS drops {}", node.name), || async {
+        let answer = dns::ask_once(cluster.nodes[NODE_IN_FRONT].dns(), host, Kind::A).await.ok()?;
+        (!answer.addresses.is_empty() && !answer.addresses.contains(&node.address)).then_some(())
+    })
+    .await;
+    let problem = format!("the Traefik of {} is down", node.name);
+    wait_for(&problem, || async {
+        let listed = pangolinctl(cluster, NODE_IN_FRONT, &["problems"]);
+        listed.stdout.contains(&problem).then_some(())
+    })
+    .await;
 }
 
 /// Returns a request that imports a self-signed certificate, and the certificate.

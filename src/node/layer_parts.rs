@@ -58,7 +58,7 @@ use crate::{
             handler::{DatagramRelayHandler, RelayHandler},
             local_sites::LocalSites,
         },
-        traefik::TraefikSync,
+        traefik::{TraefikSync, TraefikWatch},
         vpn::VpnTask,
     },
     watching::{
@@ -127,6 +127,12 @@ pub(super) async fn start_layers(
     reached.wait_for(|revision| *revision >= first.revision()).await?;
     if let Some(traefik) = traefik {
         core.ctx.findings.traefik.send_replace(Some(Ok(())));
+        let watch = TraefikWatch {
+            link: traefik.config.link.clone(),
+            public_addresses: core.config.public_addresses.clone(),
+            findings: core.ctx.findings.clone(),
+        };
+        tasks.spawn("traefik outage", watch.run(tasks.shutdown()));
         let syncing = traefik.run(reached.clone(), core.ctx.findings.clone(), tasks.shutdown());
         tasks.spawn_traffic("traefik", syncing);
     }

@@ -283,6 +283,8 @@ pub struct Report {
     pub served_visitors: BTreeMap<super::reach::PublicPort, Timestamp>,
     /// While the checks of a port fail: until when new visitors had arrived steadily, at each port at which that has ended.
     pub steady_visitors: BTreeMap<super::reach::PublicPort, Timestamp>,
+    /// Since when the Traefik on its host refuses connections.
+    pub traefik_outage: Option<super::reach::TraefikOutage>,
 }
 
 /// The networks that a spare connector would carry after a takeover.
@@ -488,6 +490,7 @@ impl Report {
             reached_limits: Vec::new(),
             served_visitors: BTreeMap::new(),
             steady_visitors: BTreeMap::new(),
+            traefik_outage: None,
             ..self
         }
     }

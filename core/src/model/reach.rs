@@ -179,6 +179,15 @@ impl FailureCause {
     }
 }
 
+/// A time in which the Traefik on the host of a node refuses connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraefikOutage {
+    /// Its start, on the steady clock of the node.
+    pub since: Timestamp,
+    /// Whether all visitors connect to Traefik. Otherwise, only resources with middlewares need it.
+    pub has_public_port: bool,
+}
+
 /// See [`Body::Withdrawal`](crate::Body::Withdrawal).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WithdrawalChange {

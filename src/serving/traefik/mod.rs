@@ -5,6 +5,7 @@
 mod certificates;
 mod document;
 mod file;
+mod outage;
 mod withheld;
 
 use std::{
@@ -29,6 +30,7 @@ use tracing::warn;
 pub use self::{
     certificates::SingleCertificates,
     file::TraefikFile,
+    outage::TraefikWatch,
     withheld::{withheld_because, withheld_certificates},
 };
 use crate::{

@@ -12,7 +12,7 @@ use pangolin_core::{
         downtime::Downtime,
         floating::FloatingReport,
         observation::{BackupStep, HostAddress, LastSuccess, TargetFailure},
-        reach::PublicPort,
+        reach::{PublicPort, TraefikOutage},
         record::Digest,
     },
 };
@@ -40,6 +40,7 @@ pub struct Findings {
     pub account_errors: Sender<BTreeMap<Digest, String>>,
     /// The error is text, because it is sent to other nodes in reports.
     pub traefik: Sender<Option<Result<(), String>>>,
+    pub traefik_outage: Sender<Option<TraefikOutage>>,
     pub forwarded_addresses: Sender<BTreeMap<IpAddr, HostAddress>>,
     pub reached_at: Sender<Vec<IpAddr>>,
     pub floating: Sender<BTreeMap<IpAddr, FloatingReport>>,

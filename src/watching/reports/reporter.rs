@@ -158,6 +158,7 @@ impl Reporter {
                 alert_errors: self.ctx.findings.alert_errors.borrow().clone(),
                 account_errors: self.ctx.findings.account_errors.borrow().clone(),
                 traefik: self.ctx.findings.traefik.borrow().clone(),
+                traefik_outage: *self.ctx.findings.traefik_outage.borrow(),
                 forwarded_addresses: self.ctx.findings.forwarded_addresses.borrow().clone(),
                 reached_at: self.ctx.findings.reached_at.borrow().clone(),
                 has_lost_entries: self.ctx.cluster.rollback().borrow().loss.is_some(),

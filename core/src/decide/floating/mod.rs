@@ -96,6 +96,9 @@ impl<'a> FloatingView<'a> {
     /// which limits how often that can happen, and only while they last and it serves no visitors, because a move cuts them off.
     fn why_unreached(&self, id: NodeId) -> Option<&'static str> {
         let family = Family::of(self.address);
+        if self.reach().due_traefik_substitute(id, family).is_some() {
+            return Some("its Traefik is down");
+        }
         let failure = self.reach().https_failure(id, family).map(|(_, failure)| failure).filter(|failure| {
             failure.since.is_none_or(|since| !self.reach().has_arrival_since(id, family, since))
         });

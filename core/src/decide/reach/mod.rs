@@ -5,9 +5,10 @@
 //! everything else uses its verdict: `withdrawal` for DNS answers and floating addresses, and `visitors` for applications.
 //!
 //! A node sees an arrival itself, while a failure is only a claim. So one arrival outweighs all failures that began before it.
-//! `filters` recognises the remaining failures that affect only the checks.
+//! `filters` recognises the remaining failures that affect only the checks, and `traefik` judges what a node reports about its Traefik.
 
 mod filters;
+mod traefik;
 mod visitors;
 pub(super) mod withdrawal;
 

@@ -54,6 +54,12 @@ pub(in crate::decide) fn decide(view: ReachView<'_>, leadership: Leadership) -> 
 impl ReachView<'_> {
     /// Returns the withdrawal of a node's addresses with its reason, if one is due.
     fn due_withdrawal(&self, node: &Node, family: Family) -> Option<(WithdrawalChange, String)> {
+        if let Some(other) = self.due_traefik_substitute(node.id, family)
+            && node.spec.public_addresses.iter().any(|address| Family::of(*address) == family)
+        {
+            let change = WithdrawalChange { node: node.id, family, is_withdrawn: true, needs_arrival: false };
+            return Some((change, format!("its Traefik is down, while {} serves visitors", other.spec.name)));
+        }
         let (port, failure) = self.possible_https_failure(node.id, family)?;
         // Visitors can still arrive at its floating address.
         if self.has_arrival_since(node.id, family, failure.since?) {
@@ -132,6 +138,7 @@ impl ReachView<'_> {
         let report = self.report(node.id)?;
         if self.now.since(withdrawal.since) < self.least_duration(node.id, family, withdrawal)
             || self.possible_https_failure(node.id, family).is_some()
+            || self.traefik_substitute(node.id, family).is_some()
         {
             return None;
         }
@@ -144,6 +151,9 @@ impl ReachView<'_> {
             return None;
         }
         let name = &node.spec.name;
+        if self.traefik_outage(node.id).is_some() {
+            return Some(format!("the Traefik of {name} is still down, but no other node is better"));
+        }
         if !lacks_arrival && self.is_reached(node.id, family) {
             return Some(format!("{name} is reached from outside again"));
         }

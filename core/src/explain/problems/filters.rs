@@ -42,6 +42,9 @@ impl<'a> Filters<'a> {
                 {
                     continue;
                 }
+                if reach.is_closed_by_traefik(node, port.usage) {
+                    continue;
+                }
                 if let PortVerdict::Filtered(checks) = reach.judge(node, port) {
                     let ports = match checks.filter {
                         Filter::OfSite(site) => filters.of_sites.entry(site).or_default(),

@@ -134,7 +134,8 @@ pub(super) fn blocked(situation: &Situation) -> Vec<ClusterProblem> {
             Family::ALL.into_iter().filter(|family| situation.is_unreachable(id, *family)).collect();
         let mut by_use: BTreeMap<PortUse, Vec<Failing<'_>>> = BTreeMap::new();
         for port in reach.ports(id) {
-            let is_covered = port.usage != PortUse::Https && lost.contains(&port.family());
+            let is_covered = (port.usage != PortUse::Https && lost.contains(&port.family()))
+                || (reach.traefik_outage(id).is_some() && reach.is_closed_by_traefik(id, port.usage));
             // `floating` reports the port for HTTPS.
             if is_covered || (reach.is_floating(&port) && port.usage == PortUse::Https) {
                 continue;
@@ -266,7 +267,10 @@ fn of_all_https(
 fn of_waiting(situation: &Situation, id: NodeId, filters: &Filters<'_>) -> Option<ClusterProblem> {
     let state = &situation.state;
     let node = state.nodes().get(&id)?;
-    if !state.topology.has_withdrawal(id) || filters.explains_withdrawal(situation, id) {
+    if !state.topology.has_withdrawal(id)
+        || filters.explains_withdrawal(situation, id)
+        || situation.reach().traefik_outage(id).is_some()
+    {
         return None;
     }
     let mut ports = situation.seen.last(id)?.reach.ports.iter();

@@ -6,6 +6,8 @@ use crate::{
     model::{
         ResourceSpec,
         problems::{ClusterProblem, ProblemKind},
+        reach::{Family, PortUse, TraefikOutage},
+        record::{AdminState, Node},
     },
     state::changes::Record as _,
     values::ResourceId,
@@ -31,6 +33,10 @@ pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
     let mut problems = Vec::new();
     for (id, report) in serving() {
         let Some(node) = state.nodes().get(&id) else { continue };
+        if let Some(outage) = situation.reach().traefik_outage(id) {
+            problems.push(of_outage(situation, node, outage, &dependent));
+            continue;
+        }
         let name = &node.spec.name;
         let texts = match (&report.traefik, hosts(&dependent)) {
             (Some(Err(reason)), _) => (
@@ -63,6 +69,49 @@ pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
         ClusterProblem { fails: vec![resource.id], ..problem }.critical_if(true)
     }));
     problems
+}
+
+/// Returns the problem of a node whose Traefik is down. `dependent` are the resources with middlewares.
+fn of_outage(
+    situation: &Situation,
+    node: &Node,
+    outage: TraefikOutage,
+    dependent: &[ResourceId],
+) -> ClusterProblem {
+    let state = &situation.state;
+    let reach = situation.reach();
+    let name = &node.spec.name;
+    let has_fixed_records = situation.has_fixed_records() && node.admin == AdminState::Active;
+    let gets_visitors = node.spec.public_addresses.iter().map(|address| Family::of(*address)).any(|family| {
+        let has_floating = state.published_floating().iter().any(|address| Family::of(*address) == family);
+        reach.gets_visitors(node.id, family) || (has_fixed_records && !has_floating)
+    });
+    let mut remedy = format!("Start Traefik on the host of {name}, and read its log.");
+    if !gets_visitors {
+        remedy.push_str(" Until then, visitors use the other nodes.");
+    }
+    let cause = if outage.has_public_port {
+        "the host refuses connections to the port for HTTPS"
+    } else {
+        "it refuses the connections of the node, so no middlewares can be applied"
+    };
+    let texts = (format!("the Traefik of {name} is down"), cause.to_owned(), remedy);
+    let mut problem = ClusterProblem::warning(ProblemKind::Traefik, node.id, node.subject(state), texts);
+    if gets_visitors {
+        let works_elsewhere = situation.reports().any(|(id, report)| {
+            report.serving == Some(true)
+                && reach.traefik_outage(id).is_none()
+                && (outage.has_public_port || matches!(report.traefik, Some(Ok(()))))
+        });
+        let affected =
+            if outage.has_public_port { situation.resources_at(PortUse::Https) } else { dependent.to_vec() };
+        if works_elsewhere {
+            problem.degrades = affected;
+        } else {
+            problem.fails = affected;
+        }
+    }
+    problem.critical_if(gets_visitors)
 }
 
 /// Returns the wildcard resources whose internal certificate Traefik also uses for its own sites.
