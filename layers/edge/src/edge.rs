@@ -43,7 +43,7 @@ use crate::{
     config::EdgeConfig,
     context::EdgeContext,
     counters::EdgeCounters,
-    dial::{BoxedIo, Dialer, TargetError, Via},
+    dial::{BoxedIo, Dialer, TargetError},
     error::{EdgeError, EdgeProblem, KeyPairError},
     floating::FloatingListeners,
     gate::Gate,
@@ -366,10 +366,10 @@ impl Edge {
         })
     }
 
-    /// Returns the targets with failures, and those with visitors within this time.
+    /// Returns the targets with failures, and those with visitors within this time, which must be at most 30 seconds.
     #[must_use]
     pub fn target_activity(&self, within: Duration) -> TargetActivity {
-        let pools = self.0.pools.lock().used(None);
+        let pools = self.0.pools.lock().active();
         TargetActivity::of(&pools, within)
     }
 
@@ -487,22 +487,18 @@ impl Edge {
     /// Stops using a relay node that is suspect. Closes idle connections through it, and sends requests that still
     /// wait for a response through another path if that is safe. Others continue until their stream ends.
     pub fn forget_via(&self, node: NodeId) {
-        for pool in self.0.pools.lock().dialed(None) {
-            pool.drop_path(Via::Relay(node));
-        }
+        self.0.pools.lock().drop_relay(node);
     }
 
     /// The same as [`Edge::forget_via`] for this node's own tunnel to a site, after it has failed.
     pub fn forget_local(&self, site: SiteId) {
-        for pool in self.0.pools.lock().dialed(Some(site)) {
-            pool.drop_path(Via::Local);
-        }
+        self.0.pools.lock().drop_local_path(site);
     }
 
     /// Uses this node's own tunnel to a site for new requests, after it is available again. Closes idle connections
     /// through relays. Active requests continue.
     pub fn prefer_local(&self, site: SiteId) {
-        for pool in self.0.pools.lock().used(Some(site)) {
+        for pool in self.0.pools.lock().active_at(site) {
             pool.retire_relayed();
         }
     }
@@ -510,8 +506,10 @@ impl Edge {
     /// Opens new connections for the next requests to these sites, after this node's tunnels have changed how they carry
     /// connections. Otherwise a busy target would keep the earlier ones. Active requests continue.
     pub fn renew_local(&self, sites: &BTreeSet<SiteId>) {
-        let pools = self.0.pools.lock().used(None);
-        pools.iter().filter(|pool| sites.contains(&pool.target.site)).for_each(|pool| pool.retire_local());
+        let pools = self.0.pools.lock();
+        for pool in sites.iter().flat_map(|site| pools.active_at(*site)) {
+            pool.retire_local();
+        }
     }
 
     /// Sets the sites whose connectors stop. New requests to them use another target, or wait. Returns those of them that still
@@ -671,11 +669,12 @@ async fn sweep(control: &Control) {
     loop {
         tick.tick().await;
         let now = Instant::now();
-        let current = pools.lock().used(None);
+        let current = pools.lock().active();
         for pool in current {
             pool.sweep(now);
             pool.close_stalled(context.limits.stalled_per_address);
         }
+        pools.lock().deactivate_idle(now);
         tickets.rotate(now);
         let mut ports = open_ports.lock();
         if ports.has_problems() {

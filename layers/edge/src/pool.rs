@@ -2,6 +2,9 @@
 //!
 //! The pool keeps HTTP/1.1 connections between requests, and shares HTTP/2 connections among requests. It belongs to
 //! the target and outlives snapshots. Connections that a target might have authenticated are never shared ([`private`]).
+//!
+//! Most targets of a large cluster have no visitors, and their probes keep no connection. So a pool creates its [`Connections`] for
+//! the first visitor, and the edge sweeps and reads only the pools that are *active*: see [`TargetPool::mark_active`].
 
 mod hold;
 mod lease;
@@ -9,6 +12,7 @@ mod places;
 mod private;
 mod probes;
 mod responses;
+mod site;
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +20,7 @@ use std::{
     future::poll_fn,
     net::IpAddr,
     sync::{
-        Arc, Once, OnceLock, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -29,26 +33,24 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
 pub use self::responses::SLOW_AFTER;
+pub(crate) use self::{
+    lease::{Lease, SendError},
+    places::{Place, TargetLimits},
+    private::{Claim, Owner},
+    site::{ActiveTargets, SiteState},
+};
 use self::{
-    hold::RequestHold,
     lease::{Sender, StreamGuard},
     places::{Places, Usage},
     private::PrivateConnections,
     responses::Responses,
 };
-pub(crate) use self::{
-    lease::{Lease, SendError},
-    places::{Place, TargetLimits},
-    private::{Claim, Owner},
-};
 use crate::{
     balance::TargetCondition,
-    counters::Counters,
     dial::{DialError, Dialed, Via},
     health_record::HealthRecord,
     progress::Side,
     signal::Signal,
-    target_pools::UsedTargets,
     upstream::{Connector, Protocol, Sender1, Sender2, is_excluded},
     upstream_connection::{ActiveRequest, UpstreamConnection},
 };
@@ -76,6 +78,9 @@ const MOVE_TIME: Duration = Duration::from_secs(5);
 
 /// An exchange without progress for this time is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// A pool stays active for this time after its last response.
+const ACTIVE_TIME: Duration = Duration::from_secs(30);
 
 /// Which connections with earlier requests a request can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,14 +125,39 @@ pub(crate) enum AcquireError {
     Dial(DialError),
 }
 
+/// The part of a pool that only visitors need.
+#[derive(Default)]
+struct Connections {
+    /// Number of active requests and connections.
+    running: Arc<AtomicUsize>,
+    /// Number of those that wait for the site.
+    waiting: Arc<AtomicUsize>,
+    places: Arc<Places>,
+    idle: Mutex<Vec<IdleConnection>>,
+    shared: Mutex<Vec<Arc<SharedConnection>>>,
+    private: PrivateConnections,
+    upstreams: Mutex<Vec<Weak<UpstreamConnection>>>,
+    /// Locked while an HTTP/2 connection is opened, so that simultaneous requests open only one.
+    opening: tokio::sync::Mutex<()>,
+    outage: Mutex<Option<Outage>>,
+}
+
+impl Connections {
+    fn close_idle(&self) {
+        self.idle.lock().clear();
+        self.shared.lock().clear();
+        self.private.clear();
+    }
+}
+
 /// Connections to one target, and the state of the target.
 pub(crate) struct TargetPool {
     pub(crate) target: RouteTarget,
-    counters: Arc<Counters>,
+    site: Arc<SiteState>,
     record: Mutex<HealthRecord>,
     /// Whether a success has to update `record` or `problem`.
     marked: AtomicBool,
-    problem: Mutex<Option<TargetProblem>>,
+    problem: Mutex<Option<Box<TargetProblem>>>,
     /// When a visitor last stopped waiting for a response.
     abandoned: Mutex<Option<Instant>>,
     responses: Mutex<Responses>,
@@ -139,31 +169,12 @@ pub(crate) struct TargetPool {
     pub(crate) ignores_probes: AtomicBool,
     /// Whether it has ever responded to a request for a page over HTTP/2. Then a reset is a failure.
     pub(crate) has_pages: AtomicBool,
-    /// Whether any node has a live tunnel to the site.
-    reachable: AtomicBool,
-    /// Number of active requests and connections.
-    running: Arc<AtomicUsize>,
-    /// Number of those that wait for the site.
-    waiting: Arc<AtomicUsize>,
-    hold: Arc<RequestHold>,
     closed: AtomicBool,
     /// When the address of the target has last changed.
     moved_at: Option<Instant>,
-    limits: TargetLimits,
-    places: Arc<Places>,
-    idle: Mutex<Vec<IdleConnection>>,
-    shared: Mutex<Vec<Arc<SharedConnection>>>,
-    private: PrivateConnections,
-    upstreams: Mutex<Vec<Weak<UpstreamConnection>>>,
-    /// Locked while an HTTP/2 connection is opened, so that simultaneous requests open only one.
-    opening: tokio::sync::Mutex<()>,
-    outage: Mutex<Option<Outage>>,
-    /// The path that was lost last. Active dials then start again, because they might use it. The channel is large,
-    /// so it is created on first use.
-    lost: OnceLock<watch::Sender<Via>>,
-    used: UsedTargets,
-    /// Completed when the target is in `used`.
-    is_used: Once,
+    connections: OnceLock<Box<Connections>>,
+    /// Whether the target is one of the [`ActiveTargets`]. It changes only while they are locked.
+    is_active: AtomicBool,
 }
 
 /// Why the last request or connection to a target failed.
@@ -191,15 +202,10 @@ struct Outage {
 const OUTAGE_MEMORY: Duration = Duration::from_secs(60);
 
 impl TargetPool {
-    pub(crate) fn new(
-        target: RouteTarget,
-        counters: Arc<Counters>,
-        used: UsedTargets,
-        limits: TargetLimits,
-    ) -> Self {
+    pub(crate) fn new(target: RouteTarget, site: Arc<SiteState>) -> Self {
         Self {
             target,
-            counters,
+            site,
             record: Mutex::default(),
             marked: AtomicBool::new(false),
             problem: Mutex::default(),
@@ -209,23 +215,10 @@ impl TargetPool {
             needs_upgrade: AtomicBool::new(false),
             ignores_probes: AtomicBool::new(false),
             has_pages: AtomicBool::new(false),
-            reachable: AtomicBool::new(true),
-            running: Arc::default(),
-            waiting: Arc::default(),
-            hold: Arc::default(),
             closed: AtomicBool::new(false),
             moved_at: None,
-            limits,
-            places: Arc::default(),
-            idle: Mutex::default(),
-            shared: Mutex::default(),
-            private: PrivateConnections::default(),
-            upstreams: Mutex::default(),
-            opening: tokio::sync::Mutex::default(),
-            outage: Mutex::default(),
-            lost: OnceLock::new(),
-            used,
-            is_used: Once::new(),
+            connections: OnceLock::new(),
+            is_active: AtomicBool::new(false),
         }
     }
 
@@ -233,7 +226,6 @@ impl TargetPool {
     pub(crate) fn follow(&mut self, former: &Self) {
         let has_moved = former.target.service != self.target.service;
         self.moved_at = if has_moved { Some(Instant::now()) } else { former.moved_at };
-        self.hold = Arc::clone(&former.hold);
     }
 
     /// Returns whether a new connection might lead to the former address. It then serves only one request, unless it is
@@ -242,12 +234,32 @@ impl TargetPool {
         self.moved_at.is_some_and(|at| at.elapsed() < MOVE_TIME)
     }
 
-    /// Must be called before the pool gets a connection or a problem: the edge sweeps and reads only the pools that are marked
-    /// as used.
-    fn mark_used(&self) {
-        self.is_used.call_once(|| {
-            self.used.lock().insert(self.target.id);
-        });
+    fn connections(&self) -> &Connections {
+        self.connections.get_or_init(Box::default)
+    }
+
+    /// Must be called after each change that [`Self::stays_active`] reads, and without a lock of the pool. In this order, the sweep
+    /// either sees the change, or has already cleared the mark.
+    fn mark_active(&self) {
+        if !self.is_active.load(Relaxed) {
+            let mut active = self.site.active.lock();
+            active.insert((self.target.site, self.target.id));
+            self.is_active.store(true, Relaxed);
+        }
+    }
+
+    /// Returns whether the pool has connections, or anything for [`TargetActivity`](crate::TargetActivity). The caller has locked
+    /// the [`ActiveTargets`], and otherwise removes the target from them.
+    pub(crate) fn stays_active(&self, now: Instant) -> bool {
+        self.is_active.store(false, Relaxed);
+        let is_active = self.connections.get().is_some_and(|all| !all.upstreams.lock().is_empty())
+            || self.problem.lock().is_some()
+            || self.abandoned.lock().is_some()
+            || self.served_at().is_some_and(|at| {
+                now.saturating_duration_since(at) < ACTIVE_TIME || self.health() == TargetHealth::Unhealthy
+            });
+        self.is_active.store(is_active, Relaxed);
+        is_active
     }
 
     /// Returns the current state of the target.
@@ -256,7 +268,7 @@ impl TargetPool {
         let is_suspect = self.responses.lock().probes.advise_against(now);
         let record = self.record.lock();
         TargetCondition::of(
-            self.reachable.load(Relaxed),
+            self.site.is_reachable(),
             record.health(now),
             is_suspect || record.is_ejected(now),
         )
@@ -277,10 +289,9 @@ impl TargetPool {
             self.responses.lock().forget_success();
         }
         self.record.lock().report(Instant::now(), health);
-    }
-
-    pub(crate) fn set_reachable(&self, reachable: bool) {
-        self.reachable.store(reachable, Relaxed);
+        if health == TargetHealth::Unhealthy {
+            self.mark_active();
+        }
     }
 
     /// Records that the target itself failed, and not the path to it. `status` is what the visitor got, none for
@@ -292,10 +303,11 @@ impl TargetPool {
 
     /// Records that a visitor got an error because of this target or the path to it.
     pub(crate) fn note_problem(&self, status: Option<StatusCode>, reason: &str) {
-        self.mark_used();
         let status = status.map(|status| status.as_u16());
-        *self.problem.lock() = Some(TargetProblem { status, reason: reason.to_owned(), at: Instant::now() });
+        let problem = TargetProblem { status, reason: reason.to_owned(), at: Instant::now() };
+        *self.problem.lock() = Some(Box::new(problem));
         self.marked.store(true, Relaxed);
+        self.mark_active();
     }
 
     /// Replaces the reason of the current problem with a more exact one.
@@ -307,7 +319,7 @@ impl TargetPool {
 
     /// Returns why the last request or connection failed. None if a later one succeeded.
     pub(crate) fn problem(&self) -> Option<TargetProblem> {
-        self.problem.lock().clone()
+        self.problem.lock().as_deref().cloned()
     }
 
     /// Returns when the last request or connection failed, or was abandoned. None if a later one succeeded.
@@ -318,9 +330,9 @@ impl TargetPool {
 
     /// Records that a visitor has stopped waiting for a response. This only causes a probe.
     pub(crate) fn note_abandoned(&self) {
-        self.mark_used();
         *self.abandoned.lock() = Some(Instant::now());
         self.marked.store(true, Relaxed);
+        self.mark_active();
     }
 
     /// Records that the current problem, if there is one, still exists.
@@ -359,6 +371,7 @@ impl TargetPool {
     pub(crate) fn note_response(&self, is_server_error: bool, asked_at: Option<Instant>) {
         self.responses.lock().add(Instant::now(), is_server_error, asked_at);
         self.note_success();
+        self.mark_active();
     }
 
     pub(crate) fn responses(&self) -> Responses {
@@ -377,29 +390,19 @@ impl TargetPool {
 
     /// Returns a channel with lost paths, for connections that can use another one.
     pub(crate) fn lost(&self) -> watch::Receiver<Via> {
-        self.mark_used();
-        self.lost_during_probe()
-    }
-
-    /// The same for a probe. It leaves no connection in the pool, so the edge does not have to read the pool every second.
-    pub(crate) fn lost_during_probe(&self) -> watch::Receiver<Via> {
-        self.lost.get_or_init(|| watch::Sender::new(Via::Local)).subscribe()
-    }
-
-    /// Returns whether a request or a probe has ever tried to connect.
-    pub(crate) fn was_dialed(&self) -> bool {
-        self.lost.get().is_some()
+        self.site.lost.subscribe()
     }
 
     /// Returns the number of active requests and connections.
     pub(crate) fn load(&self) -> usize {
-        self.running.load(Relaxed)
+        self.connections.get().map_or(0, |all| all.running.load(Relaxed))
     }
 
     /// Counts a request or connection until the returned guard is dropped.
     pub(crate) fn begin(&self) -> RunningGuard {
-        self.running.fetch_add(1, Relaxed);
-        RunningGuard(Arc::clone(&self.running))
+        let running = &self.connections().running;
+        running.fetch_add(1, Relaxed);
+        RunningGuard(Arc::clone(running))
     }
 
     /// Returns whether the target was removed or changed.
@@ -409,10 +412,11 @@ impl TargetPool {
 
     /// Counts a request that waits for the site, until the guard is dropped. Returns none if too many do.
     pub(crate) fn begin_waiting(&self) -> Option<RunningGuard> {
-        let before = self.waiting.fetch_add(1, Relaxed);
-        let guard = RunningGuard(Arc::clone(&self.waiting));
-        if before >= self.limits.requests {
-            self.record_refusal(LimitRefusal::at(Limit::WaitingRequests).value(self.limits.requests));
+        let waiting = &self.connections().waiting;
+        let before = waiting.fetch_add(1, Relaxed);
+        let guard = RunningGuard(Arc::clone(waiting));
+        if before >= self.site.limits.requests {
+            self.record_refusal(LimitRefusal::at(Limit::WaitingRequests).value(self.site.limits.requests));
             return None;
         }
         Some(guard)
@@ -424,12 +428,14 @@ impl TargetPool {
 
     /// Checks that there is room for another connection. At the limit for requests, an idle connection makes room.
     fn make_room(&self, is_session: bool) -> Result<(), AcquireError> {
-        let Err(refusal) = self.places.check(self.limits, is_session) else { return Ok(()) };
+        let Err(refusal) = self.connections().places.check(self.site.limits, is_session) else {
+            return Ok(());
+        };
         let close_shared = || {
-            let mut idle = self.idle.lock();
+            let mut idle = self.connections().idle.lock();
             (!idle.is_empty()).then(|| idle.remove(0)).is_some()
         };
-        if !is_session && (close_shared() || self.private.close_oldest()) {
+        if !is_session && (close_shared() || self.connections().private.close_oldest()) {
             return Ok(());
         }
         self.record_refusal(refusal);
@@ -529,7 +535,7 @@ impl TargetPool {
             exclude.extend(via.node(own));
         };
         let Dialed { io, via } = dialed.map_err(AcquireError::Dial)?;
-        *self.outage.lock() = None;
+        *self.connections().outage.lock() = None;
         let upstream = Arc::new(UpstreamConnection {
             via,
             lost: Signal::default(),
@@ -539,10 +545,11 @@ impl TargetPool {
             shared_reset: Default::default(),
             active_request: Mutex::default(),
             born: Instant::now(),
-            requests: self.counters.path(self.target.site, via),
-            place: self.places.add(if is_session { Usage::Session } else { Usage::Request }),
+            requests: self.site.counters.path(self.target.site, via),
+            place: self.connections().places.add(if is_session { Usage::Session } else { Usage::Request }),
         });
-        self.upstreams.lock().push(Arc::downgrade(&upstream));
+        self.connections().upstreams.lock().push(Arc::downgrade(&upstream));
+        self.mark_active();
         // The path might have been lost before this connection was in the list.
         if lost.has_changed().unwrap_or(false) && *lost.borrow() == via {
             upstream.lost.set();
@@ -556,7 +563,7 @@ impl TargetPool {
             return None;
         }
         let now = Instant::now();
-        let mut idle = self.idle.lock();
+        let mut idle = self.connections().idle.lock();
         let mut almost = None;
         let mut index = idle.len();
         while index > 0 {
@@ -591,9 +598,9 @@ impl TargetPool {
             return Ok(lease);
         }
         let wait = if self.is_moving() { Duration::ZERO } else { OPENING_WAIT };
-        let _opening = timeout(wait, self.opening.lock()).await;
+        let _opening = timeout(wait, self.connections().opening.lock()).await;
         // Another request might have opened a connection in the meantime.
-        let many = self.shared.lock().len() >= SHARED_MAX;
+        let many = self.connections().shared.lock().len() >= SHARED_MAX;
         if (!new_only || many)
             && let Some(lease) = self.reuse_shared(exclude, own)
         {
@@ -608,14 +615,14 @@ impl TargetPool {
             used: Mutex::new(Instant::now()),
         });
         if !self.closed.load(Relaxed) {
-            self.shared.lock().push(Arc::clone(&shared));
+            self.connections().shared.lock().push(Arc::clone(&shared));
         }
         Ok(self.lease(Sender::Http2(sender, Some(StreamGuard(shared))), upstream, false))
     }
 
     fn reuse_shared(self: &Arc<Self>, exclude: &[NodeId], own: Option<NodeId>) -> Option<Lease> {
         let now = Instant::now();
-        let mut all = self.shared.lock();
+        let mut all = self.connections().shared.lock();
         all.retain(|shared| !shared.sender.is_closed() && shared.upstream.accepts_requests(now));
         let best = all
             .iter()
@@ -632,7 +639,7 @@ impl TargetPool {
         if self.closed.load(Relaxed) || !upstream.accepts_requests(now) {
             return;
         }
-        let mut idle = self.idle.lock();
+        let mut idle = self.connections().idle.lock();
         // The older ones stay, because more requests can use them.
         if idle.len() < IDLE_MAX {
             idle.push(IdleConnection { sender, upstream, since: now, reused });
@@ -641,16 +648,17 @@ impl TargetPool {
 
     /// Removes connections that have been idle for too long, and finds the slow uploads.
     pub(crate) fn sweep(&self, now: Instant) {
-        self.idle.lock().retain(|idle| {
+        let Some(connections) = self.connections.get() else { return };
+        connections.idle.lock().retain(|idle| {
             now.saturating_duration_since(idle.since) <= IDLE_TIME && !idle.sender.is_closed()
         });
-        self.shared.lock().retain(|shared| {
+        connections.shared.lock().retain(|shared| {
             let busy = shared.running.load(Relaxed) > 0;
             let used = now.saturating_duration_since(*shared.used.lock()) <= IDLE_TIME_HTTP2;
             !shared.sender.is_closed() && (busy || used)
         });
-        self.private.sweep();
-        self.upstreams.lock().retain(|upstream| {
+        connections.private.sweep();
+        connections.upstreams.lock().retain(|upstream| {
             let Some(upstream) = upstream.upgrade() else { return false };
             if let Some(request) = &*upstream.active_request.lock() {
                 upstream.place.note_waiting(request.progress.stalled().0 == Side::Client);
@@ -662,7 +670,8 @@ impl TargetPool {
     /// Closes connections that clients have stalled, so that the target can serve other requests. Each address keeps
     /// `limit` of them.
     pub(crate) fn close_stalled(&self, limit: usize) {
-        let upstreams = self.upstreams.lock();
+        let Some(connections) = self.connections.get() else { return };
+        let upstreams = connections.upstreams.lock();
         if upstreams.len() <= limit {
             return;
         }
@@ -681,16 +690,18 @@ impl TargetPool {
         }
     }
 
-    /// Stops using connections over `via`. Requests that wait for a response use another path if possible.
+    /// Stops using connections over `via`. Requests that wait for a response use another path if possible. Call
+    /// [`SiteState::announce_lost`] first: then a connection that is opened now is either notified or already in the list.
     pub(crate) fn drop_path(&self, via: Via) {
-        // Must be first. Then a connection that is opened now is either notified or already in the list.
-        if let Some(lost) = self.lost.get() {
-            lost.send_replace(via);
-        }
-        self.idle.lock().retain(|idle| idle.upstream.via != via);
-        self.shared.lock().retain(|shared| shared.upstream.via != via);
-        for upstream in
-            self.upstreams.lock().iter().filter_map(Weak::upgrade).filter(|upstream| upstream.via == via)
+        let Some(connections) = self.connections.get() else { return };
+        connections.idle.lock().retain(|idle| idle.upstream.via != via);
+        connections.shared.lock().retain(|shared| shared.upstream.via != via);
+        for upstream in connections
+            .upstreams
+            .lock()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|upstream| upstream.via == via)
         {
             upstream.lost.set();
         }
@@ -698,14 +709,16 @@ impl TargetPool {
 
     /// Stops using relayed connections for new requests. Active requests continue.
     pub(crate) fn retire_relayed(&self) {
+        let Some(connections) = self.connections.get() else { return };
         let local = |via: Via| via == Via::Local;
-        self.idle.lock().retain(|idle| local(idle.upstream.via));
-        self.shared.lock().retain(|shared| local(shared.upstream.via));
+        connections.idle.lock().retain(|idle| local(idle.upstream.via));
+        connections.shared.lock().retain(|shared| local(shared.upstream.via));
     }
 
     /// The same for the connections that are now open through this node's own tunnel. Clients keep their private ones.
     pub(crate) fn retire_local(&self) {
-        for upstream in self.upstreams.lock().iter().filter_map(Weak::upgrade) {
+        let Some(connections) = self.connections.get() else { return };
+        for upstream in connections.upstreams.lock().iter().filter_map(Weak::upgrade) {
             upstream.is_retired.store(upstream.via == Via::Local, Relaxed);
         }
     }
@@ -713,15 +726,15 @@ impl TargetPool {
     /// Closes idle connections after the target was removed. Active requests can finish.
     pub(crate) fn close(&self) {
         self.closed.store(true, Relaxed);
-        self.idle.lock().clear();
-        self.shared.lock().clear();
-        self.private.clear();
+        if let Some(connections) = self.connections.get() {
+            connections.close_idle();
+        }
     }
 
     /// Records that no path to the target was found, and returns for how long this has been the case.
     pub(crate) fn record_outage(&self) -> Duration {
         let now = Instant::now();
-        let mut outage = self.outage.lock();
+        let mut outage = self.connections().outage.lock();
         let since = outage
             .filter(|outage| now.saturating_duration_since(outage.seen) < OUTAGE_MEMORY)
             .map_or(now, |outage| outage.since);

@@ -139,7 +139,7 @@ pub(crate) async fn probe_pool(
 ) -> ProbeResult {
     let running = pool.begin_probe();
     let began = running.began;
-    let mut lost_paths = pool.lost_during_probe();
+    let mut lost_paths = pool.lost();
     let mut found = loop {
         // A connection on a lost path would wait in vain.
         tokio::select! {

@@ -3,36 +3,39 @@
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::Arc,
+    time::Instant,
 };
 
 use pangolin_core::{
-    HostName, SiteId, TargetId,
+    HostName, NodeId, SiteId, TargetId,
     model::observation::TargetHealth,
     plan::{EdgePlan, Route, RouteTarget, SharedMap},
 };
-use parking_lot::Mutex;
 
 use crate::{
     counters::Counters,
-    pool::{TargetLimits, TargetPool},
+    dial::Via,
+    pool::{ActiveTargets, SiteState, TargetLimits, TargetPool},
 };
-
-/// The targets that have had a connection or a problem. Their pools add them.
-pub(crate) type UsedTargets = Arc<Mutex<BTreeSet<TargetId>>>;
 
 struct PlannedPool {
     pool: Arc<TargetPool>,
-    /// The site of the target. Searches by site do not have to read the pool.
-    site: SiteId,
     /// Number of routes with the target. It can belong to several ports.
     routes: usize,
+}
+
+struct PlannedSite {
+    state: Arc<SiteState>,
+    /// Number of its targets with a pool.
+    targets: usize,
 }
 
 /// The pools of the targets in the last plan.
 #[derive(Default)]
 pub(crate) struct Pools {
     by_id: BTreeMap<TargetId, PlannedPool>,
-    used: UsedTargets,
+    sites: BTreeMap<SiteId, PlannedSite>,
+    active: ActiveTargets,
     limits: TargetLimits,
     /// The routes of the last plan, and the targets of its ports.
     routes: SharedMap<HostName, Route>,
@@ -69,42 +72,56 @@ impl Pools {
             let Entry::Occupied(mut planned) = self.by_id.entry(id) else { continue };
             planned.get_mut().routes -= 1;
             if planned.get().routes == 0 {
-                planned.remove().pool.close();
+                let removed = planned.remove();
+                self.close(&removed.pool);
             }
         }
     }
 
     /// Counts another route with this target. Creates its pool if the target is new or has changed.
     fn add(&mut self, target: &RouteTarget, counters: &Arc<Counters>) {
-        let known = self.by_id.get(&target.id);
-        let pool = match known.map(|known| &known.pool) {
-            Some(pool) if pool.target == *target => Arc::clone(pool),
-            changed => {
-                let mut new = TargetPool::new(
-                    target.clone(),
-                    Arc::clone(counters),
-                    Arc::clone(&self.used),
-                    self.limits,
-                );
-                if let Some(former) = changed {
-                    new.follow(former);
-                }
+        if let Some(known) = self.by_id.get_mut(&target.id).filter(|known| known.pool.target == *target) {
+            known.routes += 1;
+            return;
+        }
+        let mut pool = TargetPool::new(target.clone(), self.add_to_site(target.site, counters));
+        let mut routes = 1;
+        if let Some(former) = self.by_id.remove(&target.id) {
+            pool.follow(&former.pool);
+            routes += former.routes;
+            self.close(&former.pool);
+        }
+        pool.set_health(self.health.get(&target.id).copied().unwrap_or_default());
+        self.by_id.insert(target.id, PlannedPool { pool: Arc::new(pool), routes });
+    }
 
-                new.set_health(self.health.get(&target.id).copied().unwrap_or_default());
-                new.set_reachable(!self.unreachable.contains(&target.site));
-                if self.held.contains(&target.site) {
-                    new.hold_requests();
-                } else {
-                    new.release_requests();
-                }
-                if let Some(pool) = changed {
-                    pool.close();
-                }
-                Arc::new(new)
+    /// Counts another target of a site, and returns the state of the site.
+    fn add_to_site(&mut self, id: SiteId, counters: &Arc<Counters>) -> Arc<SiteState> {
+        let site = self.sites.entry(id).or_insert_with(|| {
+            let state = SiteState::new(Arc::clone(counters), self.limits, Arc::clone(&self.active));
+            state.set_reachable(!self.unreachable.contains(&id));
+            if self.held.contains(&id) {
+                state.hold.begin();
             }
-        };
-        let routes = known.map_or(0, |known| known.routes) + 1;
-        self.by_id.insert(target.id, PlannedPool { pool, site: target.site, routes });
+            PlannedSite { state: Arc::new(state), targets: 0 }
+        });
+        site.targets += 1;
+        Arc::clone(&site.state)
+    }
+
+    /// Closes a pool that is no longer planned. Forgets its site if that has no other target.
+    fn close(&mut self, pool: &TargetPool) {
+        pool.close();
+        if let Entry::Occupied(mut site) = self.sites.entry(pool.target.site) {
+            site.get_mut().targets -= 1;
+            if site.get().targets == 0 {
+                site.remove();
+            }
+        }
+    }
+
+    fn site(&self, id: SiteId) -> Option<&SiteState> {
+        self.sites.get(&id).map(|site| &*site.state)
     }
 
     /// Sets the health of all targets. Targets that are not in the map are unknown.
@@ -119,25 +136,42 @@ impl Pools {
 
     /// Sets the sites to which no node has a live tunnel.
     pub(crate) fn set_unreachable(&mut self, sites: BTreeSet<SiteId>) {
-        let changed: BTreeSet<SiteId> = self.unreachable.symmetric_difference(&sites).copied().collect();
-        for planned in self.by_id.values().filter(|planned| changed.contains(&planned.site)) {
-            planned.pool.set_reachable(!sites.contains(&planned.site));
+        for id in self.unreachable.symmetric_difference(&sites) {
+            if let Some(site) = self.site(*id) {
+                site.set_reachable(!sites.contains(id));
+            }
         }
         self.unreachable = sites;
     }
 
     /// See [`crate::Edge::hold_requests`].
     pub(crate) fn hold_requests(&mut self, sites: &BTreeSet<SiteId>) -> BTreeSet<SiteId> {
-        let mut busy = BTreeSet::new();
-        for PlannedPool { pool, site, .. } in self.by_id.values() {
-            if sites.contains(site) {
-                busy.extend(pool.hold_requests().then_some(*site));
-            } else if self.held.contains(site) {
-                pool.release_requests();
+        for id in self.held.difference(sites) {
+            if let Some(site) = self.site(*id) {
+                site.hold.end(&self.active_at(*id));
             }
         }
         self.held.clone_from(sites);
-        busy
+        sites.iter().copied().filter(|id| self.site(*id).is_some_and(|site| site.hold.begin())).collect()
+    }
+
+    /// See [`crate::Edge::forget_local`].
+    pub(crate) fn drop_local_path(&self, id: SiteId) {
+        let Some(site) = self.site(id) else { return };
+        site.announce_lost(Via::Local);
+        for pool in self.active_at(id) {
+            pool.drop_path(Via::Local);
+        }
+    }
+
+    /// See [`crate::Edge::forget_via`].
+    pub(crate) fn drop_relay(&self, node: NodeId) {
+        for site in self.sites.values() {
+            site.state.announce_lost(Via::Relay(node));
+        }
+        for pool in self.active() {
+            pool.drop_path(Via::Relay(node));
+        }
     }
 
     pub(crate) fn get(&self, target: TargetId) -> Option<&Arc<TargetPool>> {
@@ -148,21 +182,24 @@ impl Pools {
         self.by_id.values().map(|planned| &planned.pool)
     }
 
-    /// Returns the pools that a lost path can affect: those of one site, or with `None` those of all sites.
-    pub(crate) fn dialed(&self, site: Option<SiteId>) -> Vec<Arc<TargetPool>> {
-        let wanted = self.by_id.values().filter(|planned| site.is_none_or(|site| site == planned.site));
-        wanted.map(|planned| &planned.pool).filter(|pool| pool.was_dialed()).cloned().collect()
+    /// Returns the pool of an active target, unless it was removed or has moved to another site.
+    fn find(&self, &(site, target): &(SiteId, TargetId)) -> Option<&Arc<TargetPool>> {
+        self.get(target).filter(|pool| pool.target.site == site)
     }
 
-    /// Returns the pools that can have connections or problems: those of one site, or with `None` those of all sites.
-    pub(crate) fn used(&self, site: Option<SiteId>) -> Vec<Arc<TargetPool>> {
-        let mut pools = Vec::new();
-        self.used.lock().retain(|id| {
-            let planned = self.by_id.get(id);
-            let wanted = planned.filter(|planned| site.is_none_or(|site| site == planned.site));
-            pools.extend(wanted.map(|planned| Arc::clone(&planned.pool)));
-            planned.is_some()
-        });
-        pools
+    /// Returns the pools that can have connections, failures or recent visitors.
+    pub(crate) fn active(&self) -> Vec<Arc<TargetPool>> {
+        self.active.lock().iter().filter_map(|key| self.find(key)).cloned().collect()
+    }
+
+    /// The same for one site.
+    pub(crate) fn active_at(&self, site: SiteId) -> Vec<Arc<TargetPool>> {
+        let keys = (site, TargetId(0))..=(site, TargetId(u64::MAX));
+        self.active.lock().range(keys).filter_map(|key| self.find(key)).cloned().collect()
+    }
+
+    /// Removes the pools from the active ones that have become idle.
+    pub(crate) fn deactivate_idle(&self, now: Instant) {
+        self.active.lock().retain(|key| self.find(key).is_some_and(|pool| pool.stays_active(now)));
     }
 }

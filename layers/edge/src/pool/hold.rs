@@ -1,6 +1,6 @@
-//! Holds back new requests to a target while its connector stops, and counts those that the connector still has to finish.
+//! Holds back new requests to a site while its connector stops, and counts those that the connector still has to finish.
 //!
-//! A request is counted before it checks the hold, and the hold is set before the count is read. So once a held pool has no
+//! A request is counted before it checks the hold, and the hold is set before the count is read. So once a held site has no
 //! open request, nothing is written into its connections any more.
 
 use std::sync::{
@@ -19,11 +19,30 @@ use crate::dial::DialError;
 /// The media types of responses that have no end: event streams, and the pictures of cameras.
 const ENDLESS_TYPES: [&str; 2] = ["text/event-stream", "multipart/x-mixed-replace"];
 
-/// The open requests to a target, without sessions.
+/// The open requests to the targets of a site, without sessions.
 #[derive(Debug, Default)]
-pub(super) struct RequestHold {
+pub(crate) struct RequestHold {
     is_held: AtomicBool,
     open: AtomicUsize,
+}
+
+impl RequestHold {
+    /// Begins or continues a hold. Returns whether requests are still open.
+    pub(crate) fn begin(&self) -> bool {
+        self.is_held.store(true, SeqCst);
+        self.open.load(SeqCst) > 0
+    }
+
+    /// Ends the hold. The connections of the site's `pools` lead to the connector that has stopped, and can still look open.
+    pub(crate) fn end(&self, pools: &[Arc<TargetPool>]) {
+        for connections in pools.iter().filter_map(|pool| pool.connections.get()) {
+            for upstream in connections.upstreams.lock().iter().filter_map(Weak::upgrade) {
+                upstream.is_retired.store(true, Relaxed);
+            }
+            connections.close_idle();
+        }
+        self.is_held.store(false, SeqCst);
+    }
 }
 
 /// Counts one request until it is dropped.
@@ -40,8 +59,8 @@ impl TargetPool {
     /// Counts a request that is about to get a connection. During a hold, it fails as it would without a tunnel, so that the
     /// request uses another target or waits for the site.
     pub(super) fn count_request(&self) -> Result<CountedRequest, AcquireError> {
-        self.hold.open.fetch_add(1, SeqCst);
-        let request = CountedRequest(Arc::clone(&self.hold));
+        self.site.hold.open.fetch_add(1, SeqCst);
+        let request = CountedRequest(Arc::clone(&self.site.hold));
         if self.is_held() {
             return Err(AcquireError::Dial(DialError::connector_stops(self.target.site)));
         }
@@ -50,27 +69,7 @@ impl TargetPool {
 
     /// Returns whether its connector is stopping or restarting.
     pub(crate) fn is_held(&self) -> bool {
-        self.hold.is_held.load(SeqCst)
-    }
-
-    /// Begins or continues a hold. Returns whether requests are still open.
-    pub(crate) fn hold_requests(&self) -> bool {
-        self.hold.is_held.store(true, SeqCst);
-        self.hold.open.load(SeqCst) > 0
-    }
-
-    /// Ends the hold, if there is one. The connections so far lead to the connector that has stopped, and can still look open.
-    pub(crate) fn release_requests(&self) {
-        if !self.is_held() {
-            return;
-        }
-        for upstream in self.upstreams.lock().iter().filter_map(Weak::upgrade) {
-            upstream.is_retired.store(true, Relaxed);
-        }
-        self.idle.lock().clear();
-        self.shared.lock().clear();
-        self.private.clear();
-        self.hold.is_held.store(false, SeqCst);
+        self.site.hold.is_held.load(SeqCst)
     }
 }
 

@@ -186,13 +186,13 @@ impl Lease {
     /// Records that the connection failed. Idle connections over the same path are closed, because they might be
     /// broken, too.
     pub(crate) fn mark_broken(self) {
-        bump(&self.pool.counters.upstream_errors);
+        bump(&self.pool.site.counters.upstream_errors);
         let via = self.upstream.via;
-        self.pool.idle.lock().retain(|idle| idle.upstream.via != via);
+        self.pool.connections().idle.lock().retain(|idle| idle.upstream.via != via);
         if let Sender::Http2(_, Some(StreamGuard(shared))) = &self.sender
             && shared.sender.is_closed()
         {
-            self.pool.shared.lock().retain(|other| !Arc::ptr_eq(other, shared));
+            self.pool.connections().shared.lock().retain(|other| !Arc::ptr_eq(other, shared));
         }
     }
 }

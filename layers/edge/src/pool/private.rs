@@ -54,7 +54,7 @@ impl Owner {
 impl Drop for Owner {
     fn drop(&mut self) {
         for pool in self.pools.get_mut().iter().filter_map(Weak::upgrade) {
-            pool.private.0.lock().retain(|idle| idle.claim.owner.strong_count() > 0);
+            pool.connections().private.0.lock().retain(|idle| idle.claim.owner.strong_count() > 0);
         }
     }
 }
@@ -136,7 +136,12 @@ impl PrivateConnections {
 impl TargetPool {
     /// Returns whether the client has an idle private connection to this target.
     pub(crate) fn has_private(&self, claim: &Claim) -> bool {
-        self.private.0.lock().iter().any(|idle| idle.claim.is_same_client(claim) && idle.is_usable())
+        self.connections()
+            .private
+            .0
+            .lock()
+            .iter()
+            .any(|idle| idle.claim.is_same_client(claim) && idle.is_usable())
     }
 
     /// Returns the client's private connection, or a new one if the request has credentials. None if the request can
@@ -149,7 +154,7 @@ impl TargetPool {
         claim: &Claim,
     ) -> Result<Option<Lease>, AcquireError> {
         let allows = |via| !is_excluded(via, exclude, connector.own_node());
-        let mut lease = if let Some(mut idle) = self.private.take(claim, protocol, allows)
+        let mut lease = if let Some(mut idle) = self.connections().private.take(claim, protocol, allows)
             && is_ready(&mut idle.sender).await
         {
             self.lease(idle.sender, idle.upstream, true)
@@ -181,7 +186,7 @@ impl TargetPool {
         // The owner must outlive the lock below, because dropping it takes the same lock.
         let Some(owner) = claim.owner.upgrade().filter(|_| !self.closed.load(Relaxed)) else { return };
         owner.remember(self);
-        let mut all = self.private.0.lock();
+        let mut all = self.connections().private.0.lock();
         if all.len() >= IDLE_MAX {
             all.remove(0);
         }

@@ -1,11 +1,14 @@
 //! Snapshots and pools for plans with a few routes.
 
-use std::net::Ipv4Addr;
+use std::{
+    net::Ipv4Addr,
+    time::{Duration, Instant},
+};
 
 use pangolin_core::{
     SiteId, TargetId,
     access::PlannedAccess,
-    model::{access::AccessSettings, record::Method},
+    model::{access::AccessSettings, observation::TargetHealth, record::Method},
     plan::{PlannedPort, Route as PlannedRoute, RouteTarget},
 };
 use proptest::{collection::vec, option, prelude::*, sample::select, test_runner::RngSeed};
@@ -105,31 +108,54 @@ fn unchanged_routes_are_shared_with_the_previous_snapshot() {
 }
 
 #[test]
-fn only_pools_with_connections_or_problems_count_as_used() {
+fn only_pools_with_problems_or_recent_visitors_are_active() {
     let mut pools = Pools::default();
     pools.update(&plan(&[("a.example", 1), ("b.example", 2), ("c.example", 3)]), &Arc::default());
-    let used =
-        |pools: &Pools, site| -> Vec<u64> { pools.used(site).iter().map(|pool| pool.target.id.0).collect() };
-    assert!(used(&pools, None).is_empty());
-    drop(pools.get(TargetId(1)).unwrap().lost());
+    let ids =
+        |pools: Vec<Arc<TargetPool>>| -> Vec<u64> { pools.iter().map(|pool| pool.target.id.0).collect() };
+    assert!(pools.active().is_empty());
+    pools.get(TargetId(1)).unwrap().note_served();
     pools.get(TargetId(3)).unwrap().note_problem(None, "no path");
-    assert_eq!(used(&pools, Some(SiteId(1))), [1, 3]);
-    assert!(used(&pools, Some(SiteId(2))).is_empty());
+    pools.deactivate_idle(Instant::now());
+    assert_eq!(ids(pools.active_at(SiteId(1))), [1, 3]);
+    assert!(pools.active_at(SiteId(2)).is_empty());
+
+    let later = Instant::now() + Duration::from_secs(60);
+    pools.deactivate_idle(later);
+    assert_eq!(ids(pools.active()), [3]);
+    pools.get(TargetId(1)).unwrap().note_served();
+    assert_eq!(ids(pools.active()), [1, 3]);
+
+    // An earlier visitor can contradict a health check.
+    pools.deactivate_idle(later);
+    pools.set_health([1, 2].map(|id| (TargetId(id), TargetHealth::Unhealthy)).into());
+    pools.deactivate_idle(later);
+    assert_eq!(ids(pools.active()), [1, 3]);
     pools.update(&plan(&[("a.example", 1)]), &Arc::default());
-    assert_eq!(used(&pools, None), [1]);
+    assert_eq!(ids(pools.active()), [1]);
 }
 
 #[test]
-fn a_probe_learns_of_a_lost_path_although_its_pool_is_not_used() {
+fn a_probe_learns_of_a_lost_path_although_its_pool_is_not_active() {
     let mut pools = Pools::default();
     pools.update(&plan(&[("a.example", 1), ("b.example", 2)]), &Arc::default());
-    let lost = pools.get(TargetId(2)).unwrap().lost_during_probe();
-    assert!(pools.dialed(Some(SiteId(2))).is_empty());
-    let dialed = pools.dialed(Some(SiteId(1)));
-    assert_eq!(dialed.len(), 1);
-    dialed[0].drop_path(crate::Via::Local);
+    let lost = pools.get(TargetId(2)).unwrap().lost();
+    pools.drop_local_path(SiteId(2));
+    assert!(!lost.has_changed().unwrap());
+    pools.drop_local_path(SiteId(1));
     assert!(lost.has_changed().unwrap());
-    assert!(pools.used(None).is_empty());
+    assert!(pools.active().is_empty());
+}
+
+#[test]
+fn the_hold_of_a_site_applies_to_new_and_changed_targets() {
+    let mut pools = Pools::default();
+    pools.hold_requests(&[SiteId(1)].into());
+    pools.update(&plan(&[("a.example", 1)]), &Arc::default());
+    pools.update(&plan(&[("a.example", 3), ("b.example", 2)]), &Arc::default());
+    assert!(pools.all().all(|pool| pool.is_held()));
+    pools.hold_requests(&BTreeSet::new());
+    assert!(!pools.all().any(|pool| pool.is_held()));
 }
 
 const HOSTS: &[&str] = &["a.example", "*.a.example", "x.a.example", "b.example"];
