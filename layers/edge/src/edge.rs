@@ -352,6 +352,12 @@ impl Edge {
         self.0.pools.lock().set_unreachable(sites);
     }
 
+    /// Returns the sites of the last call of [`Edge::set_unreachable`].
+    #[must_use]
+    pub fn unreachable_sites(&self) -> Arc<BTreeSet<SiteId>> {
+        self.0.pools.lock().unreachable()
+    }
+
     /// Returns the state of a target from the view of this edge. None if no route uses it.
     #[must_use]
     pub fn target_state(&self, target: TargetId) -> Option<TargetState> {

@@ -42,7 +42,7 @@ pub(crate) struct Pools {
     port_targets: Vec<TargetId>,
     /// The last reported health, also for targets that are added later.
     health: BTreeMap<TargetId, TargetHealth>,
-    unreachable: BTreeSet<SiteId>,
+    unreachable: Arc<BTreeSet<SiteId>>,
     /// The sites whose connectors stop.
     held: BTreeSet<SiteId>,
 }
@@ -141,7 +141,11 @@ impl Pools {
                 site.set_reachable(!sites.contains(id));
             }
         }
-        self.unreachable = sites;
+        self.unreachable = Arc::new(sites);
+    }
+
+    pub(crate) fn unreachable(&self) -> Arc<BTreeSet<SiteId>> {
+        Arc::clone(&self.unreachable)
     }
 
     /// See [`crate::Edge::hold_requests`].

@@ -150,7 +150,8 @@ impl TargetProbes {
         };
         let watcher = leader.or_else(|| state.nodes().keys().copied().find(can_watch));
         let limit = (state.targets().len() / ROUND_INTERVALS).max(BURST);
-        let due = self.ctx.target_checks.due(&state, watcher == Some(self.ctx.node), limit);
+        let offline = self.edge.unreachable_sites();
+        let due = self.ctx.target_checks.due(&state, watcher == Some(self.ctx.node), &offline, limit);
         drop(state);
         let pause = INTERVAL / u32::try_from(due.len().div_ceil(BURST)).unwrap_or(u32::MAX).max(1);
         for burst in due.chunks(BURST) {

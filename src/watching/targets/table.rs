@@ -1,7 +1,7 @@
 //! The last check and the running probe of each target. A check is a probe, a health check, or a served request.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
     sync::Arc,
     time::{Duration, Instant},
@@ -9,7 +9,7 @@ use std::{
 
 use pangolin_api::LastCheck;
 use pangolin_core::{
-    ClusterState, ResourceId, Revision, TargetId, Timestamp,
+    ClusterState, ResourceId, Revision, SiteId, TargetId, Timestamp,
     model::{Key, Spec, TargetSpec, record::Target},
 };
 use pangolin_edge::SLOW_AFTER;
@@ -236,15 +236,28 @@ impl TargetChecks {
         }
     }
 
-    /// Returns at most `limit` targets whose regular probes are due: new ones, then those that have waited longest.
-    pub(super) fn due(&self, state: &ClusterState, is_watcher: bool, limit: usize) -> Vec<TargetId> {
+    /// Returns at most `limit` targets whose regular probes are due: new ones, then those that have waited longest. The probes
+    /// in `offline` sites are postponed, because they would have no result.
+    pub(super) fn due(
+        &self,
+        state: &ClusterState,
+        is_watcher: bool,
+        offline: &BTreeSet<SiteId>,
+        limit: usize,
+    ) -> Vec<TargetId> {
         let mut table = self.0.lock();
         let now = clock::steady();
         table.update(state);
         let watching =
             Watching { is_on: state.cluster_spec().is_some_and(|spec| spec.watch_targets), is_watcher };
-        let mut due: Vec<_> =
-            table.entries.iter_mut().filter(|(_, entry)| entry.is_due(now, watching)).collect();
+        let mut due = Vec::new();
+        for (key, entry) in table.entries.iter_mut().filter(|(_, entry)| entry.is_due(now, watching)) {
+            if offline.contains(&entry.spec.site_id) {
+                entry.not_before = now + RETRY;
+            } else {
+                due.push((key, entry));
+            }
+        }
         due.sort_unstable_by_key(|(_, entry)| (entry.not_before > entry.since + SETUP, entry.not_before));
         due.truncate(limit);
         due.iter_mut().for_each(|(_, entry)| entry.not_before = now + RETRY);
@@ -423,10 +436,20 @@ mod tests {
             if is_requested {
                 checks.request(&state, target.resource);
             }
-            let mut due = checks.due(&state, true, 1);
+            let mut due = checks.due(&state, true, &BTreeSet::new(), 1);
             tokio::time::sleep(SETUP + Duration::from_millis(50)).await;
-            due.extend(checks.due(&state, true, 1));
+            due.extend(checks.due(&state, true, &BTreeSet::new(), 1));
             assert_eq!(due, expected);
         }
+    }
+
+    #[tokio::test]
+    async fn the_targets_of_an_offline_site_are_not_probed() {
+        let state = applied(&beginning());
+        let target = state.targets().values().next().expect("a target");
+        let checks = TargetChecks::default();
+        checks.request(&state, target.resource);
+        tokio::time::sleep(SETUP + Duration::from_millis(50)).await;
+        assert_eq!(checks.due(&state, true, &[target.site].into(), 1), []);
     }
 }
