@@ -49,8 +49,8 @@ pub(super) struct Measurement {
 /// The last probe of this node.
 pub(super) struct OwnProbe {
     pub(super) began: Instant,
-    /// Closed when it has a result.
-    pub(super) running: watch::Receiver<()>,
+    /// Closed when it has a result, and removed soon afterwards.
+    pub(super) running: Option<watch::Receiver<()>>,
 }
 
 /// The last request to a target that has had no response.
@@ -120,7 +120,14 @@ impl Entry {
 
     /// Returns the channel of this node's probe, if that has no result yet.
     pub(super) fn running(&self) -> Option<&watch::Receiver<()>> {
-        self.own_probe.as_ref().map(|probe| &probe.running).filter(|running| running.has_changed().is_ok())
+        self.own_probe.as_ref()?.running.as_ref().filter(|running| running.has_changed().is_ok())
+    }
+
+    /// Frees the channel of a probe that has ended. It is twice as large as the entry.
+    pub(super) fn free_ended_probe(&mut self) {
+        if let Some(probe) = &mut self.own_probe {
+            probe.running.take_if(|running| running.has_changed().is_err());
+        }
     }
 
     /// Returns how long the last passed probe has needed, if that is slow and it has ended within this time.

@@ -251,7 +251,11 @@ impl TargetChecks {
         let watching =
             Watching { is_on: state.cluster_spec().is_some_and(|spec| spec.watch_targets), is_watcher };
         let mut due = Vec::new();
-        for (key, entry) in table.entries.iter_mut().filter(|(_, entry)| entry.is_due(now, watching)) {
+        for (key, entry) in &mut table.entries {
+            entry.free_ended_probe();
+            if !entry.is_due(now, watching) {
+                continue;
+            }
             if offline.contains(&entry.spec.site_id) {
                 entry.not_before = now + RETRY;
             } else {
@@ -296,7 +300,7 @@ impl TargetChecks {
         let start = start?;
         let (end, running) = watch::channel(());
         entry.needs_confirmation = false;
-        entry.own_probe = Some(OwnProbe { began: Instant::now(), running: running.clone() });
+        entry.own_probe = Some(OwnProbe { began: Instant::now(), running: Some(running.clone()) });
         start(StartedProbe { spec: entry.spec.clone(), patience: entry.patience(), end });
         Some(running)
     }
