@@ -131,13 +131,9 @@ impl TargetProbes {
 
     /// Counts served visitors and passed health checks as checks.
     fn renew_checks(&self, served: &BTreeMap<TargetId, Instant>) {
-        self.ctx.target_checks.renew(|id, spec| {
-            let is_healthy =
-                || self.edge.target_state(id).is_some_and(|seen| seen.condition == TargetCondition::Healthy);
-            (spec.health_check.is_some() && is_healthy())
-                .then_some(Duration::ZERO)
-                .or_else(|| served.get(&id).map(|at| at.elapsed()))
-        });
+        let is_healthy =
+            |id| self.edge.target_state(id).is_some_and(|seen| seen.condition == TargetCondition::Healthy);
+        self.ctx.target_checks.renew(&self.ctx.cluster.state(), served, is_healthy);
     }
 
     /// Starts the regular probes of one interval, spread over it.

@@ -96,6 +96,8 @@ struct Table {
     revision: Revision,
     /// The enabled targets of enabled resources.
     entries: BTreeMap<TargetKey, Entry>,
+    /// Those of them with a health check.
+    health_checked: Vec<TargetKey>,
     unsent: SharedResults,
 }
 
@@ -115,6 +117,8 @@ impl Table {
             Some((key, unchanged.unwrap_or_else(|| Entry::new(spec.clone(), before, now))))
         });
         self.entries = entries.collect();
+        let checked = self.entries.iter().filter(|(_, entry)| entry.spec.health_check.is_some());
+        self.health_checked = checked.map(|(key, _)| *key).collect();
     }
 
     /// Returns the entry of a target, if it has these settings.
@@ -361,21 +365,35 @@ impl TargetChecks {
         }
     }
 
-    /// Renews the checks of targets that work without a probe. `age` returns the time since that was last seen.
-    pub(super) fn renew(&self, age: impl Fn(TargetId, &TargetSpec) -> Option<Duration>) {
-        let Table { entries, unsent, .. } = &mut *self.0.lock();
+    /// Renews the checks of targets that work without a probe: they pass their health check, or have `served` a visitor.
+    pub(super) fn renew(
+        &self,
+        state: &ClusterState,
+        served: &BTreeMap<TargetId, Instant>,
+        is_healthy: impl Fn(TargetId) -> bool,
+    ) {
+        let Table { entries, health_checked, unsent, .. } = &mut *self.0.lock();
         let now = clock::steady();
-        for (target, entry) in
-            entries.iter_mut().filter(|(_, entry)| !entry.has_passed_within(RENEW_AFTER, now))
-        {
-            let age = age(target.1, &entry.spec);
-            unsent.results.extend(age.and_then(|age| add_pass(entry, *target, age)));
+        let is_old = |entry: &&mut Entry| !entry.has_passed_within(RENEW_AFTER, now);
+        for key @ (_, id) in health_checked.iter().copied() {
+            if let Some(entry) = entries.get_mut(&key).filter(is_old)
+                && is_healthy(id)
+            {
+                unsent.results.extend(add_pass(entry, key, Duration::ZERO));
+            }
+        }
+        for (id, at) in served {
+            let Some(target) = state.targets().get(id) else { continue };
+            let key = (target.resource, *id);
+            if let Some(entry) = entries.get_mut(&key).filter(is_old) {
+                unsent.results.extend(add_pass(entry, key, at.elapsed()));
+            }
         }
     }
 
     /// Returns this node's new results.
     pub(crate) fn take_unsent(&self) -> SharedResults {
-        let Table { revision, entries, unsent } = &mut *self.0.lock();
+        let Table { revision, entries, unsent, .. } = &mut *self.0.lock();
         let has_result = |target| entries.get(&target).is_some_and(|entry: &Entry| entry.result.is_some());
         unsent.results.retain(|result| has_result(result.target));
         unsent.response_times.retain(|time| has_result(time.target));
