@@ -93,7 +93,8 @@ fn add_pass(entry: &mut Entry, target: TargetKey, age: Duration) -> Option<Check
 
 #[derive(Default)]
 struct Table {
-    revision: Revision,
+    /// The state of the last update.
+    state: ClusterState,
     /// The enabled targets of enabled resources.
     entries: BTreeMap<TargetKey, Entry>,
     /// Those of them with a health check.
@@ -103,12 +104,20 @@ struct Table {
 
 impl Table {
     fn update(&mut self, state: &ClusterState) {
-        if state.revision() <= self.revision {
+        let before = self.state.revision();
+        if state.revision() <= before {
+            return;
+        }
+        let former_state = std::mem::replace(&mut self.state, state.clone());
+        // Most revisions of a large cluster are about sites, nodes and problems.
+        if !former_state
+            .spec_changes(state)
+            .any(|change| matches!(change.key, Key::Resource(_) | Key::Target(_)))
+        {
             return;
         }
         let mut former = std::mem::take(&mut self.entries);
         let now = clock::steady();
-        let before = std::mem::replace(&mut self.revision, state.revision());
         let entries = state.targets().values().filter_map(|target| {
             let key = (target.resource, target.id);
             state.resources().get(&key.0).filter(|resource| resource.enabled && target.enabled)?;
@@ -393,11 +402,11 @@ impl TargetChecks {
 
     /// Returns this node's new results.
     pub(crate) fn take_unsent(&self) -> SharedResults {
-        let Table { revision, entries, unsent, .. } = &mut *self.0.lock();
+        let Table { state, entries, unsent, .. } = &mut *self.0.lock();
         let has_result = |target| entries.get(&target).is_some_and(|entry: &Entry| entry.result.is_some());
         unsent.results.retain(|result| has_result(result.target));
         unsent.response_times.retain(|time| has_result(time.target));
-        SharedResults { revision: *revision, ..std::mem::take(unsent) }
+        SharedResults { revision: state.revision(), ..std::mem::take(unsent) }
     }
 
     /// Returns all passed checks that still count, and the response times of slow targets.
@@ -417,7 +426,7 @@ impl TargetChecks {
             Some(ResponseTime { target: *target, slow, age: now.since(at) })
         });
         SharedResults {
-            revision: table.revision,
+            revision: table.state.revision(),
             results: results.collect(),
             response_times: response_times.collect(),
         }
@@ -427,7 +436,7 @@ impl TargetChecks {
     pub(crate) fn receive(&self, state: &ClusterState, shared: SharedResults) {
         let mut table = self.0.lock();
         let now = clock::steady();
-        if table.revision < shared.revision {
+        if table.state.revision() < shared.revision {
             table.update(state);
         }
         let has_same_settings = |entry: &&mut Entry| entry.revision_before < shared.revision;
