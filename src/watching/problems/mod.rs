@@ -37,7 +37,8 @@ use crate::{
 
 /// How often the leader looks for problems.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// In a large cluster, it pauses this many times as long as it has looked, but at most [`PAUSE_MAX`].
+/// In a large cluster, it pauses this many times as long as it has looked, but at most [`PAUSE_MAX`]. The pause also has this
+/// length while neither the state nor a report changes.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// A list that takes less time is derived again for each request.
@@ -168,6 +169,9 @@ impl ProblemWatch {
                 } else if self.ctx.cluster.state().cluster().is_some() {
                     let this = self.clone();
                     let began = Instant::now();
+                    let mut reports = self.ctx.reports.changes();
+                    let mut states = self.ctx.cluster.watch();
+                    let is_large = states.borrow_and_update().is_large();
                     let due = task::spawn_blocking(move || this.observe()).await.ok().flatten();
                     let took = began.elapsed();
                     if let Some(change) = due
@@ -178,6 +182,13 @@ impl ProblemWatch {
                         continue;
                     }
                     tokio::time::sleep((took * PAUSE_FACTOR).min(PAUSE_MAX).saturating_sub(INTERVAL)).await;
+                    if is_large {
+                        tokio::select! {
+                            () = tokio::time::sleep_until(began + PAUSE_MAX - INTERVAL) => {}
+                            _ = reports.changed() => {}
+                            _ = states.changed() => {}
+                        }
+                    }
                 }
                 self.ctx.peers.beat(INTERVAL).await;
             }
