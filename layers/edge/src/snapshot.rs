@@ -18,7 +18,7 @@ use pangolin_core::{
         traffic::{Balancing, PortKind, PortRules, Share},
     },
     plan,
-    plan::{EdgePlan, RouteTarget, SharedMap},
+    plan::{EdgePlan, Interner, RouteTarget, SharedMap},
 };
 
 use crate::{
@@ -60,7 +60,12 @@ pub(crate) struct Route {
 
 impl Route {
     /// `former` is the previous route of the host.
-    fn build(planned: &plan::Route, pools: &Pools, former: Option<&Self>) -> Arc<Self> {
+    fn build(
+        planned: &plan::Route,
+        pools: &Pools,
+        controls: &mut Interner<AccessControl>,
+        former: Option<&Self>,
+    ) -> Arc<Self> {
         let known = |target: &RouteTarget| pools.get(target.id).cloned();
         let targets: Box<[Arc<TargetPool>]> = planned.targets.iter().filter_map(known).collect();
         let share = |pool: &Arc<TargetPool>| planned.shares.get(&pool.target.id).copied().unwrap_or_default();
@@ -69,11 +74,16 @@ impl Route {
         if target_changes.iter().all(Option::is_none) {
             target_changes = Box::default();
         }
-        let paths = planned.paths.iter().map(|(rule, route)| (rule.clone(), Self::build(route, pools, None)));
         let former = former.and_then(|former| former.access.as_ref());
-        let access = planned.access.as_ref();
+        let access =
+            planned.access.as_ref().map(|access| AccessControl::build(planned.resource, access, former));
+        let access = access.map(|control| controls.intern(control));
+        let paths = planned
+            .paths
+            .iter()
+            .map(|(rule, route)| (rule.clone(), Self::build(route, pools, controls, None)));
         Arc::new(Self {
-            access: access.map(|access| AccessControl::build(planned.resource, access, former)),
+            access,
             target_changes,
             request_fields: SetFields::of(&planned.headers.request),
             response_fields: SetFields::of(&planned.headers.response),
@@ -211,6 +221,8 @@ pub(crate) struct Snapshot {
     routes: ByName<Arc<Route>>,
     /// The routes of the plan, from which `routes` are built.
     planned: SharedMap<HostName, plan::Route>,
+    /// The access settings of the routes that were built last.
+    controls: Interner<AccessControl>,
     /// Open ports of the node, by number.
     pub(crate) ports: BTreeMap<PortKind, Arc<Port>>,
     private_ports: BTreeMap<(ResourceId, PortKind), Arc<Port>>,
@@ -334,6 +346,7 @@ impl Snapshot {
             control_aliases: plan.control_aliases.iter().map(|host| host.as_str().into()).collect(),
             routes: former.routes.clone(),
             planned: plan.routes.clone(),
+            controls: former.controls.clone(),
             certificates,
             proxies: plan.proxies.clone(),
             unlogged: plan.unlogged.clone(),
@@ -346,12 +359,14 @@ impl Snapshot {
             let host = change.key.as_str();
             let former = former.routes.get(host).map(|route| &**route);
             match change.after {
-                Some(planned) => snapshot.routes.insert(host, Route::build(planned, pools, former)),
+                Some(planned) => {
+                    snapshot.routes.insert(host, Route::build(planned, pools, &mut snapshot.controls, former))
+                }
                 None => snapshot.routes.remove(host),
             }
         }
         for (planned, is_private) in all_ports(plan) {
-            let route = Route::build(&planned.route, pools, None);
+            let route = Route::build(&planned.route, pools, &mut snapshot.controls, None);
             let state = states
                 .get(&(planned.kind, route.resource, is_private))
                 .cloned()

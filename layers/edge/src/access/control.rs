@@ -22,7 +22,7 @@ use pangolin_core::{
 use super::{client::BasicCredentials, device::DeviceControl};
 use crate::gate::{Gate, PlaceQuery, Visit};
 
-/// Access settings of a resource, prepared for checks.
+/// Access settings, prepared for checks. Resources with equal settings share them.
 #[derive(Debug)]
 pub(crate) struct AccessControl {
     pub(super) planned: PlannedAccess,
@@ -42,6 +42,13 @@ pub(crate) struct AccessControl {
 /// The ID of the access token of a request. None if the token is unknown, or its secret is wrong.
 #[derive(Debug)]
 pub(super) struct Token(pub(super) Option<String>);
+
+// All other fields follow from the settings.
+impl PartialEq for AccessControl {
+    fn eq(&self, other: &Self) -> bool {
+        self.planned == other.planned
+    }
+}
 
 impl AccessControl {
     /// Returns `former` if the settings are the same.

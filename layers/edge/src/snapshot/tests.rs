@@ -188,6 +188,14 @@ fn plan_of(resources: &[Option<(&str, u16, bool)>]) -> EdgePlan {
     EdgePlan { routes: routes.collect(), ..EdgePlan::default() }
 }
 
+#[test]
+fn routes_with_equal_access_settings_share_them() {
+    let plan = plan_of(&[Some(("a.example", 1, true)), Some(("b.example", 2, true))]);
+    let snapshot = apply(&plan, &mut Pools::default(), &Snapshot::default());
+    let control = |host| snapshot.route(host).unwrap().access.as_ref().unwrap();
+    assert!(Arc::ptr_eq(control("a.example"), control("b.example")));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
