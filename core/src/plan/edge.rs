@@ -85,7 +85,7 @@ pub struct Route {
     pub balancing: Balancing,
     /// Weight and priority of targets. Others have the default.
     pub shares: BTreeMap<TargetId, Share>,
-    /// Settings of targets. Others get unchanged requests.
+    /// Settings of the targets that replace the path or the `Host` header. Others get unchanged requests.
     pub settings: BTreeMap<TargetId, Arc<TargetSpec>>,
     /// Header fields of the resource. Empty in routes for paths.
     pub headers: HeaderFields,
@@ -476,6 +476,7 @@ fn route(state: &ClusterState, resource: &Resource, is_meant: impl Fn(&Target) -
         settings: targets
             .iter()
             .filter_map(|target| Some((target.id, settings(target.id)?.clone())))
+            .filter(|(_, spec)| spec.rewrite_path.is_some() || spec.host_header.is_some())
             .collect(),
         headers: HeaderFields::default(),
         compression: false,
