@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Measures what a node needs: resident memory (idle, and at its peak), the size of its state directory with backups, processor
-# time (idle, for changing a weight, and for disabling or enabling a resource), the time until an edit is in effect at a follower,
-# and the time from its start until it serves a resource. Except for these two times, each figure is the highest of all nodes. There
-# is one site for 10 resources, and five sites have a connector. There is no traffic, and neither Postgres nor Valkey.
+# Measures what a node needs: resident memory (idle, its heap alone, and at its peak), the size of its state directory with backups,
+# processor time (idle, for changing a weight, and for disabling or enabling a resource), the time until an edit is in effect at a
+# follower, and the time from its start until it serves a resource. Except for these two times, each figure is the highest of all
+# nodes. There is one site for 10 resources, and five sites have a connector. There is no traffic, and neither Postgres nor Valkey.
 # The last line is JSON, with "ok" at the end. It needs Node.js 26 or newer.
 #
 #     hardware.sh [--programs DIR] [--resources 10,1000,20000] [--nodes 3] [--seconds 15]

@@ -10,7 +10,7 @@ const { TIMEOUT_MS, createRunDirectory, removeRunDirectory, succeed, until } = r
 
 const DEFAULTS = { resources: [10, 1000, 20_000], nodes: 3, seconds: 15 };
 /** The highest values that meet the targets, for up to 20,000 resources. */
-const TARGETS = { memoryMb: 150, weightEditMs: 20, effectMs: 50 };
+const TARGETS = { heapMb: 100, memoryMb: 150, idlePercent: 2, weightEditMs: 20, effectMs: 50 };
 /** Duration of the edits of each kind, with their pauses. */
 const EDIT_MS = 6000;
 /** Number of edits whose time until they are in effect is measured. */
@@ -106,6 +106,7 @@ async function measure(resources, { programs, nodes, seconds }) {
     resources,
     sites,
     memoryMb: memoryMb(cluster, 'VmRSS'),
+    heapMb: memoryMb(cluster, 'RssAnon'),
     peakMemoryMb: memoryMb(cluster, 'VmHWM'),
     stateMb: highest(sizes.map(text => parseInt(text) / 1024)),
     idlePercent: highest(idle.map(share => 100 * share)),
