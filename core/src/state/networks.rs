@@ -33,7 +33,7 @@ impl ClusterState {
     /// Returns the network of a resource.
     #[must_use]
     pub fn network_of(&self, id: ResourceId) -> Option<&NetworkSpec> {
-        self.derived.unusual.get(&id)?.network.as_ref()
+        self.derived.unusual.get(&id)?.network.as_deref()
     }
 
     /// Returns all networks, also those of disabled resources, sorted by site and resource.
@@ -49,7 +49,7 @@ impl ClusterState {
 
     /// Returns the network of a resource that is enabled.
     pub(crate) fn enabled_network(&self, id: ResourceId) -> Option<&NetworkSpec> {
-        self.derived.unusual.get(&id).filter(|spec| spec.enabled)?.network.as_ref()
+        self.derived.unusual.get(&id).filter(|spec| spec.enabled)?.network.as_deref()
     }
 
     /// Nodes check the rights of the person with each flow, so this does not.

@@ -20,7 +20,7 @@ impl ClusterState {
         let is_same_org = |origin: &&Origin| {
             self.site_spec(SiteId(origin.site)).is_none_or(|site| site.org_id == spec.org_id)
         };
-        spec.origin.as_ref().filter(|_| spec.manifest.is_none()).filter(is_same_org)
+        spec.origin.as_deref().filter(|_| spec.manifest.is_none()).filter(is_same_org)
     }
 
     /// Returns the resource with this first name, if it belongs to a site of the organisation. Sites have no aliases.

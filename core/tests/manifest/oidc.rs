@@ -17,7 +17,7 @@ fn with_client(base: &Value, change: &Value) -> Value {
 }
 
 fn client(state: &ClusterState) -> Option<OidcSpec> {
-    state.access_of(state.resource_for(&host("wiki.example.com")).expect("there").id).oidc.clone()
+    state.access_of(state.resource_for(&host("wiki.example.com")).expect("there").id).oidc.as_deref().cloned()
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn prepared(lab: &Lab, id: ResourceId, change: &Value) -> Result<OidcSpec, Inval
     let mut spec = before.merged(change)?;
     spec.prepare(&key, Some(before))?;
     let Spec::Resource(spec) = spec else { panic!("not a resource") };
-    Ok(spec.access.oidc.clone().expect("a client"))
+    Ok(*spec.access.oidc.clone().expect("a client"))
 }
 
 fn with_oidc(lab: &Lab, oidc: &Value) -> Result<OidcSpec, InvalidSetting> {

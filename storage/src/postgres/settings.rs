@@ -199,12 +199,12 @@ mod tests {
         resource.access.pin = Some(Secret("hidden".to_owned()));
         resource.access.basic.insert("ann".to_owned(), Secret("hidden".to_owned()));
         resource.request_headers.push(HeaderField { name: "x-key".to_owned(), value: "hidden".to_owned() });
-        resource.access.oidc = Some(OidcSpec {
+        resource.access.oidc = Some(Box::new(OidcSpec {
             client_id: "lab-0123456789abcdef".to_owned(),
             secret: Some(Secret(Digest([211; 32]))),
             redirects: ["https://a.example/callback".to_owned()].into(),
             ..OidcSpec::default()
-        });
+        }));
         let table = SettingsTable::new(Kind::Resource, Vec::new());
         let row = table.row(&Key::Resource(ResourceId(7)), &resource.into());
         for (name, sql_type, value) in [

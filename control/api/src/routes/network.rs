@@ -57,8 +57,8 @@ async fn update(call: CallTo<PostResourceNetwork>) -> Reply<PostResourceNetwork>
     let key = Key::Resource(id);
     let edit = |state: &ClusterState| {
         let before = state.resource_spec(id).ok_or_else(|| ApiFailure::missing(&key))?;
-        let network = changed_network(View { state, ..call.view() }, before.network.as_ref(), &wanted)?;
-        let resource = ResourceSpec { network: Some(network), ..before.clone() };
+        let network = changed_network(View { state, ..call.view() }, before.network.as_deref(), &wanted)?;
+        let resource = ResourceSpec { network: Some(Box::new(network)), ..before.clone() };
         batch_for(state, &key, Some(resource.into()))
     };
     let changed = call.write(&key, edit).await?;

@@ -131,7 +131,7 @@ impl ClientEdit {
     fn apply(&self, resource: &mut ResourceSpec) -> Result<(), ApiFailure> {
         let wanted = &self.wanted;
         let is_new = resource.access.oidc.is_none();
-        let new_client = || OidcSpec { client_id: self.client_id.clone(), ..OidcSpec::default() };
+        let new_client = || Box::new(OidcSpec { client_id: self.client_id.clone(), ..OidcSpec::default() });
         let mut client = resource.access.oidc.clone().unwrap_or_else(new_client);
         if let Some(addresses) = &wanted.redirects {
             client.redirects = self.complete_addresses(resource, "redirects", addresses)?;

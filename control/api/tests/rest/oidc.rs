@@ -40,7 +40,7 @@ impl Lab {
     }
 
     fn stored(&self) -> OidcSpec {
-        self.server.cluster.state().access_of(self.id).oidc.clone().expect("a client")
+        *self.server.cluster.state().access_of(self.id).oidc.clone().expect("a client")
     }
 }
 

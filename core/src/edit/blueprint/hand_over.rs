@@ -38,7 +38,8 @@ pub fn hand_over(
     if spec.network.as_ref().is_some_and(|network| network.site_id != site) {
         return Err(HandOverError::OtherNetwork { site: name, host: host.clone() });
     }
-    let spec = ResourceSpec { origin: Some(Origin::undeclared(site.0)), manifest: None, ..spec.clone() };
+    let spec =
+        ResourceSpec { origin: Some(Box::new(Origin::undeclared(site.0))), manifest: None, ..spec.clone() };
     batch.set(
         state,
         spec.restriction_key(),

@@ -80,7 +80,7 @@ pub(super) fn must_stay(state: &ClusterState, id: ResourceId, spec: &ResourceSpe
 /// Returns the settings of a resource that is disabled until its site publishes it again.
 pub(super) fn unpublished(spec: &ResourceSpec, origin: &Origin, now: Timestamp) -> ResourceSpec {
     let unpublished = Some(Moment(now));
-    let origin = Some(Origin { disabled_by_site: true, unpublished, ..origin.clone() });
+    let origin = Some(Box::new(Origin { disabled_by_site: true, unpublished, ..origin.clone() }));
     ResourceSpec { enabled: false, origin, ..spec.clone() }
 }
 

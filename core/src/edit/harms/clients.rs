@@ -10,10 +10,10 @@ use crate::{
 pub(super) fn foreign_redirects(change: &Change<'_>, id: ResourceId) -> Option<Harm> {
     let Change { before, after, .. } = *change;
     let resource = after.resource_spec(id)?;
-    let client = resource.access.oidc.as_ref()?;
+    let client = resource.access.oidc.as_deref()?;
     // The client of a site's resource waits in the restriction while the site does not declare the name.
     let waiting = RestrictionSpec::at(before, &resource.org_id, &resource.full_domain).added.oidc;
-    let known: Vec<&OidcSpec> = before.access_of(id).oidc.iter().chain(&waiting).collect();
+    let known: Vec<&OidcSpec> = before.access_of(id).oidc.iter().chain(&waiting).map(Box::as_ref).collect();
     let is_foreign = |host: HostName| {
         after.domains().values().any(|domain| host.is_within(&domain.name))
             && !resource.names().any(|own| own.covers(&host))

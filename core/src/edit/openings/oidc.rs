@@ -75,7 +75,7 @@ impl Judge<'_> {
         let was = before.access_of(resource.id);
         let is = after.access_of(resource.id);
         let Some(new) = &is.oidc else { return };
-        let old = was.oidc.as_ref().filter(|old| old.client_id == new.client_id);
+        let old = was.oidc.as_deref().filter(|old| old.client_id == new.client_id);
 
         let was_foreign = |address: &String| {
             old.is_some_and(|old| old.redirects.contains(address)) && is_foreign(before, resource, address)

@@ -69,7 +69,7 @@ fn check_private(old: &ResourceSpec, new: &ResourceSpec) -> Result<(), InvalidSe
 
 /// The site's next declaration would undo the change, and so open the ports that an operator has closed.
 fn check_network(old: &ResourceSpec, new: &ResourceSpec) -> Result<(), InvalidSetting> {
-    if old.network == new.network || old.origin.as_ref().is_some_and(Origin::is_undeclared) {
+    if old.network == new.network || old.origin.as_deref().is_some_and(Origin::is_undeclared) {
         return Ok(());
     }
     let reason = format!(

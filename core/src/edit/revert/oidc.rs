@@ -6,7 +6,7 @@ use super::credentials::Filter;
 use crate::model::{AccessSpec, Key, OfKind as _, OidcSpec, ResourceSpec, RestrictionSpec, Spec};
 
 fn client_of(spec: Option<&Spec>) -> Option<&OidcSpec> {
-    spec.and_then(ResourceSpec::of)?.access.oidc.as_ref()
+    spec.and_then(ResourceSpec::of)?.access.oidc.as_deref()
 }
 
 /// Returns the current settings as they limit the earlier ones: if a resource loses its name, its addresses follow to the earlier one.
@@ -27,7 +27,7 @@ impl Filter<'_> {
     /// Keeps the current secret of a client, and does not return a client ID that belongs to another resource.
     pub(super) fn client(&self, key: &Key, access: &mut AccessSpec) {
         let current = client_of(self.now.spec(key));
-        let is_taken = access.oidc.as_ref().is_some_and(|wanted| {
+        let is_taken = access.oidc.as_deref().is_some_and(|wanted| {
             current.is_none_or(|current| current.client_id != wanted.client_id)
                 && self.is_taken(key, &wanted.client_id)
         });

@@ -76,8 +76,8 @@ fn overlaps(one: &str, other: &str) -> bool {
 
 fn client_of(spec: &Spec) -> Option<&OidcSpec> {
     match spec {
-        Spec::Resource(resource) => resource.access.oidc.as_ref(),
-        _ => RestrictionSpec::of(spec)?.added.oidc.as_ref(),
+        Spec::Resource(resource) => resource.access.oidc.as_deref(),
+        _ => RestrictionSpec::of(spec)?.added.oidc.as_deref(),
     }
 }
 

@@ -80,7 +80,7 @@ pub struct AccessSpec {
     pub cluster_requests_per_minute: Option<u32>,
     /// Lets the application sign people in with OpenID Connect. `signIn` decides who gets a token, also if it is public.
     #[schemars(title = "OpenID Connect", extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "access oidc"))]
-    pub oidc: Option<OidcSpec>,
+    pub oidc: Option<Box<OidcSpec>>,
 }
 
 /// Which users have access after signing in. Administrators of the organisation and of the cluster always do.

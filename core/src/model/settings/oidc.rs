@@ -170,8 +170,8 @@ fn logout_path(address: &str, resource: &ResourceSpec) -> Result<String, Invalid
 
 impl ResourceSpec {
     pub(super) fn prepare_oidc(&mut self, before: Option<&Self>) -> Checked {
-        let before = before.and_then(|before| before.access.oidc.as_ref());
-        let Some(mut oidc) = self.access.oidc.clone().filter(|oidc| Some(oidc) != before) else {
+        let before = before.and_then(|before| before.access.oidc.as_deref());
+        let Some(mut oidc) = self.access.oidc.clone().filter(|oidc| Some(&**oidc) != before) else {
             return Ok(());
         };
         oidc.prepare(self, before).map_err(|error| error.within("access.oidc"))?;

@@ -29,6 +29,7 @@ pub fn is_traefik_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
+// Large settings that few resources use are boxed, because each node has this value for all resources.
 /// A service that is published under a host name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -101,7 +102,7 @@ pub struct ResourceSpec {
     /// A network of a site that people with access reach through the VPN.
     #[serde(default)]
     #[schemars(extend("x-level" = 6, "x-restore" = "stricter", "x-writer" = "publish"))]
-    pub network: Option<super::NetworkSpec>,
+    pub network: Option<Box<super::NetworkSpec>>,
     /// Header fields that the edge sets in requests to targets.
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier", "x-group" = "headers"))]
@@ -139,7 +140,7 @@ pub struct ResourceSpec {
     /// The site that has created the resource with a blueprint or labels. Null: no site can change it.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-writer" = "cluster"))]
-    pub origin: Option<Origin>,
+    pub origin: Option<Box<Origin>>,
     /// The manifest to which the resource and its targets belong.
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "earlier", "x-writer" = "apply"))]

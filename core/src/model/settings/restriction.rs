@@ -78,7 +78,7 @@ pub struct Additions {
     pub private_ports: BTreeMap<PortName, PortSpec>,
     /// The client of OpenID Connect.
     #[schemars(extend("x-level" = 6))]
-    pub oidc: Option<OidcSpec>,
+    pub oidc: Option<Box<OidcSpec>>,
     /// The people who were named for its tokens while the resource was public. They don't protect it. Null: none were named.
     #[schemars(extend("x-level" = 6))]
     pub token_users: Option<BTreeSet<Grant>>,
@@ -183,7 +183,7 @@ impl Declaration {
     /// Returns the declaration that results in these settings if no operator changes them.
     pub(crate) fn of(spec: &ResourceSpec) -> Self {
         let grants = spec.access.grants();
-        let provisional = spec.origin.as_ref().is_some_and(super::Origin::is_undeclared);
+        let provisional = spec.origin.as_deref().is_some_and(super::Origin::is_undeclared);
         let private = spec.is_declared_private();
         Self {
             provisional,

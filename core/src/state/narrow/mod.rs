@@ -41,7 +41,8 @@ fn combine(then: &Spec, now: &Spec, state: &ClusterState, is_restore: bool) -> S
         (Spec::Resource(then), Spec::Resource(now)) => {
             let then = Arc::make_mut(then);
             let earlier = then.network.take().zip(now.network.as_ref());
-            then.network = earlier.map(|(earlier, current)| network::narrow(earlier, current, is_restore));
+            then.network =
+                earlier.map(|(earlier, current)| Box::new(network::narrow(*earlier, current, is_restore)));
             resource(then, now, state);
         }
         (Spec::Target(then), Spec::Target(now)) => target(Arc::make_mut(then), now),

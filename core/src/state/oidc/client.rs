@@ -154,7 +154,7 @@ impl ClusterState {
     /// Returns a resource as a client.
     #[must_use]
     pub fn oidc_client(&self, resource: ResourceId) -> Option<OidcClient<'_>> {
-        let spec = self.access_of(resource).oidc.as_ref()?;
+        let spec = self.access_of(resource).oidc.as_deref()?;
         Some(OidcClient { resource: self.resources().get(&resource)?, spec, state: self })
     }
 

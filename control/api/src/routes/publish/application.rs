@@ -192,7 +192,7 @@ impl<'a> Draft<'a> {
             resource.access.sign_in.get_or_insert_with(UsersSpec::default).members = true;
         }
         if let Some(addresses) = &wanted.network {
-            resource.network = Some(self.network(addresses, resource.network.as_ref())?);
+            resource.network = Some(Box::new(self.network(addresses, resource.network.as_deref())?));
         }
         if let Some(patch) = &wanted.settings {
             let mut patch = patch.to_json();

@@ -97,7 +97,7 @@ fn describe(
     let deleted = || ApiFailure::new(Code::NotFound, format!("{} was changed at the same time", found.host));
     let target =
         plan.steps.first().map(|step| step.target_in(state, found.id).ok_or_else(deleted)).transpose()?;
-    let network = state.resource_spec(found.id).and_then(|spec| spec.network.as_ref());
+    let network = state.resource_spec(found.id).and_then(|spec| spec.network.as_deref());
     let site = target.map(|target| target.site).or(network.map(|network| network.site_id));
     let site = site.and_then(|id| state.sites().get(&id)).ok_or_else(deleted)?;
     Ok(Published {

@@ -26,7 +26,7 @@ impl Plan<'_> {
             && !body.public
             && !wanted.keeps_access()
             && !self.is_protected(state, body.pin.is_some());
-        let network = self.resource.and_then(|(_, known)| known.network.as_ref());
+        let network = self.resource.and_then(|(_, known)| known.network.as_deref());
         let settings = self.settings(wanted);
         CreateApplication {
             full_domain: wanted.host.clone(),

@@ -79,8 +79,8 @@ fn larger_inner_network<'a>(
     other: &'a Spec,
     state: &ClusterState,
 ) -> Option<&'a NetworkSpec> {
-    let one = one.network.as_ref()?;
-    let other = ResourceSpec::of(other)?.network.as_ref()?;
+    let one = one.network.as_deref()?;
+    let other = ResourceSpec::of(other)?.network.as_deref()?;
     let larger = if one.surrounds(other) {
         one
     } else if other.surrounds(one) {
