@@ -10,19 +10,23 @@ use pangolin_core::{
     model::cluster::agreement::{CHECKPOINT_PERIOD, HASHES_KEPT, StateHash},
 };
 use pangolin_storage::SnapshotStore;
+use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{cluster::Inner, room::Measurement};
+
+/// The state at the latest checkpoint, until it is hashed. An idle node would otherwise keep all that has changed since then.
+pub(crate) type Checkpoint = Mutex<Option<Arc<ClusterState>>>;
 
 /// Hashes the state at checkpoints. Skips all but the latest one, because a node that catches up passes many.
 /// Also measures the size of the state.
 pub(crate) async fn hash_checkpoints(
     inner: Weak<Inner>,
-    mut checkpoints: watch::Receiver<Option<Arc<ClusterState>>>,
+    mut checkpoints: watch::Receiver<Checkpoint>,
     snapshots: SnapshotStore,
 ) {
     while checkpoints.changed().await.is_ok() {
-        let Some(state) = checkpoints.borrow_and_update().clone() else { continue };
+        let Some(state) = checkpoints.borrow_and_update().lock().take() else { continue };
         let revision = state.revision();
         // On the thread pool for snapshots, because this takes as long as one.
         let measured = snapshots.run_aside(move |_| {

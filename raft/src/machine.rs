@@ -23,6 +23,7 @@ use pangolin_storage::{Snapshot, SnapshotStore};
 use tokio::sync::watch;
 
 use crate::{
+    checkpoints::Checkpoint,
     log::{Log, READ_BYTES},
     log_bytes::{Counter, Mark},
     types::{
@@ -46,7 +47,7 @@ type OpenraftSnapshot = SnapshotOf<TypeConfig, SnapshotData>;
 pub(crate) struct Machine {
     state: watch::Sender<Arc<ClusterState>>,
     /// The state at the latest checkpoint.
-    checkpoint: watch::Sender<Option<Arc<ClusterState>>>,
+    checkpoint: watch::Sender<Checkpoint>,
     applied_bytes: Counter,
     last: Option<LogId>,
     membership: StoredMembership,
@@ -95,7 +96,7 @@ impl Machine {
         self.state.subscribe()
     }
 
-    pub(crate) fn checkpoints(&self) -> watch::Receiver<Option<Arc<ClusterState>>> {
+    pub(crate) fn checkpoints(&self) -> watch::Receiver<Checkpoint> {
         self.checkpoint.subscribe()
     }
 
@@ -155,7 +156,7 @@ impl Machine {
         }
         self.last = Some(entry.log_id);
         if is_checkpoint(before, state.time()) {
-            self.checkpoint.send_replace(Some(Arc::new(state.clone())));
+            self.checkpoint.send_replace(Checkpoint::new(Some(Arc::new(state.clone()))));
         }
         // A repeated request gets the revision of the first one.
         let revision = request
