@@ -41,11 +41,34 @@ use crate::{
 /// [`Observations::insert`]. The result is empty if no change is necessary.
 #[must_use]
 pub fn decide(state: &ClusterState, seen: &Observations, leader: NodeId, now: Timestamp) -> Vec<Command> {
+    decide_about(Subjects::All, state, seen, leader, now)
+}
+
+/// What [`decide_about`] considers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subjects {
+    /// Everything.
+    All,
+    /// Everything but the placement of sites, which is the only part whose time grows with their number.
+    Nodes,
+}
+
+/// Returns a part of the commands of [`decide`].
+#[must_use]
+pub fn decide_about(
+    subjects: Subjects,
+    state: &ClusterState,
+    seen: &Observations,
+    leader: NodeId,
+    now: Timestamp,
+) -> Vec<Command> {
     let Some(leadership) = state.leadership().filter(|leadership| leadership.node == leader) else {
         return Vec::new();
     };
     let mut commands = liveness::decide(state, seen, leadership, now);
-    commands.extend(placement::decide(state, seen, leadership, now));
+    if subjects == Subjects::All {
+        commands.extend(placement::decide(state, seen, leadership, now));
+    }
     commands.extend(reach::withdrawal::decide(reach::ReachView { state, seen, now }, leadership));
     commands.extend(floating::decide(state, seen, leadership, now));
     commands.extend(levels::decide(state, seen, leadership, now));

@@ -25,9 +25,9 @@ use anyhow::Context as _;
 use pangolin_core::{
     Actor, Body, Cause, ClusterState, Fence, NodeId, Refusal, Revision,
     decide::{
-        Step, Voting, better_leader,
+        Step, Subjects, Voting, better_leader,
         certificates::{certificate_cause, certificates_due, certificates_unneeded},
-        decide, elected, next_step,
+        decide_about, elected, next_step,
     },
     model::record::{AdminState, NodeRole},
 };
@@ -48,6 +48,9 @@ use crate::{
 
 /// How often the leader decides without a new report.
 const TICK: Duration = Duration::from_millis(200);
+/// While neither the state nor a report changes, it places the sites again after this many times as long as that took.
+const SITES_PAUSE_FACTOR: u32 = 1000;
+const SITES_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How often the leader checks the Raft members.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(400);
 /// Pause after a failure.
@@ -183,14 +186,21 @@ impl LeaderTasks {
 
     async fn decide_loop(&self) {
         let mut changes = self.ctx.reports.changes();
+        let mut revision = None;
+        let mut sites_due = Instant::now();
         loop {
             let state = self.ctx.cluster.state();
             let began = Instant::now();
+            let has_changed = revision.replace(state.revision()) != Some(state.revision());
+            let subjects = if has_changed || began >= sites_due { Subjects::All } else { Subjects::Nodes };
             let decided = if state.cluster().is_some() {
-                decide(&state, &self.ctx.reports.snapshot(), self.ctx.node, clock::steady())
+                decide_about(subjects, &state, &self.ctx.reports.snapshot(), self.ctx.node, clock::steady())
             } else {
                 Vec::new()
             };
+            if subjects == Subjects::All {
+                sites_due = began + (began.elapsed() * SITES_PAUSE_FACTOR).min(SITES_PAUSE_MAX);
+            }
             let rest = rest_after(began.elapsed()).max(TICK / 4);
             for command in decided {
                 let what = command.to_string();
@@ -206,7 +216,10 @@ impl LeaderTasks {
             }
             tokio::select! {
                 () = self.ctx.peers.beat(TICK) => {}
-                _ = changes.changed() => sleep(rest).await,
+                _ = changes.changed() => {
+                    sites_due = began;
+                    sleep(rest).await;
+                }
             }
         }
     }
