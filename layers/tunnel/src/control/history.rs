@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use pangolin_core::{
     SiteId, Timestamp,
-    plan::{TunnelPlan, TunnelTarget},
+    plan::{SiteTunnel, TunnelPlan, TunnelTarget},
 };
 
 /// A Newt that was disconnected for longer gets its whole configuration.
@@ -40,8 +40,9 @@ impl History {
             !earlier.is_empty()
         });
         let changed = before.sites.changes(&plan.sites).filter_map(|change| change.before.zip(change.after));
+        let might_have_newt = |site: &SiteTunnel| site.key.is_some() && !site.multi_homed;
         for (old, _) in
-            changed.filter(|(old, new)| !old.multi_homed && new.config_version != old.config_version)
+            changed.filter(|(old, new)| might_have_newt(old) && new.config_version != old.config_version)
         {
             let earlier = self.sites.entry(old.site).or_default();
             if earlier.len() == EARLIER_MAX {
@@ -63,7 +64,7 @@ impl History {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use pangolin_core::{Epoch, plan::SiteTunnel};
+    use pangolin_core::Epoch;
 
     use super::*;
 
@@ -73,7 +74,7 @@ mod tests {
         let site = SiteTunnel {
             site: SITE,
             address: Ipv4Addr::new(100, 89, 4, 17),
-            key: None,
+            key: Some(pangolin_core::model::record::TunnelKey([1; 32])),
             multi_homed,
             offers: Vec::new(),
             epoch: Epoch(1),
