@@ -687,6 +687,27 @@ fn a_served_visitor_outweighs_only_the_claim_of_a_single_site() {
 }
 
 #[test]
+fn an_old_visit_during_the_ban_of_a_site_keeps_no_floating_address() {
+    for (seconds, holder) in [(100, 3), (130, 1)] {
+        let mut lab = Lab::reached();
+        lab.add_floating(3);
+        lab.lose_route();
+        lab.claim(3).since = ago(3000);
+        let old = PortEvidence {
+            arrival: Some(ago(3100)),
+            failures: lab.evidence(3, PortUse::Https).failures.clone(),
+            ..PortEvidence::default()
+        };
+        *lab.evidence(3, PortUse::Https) = old;
+        let port = PublicPort { usage: PortUse::Https, address: SocketAddr::new(FLOATING, 443) };
+        let visited = PortEvidence { arrival: Some(ago(seconds)), ..PortEvidence::default() };
+        lab.report(3).reach.ports.insert(port, visited);
+        lab.settle(NOW);
+        assert_eq!(lab.holder(), holder, "the last visitor has arrived {seconds} s ago");
+    }
+}
+
+#[test]
 fn a_new_visitor_at_a_withdrawn_holder_moves_nothing() {
     let mut lab = Lab::reached();
     lab.add_floating(3);

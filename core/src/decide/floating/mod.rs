@@ -100,7 +100,7 @@ impl<'a> FloatingView<'a> {
             return Some("its Traefik is down");
         }
         let failure = self.reach().https_failure(id, family).map(|(_, failure)| failure).filter(|failure| {
-            failure.since.is_none_or(|since| !self.reach().has_arrival_since(id, family, since))
+            failure.since.is_none_or(|since| !self.reach().has_recent_arrival_since(id, family, since))
         });
         match failure {
             Some(failure) if self.reach().is_blocked_for_nodes(&failure) => {

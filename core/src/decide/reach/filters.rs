@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{PortFailure, Reach, ReachView};
+use super::{OLD_ARRIVAL, PortFailure, Reach, ReachView};
 use crate::{
     model::reach::{FailureCause, Family, PortEvidence, PortUse, PublicPort, SERVED_LIFETIME, SiteFailure},
     values::{NodeId, SiteId, Timestamp},
@@ -197,7 +197,7 @@ impl<'a> ReachView<'a> {
         let is_current = |at: &Timestamp| *at > since && report.at.since(*at) <= SERVED_LIFETIME;
         self.related_ports(node, port).into_iter().any(|(other, evidence)| {
             let has_attempt = evidence.arrived_sites.values().any(|at| *at > since);
-            (evidence.arrival > Some(since) && !has_attempt)
+            (evidence.arrival > Some(since.max(report.at - OLD_ARRIVAL)) && !has_attempt)
                 || report.served_visitors.get(other).is_some_and(is_current)
         })
     }

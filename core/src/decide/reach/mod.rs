@@ -35,7 +35,7 @@ use crate::{
 const SINGLE_TESTER_DELAY: Duration = Duration::from_secs(6);
 /// A node that has just started has no evidence before this time.
 const FIRST_CHECKS: Duration = Duration::from_secs(20);
-/// An arrival is shown with its age after this time. A report can lack newer ones for a minute.
+/// An arrival is shown with its age after this time, and no longer shows that visitors get past a failure. A report can lack newer ones for a minute.
 const OLD_ARRIVAL: Duration = Duration::from_secs(120);
 
 /// Whether visitors reach a port.
@@ -352,6 +352,11 @@ impl<'a> ReachView<'a> {
     pub(super) fn has_arrival_since(&self, node: NodeId, family: Family, since: Timestamp) -> bool {
         let is_https = |port: &PublicPort| port.usage == PortUse::Https && port.family() == family;
         self.ports(node).into_iter().filter(is_https).any(|port| self.arrival(node, port) > Some(since))
+    }
+
+    /// The same, but only for an arrival that still says something about a lasting failure.
+    pub(super) fn has_recent_arrival_since(&self, node: NodeId, family: Family, since: Timestamp) -> bool {
+        self.has_arrival_since(node, family, since.max(self.now - OLD_ARRIVAL))
     }
 
     /// Returns whether visitors from outside reach HTTPS at an own address of a node.

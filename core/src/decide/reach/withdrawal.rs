@@ -62,7 +62,7 @@ impl ReachView<'_> {
         }
         let (port, failure) = self.possible_https_failure(node.id, family)?;
         // Visitors can still arrive at its floating address.
-        if self.has_arrival_since(node.id, family, failure.since?) {
+        if self.has_recent_arrival_since(node.id, family, failure.since?) {
             return None;
         }
         let mut others = self.state.nodes().values().filter(|other| other.id != node.id);

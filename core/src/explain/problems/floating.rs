@@ -107,7 +107,11 @@ pub(super) fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         let has_own_problem =
             |node| situation.reach().possible_https_failure(node, Family::of(address)).is_some();
         if let Some(cause) = situation.floating_failure(&view).filter(|_| is_published) {
-            if view.is_in_effect() && view.known.holder.is_some_and(has_own_problem) {
+            if view.is_in_effect()
+                && view.known.holder.is_some_and(|holder| {
+                    situation.reach().https_failure(holder, Family::of(address)).is_some()
+                })
+            {
                 return None;
             }
             let mut problem = failure(format!("the floating address {address} does not work"), cause);
