@@ -622,7 +622,7 @@ fn a_served_visitor_outweighs_only_the_claim_of_a_single_site() {
     const LOST: &str = "warning: n3 can't be reached from the internet";
     /// Name, further evidence, the holder of the floating address, and the problem.
     type Case = (&'static str, fn(&mut Lab), usize, &'static str);
-    let cases: [Case; 8] = [
+    let cases: [Case; 10] = [
         ("a visitor is served", |lab| lab.serve(3, 1), 3, BANNED),
         (
             "at the floating address",
@@ -634,7 +634,25 @@ fn a_served_visitor_outweighs_only_the_claim_of_a_single_site() {
             3,
             BANNED,
         ),
-        ("before the failure", |lab| lab.serve(3, 11), 1, LOST),
+        ("a quiet connection was served before the failure", |lab| lab.serve(3, 30), 3, BANNED),
+        (
+            "it has not been served for 35 seconds of the failure",
+            |lab| {
+                lab.claim(3).since = ago(35);
+                lab.serve(3, 40);
+            },
+            1,
+            LOST,
+        ),
+        (
+            "new visitors have stopped too",
+            |lab| {
+                lab.serve(3, 11);
+                lab.lose_steady_visitors(3, 11);
+            },
+            1,
+            LOST,
+        ),
         ("at another node", |lab| lab.serve(1, 1), 1, LOST),
         (
             "more than a minute ago",
@@ -868,7 +886,7 @@ fn a_filter_is_one_warning_and_no_outage() {
 
 #[test]
 fn a_single_node_fails_unless_it_serves_a_visitor() {
-    for (served, is_outage) in [(11, true), (1, false)] {
+    for (served, is_outage) in [(80, true), (1, false)] {
         let mut lab = Lab::reached();
         let first = lab.nodes[0];
         lab.reports.retain(|id, _| *id == first);

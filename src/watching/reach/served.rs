@@ -50,6 +50,8 @@ struct Sample {
     busy: BTreeMap<u64, u64>,
     /// For each local address, the last time after which a visitor is known to have acknowledged data.
     served: BTreeMap<SocketAddr, Timestamp>,
+    /// Whether a visitor has acknowledged none of its queued data since the previous sample.
+    has_stalled: bool,
 }
 
 impl Sample {
@@ -59,14 +61,19 @@ impl Sample {
                 self.busy.insert(connection.cookie, connection.acknowledged_bytes);
             }
             let before = previous.busy.get(&connection.cookie);
+            self.has_stalled |= before == Some(&connection.acknowledged_bytes);
             before.is_some_and(|bytes| *bytes < connection.acknowledged_bytes).then_some(previous.at)
         } else {
             connection.idle_time.map(|time| self.at - time)
         };
         if let Some(served) = served {
-            let known = self.served.entry(connection.local).or_insert(served);
-            *known = served.max(*known);
+            self.add_served(connection.local, served);
         }
+    }
+
+    fn add_served(&mut self, local: SocketAddr, at: Timestamp) {
+        let known = self.served.entry(local).or_insert(at);
+        *known = at.max(*known);
     }
 }
 
@@ -139,6 +146,10 @@ fn report(ctx: &NodeContext, sample: &Sample, checked: &[PublicPort], failing_si
             if (*known <= failing_since && *at > failing_since) || at.since(*known) >= REPORTED_AGE_MAX {
                 *known = *at;
             }
+        }
+        if sample.has_stalled {
+            // The leader would otherwise wait for the connections that were served only before the failure.
+            reported.retain(|_, at| *at > failing_since);
         }
         *reported != before
     });

@@ -19,6 +19,9 @@ use crate::{
 /// up to 75 seconds to become a failure.
 const VISITORS_LOST_WITHIN: Duration = Duration::from_secs(120);
 
+/// Quiet connections get this time to show that they work. WebSockets and event streams usually have a ping every 30 seconds.
+const QUIET_TIME: Duration = Duration::from_secs(35);
+
 /// Where the filter is that lets checks fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Filter {
@@ -71,7 +74,8 @@ impl<'a> ReachView<'a> {
     }
 
     fn is_filter_of_site(&self, site: SiteId, node: NodeId, port: PublicPort) -> bool {
-        if self.has_visitors(node, port) {
+        let might_be_served = |port| self.has_visitors(node, port) || self.awaits_quiet_visitors(node, port);
+        if might_be_served(port) {
             return true;
         }
         if port.usage == PortUse::Https {
@@ -80,7 +84,7 @@ impl<'a> ReachView<'a> {
         // Other ports have few visitors, so HTTPS decides if the site fails there too.
         let mut https = self.https_ports(node, port.family()).into_iter();
         match https.find(|https| self.failure_of(site, node, *https).is_some()) {
-            Some(https) => self.has_visitors(node, https) || self.is_filtered_everywhere(site, https),
+            Some(https) => might_be_served(https) || self.is_filtered_everywhere(site, https),
             None => self.has_arrived_from(site, port) && self.is_filtered_everywhere(site, port),
         }
     }
@@ -200,6 +204,16 @@ impl<'a> ReachView<'a> {
             (evidence.arrival > Some(since.max(report.at - OLD_ARRIVAL)) && !has_attempt)
                 || report.served_visitors.get(other).is_some_and(is_current)
         })
+    }
+
+    /// Returns whether connections were served shortly before a failure, and nothing shows yet whether they still are.
+    fn awaits_quiet_visitors(&self, node: NodeId, port: PublicPort) -> bool {
+        let Some(report) = self.report(node) else { return false };
+        let since = self.evidence(node, port).and_then(PortEvidence::failing_since);
+        let Some(since) = since.filter(|since| report.at.since(*since) < QUIET_TIME) else { return false };
+        let related = self.related_ports(node, port).into_iter();
+        let mut served = related.filter_map(|(other, _)| report.served_visitors.get(other));
+        served.any(|at| since.since(*at) <= SERVED_LIFETIME) && !self.has_lost_steady_visitors(node, port)
     }
 
     /// Returns whether visitors had arrived steadily until shortly before the checks of a port began to fail.
