@@ -39,6 +39,8 @@ pub(crate) struct EdgeContext {
     pub(crate) recent_peers: parking_lot::Mutex<std::collections::BTreeSet<std::net::IpAddr>>,
     /// Who has arrived at the public ports.
     pub(crate) arrivals: pangolin_host::arrivals::Arrivals,
+    /// The clients of HTTP/3 that have acknowledged packets.
+    pub(crate) http3_acknowledgements: pangolin_host::arrivals::Arrivals,
     pub(crate) connector: Connector,
     pub(crate) local: Arc<dyn LocalService>,
     pub(crate) gate: Arc<dyn Gate>,

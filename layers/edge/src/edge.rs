@@ -189,6 +189,7 @@ impl BoundEdge {
             proofs: Proofs::default(),
             recent_peers: Mutex::default(),
             arrivals: Arrivals::default(),
+            http3_acknowledgements: Arrivals::default(),
             connector: Connector::new(dialer, self.upstream_tls, TaskTracker::new()),
             local,
             gate,
@@ -422,6 +423,12 @@ impl Edge {
     #[must_use]
     pub fn arrivals(&self) -> &Arrivals {
         &self.0.context.arrivals
+    }
+
+    /// Returns which clients of HTTP/3 have acknowledged packets. For TCP, the kernel knows that.
+    #[must_use]
+    pub fn http3_acknowledgements(&self) -> &Arrivals {
+        &self.0.context.http3_acknowledgements
     }
 
     /// Records that the caller has stopped waiting for a probe, so that the target counts as failed.

@@ -118,7 +118,9 @@ impl ReachTask {
                 }
             }
         };
-        shutdown.run_until_cancelled(join(checking, served::watch(&self.ctx, &self.tunnel))).await;
+        shutdown
+            .run_until_cancelled(join(checking, served::watch(&self.ctx, &self.edge, &self.tunnel)))
+            .await;
         Ok(())
     }
 

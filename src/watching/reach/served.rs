@@ -1,7 +1,7 @@
 //! Finds out whether visitors are served on open connections while the checks of a port fail.
 //!
-//! Only acknowledged bytes count, because a node without a default route still receives. The kernel knows them for each connection,
-//! so the edge does no work for this, and a node without failures does none at all.
+//! Only acknowledged bytes count, because a node without a default route still receives. The kernel knows them for each TCP
+//! connection, so a node without failures does no work for these. The edge notes those of HTTP/3.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +14,7 @@ use pangolin_core::{
     Observations, Timestamp,
     model::reach::{PortEvidence, PublicPort, ReachReport},
 };
+use pangolin_edge::Edge;
 use pangolin_host::{arrivals::ArrivalKind, task};
 use pangolin_tunnel::TunnelLayer;
 use tokio::time::{Instant, sleep};
@@ -83,7 +84,7 @@ fn failing_since(report: &ReachReport) -> Option<Timestamp> {
 }
 
 /// Takes samples while a port fails, and reports the results. It never returns.
-pub(super) async fn watch(ctx: &NodeContext, tunnel: &TunnelLayer) {
+pub(super) async fn watch(ctx: &NodeContext, edge: &Edge, tunnel: &TunnelLayer) {
     let mut reach = ctx.findings.reach.subscribe();
     let mut previous = Sample::default();
     loop {
@@ -98,7 +99,7 @@ pub(super) async fn watch(ctx: &NodeContext, tunnel: &TunnelLayer) {
         let began = Instant::now();
         let checked: Vec<PublicPort> = reach.borrow().ports.keys().copied().collect();
         let numbers = checked.iter().map(|port| port.address.port()).collect();
-        match take_sample(ctx, tunnel, numbers, std::mem::take(&mut previous)).await {
+        match take_sample(ctx, edge, tunnel, numbers, std::mem::take(&mut previous)).await {
             Ok(sample) => {
                 report(ctx, &sample, &checked, since);
                 previous = sample;
@@ -112,14 +113,20 @@ pub(super) async fn watch(ctx: &NodeContext, tunnel: &TunnelLayer) {
 /// Reads the connections of visitors at the ports with these numbers.
 async fn take_sample(
     ctx: &NodeContext,
+    edge: &Edge,
     tunnel: &TunnelLayer,
     numbers: BTreeSet<u16>,
     previous: Sample,
 ) -> io::Result<Sample> {
     let inside = Inside::read(&ctx.cluster.effective_state());
     let connectors = connector_addresses(&ctx.reports.snapshot(), tunnel, clock::steady());
+    let over_http3 = edge.http3_acknowledgements().take();
     let reading = task::spawn_blocking(move || {
         let mut sample = Sample { at: clock::steady(), ..Sample::default() };
+        for visitor in over_http3.iter().filter(|visitor| inside.is_outside(visitor.peer)) {
+            // The edge has looked for new acknowledgements up to a second after their arrival.
+            sample.add_served(visitor.local, visitor.at - INTERVAL);
+        }
         sockets::list(|connection| {
             if numbers.contains(&connection.local.port())
                 && inside.is_outside(connection.peer)

@@ -1,9 +1,14 @@
 //! Serves one HTTP/3 connection: its handshake, its requests, and its end.
 
-use std::{future::poll_fn, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    future::poll_fn,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use pangolin_host::stream::BufferBudget;
+use pangolin_host::{arrivals::ArrivalKind, stream::BufferBudget};
 use parking_lot::Mutex;
 use quinn::Incoming;
 use rustls::pki_types::CertificateDer;
@@ -34,7 +39,7 @@ use crate::{
 /// After this number of requests, the client must open another connection. h3 and quinn keep some bytes for each stream
 /// that was reset, until the connection ends.
 const REQUESTS_MAX: u32 = 10_000;
-/// How often to check the address of the client, and whether its send window can shrink.
+/// How often to check the address and the acknowledgements of the client, and whether its send window can shrink.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a client can delay an acknowledgement by default (RFC 9000 §18.2).
 const ACK_DELAY: Duration = Duration::from_millis(25);
@@ -63,7 +68,12 @@ pub(super) struct Connection {
 }
 
 /// Serves a client until its connection ends, a timeout expires, or the edge closes.
-pub(super) async fn serve(context: Arc<EdgeContext>, incoming: Incoming, admission: Admission) {
+pub(super) async fn serve(
+    context: Arc<EdgeContext>,
+    incoming: Incoming,
+    local: SocketAddr,
+    admission: Admission,
+) {
     let opening = timeout(context.limits.handshake_timeout, open(&context, incoming, admission));
     let (connection, mut server, regulator) = match context.stop.run_until_cancelled(opening).await {
         Some(Ok(Some(opened))) => opened,
@@ -79,7 +89,7 @@ pub(super) async fn serve(context: Arc<EdgeContext>, incoming: Incoming, admissi
         () = context.close.cancelled() => {}
         () = connection.activity.aborted() => {}
         _ = connection.quic.closed() => {}
-        () = connection.moved() => {}
+        () = connection.watch_client(local) => {}
         () = connection.regulate(regulator) => {}
         () = serving => {}
     }
@@ -218,10 +228,16 @@ impl Connection {
         self.quic.remote_address().ip() != self.address
     }
 
-    async fn moved(&self) {
+    /// Notes the acknowledgements of the client at this `local` address, until it has moved.
+    async fn watch_client(&self, local: SocketAddr) {
+        let mut known = 0;
         while !self.has_moved() {
             sleep(ADDRESS_INTERVAL).await;
             self.note_sending(0);
+            let received = self.quic.stats().frame_rx.acks;
+            if std::mem::replace(&mut known, received) < received {
+                self.context.http3_acknowledgements.note(local, ArrivalKind::Connection, self.address);
+            }
         }
     }
 }

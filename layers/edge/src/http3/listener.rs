@@ -168,13 +168,15 @@ async fn serve(context: &Arc<EdgeContext>, endpoints: Vec<Endpoint>, unvalidated
 }
 
 async fn admit_all(context: &Arc<EdgeContext>, endpoint: &Endpoint, unvalidated: &Arc<Semaphore>) {
+    let Ok(bound) = endpoint.local_addr() else { return };
     while let Some(incoming) = endpoint.accept().await {
-        admit(context, incoming, unvalidated);
+        let local = SocketAddr::new(incoming.local_ip().unwrap_or(bound.ip()), bound.port());
+        admit(context, incoming, local, unvalidated);
     }
 }
 
 /// Starts the handshake of a client. Until its address is validated, it does not count for any limit of connections.
-fn admit(context: &Arc<EdgeContext>, incoming: Incoming, unvalidated: &Arc<Semaphore>) {
+fn admit(context: &Arc<EdgeContext>, incoming: Incoming, local: SocketAddr, unvalidated: &Arc<Semaphore>) {
     let peer = incoming.remote_address();
     // A proxy that forwards UDP can't send the address of its client, and rules must not apply to its own.
     if context.stop.is_cancelled() || is_proxy(context, peer) {
@@ -188,7 +190,7 @@ fn admit(context: &Arc<EdgeContext>, incoming: Incoming, unvalidated: &Arc<Semap
         let Ok(slot) = Arc::clone(unvalidated).try_acquire_owned() else { return drop(incoming.retry()) };
         Admission::Unvalidated(slot)
     };
-    context.connections.spawn(Box::pin(connection::serve(Arc::clone(context), incoming, admission)));
+    context.connections.spawn(Box::pin(connection::serve(Arc::clone(context), incoming, local, admission)));
 }
 
 /// Creates connection IDs. Those of quinn contain a checksum with a random key, so after a restart it would ignore the
