@@ -17,7 +17,7 @@ use pangolin_core::{
 use pangolin_edge::Edge;
 use pangolin_host::{arrivals::ArrivalKind, task};
 use pangolin_tunnel::TunnelLayer;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use super::{inside::Inside, ports};
@@ -28,6 +28,9 @@ use crate::{
 
 /// Time between two samples.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The same after a failure has lasted for [`FIRST_TIME`]. A line that blocks port 53 does so permanently.
+const LATER_INTERVAL: Duration = Duration::from_secs(10);
+const FIRST_TIME: Duration = Duration::from_secs(40);
 /// A served visitor is reported again after this time. Each change of a report makes the leader derive all problems.
 const REPORTED_AGE_MAX: Duration = Duration::from_secs(10);
 /// Most connections with queued data that are compared with the next sample.
@@ -107,6 +110,10 @@ pub(super) async fn watch(ctx: &NodeContext, edge: &Edge, tunnel: &TunnelLayer) 
             Err(error) => debug!(%error, "failed to list the connections of visitors"),
         }
         sleep(INTERVAL.max(rest_after(began.elapsed()))).await;
+        if clock::steady().since(since) >= FIRST_TIME {
+            let has_changed = reach.wait_for(|report| failing_since(report) != Some(since));
+            let _ = timeout(LATER_INTERVAL - INTERVAL, has_changed).await;
+        }
     }
 }
 
