@@ -885,6 +885,22 @@ fn a_filter_is_one_warning_and_no_outage() {
 }
 
 #[test]
+fn the_failure_of_the_only_site_at_all_nodes_is_an_outage_after_ten_minutes_without_visitors() {
+    for (failed, served, is_outage) in [(590, 900, false), (600, 900, true), (700, 300, false)] {
+        let mut lab = Lab::reached();
+        lab.fail_everywhere(PortUse::Https);
+        lab.arrive(1, PortUse::Http);
+        for n in 1..=3 {
+            lab.claim(n).since = ago(failed);
+            lab.evidence(n, PortUse::Https).arrival = Some(ago(900));
+            lab.evidence(n, PortUse::Https).arrived_sites.insert(SITE, ago(900));
+        }
+        lab.serve(2, served);
+        assert_eq!(is_alive(&lab.situation()), !is_outage, "failed {failed} s, served {served} s ago");
+    }
+}
+
+#[test]
 fn a_single_node_fails_unless_it_serves_a_visitor() {
     for (served, is_outage) in [(80, true), (1, false)] {
         let mut lab = Lab::reached();

@@ -68,6 +68,8 @@ pub(super) struct PortRecord {
     arrivals: ArrivalSeries,
     /// The same without those of the checking sites.
     visitors: ArrivalSeries,
+    /// When these have last been steady.
+    steady_at: Option<Timestamp>,
     /// A site that fails at all nodes, although an arrival has outweighed its failure here.
     pub(super) filtered_site: Option<SiteId>,
     /// When the last attempt began.
@@ -92,6 +94,7 @@ impl PortRecord {
             last_arrival: None,
             arrivals: ArrivalSeries::default(),
             visitors: ArrivalSeries::default(),
+            steady_at: None,
             filtered_site: None,
             last_attempt: None,
             last_failures: BTreeMap::new(),
@@ -172,12 +175,14 @@ impl PortRecord {
     /// Notes that an arrival is not that of a checking site.
     pub(super) fn note_visitor(&mut self, at: Timestamp) {
         self.visitors.add(at);
+        if self.visitors.is_steady() {
+            self.steady_at = Some(self.visitors.last);
+        }
     }
 
     /// Returns until when visitors had arrived steadily, if they have paused since.
     pub(super) fn steady_until(&self, now: Timestamp) -> Option<Timestamp> {
-        let last = self.visitors.last;
-        (self.visitors.is_steady() && now.since(last) >= PAUSE_OF_VISITORS).then_some(last)
+        self.steady_at.filter(|_| now.since(self.visitors.last) >= PAUSE_OF_VISITORS)
     }
 
     /// Returns how often the attempts of a site have failed since its last arrival.

@@ -19,6 +19,8 @@ use crate::{
 /// up to 75 seconds to become a failure.
 const VISITORS_LOST_WITHIN: Duration = Duration::from_secs(120);
 
+/// Someone connects to HTTPS of a public IPv4 address within this time, if only a scanner. Otherwise, the nodes are closed for everyone.
+const WITHOUT_VISITORS_MAX: Duration = Duration::from_secs(600);
 /// Quiet connections get this time to show that they work. WebSockets and event streams usually have a ping every 30 seconds.
 const QUIET_TIME: Duration = Duration::from_secs(35);
 
@@ -140,7 +142,21 @@ impl<'a> ReachView<'a> {
         nodes.len() > 1
             && fails_everywhere
             && !has_lost_visitors
+            && !self.is_deserted(&all)
             && !all.iter().all(|(id, own)| self.has_lost_nodes(*id, *own))
+    }
+
+    /// Returns whether these ports for HTTPS have failed, without any visitor, for [`WITHOUT_VISITORS_MAX`].
+    fn is_deserted(&self, ports: &[(NodeId, PublicPort)]) -> bool {
+        ports.iter().all(|(node, port)| {
+            let Some(report) = self.report(*node) else { return false };
+            let since = self.evidence(*node, *port).and_then(PortEvidence::failing_since);
+            let visits = self.related_ports(*node, *port).into_iter().flat_map(|(other, evidence)| {
+                evidence.arrival.into_iter().chain(report.served_visitors.get(other).copied())
+            });
+            (port.usage, port.family()) == (PortUse::Https, Family::V4)
+                && visits.chain(since).all(|at| report.at.since(at) >= WITHOUT_VISITORS_MAX)
+        })
     }
 
     /// Returns the sites that fail at HTTPS of all nodes, although arrivals have outweighed their failures at this port.
