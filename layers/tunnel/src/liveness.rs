@@ -94,13 +94,15 @@ pub(crate) enum Pace {
 #[derive(Clone, Default)]
 pub(crate) struct FlowGuard {
     count: Arc<()>,
+    /// The same for the flows that would use a stream if the site had a connection.
+    count_for_streams: Option<Arc<()>>,
     /// Cancelled when the peer has moved to another node. Only peers without probes have one.
     pub(crate) moved: Option<CancellationToken>,
 }
 
 impl FlowGuard {
-    fn clones(&self) -> usize {
-        Arc::strong_count(&self.count) - 1
+    fn has_clones(&self) -> bool {
+        Arc::strong_count(&self.count) > 1
     }
 }
 
@@ -120,6 +122,7 @@ struct Entry {
     /// Whether the tunnel has ever had a pause.
     has_paused: bool,
     flows: FlowGuard,
+    flows_for_streams: Arc<()>,
     /// Average interval between probes, at most [`PROBE_LIFETIME`].
     probe_interval: Duration,
     /// Received bytes at the last reading of the counter.
@@ -219,6 +222,7 @@ impl<K: Ord + Copy> Liveness<K> {
             pace: Pace::Frequent,
             has_paused: false,
             flows: FlowGuard::default(),
+            flows_for_streams: Arc::default(),
             probe_interval: PROBE_INTERVAL,
             received_bytes: 0,
             last_data: None,
@@ -269,7 +273,7 @@ impl<K: Ord + Copy> Liveness<K> {
     /// Returns the activity for the response to the probe that was just recorded, and begins the pause if it grants one.
     pub(crate) fn negotiate_pause(&mut self, id: K, requested: Activity, now: Instant) -> Activity {
         match self.0.get(&id) {
-            Some(entry) if entry.flows.clones() > 0 => Activity::InUse,
+            Some(entry) if entry.flows.has_clones() => Activity::InUse,
             Some(entry) if requested == Activity::Idle && entry.seen.alive && entry.failed_tests == 0 => {
                 self.pause(id, now);
                 Activity::Idle
@@ -291,9 +295,14 @@ impl<K: Ord + Copy> Liveness<K> {
         self.0.get(&id).map_or(Pace::Frequent, |entry| entry.pace)
     }
 
-    /// Returns the number of open flows in a tunnel.
-    pub(crate) fn flows(&self, id: K) -> usize {
-        self.0.get(&id).map_or(0, |entry| entry.flows.clones())
+    /// Lets the flow of a guard count in [`Self::flows_for_streams`].
+    pub(crate) fn count_for_streams(&self, id: K, guard: &mut FlowGuard) {
+        guard.count_for_streams = self.0.get(&id).map(|entry| Arc::clone(&entry.flows_for_streams));
+    }
+
+    /// Returns the number of open flows in a tunnel that use a stream, or would if the site had a connection.
+    pub(crate) fn flows_for_streams(&self, id: K) -> usize {
+        self.0.get(&id).map_or(0, |entry| Arc::strong_count(&entry.flows_for_streams) - 1)
     }
 
     /// Returns the guard for a new flow; none if the tunnel is dead.

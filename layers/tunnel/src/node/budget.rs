@@ -31,7 +31,7 @@ pub(super) struct Demand {
     /// Whether any flow would use a stream.
     pub wants_streams: bool,
     pub is_over_tls: bool,
-    /// The number of open flows, on any path.
+    /// The number of open flows that use a stream, or would if the site had a connection.
     pub flows: usize,
     /// Whether a stream carries a session or a long transfer, which the next flow should not disturb, or wait for.
     pub has_long_stream: bool,

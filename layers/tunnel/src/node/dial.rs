@@ -78,7 +78,7 @@ impl TunnelLayer {
         class: FlowClass,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
-        let NewFlow { address, guard, was_idle, round_trip } = self.begin_flow(site)?;
+        let NewFlow { address, guard, was_idle, round_trip } = self.begin_flow(site, Some(class))?;
         let timeout = slow_line::extend(timeout, round_trip);
         let result = tokio::select! {
             result = self.connect_flow(site, address, port, class, timeout) => result,
@@ -179,7 +179,7 @@ impl TunnelLayer {
     /// The site has no live tunnel to this node, or there are too many sessions.
     #[expect(clippy::unused_async, reason = "the same interface as dial_tcp, which waits")]
     pub async fn dial_udp(&self, site: SiteId, port: u16) -> Result<TunnelDatagrams, DialError> {
-        let NewFlow { address, guard, .. } = self.begin_flow(site)?;
+        let NewFlow { address, guard, .. } = self.begin_flow(site, None)?;
         let remote = SocketAddrV4::new(address, port);
         let opened = match &self.0.node_network {
             NodeNetwork::Interface { name, filter } => connect_udp(name, remote).and_then(|socket| {
@@ -204,15 +204,17 @@ impl TunnelLayer {
         }
     }
 
-    /// Ends the pause of a live tunnel on both sides.
-    fn begin_flow(&self, site: SiteId) -> Result<NewFlow, DialError> {
+    /// Ends the pause of a live tunnel on both sides. A flow of UDP has no `class`.
+    fn begin_flow(&self, site: SiteId, class: Option<FlowClass>) -> Result<NewFlow, DialError> {
         let mut state = self.0.state.lock();
         let address = state.sites.get(site).ok_or(DialError::UnknownSite(site))?.address;
-        let guard = state.liveness.flow_guard(site).ok_or(DialError::NotConnected(site))?;
+        let mut guard = state.liveness.flow_guard(site).ok_or(DialError::NotConnected(site))?;
         let pace = state.liveness.pace(site);
         let round_trip = state.liveness.round_trip(site);
         let now = Instant::now();
-        state.streams.record_flow(site, now);
+        if let Some(class) = class {
+            state.record_flow(site, class, &mut guard, now);
+        }
         if pace == Pace::Paused {
             state.liveness.wake(site, now);
             drop(state);

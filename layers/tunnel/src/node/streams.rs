@@ -29,11 +29,11 @@ use super::{
     budget::{Demand, StreamBudget},
     path::{self, Path, StreamScope, TunnelCondition},
 };
-use crate::slow_line;
 use crate::streams::{
     self, CONNECTIONS, Connection, ConnectionId, FlowClass, Greeting, Role, StreamCounters, StreamError,
     StreamSocket, Transport, TransportIo, websocket_limits,
 };
+use crate::{liveness::FlowGuard, slow_line};
 
 /// Most stream connections of one site, including those that are starting, retired, or broken without notice.
 const SITE_CONNECTIONS_MAX: usize = 4 * CONNECTIONS;
@@ -105,10 +105,6 @@ impl NodeStreams {
         self.of(site).map(|streams| &*streams.counters)
     }
 
-    pub(super) fn record_flow(&mut self, site: SiteId, now: Instant) {
-        self.budget.record_flow(site, now);
-    }
-
     /// Ends the stream connections of a site.
     pub(super) fn remove(&mut self, site: SiteId) {
         self.by_site.remove(&site);
@@ -141,9 +137,23 @@ impl State {
         self.select_path(site, FlowClass::Requests, true) == Path::Stream
     }
 
+    /// Records a new TCP flow. It is a reason for a stream connection only if it would use one.
+    pub(super) fn record_flow(
+        &mut self,
+        site: SiteId,
+        class: FlowClass,
+        guard: &mut FlowGuard,
+        now: Instant,
+    ) {
+        if self.select_path(site, class, true) == Path::Stream {
+            self.liveness.count_for_streams(site, guard);
+            self.streams.budget.record_flow(site, now);
+        }
+    }
+
     /// Records a probe of a site, and returns the number of stream connections that it can have.
     pub(super) fn grant_streams(&mut self, site: SiteId, now: Instant) -> usize {
-        let flows = self.liveness.flows(site);
+        let flows = self.liveness.flows_for_streams(site);
         let demand = Demand {
             wants_streams: self.wants_streams(site),
             is_over_tls: self.streams.tls_tunnels.contains_key(&site),
