@@ -73,7 +73,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const PEER_INSTALL_TIME: Duration = Duration::from_millis(150);
 
 /// A connector of 0.7 ignores the node's budget, and always opens four stream connections. With more sites, it gets none for requests.
-const UNBUDGETED_SITES_MAX: usize = 1000;
+const UNBUDGETED_SITES_MAX: usize = 500;
 
 /// Limits for tungstenite.
 pub(super) fn limits() -> WebSocketConfig {
