@@ -174,15 +174,21 @@ enum Ending {
 struct Retry {
     failures: u32,
     not_before: Instant,
+    /// When a connection was last opened, unless one has failed since.
+    opened_at: Option<Instant>,
 }
 
 impl Retry {
     fn record(&mut self, ending: &Ending) {
-        match ending {
+        let has_worked = match ending {
             Ending::Retired => return,
-            Ending::Lost => self.failures = 0,
-            Ending::Refused => {}
+            Ending::Lost => true,
+            Ending::Refused => self.opened_at.is_some_and(|at| at.elapsed() >= STABLE_AFTER),
+        };
+        if has_worked {
+            self.failures = 0;
         }
+        self.opened_at = None;
         let pause = RETRY.doubled(self.failures).mul_f64(0.5 + rand::random::<f64>() / 2.0);
         self.not_before = Instant::now() + pause;
         self.failures = self.failures.saturating_add(1);
@@ -201,30 +207,33 @@ impl LinkTask {
         let mut paths = self.tunnels.paths();
         let mut grants = self.tunnels.granted_streams();
         let mut open: Vec<OpenConnection> = Vec::new();
-        let mut retry = Retry { failures: 0, not_before: Instant::now() };
+        let mut retry = Retry { failures: 0, not_before: Instant::now(), opened_at: None };
         loop {
             let granted = grants.borrow_and_update().get(&node).copied().unwrap_or(0);
             let is_alive = paths.borrow_and_update().get(&node).is_some_and(|seen| seen.alive);
             open.retain(|connection| !connection.task.is_finished());
             open.truncate(granted);
             tokio::select! {
-                // The end of a connection is first, because it moves the time of the next one.
-                biased;
-                Some(ending) = running.join_next() => retry.record(&ending.unwrap_or(Ending::Refused)),
-                () = sleep_until(retry.not_before), if is_alive && open.len() < granted => {
-                    match Box::pin(self.open(running)).await {
-                        Some(connection) => open.push(connection),
-                        None => retry.record(&Ending::Refused),
-                    }
-                    if open.len() == granted {
-                        tracing::info!(%node, count = granted, "stream connections opened");
-                    }
-                }
-                Ok(()) = grants.changed() => {}
-                changed = paths.changed() => if changed.is_err() {
-                    return;
-                },
+                           // The end of a connection is first, because it moves the time of the next one.
+                           biased;
+                           Some(ending) = running.join_next() => retry.record(&ending.unwrap_or(Ending::Refused)),
+                           () = sleep_until(retry.not_before), if is_alive && open.len() < granted => {
+                               match Box::pin(self.open(running)).await {
+                                   Some(connection) => {
+            open.push(connection);
+            retry.opened_at = Some(Instant::now());
             }
+                                   None => retry.record(&Ending::Refused),
+                               }
+                               if open.len() == granted {
+                                   tracing::info!(%node, count = granted, "stream connections opened");
+                               }
+                           }
+                           Ok(()) = grants.changed() => {}
+                           changed = paths.changed() => if changed.is_err() {
+                               return;
+                           },
+                       }
         }
     }
 
@@ -244,5 +253,20 @@ impl LinkTask {
             if opened_at.elapsed() >= STABLE_AFTER { Ending::Lost } else { Ending::Refused }
         }));
         Some(OpenConnection { task, _retire: retire.drop_guard() })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_connection_that_has_worked_shortens_the_pauses() {
+    for (open_for, is_shortened) in
+        [(None, false), (Some(STABLE_AFTER / 2), false), (Some(STABLE_AFTER), true)]
+    {
+        let mut retry = Retry { failures: 10, not_before: Instant::now(), opened_at: None };
+        if let Some(time) = open_for {
+            retry.opened_at = Some(Instant::now());
+            tokio::time::sleep(time).await;
+        }
+        retry.record(&Ending::Refused);
+        assert_eq!(retry.not_before <= Instant::now() + RETRY.first, is_shortened, "{open_for:?}");
     }
 }
