@@ -48,8 +48,8 @@ use crate::{
 
 /// How often the leader decides without a new report.
 const TICK: Duration = Duration::from_millis(200);
-/// While neither the state nor a report changes, it places the sites again after this many times as long as that took.
-const SITES_PAUSE_FACTOR: u32 = 1000;
+/// While neither the state nor a report changes, it places the sites again after this time for each of them.
+const PAUSE_PER_SITE: Duration = Duration::from_millis(1);
 const SITES_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How often the leader checks the Raft members.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(400);
@@ -199,7 +199,8 @@ impl LeaderTasks {
                 Vec::new()
             };
             if subjects == Subjects::All {
-                sites_due = began + (began.elapsed() * SITES_PAUSE_FACTOR).min(SITES_PAUSE_MAX);
+                let sites = u32::try_from(state.sites().len()).unwrap_or(u32::MAX);
+                sites_due = began + PAUSE_PER_SITE.saturating_mul(sites).min(SITES_PAUSE_MAX);
             }
             let rest = rest_after(began.elapsed()).max(TICK / 4);
             for command in decided {
