@@ -76,6 +76,14 @@ async fn requests_reach_targets_and_the_control_host() {
 }
 
 #[tokio::test]
+async fn a_client_that_acknowledges_packets_is_noted() {
+    let (lab, _target, mut client) = lab(Limits::default()).await;
+    assert_eq!(client.get("/").await.status, 200);
+    let is_noted = || lab.edge.http3_acknowledgements().take().iter().any(|one| one.peer.is_loopback());
+    wait_until("the acknowledgements are noted", is_noted).await;
+}
+
+#[tokio::test]
 async fn malformed_requests_do_not_reach_a_target() {
     let (_lab, target, mut client) = lab(Limits::default()).await;
     for length in ["0", "3", "5"] {
