@@ -104,14 +104,9 @@ pub(super) fn problems(situation: &Situation) -> Vec<ClusterProblem> {
             return Some(problem.critical_if(is_published));
         }
         // The problem of a node that is not reached also explains why it can't have this address.
-        let has_own_problem =
-            |node| situation.reach().possible_https_failure(node, Family::of(address)).is_some();
+        let has_own_problem = |node| situation.reach().https_failure(node, Family::of(address)).is_some();
         if let Some(cause) = situation.floating_failure(&view).filter(|_| is_published) {
-            if view.is_in_effect()
-                && view.known.holder.is_some_and(|holder| {
-                    situation.reach().https_failure(holder, Family::of(address)).is_some()
-                })
-            {
+            if view.is_in_effect() && view.known.holder.is_some_and(has_own_problem) {
                 return None;
             }
             let mut problem = failure(format!("the floating address {address} does not work"), cause);
