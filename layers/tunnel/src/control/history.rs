@@ -40,9 +40,10 @@ impl History {
             !earlier.is_empty()
         });
         let changed = before.sites.changes(&plan.sites).filter_map(|change| change.before.zip(change.after));
-        let might_have_newt = |site: &SiteTunnel| site.key.is_some() && !site.multi_homed;
+        // One new plan can bring both the key and the change.
+        let might_have_newt = |old: &SiteTunnel, new: &SiteTunnel| !old.multi_homed && new.key.is_some();
         for (old, _) in
-            changed.filter(|(old, new)| might_have_newt(old) && new.config_version != old.config_version)
+            changed.filter(|(old, new)| might_have_newt(old, new) && new.config_version != old.config_version)
         {
             let earlier = self.sites.entry(old.site).or_default();
             if earlier.len() == EARLIER_MAX {
