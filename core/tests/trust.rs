@@ -2,7 +2,11 @@
 
 use pangolin_core::{
     Actor, ClusterState, SiteId,
-    edit::{openings::judge, revert::undo, trust::KeptTrust},
+    edit::{
+        openings::judge,
+        revert::{restore, undo},
+        trust::KeptTrust,
+    },
     model::{Batch, Key, OrgSpec},
     values::feature,
 };
@@ -57,4 +61,15 @@ fn the_undo_of_the_second_organisation_does_not_end_the_trust() {
     let undone = undo(&three, &one, &two, &|_| None).expect("prepared").after;
     assert_eq!(undone.orgs().len(), 2);
     assert!(undone.trusts_checks_of(SITE));
+}
+
+#[test]
+fn the_restore_of_the_second_organisation_does_not_end_the_trust() {
+    let one = one_org();
+    let two = add_org(&one, "second");
+    let alone = undo(&two, &one, &two, &|_| None).expect("prepared").after;
+    let restored = restore(&alone, &two, None, &|_| None).expect("prepared");
+    assert_eq!(restored.after.orgs().len(), 2);
+    assert!(restored.after.trusts_checks_of(SITE));
+    assert!(restored.withheld.is_empty(), "{:?}", restored.withheld);
 }

@@ -3,6 +3,8 @@
 //! The only organisation of a cluster is trusted without a setting. `apply` must not change, so the writer that adds the second
 //! organisation also sets `trustChecks` for the first. That gives it nothing new, so it is no opening, and no deadline reverts it.
 
+use std::{collections::BTreeMap, sync::Arc};
+
 use crate::{
     model::{Action, Batch, Key, Kind, OrgSpec, Spec},
     state::ClusterState,
@@ -42,6 +44,20 @@ impl KeptTrust {
         // A batch can name each object only once, and the change has the same condition.
         batch.operations.retain(|operation| operation.key != key);
         batch.put(state, key, &self.spec);
+    }
+}
+
+/// Keeps the trust if a restore brings back a second organisation, and the first one was also trusted `then`.
+pub(super) fn keep_in_restore(
+    wanted: &mut BTreeMap<Key, Option<Spec>>,
+    now: &ClusterState,
+    then: &ClusterState,
+) {
+    let Some((org, _)) = implicitly_trusted(now) else { return };
+    let adds_org =
+        wanted.iter().any(|(key, spec)| matches!(key, Key::Org(other) if other != org) && spec.is_some());
+    if adds_org && let Some(Some(Spec::Org(spec))) = wanted.get_mut(&Key::Org(org.clone())) {
+        Arc::make_mut(spec).trust_checks = then.org_spec(org).is_some_and(|spec| spec.trust_checks);
     }
 }
 

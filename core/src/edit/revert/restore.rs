@@ -7,7 +7,7 @@ use super::{
     is_replaced, prepare, replaced::SecretHistory, report, restrictions, sealed,
 };
 use crate::{
-    edit::openings::Opening,
+    edit::{openings::Opening, trust},
     model::{Key, ResourceSpec, Spec},
     plan::refuses_some,
     state::{ClusterState, narrow},
@@ -100,6 +100,7 @@ pub fn restore(
         }
     }
     remove_former_members(&mut allowed, then, now);
+    trust::keep_in_restore(&mut allowed, now, then);
     let prepare = |allowed: &Wanted| {
         let mut derived = restrictions::derive(&filter, allowed, |name| {
             Some(restrictions::restored(now, then, is_undone, name))
