@@ -86,8 +86,13 @@ fn of_outage(
         let has_floating = state.published_floating().iter().any(|address| Family::of(*address) == family);
         reach.gets_visitors(node.id, family) || (has_fixed_records && !has_floating)
     });
+    let works_elsewhere = situation.reports().any(|(id, report)| {
+        report.serving == Some(true)
+            && reach.traefik_outage(id).is_none()
+            && (outage.has_public_port || matches!(report.traefik, Some(Ok(()))))
+    });
     let mut remedy = format!("Start Traefik on the host of {name}, and read its log.");
-    if !gets_visitors {
+    if !gets_visitors && works_elsewhere {
         remedy.push_str(" Until then, visitors use the other nodes.");
     }
     let cause = if outage.has_public_port {
@@ -98,11 +103,6 @@ fn of_outage(
     let texts = (format!("the Traefik of {name} is down"), cause.to_owned(), remedy);
     let mut problem = ClusterProblem::warning(ProblemKind::Traefik, node.id, node.subject(state), texts);
     if gets_visitors {
-        let works_elsewhere = situation.reports().any(|(id, report)| {
-            report.serving == Some(true)
-                && reach.traefik_outage(id).is_none()
-                && (outage.has_public_port || matches!(report.traefik, Some(Ok(()))))
-        });
         let affected =
             if outage.has_public_port { situation.resources_at(PortUse::Https) } else { dependent.to_vec() };
         if works_elsewhere {
