@@ -163,7 +163,11 @@ fn row(setting: &Setting) -> String {
     );
     let default =
         setting.default.as_ref().filter(|value| value.is_number() || value.is_boolean() || value.is_string());
-    let default = default.map(|value| Input::Text.text(value)).unwrap_or_default();
+    let mut default = default.map(|value| Input::Text.text(value)).unwrap_or_default();
+    // The schema has the value of an earlier release, which the leader replaces.
+    if meaning.contains("It is on unless you switch it off.") {
+        default = "true".to_owned();
+    }
     format!("| `{}` | {how} | {default} | {meaning} |\n", setting.path)
 }
 
