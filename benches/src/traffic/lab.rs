@@ -419,8 +419,8 @@ impl Lab {
         let map: Vec<String> =
             addresses.iter().enumerate().map(|(number, address)| format!("{number} : {address}")).collect();
         let batch = format!(
-            "table ip spread {{\nchain out {{\ntype nat hook postrouting priority 100\nmeta l4proto {{ tcp, udp }} snat to jhash \
-             th sport mod {} map {{ {} }}\n}}\n}}\n",
+            "table ip spread {{\nchain out {{\ntype nat hook postrouting priority 100\noifname != lo meta l4proto {{ tcp, udp }} \
+             snat to jhash th sport mod {} map {{ {} }}\n}}\n}}\n",
             map.len(),
             map.join(", ")
         );
