@@ -32,7 +32,7 @@ use pangolin_core::{Timestamp, model::observation::Reachability};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    probe::{Activity, IDLE_PAUSE, PROBE_INTERVAL, PROBE_LIFETIME},
+    probe::{Activity, IDLE_PAUSE, PROBE_INTERVAL, PROBE_LIFETIME, UNCROWDED_MAX},
     slow_line::{self, SlowLine},
 };
 
@@ -245,6 +245,11 @@ impl<K: Ord + Copy> Liveness<K> {
         self.0.insert(id, entry);
     }
 
+    /// Whether there are so many tunnels that each unused one must pause.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.0.len() > UNCROWDED_MAX
+    }
+
     /// Removes a tunnel.
     pub(crate) fn remove(&mut self, id: K) {
         self.0.remove(&id);
@@ -272,9 +277,10 @@ impl<K: Ord + Copy> Liveness<K> {
 
     /// Returns the activity for the response to the probe that was just recorded, and begins the pause if it grants one.
     pub(crate) fn negotiate_pause(&mut self, id: K, requested: Activity, now: Instant) -> Activity {
+        let is_wanted = requested == Activity::Idle || self.is_crowded();
         match self.0.get(&id) {
             Some(entry) if entry.flows.has_clones() => Activity::InUse,
-            Some(entry) if requested == Activity::Idle && entry.seen.alive && entry.failed_tests == 0 => {
+            Some(entry) if is_wanted && entry.seen.alive && entry.failed_tests == 0 => {
                 self.pause(id, now);
                 Activity::Idle
             }
@@ -872,6 +878,20 @@ mod tests {
         assert_eq!(liveness.seen()[&7], Reachability { alive: true, since: Timestamp(2) });
         assert!(liveness.tick(start + Duration::from_secs(2), Timestamp(5)));
         assert_eq!(liveness.seen()[&7], Reachability { alive: false, since: Timestamp(5) });
+    }
+
+    #[test]
+    fn a_crowded_node_pauses_unused_tunnels_without_a_request() {
+        let now = Instant::now();
+        let mut liveness = Liveness::new();
+        (0..UNCROWDED_MAX).for_each(|id| liveness.add(id, Timestamp(0)));
+        liveness.record_probe(1, now, Timestamp(0));
+        assert_eq!(liveness.negotiate_pause(1, Activity::Unknown, now), Activity::Unknown);
+        liveness.add(UNCROWDED_MAX, Timestamp(0));
+        let flow = liveness.flow_guard(1);
+        assert_eq!(liveness.negotiate_pause(1, Activity::Unknown, now), Activity::InUse);
+        drop(flow);
+        assert_eq!(liveness.negotiate_pause(1, Activity::Unknown, now), Activity::Idle);
     }
 
     #[test]

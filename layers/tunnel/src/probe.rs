@@ -5,7 +5,8 @@
 //! sequence number (32 bits, big-endian). The shortage is here because a connector without descriptors can't open a control socket. Versions
 //! before 0.6 send zero for the shortage and the activity, and ignore both. Nodes before 0.7 ignore that a tunnel is closing.
 //!
-//! In place of the shortage, a response has the number of stream connections that the site can have, plus one.
+//! In place of the shortage, a response has the number of stream connections that the site can have, plus one. In place of the
+//! closing, it has 1 if the node is *crowded*: it has so many tunnels that it pauses each unused one, without a request.
 //!
 //! A site never asks for a pause on a [slow line](crate::slow_line). It sends its round trip instead of the activity.
 //!
@@ -29,6 +30,9 @@ pub const PROBE_LIFETIME: Duration = Duration::from_secs(1);
 /// ends the pause. It is far below the 30 seconds after which many routers forget a UDP mapping.
 pub(crate) const IDLE_PAUSE: Duration = Duration::from_millis(2500);
 
+/// A node with more tunnels is crowded. Otherwise, a short overload would end all pauses, and the tenfold probes would make it last.
+pub(crate) const UNCROWDED_MAX: usize = 200;
+
 /// A tunnel whose flows stay open for this time is busy. The check of a TCP target ends after 2.5 seconds, and the edge keeps the
 /// connection of a visitor for at least 4.
 pub(crate) const BUSY_AFTER: Duration = Duration::from_secs(3);
@@ -47,6 +51,8 @@ const GRANT: usize = 5;
 const ACTIVITY: usize = 6;
 /// Offset of the byte that asks the node to open no more flows.
 const CLOSING: usize = 7;
+/// Offset of the byte in a response which says that the node is crowded.
+const CROWDED: usize = 7;
 const MAGIC: [u8; 4] = *b"PGP\x01";
 
 /// Returns whether an encoded request asks the node to open no more flows.
@@ -57,6 +63,18 @@ pub(crate) fn is_closing(bytes: &[u8]) -> bool {
 /// Lets an encoded request ask for that.
 pub(crate) fn mark_closing(bytes: &mut [u8; LEN]) {
     bytes[CLOSING] = 1;
+}
+
+/// Returns whether an encoded response is that of a crowded node.
+pub(crate) fn is_crowded(bytes: &[u8]) -> bool {
+    bytes.get(CROWDED) == Some(&1)
+}
+
+/// Lets an encoded response say that.
+pub(crate) fn mark_crowded(bytes: &mut [u8]) {
+    if let Some(byte) = bytes.get_mut(CROWDED) {
+        *byte = 1;
+    }
 }
 
 /// Returns the number of stream connections that an encoded response grants; none if it says nothing about them.

@@ -1,7 +1,7 @@
 //! Decides when a site pauses its probes to a node. Pure: the caller passes the time.
 //!
 //! The site asks for a pause in each probe, and the node grants it if no flow is open. So each pause needs a response, and a lost
-//! probe is repeated at the usual interval.
+//! probe is repeated at the usual interval. A crowded node grants pauses without a request, and the site takes them.
 
 use std::time::{Duration, Instant};
 
@@ -21,11 +21,19 @@ pub(super) struct Pauses {
     in_use_since: Option<Instant>,
     /// Whether the node has granted a pause since the site last stayed awake.
     is_idle: bool,
+    /// Whether the last response was that of a crowded node.
+    pub(super) is_crowded: bool,
 }
 
 impl Pauses {
     pub(super) fn new(now: Instant) -> Self {
-        Self { awake_until: now + IDLE_AFTER, paused_until: None, in_use_since: None, is_idle: false }
+        Self {
+            awake_until: now + IDLE_AFTER,
+            paused_until: None,
+            in_use_since: None,
+            is_idle: false,
+            is_crowded: false,
+        }
     }
 
     /// Whether the next probe asks for a pause.
@@ -53,7 +61,7 @@ impl Pauses {
             self.stay_awake(now);
         }
         self.in_use_since = (activity == Activity::InUse).then(|| self.in_use_since.unwrap_or(now));
-        let is_granted = activity == Activity::Idle && self.can_pause(now);
+        let is_granted = activity == Activity::Idle && (self.can_pause(now) || self.is_crowded);
         // The node counts from the arrival of the probe, so the next one must not be late by a round trip.
         self.paused_until = is_granted.then(|| now + IDLE_PAUSE.saturating_sub(round_trip));
         self.is_idle |= is_granted;
@@ -92,6 +100,15 @@ mod tests {
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn a_crowded_node_also_pauses_a_new_or_slow_tunnel_without_flows() {
+        let start = Instant::now();
+        let mut pauses = Pauses { is_crowded: true, ..Pauses::new(start) };
+        assert!(pauses.record_response(Idle, ms(600), start));
+        assert!(pauses.is_paused(start + ms(1800)));
+        assert!(!pauses.record_response(InUse, ms(20), start + ms(1900)));
     }
 
     #[test]

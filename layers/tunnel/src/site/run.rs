@@ -274,6 +274,7 @@ impl SiteTask {
             }
             self.round_trips.lock().slow = self.liveness.round_trip(node);
         }
+        path.pauses.is_crowded = probe::is_crowded(payload);
         let begins_pause = match round_trip {
             Some(round_trip) => path.pauses.record_response(Activity::of(payload), round_trip, now),
             None if path.pauses.is_paused(now) => return,
