@@ -45,6 +45,11 @@ impl Pauses {
         self.paused_until.is_some_and(|until| now < until)
     }
 
+    /// Returns the end of the latest pause, unless it was ended earlier.
+    pub(super) fn paused_until(&self) -> Option<Instant> {
+        self.paused_until
+    }
+
     /// Whether the tunnel is idle, apart from short flows.
     pub(super) fn is_idle(&self) -> bool {
         self.is_idle

@@ -13,7 +13,7 @@ use pangolin_host::{clock, refusals::REFUSAL_LIFETIME};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
-    time::{MissedTickBehavior, interval, sleep},
+    time::{sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -183,10 +183,12 @@ impl SiteTask {
 
     async fn run_loop(&mut self) -> Result<(), TunnelError> {
         let Some(mut probes) = self.probes.take() else { return Ok(()) };
-        let mut check = interval(CHECK_INTERVAL);
-        check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut check_at = Instant::now();
         self.wanted.mark_changed();
         loop {
+            // Tunnels that have paused together continue together.
+            let after_pauses = self.end_of_all_pauses().map(|end| end + CHECK_INTERVAL / 4);
+            let due = after_pauses.map_or(check_at, |end| end.max(check_at));
             tokio::select! {
                 changed = self.wanted.changed() => {
                     if changed.is_err() {
@@ -202,9 +204,17 @@ impl SiteTask {
                     Wake::Flow(from) => self.wake_where(|node| IpAddr::V4(node.address) == from),
                     Wake::All => self.wake_all(),
                 },
-                _ = check.tick() => self.check_paths().await?,
+                () = sleep_until(due.into()) => {
+                    check_at = Instant::now() + CHECK_INTERVAL;
+                    self.check_paths().await?;
+                }
             }
         }
+    }
+
+    /// Returns when the first pause ends, if all tunnels have one. Until then, there is nothing to check.
+    fn end_of_all_pauses(&self) -> Option<Instant> {
+        self.paths.values().map(|path| path.pauses.paused_until()).min().flatten()
     }
 
     /// Updates the WireGuard peers to match the list of nodes.
