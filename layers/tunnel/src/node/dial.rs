@@ -30,6 +30,9 @@ use crate::{
     wireguard::PacketFilter,
 };
 
+/// Shortest time between two looks of a waiting flow at its tunnel. Otherwise, each change of any tunnel would wake all of them.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
 /// How this node accesses addresses inside the tunnels.
 pub(super) enum NodeNetwork {
     /// With a network interface.
@@ -228,8 +231,11 @@ impl TunnelLayer {
 
     async fn wait_until_dead(&self, site: SiteId) {
         let mut seen = self.seen();
-        // This layer owns the sender, so the channel stays open.
-        let _ = seen.wait_for(|seen| !seen.get(&site).is_some_and(|seen| seen.alive)).await;
+        while seen.borrow_and_update().get(&site).is_some_and(|seen| seen.alive) {
+            tokio::time::sleep(LOOK_PAUSE).await;
+            // This layer owns the sender, so the channel stays open.
+            let _ = seen.changed().await;
+        }
     }
 }
 
