@@ -22,8 +22,9 @@ use std::{
 };
 
 use anyhow::Context as _;
+use futures_util::future::join_all;
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, Fence, NodeId, Refusal, Revision,
+    Actor, Body, Cause, ClusterState, Command, Fence, NodeId, Refusal, Revision,
     decide::{
         Step, Subjects, Voting, better_leader,
         certificates::{certificate_cause, certificates_due, certificates_unneeded},
@@ -48,6 +49,8 @@ use crate::{
 
 /// How often the leader decides without a new report.
 const TICK: Duration = Duration::from_millis(200);
+/// Most placements of sites that are committed together.
+const PLACEMENTS_AT_ONCE: usize = 128;
 /// While neither the state nor a report changes, it places the sites again after this time for each of them.
 const PAUSE_PER_SITE: Duration = Duration::from_millis(1);
 const SITES_PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -203,15 +206,14 @@ impl LeaderTasks {
                 sites_due = began + PAUSE_PER_SITE.saturating_mul(sites).min(SITES_PAUSE_MAX);
             }
             let rest = rest_after(began.elapsed()).max(TICK / 4);
-            for command in decided {
-                let what = command.to_string();
-                info!(decision = what, "deciding");
-                if let Err(reason) = self.commit(command.cause, command.fence, command.body).await {
-                    warn!(
-                        decision = what,
-                        reason = reason.to_string(),
-                        "failed to commit a decision, trying again"
-                    );
+            let is_placement = |command: &Command| matches!(command.body, Body::SitePlaced { .. });
+            // Placements don't depend on each other, so they share the writes to the disk.
+            let independent = decided.chunk_by(|one, next| is_placement(one) && is_placement(next));
+            for commands in independent.flat_map(|commands| commands.chunks(PLACEMENTS_AT_ONCE)) {
+                if join_all(commands.iter().map(|command| self.commit_decision(command)))
+                    .await
+                    .contains(&false)
+                {
                     break;
                 }
             }
@@ -223,6 +225,18 @@ impl LeaderTasks {
                 }
             }
         }
+    }
+
+    /// Returns whether the next decisions can follow.
+    async fn commit_decision(&self, command: &Command) -> bool {
+        let decision = command.to_string();
+        info!(decision, "deciding");
+        let Command { cause, fence, body, .. } = command.clone();
+        let committed = self.commit(cause, fence, body).await;
+        if let Err(reason) = &committed {
+            warn!(decision, reason = reason.to_string(), "failed to commit a decision, trying again");
+        }
+        committed.is_ok()
     }
 
     /// The members of the Raft group, and which of them this node reaches. A node without its state directory can't vote,
