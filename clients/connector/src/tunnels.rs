@@ -161,6 +161,7 @@ impl Tunnels {
             if needs_frequent_probes(&status.borrow_and_update()) {
                 tunnels.wake();
             }
+            tunnels.set_has_spare(!status.borrow().connectors.is_empty());
             let is_requested = request != *self.applied.borrow();
             {
                 let desired = self.desired.borrow_and_update().clone();

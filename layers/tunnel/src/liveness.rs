@@ -32,7 +32,7 @@ use pangolin_core::{Timestamp, model::observation::Reachability};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    probe::{Activity, IDLE_PAUSE, PROBE_INTERVAL, PROBE_LIFETIME, UNCROWDED_MAX},
+    probe::{Activity, CROWDED_DELAY, IDLE_PAUSE, PROBE_INTERVAL, PROBE_LIFETIME, UNCROWDED_MAX},
     slow_line::{self, SlowLine},
 };
 
@@ -245,9 +245,16 @@ impl<K: Ord + Copy> Liveness<K> {
         self.0.insert(id, entry);
     }
 
-    /// Whether there are so many tunnels that each unused one must pause.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.0.len() > UNCROWDED_MAX
+    /// Whether there are so many tunnels that the one with this request must pause while it is unused.
+    pub(crate) fn is_crowded(&self, requested: Activity) -> bool {
+        self.0.len() > UNCROWDED_MAX && requested != Activity::InUse
+    }
+
+    /// Lets the next probe be late by [`CROWDED_DELAY`]. The end of a pause by [`Self::wake`] also ends that.
+    pub(crate) fn allow_delay(&mut self, id: K) {
+        if let Some(at) = self.0.get_mut(&id).and_then(|entry| entry.last_probe.as_mut()) {
+            *at += CROWDED_DELAY;
+        }
     }
 
     /// Removes a tunnel.
@@ -277,11 +284,15 @@ impl<K: Ord + Copy> Liveness<K> {
 
     /// Returns the activity for the response to the probe that was just recorded, and begins the pause if it grants one.
     pub(crate) fn negotiate_pause(&mut self, id: K, requested: Activity, now: Instant) -> Activity {
-        let is_wanted = requested == Activity::Idle || self.is_crowded();
+        let is_crowded = self.is_crowded(requested);
+        let is_wanted = requested == Activity::Idle || is_crowded;
         match self.0.get(&id) {
             Some(entry) if entry.flows.has_clones() => Activity::InUse,
             Some(entry) if is_wanted && entry.seen.alive && entry.failed_tests == 0 => {
                 self.pause(id, now);
+                if is_crowded {
+                    self.allow_delay(id);
+                }
                 Activity::Idle
             }
             _ => Activity::Unknown,
@@ -891,7 +902,15 @@ mod tests {
         let flow = liveness.flow_guard(1);
         assert_eq!(liveness.negotiate_pause(1, Activity::Unknown, now), Activity::InUse);
         drop(flow);
+        assert_eq!(liveness.negotiate_pause(1, Activity::InUse, now), Activity::Unknown, "the site refuses");
         assert_eq!(liveness.negotiate_pause(1, Activity::Unknown, now), Activity::Idle);
+
+        let late = now + IDLE_PAUSE + CROWDED_DELAY;
+        liveness.tick(late, Timestamp(0));
+        assert!(liveness.is_alive(1));
+        liveness.wake(1, now);
+        liveness.tick(now + PROBE_LIFETIME, Timestamp(0));
+        assert!(!liveness.is_alive(1), "a visitor waits no longer than at another node");
     }
 
     #[test]

@@ -6,7 +6,8 @@
 //! before 0.6 send zero for the shortage and the activity, and ignore both. Nodes before 0.7 ignore that a tunnel is closing.
 //!
 //! In place of the shortage, a response has the number of stream connections that the site can have, plus one. In place of the
-//! closing, it has 1 if the node is *crowded*: it has so many tunnels that it pauses each unused one, without a request.
+//! closing, it has 1 if the node is *crowded*: it has so many tunnels that it pauses each unused one, without a request. A site
+//! with visitors or a spare connector refuses that in its probes.
 //!
 //! A site never asks for a pause on a [slow line](crate::slow_line). It sends its round trip instead of the activity.
 //!
@@ -32,6 +33,8 @@ pub(crate) const IDLE_PAUSE: Duration = Duration::from_millis(2500);
 
 /// A node with more tunnels is crowded. Otherwise, a short overload would end all pauses, and the tenfold probes would make it last.
 pub(crate) const UNCROWDED_MAX: usize = 200;
+/// Its probes and responses can be late by this further time. A dead tunnel causes handshakes, reports and problems.
+pub(crate) const CROWDED_DELAY: Duration = Duration::from_secs(5);
 
 /// A tunnel whose flows stay open for this time is busy. The check of a TCP target ends after 2.5 seconds, and the edge keeps the
 /// connection of a visitor for at least 4.
@@ -112,7 +115,7 @@ pub(crate) enum Activity {
     Unknown,
     /// A request asks for a pause of [`IDLE_PAUSE`], and a response grants it.
     Idle,
-    /// The node has open flows in the tunnel.
+    /// The node has open flows in the tunnel. In a request: the site needs frequent probes, also from a crowded node.
     InUse,
 }
 

@@ -204,7 +204,7 @@ impl TunnelLayer {
             self.publish_tunnels(&state, [site]);
         }
         state.liveness.negotiate_pause(site, received.activity, now).write_to(&mut response);
-        if state.liveness.is_crowded() {
+        if state.liveness.is_crowded(received.activity) {
             probe::mark_crowded(&mut response);
         }
         Some(response)

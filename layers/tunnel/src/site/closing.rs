@@ -17,6 +17,8 @@ const UNUSED_AFTER: Duration = Duration::from_secs(2);
 pub(super) struct TunnelUse {
     /// The nodes that must open no more flows.
     pub(super) closing: BTreeSet<NodeId>,
+    /// Whether a spare connector waits for the loss of these tunnels.
+    pub(super) has_spare: bool,
     /// The nodes with flows, each with the time of its last report of one.
     used: BTreeMap<NodeId, Instant>,
 }

@@ -11,6 +11,8 @@ use crate::probe::{Activity, BUSY_AFTER, IDLE_PAUSE};
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 /// Longest round trip with pauses. A node that ends a pause needs a probe within a second, also if one packet is lost.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
+/// Time after which the probe that ends a pause is repeated at a crowded node.
+const CROWDED_REPEAT: Duration = Duration::from_secs(1);
 
 /// The pauses of one tunnel.
 pub(super) struct Pauses {
@@ -73,6 +75,13 @@ impl Pauses {
         is_granted
     }
 
+    /// Records a regular probe. A crowded node whose response is late gets no frequent ones.
+    pub(super) fn record_probe(&mut self, now: Instant) {
+        if self.is_crowded && self.paused_until.is_some() {
+            self.paused_until = Some(now + CROWDED_REPEAT);
+        }
+    }
+
     /// Ends the current pause. Returns whether there was one.
     pub(super) fn end(&mut self, now: Instant) -> bool {
         self.paused_until.take().is_some_and(|until| now < until)
@@ -113,7 +122,9 @@ mod tests {
         let mut pauses = Pauses { is_crowded: true, ..Pauses::new(start) };
         assert!(pauses.record_response(Idle, ms(600), start));
         assert!(pauses.is_paused(start + ms(1800)));
-        assert!(!pauses.record_response(InUse, ms(20), start + ms(1900)));
+        pauses.record_probe(start + ms(1900));
+        assert!(pauses.is_paused(start + ms(2800)) && !pauses.is_paused(start + ms(2900)));
+        assert!(!pauses.record_response(InUse, ms(20), start + ms(2900)));
     }
 
     #[test]

@@ -189,6 +189,11 @@ impl SiteTunnels {
         let _ = self.wakes.try_send(Wake::All);
     }
 
+    /// Sets whether the site has a spare connector. Then a crowded node must also detect the loss of these tunnels early.
+    pub fn set_has_spare(&self, has_spare: bool) {
+        self.tunnel_use.lock().has_spare = has_spare;
+    }
+
     /// The backend in use.
     #[must_use]
     pub fn backend(&self) -> Backend {

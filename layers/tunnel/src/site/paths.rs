@@ -89,10 +89,10 @@ pub(super) fn handshake_timeout(
     timeout + JITTER_MAX.mul_f64(jitter.clamp(0.0, 1.0))
 }
 
-/// Returns the new number of consecutive late handshakes when the current one is given up. A node without any reply
-/// might be down. It gets frequent handshakes, so that its return is detected soon.
-pub(super) fn late_handshakes(before: u32, reply: Option<HandshakeReply>) -> u32 {
-    if reply.is_some() { before.saturating_add(1) } else { 0 }
+/// Returns the new number of consecutive late handshakes when the current one is given up. A node might be overloaded if it
+/// has replied, or was crowded. Any other might be down. It gets frequent handshakes, so that its return is detected soon.
+pub(super) fn late_handshakes(before: u32, might_be_overloaded: bool) -> u32 {
+    if might_be_overloaded { before.saturating_add(1) } else { 0 }
 }
 
 #[cfg(test)]
@@ -135,7 +135,7 @@ mod tests {
             );
         }
         assert_eq!(
-            [late_handshakes(0, response), late_handshakes(2, cookie), late_handshakes(3, None)],
+            [late_handshakes(0, true), late_handshakes(2, true), late_handshakes(3, false)],
             [1, 3, 0]
         );
     }

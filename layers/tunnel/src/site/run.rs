@@ -284,16 +284,21 @@ impl SiteTask {
             }
             self.round_trips.lock().slow = self.liveness.round_trip(node);
         }
-        path.pauses.is_crowded = probe::is_crowded(payload);
+        if !is_size_test {
+            path.pauses.is_crowded = probe::is_crowded(payload);
+        }
         let begins_pause = match round_trip {
             Some(round_trip) => path.pauses.record_response(Activity::of(payload), round_trip, now),
             None if path.pauses.is_paused(now) => return,
             None => false,
         };
-        let is_busy = path.pauses.is_busy(now);
+        let (is_busy, is_crowded) = (path.pauses.is_busy(now), path.pauses.is_crowded);
         self.mark_alive(node);
         if begins_pause {
             self.liveness.pause(node, now);
+        }
+        if is_crowded {
+            self.liveness.allow_delay(node);
         }
         if is_busy {
             self.wake_all();
@@ -306,7 +311,9 @@ impl SiteTask {
         let mut woken = Vec::new();
         for path in self.paths.values_mut() {
             if is_selected(&path.node) && path.pauses.end(now) {
-                self.liveness.wake(path.node.node, now);
+                if !path.pauses.is_crowded {
+                    self.liveness.wake(path.node.node, now);
+                }
                 woken.push(path.node);
             }
         }
@@ -320,6 +327,7 @@ impl SiteTask {
         let now = Instant::now();
         for path in self.paths.values_mut() {
             path.pauses.stay_awake(now);
+            self.liveness.wake(path.node.node, now);
         }
         self.wake_where(|_| true);
     }
@@ -385,10 +393,10 @@ impl SiteTask {
             if now.saturating_duration_since(path.last_response) > timeout
                 && !self.liveness.is_alive(path.node.node)
             {
-                *path = Path {
-                    late_handshakes: late_handshakes(path.late_handshakes, reply),
-                    ..Path::new(path.node)
-                };
+                let is_crowded = path.pauses.is_crowded;
+                let late_handshakes = late_handshakes(path.late_handshakes, reply.is_some() || is_crowded);
+                *path = Path { late_handshakes, ..Path::new(path.node) };
+                path.pauses.is_crowded = is_crowded;
                 not_responding.push(path.node);
             }
         }
@@ -401,11 +409,14 @@ impl SiteTask {
         if probes_due {
             self.probe_at = now + if self.probing { PROBE_INTERVAL } else { KEEPALIVE_INTERVAL };
         }
-        for path in self.paths.values() {
-            if probes_due && !path.pauses.is_paused(now) || not_responding.contains(&path.node) {
-                self.probe(&path.node);
+        let mut due = not_responding;
+        for path in self.paths.values_mut() {
+            if probes_due && !path.pauses.is_paused(now) && !due.contains(&path.node) {
+                path.pauses.record_probe(now);
+                due.push(path.node);
             }
         }
+        due.iter().for_each(|node| self.probe(node));
         if self.probing {
             self.send_full_size_probes(now);
         }
@@ -455,6 +466,9 @@ impl SiteTask {
         let round_trip = self.liveness.round_trip(node.node);
         if !round_trip.is_zero() {
             probe::write_round_trip(&mut request, round_trip);
+        } else if self.tunnel_use.lock().has_spare || self.paths.values().any(|path| path.pauses.is_busy(now))
+        {
+            Activity::InUse.write_to(&mut request);
         } else if self.paths.get(&node.node).is_some_and(|path| path.pauses.can_pause(now)) {
             Activity::Idle.write_to(&mut request);
         }
