@@ -50,7 +50,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Duration of the pause, and of the network failure.
 const FAULT_TIME: Duration = Duration::from_secs(20);
 /// Time after the start in which the probes pause, and the sites get their stream connections.
-const SETTLING_TIME: Duration = Duration::from_secs(35);
+const SETTLING_TIME: Duration = Duration::from_secs(90);
 /// Idle time before each event. In the first one, the cost of an idle site is measured.
 const IDLE_TIME: Duration = Duration::from_secs(15);
 /// Maximum heap of an idle site with its application, in kB.

@@ -21,7 +21,7 @@ const USE_GAP: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(90);
 /// Idle sites get free places at this interval, because each costs three TLS handshakes. After the start of a node, thousands of
 /// them must not delay the tunnels.
-const IDLE_INTERVAL: Duration = Duration::from_millis(10);
+const IDLE_INTERVAL: Duration = Duration::from_millis(40);
 /// The places of this time are available at once.
 const IDLE_BURST: Duration = Duration::from_secs(1);
 
@@ -132,6 +132,11 @@ impl StreamBudget {
         if let Some(share) = self.shares.get_mut(&site) {
             share.record_use(now);
         }
+    }
+
+    /// Records that a tunnel has become alive. That takes the turn of an idle site, so these wait while many sites connect.
+    pub(super) fn record_new_tunnel(&mut self, now: Instant) {
+        self.idle_until = (self.idle_until.max(now) + IDLE_INTERVAL).min(now + 2 * IDLE_BURST);
     }
 
     /// Records a probe of a site, and returns the number of connections that it can have.
@@ -286,7 +291,9 @@ mod tests {
     fn idle_sites_get_their_places_one_after_the_other() {
         let mut node = Node::new(1000);
         let granted = |grants: Vec<usize>| grants.into_iter().sum::<usize>();
-        assert!((100..=200).contains(&granted(node.run(1, &[IDLE; 1000]))));
-        assert_eq!(granted(node.run(9, &[IDLE; 1000])), 1000);
+        (0..1000).for_each(|_| node.budget.record_new_tunnel(node.now));
+        assert_eq!(granted(node.run(1, &[IDLE; 1000])), 0, "tunnels come first");
+        assert!((20..=30).contains(&granted(node.run(1, &[IDLE; 1000]))));
+        assert_eq!(granted(node.run(40, &[IDLE; 1000])), 1000);
     }
 }

@@ -160,6 +160,9 @@ impl State {
             flows,
             has_long_stream: flows > 0 && self.streams.of(site).is_some_and(SiteStreams::has_long_stream),
         };
+        if !self.liveness.is_alive(site) {
+            self.streams.budget.record_new_tunnel(now);
+        }
         self.streams.budget.grant(site, demand, now)
     }
 }
