@@ -12,10 +12,7 @@ use pangolin_connector::{
 };
 use pangolin_tunnel::{DEFAULT_MTU, SecretKey, site::SiteBackend};
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
-
-/// Time between the starts of two connectors. The start is not part of the measurement.
-const START_INTERVAL: Duration = Duration::from_millis(5);
+use tokio::{task::JoinSet, time::MissedTickBehavior};
 
 #[derive(Debug, Args)]
 pub(crate) struct ConnectorsOptions {
@@ -31,6 +28,9 @@ pub(crate) struct ConnectorsOptions {
     ca_file: PathBuf,
     #[arg(long)]
     tunnels: usize,
+    /// Connectors that start in a second
+    #[arg(long)]
+    start_rate: f64,
 }
 
 /// Credentials of a connector.
@@ -52,6 +52,8 @@ pub(crate) fn run(options: &ConnectorsOptions) -> Result<()> {
             |endpoint: &Endpoint| ControlServer::configured(endpoint.clone(), Some(&options.server_name));
         let servers: Vec<ControlServer> = options.endpoint.iter().map(server).collect();
         let mut connectors = JoinSet::new();
+        let mut starts = tokio::time::interval(Duration::try_from_secs_f64(options.start_rate.recip())?);
+        starts.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for (number, site) in sites.into_iter().enumerate() {
             let mut servers = servers.clone();
             // Each connector starts with another node.
@@ -74,7 +76,7 @@ pub(crate) fn run(options: &ConnectorsOptions) -> Result<()> {
                 allowed_networks: Vec::new(),
             };
             connectors.spawn(pangolin_connector::run(connector, pangolin_connector::Shutdown::default()));
-            tokio::time::sleep(START_INTERVAL).await;
+            starts.tick().await;
         }
         connectors.join_next().await.context("there are no sites")???;
         anyhow::bail!("a connector has ended")

@@ -76,6 +76,9 @@ pub(crate) struct Options {
     /// Number of source addresses of the sites, as if they were in different networks
     #[arg(long, default_value_t = 2000)]
     places: u16,
+    /// Connectors that start in a second, each with a new key
+    #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    start_rate: u16,
 }
 
 /// Results of one event.
@@ -165,8 +168,9 @@ impl Storm {
         storm.hosts = hosts;
         print_line(&format!("{} sites created in {:.1} s", options.sites, began.elapsed().as_secs_f64()));
         for (number, share) in credentials.chunks(SITES_PER_PROCESS).enumerate() {
-            let process = storm.start_connectors(number, share)?;
+            let process = storm.start_connectors(number, share, options.start_rate)?;
             storm.connectors.push(process);
+            sleep(Duration::from_secs_f64(share.len() as f64 / f64::from(options.start_rate))).await;
         }
         Ok(storm)
     }
@@ -186,7 +190,7 @@ impl Storm {
     }
 
     /// Starts a process with the connectors of these sites.
-    fn start_connectors(&self, number: usize, sites: &[Credentials]) -> Result<Process> {
+    fn start_connectors(&self, number: usize, sites: &[Credentials], start_rate: u16) -> Result<Process> {
         let cluster = &self.lab.cluster;
         let file = cluster.dir().join(format!("connectors-{number}.json"));
         OpenOptions::new()
@@ -202,7 +206,7 @@ impl Storm {
         command.args(["--endpoint", &endpoints.join(",")]);
         command.args(["--server-name", &format!("control.{}", cluster.options.zone)]);
         command.arg("--ca-file").arg(cluster.ca_file());
-        command.args(["--tunnels", &self.tunnels.to_string()]);
+        command.args(["--tunnels", &self.tunnels.to_string(), "--start-rate", &start_rate.to_string()]);
         self.lab.site_network()?.enter(&mut command);
         Process::spawn("connectors", command, &cluster.dir().join(format!("connectors-{number}.log")))
     }
