@@ -1,6 +1,11 @@
 //! Decides for each node whether its tunnel uses UDP, or a *TLS link* because the network blocks UDP.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use pangolin_core::{
     NodeId, Timestamp,
@@ -26,6 +31,8 @@ const TLS_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Time for UDP after the TLS link has opened or failed. Handshakes are repeated every second. If the whole network was
 /// down, both transports recover at the same time, and UDP is the better one.
 const UDP_PRIORITY_TIME: Duration = Duration::from_millis(1500);
+/// Replaces both times at a crowded node, which gets a handshake only every 8 seconds.
+const CROWDED_UDP_TIME: Duration = Duration::from_secs(10);
 /// Time for a tunnel to work over an open TLS link: some round trips and a repeated handshake.
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// After each open TLS link without a working tunnel, both timeouts are doubled, up to this factor. The node
@@ -71,6 +78,10 @@ pub struct TransportState {
     pub was_over_tls: bool,
     /// The round trip of a slow line, otherwise zero.
     pub round_trip: Duration,
+    /// Whether the node was crowded when the tunnel last worked.
+    pub is_crowded: bool,
+    /// Since when the connector has a control socket; none if it has none.
+    pub connected_since: Option<Timestamp>,
 }
 
 impl TransportState {
@@ -83,6 +94,13 @@ impl TransportState {
         let since = self.path.map_or(self.since, |seen| seen.since.max(self.since));
         let last_reply = self.last_reply.filter(|_| self.transport == Transport::Udp && !self.alive());
         now.since(udp_silent_since(since, last_reply))
+    }
+
+    /// Whether a TLS link would probably only add to the load of a crowded node, because UDP has not failed alone.
+    fn spares_node(&self, now: Timestamp) -> bool {
+        let failed_alone_for =
+            self.connected_since.map(|since| now.since(since).min(self.unchanged_for(now)));
+        self.is_crowded && !self.was_over_tls && failed_alone_for.is_none_or(|time| time <= CROWDED_UDP_TIME)
     }
 
     /// Doubles a timeout according to the number of failures.
@@ -115,7 +133,11 @@ fn udp_silent_since(dead: Timestamp, last_reply: Option<Timestamp>) -> Timestamp
 #[must_use]
 pub fn next_transport(state: &TransportState, now: Timestamp) -> Transport {
     let has_priority = !state.was_over_tls || state.failures > 0;
-    let udp_first = if has_priority { state.with_backoff(UDP_PRIORITY_TIME) } else { Duration::ZERO };
+    let udp_first = match (has_priority, state.is_crowded) {
+        (false, _) => Duration::ZERO,
+        (true, false) => state.with_backoff(UDP_PRIORITY_TIME),
+        (true, true) => CROWDED_UDP_TIME,
+    };
     let tls_timeout = slow_line::extend(state.with_backoff(TLS_TIMEOUT), state.round_trip);
     let link_is_ready = state.open_since.is_some_and(|open_since| now.since(open_since) > udp_first);
     match state.transport {
@@ -156,7 +178,10 @@ pub fn link_change(state: &TransportState, next: Transport, exists: bool, now: T
             LinkChange::Stop
         }
         (Transport::Udp, Transport::Udp)
-            if !state.alive() && !exists && state.unchanged_for(now) > state.timeout =>
+            if !state.alive()
+                && !exists
+                && state.unchanged_for(now) > state.timeout
+                && !state.spares_node(now) =>
         {
             LinkChange::Start
         }
@@ -212,6 +237,10 @@ pub(crate) struct Transports {
     timeout: Duration,
     udp: UdpAvailability,
     selected: BTreeMap<NodeId, NodeTransport>,
+    /// The nodes with many sites.
+    pub(crate) crowded: BTreeSet<NodeId>,
+    /// Since when the connector has a control socket.
+    pub(crate) connected_since: Option<Timestamp>,
 }
 
 struct NodeTransport {
@@ -244,7 +273,14 @@ impl Transports {
     /// Creates the transports for the connector with this public key.
     pub(crate) fn new(access: Arc<Access>, public_key: TunnelKey) -> Self {
         let timeout = UDP_TIMEOUT + connector_delay(public_key, "way over TLS", TLS_DELAY_MAX);
-        Self { access, timeout, udp: UdpAvailability::default(), selected: BTreeMap::new() }
+        Self {
+            access,
+            timeout,
+            udp: UdpAvailability::default(),
+            selected: BTreeMap::new(),
+            crowded: BTreeSet::new(),
+            connected_since: None,
+        }
     }
 
     /// Returns the transport of a node, and its endpoint for UDP if that is not the offered one.
@@ -293,6 +329,8 @@ impl Transports {
                 failures: selected.failures,
                 was_over_tls: selected.was_over_tls,
                 round_trip: line::round_trip(),
+                is_crowded: self.crowded.contains(&node.node),
+                connected_since: self.connected_since,
             };
             if state.alive() {
                 selected.was_over_tls = selected.transport == Transport::Tls;
@@ -355,7 +393,26 @@ mod tests {
             failures: 0,
             was_over_tls: false,
             round_trip: Duration::ZERO,
+            is_crowded: false,
+            connected_since: None,
         }
+    }
+
+    #[test]
+    fn a_crowded_node_gets_a_tls_link_only_if_udp_fails_alone() {
+        let crowded = TransportState { path: dead(0), is_crowded: true, ..new_node() };
+        let connected = |ms| TransportState { connected_since: Some(Timestamp(ms)), ..crowded };
+        for (what, state, expected) in [
+            ("the line is down", crowded, LinkChange::Same),
+            ("the line has just returned", connected(25_000), LinkChange::Same),
+            ("only UDP fails", connected(0), LinkChange::Start),
+            ("UDP was blocked before", TransportState { was_over_tls: true, ..crowded }, LinkChange::Start),
+        ] {
+            assert_eq!(link_change(&state, Transport::Udp, false, Timestamp(30_000)), expected, "{what}");
+        }
+        let open = TransportState { open_since: Some(Timestamp(30_000)), ..connected(0) };
+        assert_eq!(next_transport(&open, Timestamp(39_000)), Transport::Udp);
+        assert_eq!(next_transport(&open, Timestamp(41_000)), Transport::Tls);
     }
 
     #[test]

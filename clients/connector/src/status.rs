@@ -172,6 +172,13 @@ pub struct ControlStatus {
     pub problem: Option<String>,
 }
 
+impl ControlStatus {
+    /// Returns since when there is a socket.
+    pub(crate) fn connected_since(&self) -> Option<Timestamp> {
+        self.server.as_ref().map(|_| self.since)
+    }
+}
+
 /// State of the tunnel to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelStatus {

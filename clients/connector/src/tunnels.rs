@@ -205,7 +205,9 @@ impl Tunnels {
                     self.key.send_replace(SecretKey::generate());
                     return;
                 }
-                if !any_alive {
+                transports.crowded = tunnels.crowded_nodes();
+                transports.connected_since = status.borrow().control.connected_since();
+                if !any_alive && transports.crowded.is_empty() {
                     tick.reset_after(OFFLINE_TICK);
                 }
                 let mut nodes = endpoints.choose(&desired, &current, seen.clone(), self.max_tunnels);

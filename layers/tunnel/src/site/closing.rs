@@ -19,6 +19,8 @@ pub(super) struct TunnelUse {
     pub(super) closing: BTreeSet<NodeId>,
     /// Whether a spare connector waits for the loss of these tunnels.
     pub(super) has_spare: bool,
+    /// The nodes whose last response was that of a crowded one.
+    pub(super) crowded: BTreeSet<NodeId>,
     /// The nodes with flows, each with the time of its last report of one.
     used: BTreeMap<NodeId, Instant>,
 }
@@ -35,6 +37,7 @@ impl TunnelUse {
 
     pub(super) fn remove(&mut self, node: NodeId) {
         self.used.remove(&node);
+        self.crowded.remove(&node);
     }
 
     pub(super) fn has_flows(&self, node: NodeId) -> bool {

@@ -215,6 +215,12 @@ impl SiteTunnels {
         }
     }
 
+    /// The nodes that have many sites, unless this one has visitors or a spare connector. They must not get hasty retries.
+    #[must_use]
+    pub fn crowded_nodes(&self) -> BTreeSet<NodeId> {
+        self.tunnel_use.lock().crowded.clone()
+    }
+
     /// Whether a node has flows in its tunnel, according to its last responses.
     #[must_use]
     pub fn has_flows(&self, node: NodeId) -> bool {

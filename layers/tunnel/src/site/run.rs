@@ -286,6 +286,11 @@ impl SiteTask {
         }
         if !is_size_test {
             path.pauses.is_crowded = probe::is_crowded(payload);
+            let crowded = &mut self.tunnel_use.lock().crowded;
+            match path.pauses.is_crowded {
+                true => crowded.insert(node),
+                false => crowded.remove(&node),
+            };
         }
         let begins_pause = match round_trip {
             Some(round_trip) => path.pauses.record_response(Activity::of(payload), round_trip, now),
