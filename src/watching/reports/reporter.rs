@@ -43,6 +43,9 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Changes within this time, or within the time that a long report takes, are sent as one report.
 const SETTLE: Duration = Duration::from_millis(10);
+/// Each node processes the whole report, so that time also grows by this for each tunnel, up to the maximum.
+const SETTLE_PER_TUNNEL: Duration = Duration::from_micros(200);
+const SETTLE_MAX: Duration = Duration::from_millis(250);
 /// How long the delivery of a report can take. The next report contains everything again.
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -194,8 +197,9 @@ impl Reporter {
                 refused_pages: refused_pages.borrow_and_update().clone(),
             };
             let is_running = !report.stopping;
+            let for_tunnels = SETTLE_PER_TUNNEL * u32::try_from(report.tunnels.len()).unwrap_or(u32::MAX);
             self.send(report, &mut deliveries);
-            let settle = SETTLE.max(rest_after(began.elapsed()));
+            let settle = for_tunnels.clamp(SETTLE, SETTLE_MAX).max(rest_after(began.elapsed()));
             let changed = async {
                 tokio::select! {
                     Ok(()) = peers_seen.changed() => {}
