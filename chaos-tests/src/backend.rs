@@ -22,7 +22,7 @@ use tokio_tungstenite::{
 /// Header field that names the backend.
 pub const NAME_HEADER: &str = "x-backend";
 /// Maximum number of connections.
-const CONNECTIONS_MAX: usize = 1000;
+const CONNECTIONS_MAX: usize = 16_000;
 /// Maximum number of bytes that `/bytes` sends.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum delay of `/wait`, in milliseconds.
