@@ -118,8 +118,9 @@ for part in "${parts[@]}"; do
             start reconnect-plain 85 reconnect.sh --stock --cycles 40 --labs 2
             ;;
         storm)
-            start storm 300 reconnect.sh storm
-            start storm-single 450 reconnect.sh storm --nodes 1 --sites 10000
+            start storm 420 reconnect.sh storm --sites 1000
+            start storm-one-tunnel 420 reconnect.sh storm --tunnels 1 --start-rate 50
+            start storm-single 420 reconnect.sh storm --nodes 1 --sites 3000 --start-rate 50
             ;;
         witness) for count in 0 1000 10000; do start "witness-$count" 40 witness --seconds 15 --resources "$count"; done ;;
         dashboard) start dashboard 150 dashboard.sh --seconds 10 --kills 2 ;;

@@ -3,7 +3,7 @@
 #   scripts/bench/reconnect.sh [--cycles N] [--labs N] [--tunnels N | --stock]
 #                                                        restarts a node, interrupts the network of a site, or changes its
 #                                                        address, in turn: 1,000 times on 4 clusters take half an hour
-#   scripts/bench/reconnect.sh storm [--nodes N] [--sites N] [--tunnels N]
+#   scripts/bench/reconnect.sh storm [--nodes N] [--sites N] [--tunnels N] [--start-rate N]
 #                                                        2,000 sites lose their node and their connections together, and
 #                                                        each must then serve a request
 # With `--programs DIR`, it uses the programs in DIR instead of building them.
