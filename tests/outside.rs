@@ -28,6 +28,7 @@ const REASONS: &[(&str, &[&str])] = &[
             "src/node/config/interfaces.rs",
             "src/node/settings.rs",
             "src/serving/relay/published_services.rs",
+            "src/serving/traefik/outage.rs",
             "src/watching/reach/inside.rs",
         ],
     ),
