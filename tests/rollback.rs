@@ -142,7 +142,8 @@ async fn the_first_node_from_before_the_joins_stops_and_lists_its_changes() {
         "{status}"
     );
     let list = std::fs::read_to_string(cluster.nodes[0].state_dir().join("forked")).expect("the list");
-    assert!(list.contains("aside-0") && list.contains("aside-59") && !list.contains("shared"), "{list}");
+    let is_listed = |org| list.contains(&format!("org {org} is created"));
+    assert!(is_listed("aside-0") && is_listed("aside-59") && !is_listed("shared"), "{list}");
     wait_for_leader(&cluster, 1).await;
     wait_for_remedy(&cluster, 1, "node n1 has another history", "`pangolinctl node replace n1`").await;
     cluster.nodes[0].start().expect("started");
