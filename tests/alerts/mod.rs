@@ -92,13 +92,14 @@ async fn channels_get_starts_and_ends_although_a_receiver_and_the_leader_fail() 
 
     // The secrets stay readable with a new encryption key.
     let _: KeyringStatus = client.post("/cluster/keyring/rotate", &json!({})).await.expect("a rotation");
-    let mut resources = Vec::new();
-    for host in ["attic.demo.test", "barn.demo.test"] {
+    // Together, because a busy leader looks for problems less often than it groups their alerts.
+    let create = async |host| {
         let request = json!({ "access": "public", "fullDomain": host });
         let resource: Value =
             client.put(&format!("/org/{ORG}/resource"), &request).await.expect("a resource");
-        resources.push(resource["resourceId"].clone());
-    }
+        resource["resourceId"].clone()
+    };
+    let resources = <[Value; 2]>::from(tokio::join!(create("attic.demo.test"), create("barn.demo.test")));
     wait_for("the first key encrypts nothing", || async {
         let status: KeyringStatus = client.get("/cluster/keyring").await.ok()?;
         status.keys.iter().all(|key| key.number > 1 || key.sealed == 0).then_some(())
