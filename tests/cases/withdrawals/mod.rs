@@ -304,6 +304,7 @@ async fn the_edge_admits_what_the_model_admits() {
     let mut admitted = 0;
     let mut closed = 0;
     for step in 1..=STEPS {
+        let was_public = trial.model.is_public;
         trial.change(&mut dice, step).await;
         for (request, connection) in open.extract_if(.., |(request, _)| !trial.model.admits(request)) {
             assert!(
@@ -311,6 +312,10 @@ async fn the_edge_admits_what_the_model_admits() {
                 "seed {seed}, step {step}: {request:?} is still open"
             );
             closed += 1;
+        }
+        if trial.model.is_public && !was_public {
+            // Links and tokens end with the change, a moment before the edge has the public route. So their requests can end too.
+            open.retain(|(request, _)| !matches!(request.credentials.0, Kind::Link | Kind::Token));
         }
         wait_until_served(&trial.lab.client).await;
         if step == STEPS {
