@@ -119,6 +119,10 @@ async fn a_rule_that_refuses_everyone_without_a_database_is_a_problem() {
         })
         .await;
     }
+    // The status has shown that the node has looked for databases.
+    let access = ctl(&["access", "show", "wiki.demo.test", "-o", "json"]);
+    let access: Value = serde_json::from_str(&access).expect("JSON");
+    assert_eq!(access["unknownConditions"], json!(["country", "asn"]), "{access:#}");
 }
 
 /// A visitor whose country differs between the databases of the tests.

@@ -162,6 +162,7 @@ const CHANGING: &[&str] = &[
     "renewAt",
     "serial",
     "state",
+    "unknownConditions",
     "waiting",
     "warning",
     "warnings",
