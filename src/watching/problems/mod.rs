@@ -181,8 +181,10 @@ impl ProblemWatch {
                         tokio::time::sleep(took).await;
                         continue;
                     }
-                    tokio::time::sleep((took * PAUSE_FACTOR).min(PAUSE_MAX).saturating_sub(INTERVAL)).await;
+                    // In a small cluster, only a busy host takes long. A pause there would split the alerts of similar problems.
                     if is_large {
+                        let pause = (took * PAUSE_FACTOR).min(PAUSE_MAX);
+                        tokio::time::sleep(pause.saturating_sub(INTERVAL)).await;
                         tokio::select! {
                             () = tokio::time::sleep_until(began + PAUSE_MAX - INTERVAL) => {}
                             _ = reports.changed() => {}
