@@ -35,24 +35,30 @@ pub fn elected(state: &ClusterState, seen: &Observations, node: NodeId, now: Tim
             "elected: the previous leader {name} has not responded for {:.1} s",
             at.since(peer.since).as_secs_f32()
         ),
-        Some(_) => {
-            let (why, wanted) = transfer_reason(state, before.node);
-            let reason = format!("elected: the previous leader {name} {why}transferred the leadership");
-            return cause(reason).because(wanted);
-        }
+        Some(_) => match transfer_reason(state, before.node) {
+            Some((why, wanted)) => {
+                let reason =
+                    format!("elected: the previous leader {name} {why} and transferred the leadership");
+                return cause(reason).because(wanted);
+            }
+            // An election can end before the probes notice a pause, and a transfer is recorded only afterwards.
+            None => format!(
+                "elected: the previous leader {name} transferred the leadership, or responded too late"
+            ),
+        },
         None => format!("elected: the state of the previous leader {name} is not known yet"),
     })
 }
 
 /// Returns why a leader that is still up gave up the leadership, and the decision that led to it, if it is known.
-fn transfer_reason(state: &ClusterState, before: NodeId) -> (&'static str, Option<Revision>) {
-    let Some(node) = state.nodes().get(&before) else { return ("", None) };
+fn transfer_reason(state: &ClusterState, before: NodeId) -> Option<(&'static str, Option<Revision>)> {
+    let node = state.nodes().get(&before)?;
     let wanted = || Some(state.decisions().latest(&Object::Node(before), Aspect::Admin)?.revision);
     match (node.admin, node.spec.role) {
-        (AdminState::Drained, _) => ("is drained and ", wanted()),
-        (AdminState::Leaving, _) => ("is leaving the cluster and ", wanted()),
-        (AdminState::Active, NodeRole::Witness) => ("is a witness and ", None),
-        (AdminState::Active, NodeRole::Data) => ("", None),
+        (AdminState::Drained, _) => Some(("is drained", wanted())),
+        (AdminState::Leaving, _) => Some(("is leaving the cluster", wanted())),
+        (AdminState::Active, NodeRole::Witness) => Some(("is a witness", None)),
+        (AdminState::Active, NodeRole::Data) => None,
     }
 }
 
