@@ -258,11 +258,14 @@ fn node_fact(history: &History<'_>, node: &Node, included: &str, answered: &[IpA
     let admin = node::admin(history, node);
     let mut steps = verdict.steps;
     steps.extend(admin.steps);
+    if let Some(withdrawal) = node::withdrawal(history, node) {
+        steps.extend(withdrawal.steps);
+    }
     let describe = |address: &IpAddr| {
         if answered.contains(address) {
             format!("; {address} is withdrawn, but stays because no other address is left")
         } else {
-            format!("; {address} is withdrawn, because visitors could not reach it")
+            format!("; {address} is withdrawn, because it could not serve visitors")
         }
     };
     let is_withdrawn =

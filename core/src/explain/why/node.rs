@@ -75,16 +75,20 @@ pub(super) fn admin(history: &History<'_>, node: &Node) -> Fact {
     history.fact(text, [history.last(&Object::Node(node.id), Aspect::Admin)])
 }
 
+/// Returns the withdrawal of a node's addresses, if there is one. Its decision has the reason, such as a blocked port or Traefik.
+pub(super) fn withdrawal(history: &History<'_>, node: &Node) -> Option<Fact> {
+    let family =
+        Family::ALL.into_iter().find(|family| history.state.topology.is_withdrawn(node.id, *family))?;
+    let text = format!("withdrawn from DNS answers for {family}, because it could not serve visitors");
+    let field = format!("{family} address withdrawn");
+    Some(history.fact(text, [history.edit(&Object::Node(node.id), &[&field])]))
+}
+
 fn role(history: &History<'_>, node: &Node) -> Fact {
-    let named = Serving::of(history.state).nodes.iter().any(|other| other.id == node.id);
-    for family in Family::ALL {
-        if history.state.topology.is_withdrawn(node.id, family) {
-            let text =
-                format!("withdrawn from DNS answers for {family}, because visitors could not reach it");
-            let field = format!("{family} address withdrawn");
-            return history.fact(text, [history.edit(&Object::Node(node.id), &[&field])]);
-        }
+    if let Some(withdrawal) = withdrawal(history, node) {
+        return withdrawal;
     }
+    let named = Serving::of(history.state).nodes.iter().any(|other| other.id == node.id);
     let text = match (node.in_service(), node.spec.role) {
         (true, _) => "included in DNS answers: it is in service",
         (false, NodeRole::Witness) => "not in DNS answers: a witness only votes",
