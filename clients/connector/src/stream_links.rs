@@ -214,26 +214,26 @@ impl LinkTask {
             open.retain(|connection| !connection.task.is_finished());
             open.truncate(granted);
             tokio::select! {
-                           // The end of a connection is first, because it moves the time of the next one.
-                           biased;
-                           Some(ending) = running.join_next() => retry.record(&ending.unwrap_or(Ending::Refused)),
-                           () = sleep_until(retry.not_before), if is_alive && open.len() < granted => {
-                               match Box::pin(self.open(running)).await {
-                                   Some(connection) => {
-            open.push(connection);
-            retry.opened_at = Some(Instant::now());
+                // The end of a connection is first, because it moves the time of the next one.
+                biased;
+                Some(ending) = running.join_next() => retry.record(&ending.unwrap_or(Ending::Refused)),
+                () = sleep_until(retry.not_before), if is_alive && open.len() < granted => {
+                    match Box::pin(self.open(running)).await {
+                        Some(connection) => {
+                            open.push(connection);
+                            retry.opened_at = Some(Instant::now());
+                        }
+                        None => retry.record(&Ending::Refused),
+                    }
+                    if open.len() == granted {
+                        tracing::info!(%node, count = granted, "stream connections opened");
+                    }
+                }
+                Ok(()) = grants.changed() => {}
+                changed = paths.changed() => if changed.is_err() {
+                    return;
+                },
             }
-                                   None => retry.record(&Ending::Refused),
-                               }
-                               if open.len() == granted {
-                                   tracing::info!(%node, count = granted, "stream connections opened");
-                               }
-                           }
-                           Ok(()) = grants.changed() => {}
-                           changed = paths.changed() => if changed.is_err() {
-                               return;
-                           },
-                       }
         }
     }
 
