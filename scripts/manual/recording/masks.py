@@ -16,7 +16,7 @@ HTTP_TIME = re.compile(r"\w{3}, \d\d \w{3} \d{4} \d\d:\d\d:\d\d GMT")
 HTTP_FORMAT = "%a, %d %b %Y %H:%M:%S GMT"
 HEX = re.compile(r"(?<!\w)(?<!\d-)(?:[0-9a-f]{12,}|(?=\d*[a-f])[0-9a-f]{8})(?!\w)")
 # An ID has 15 characters, and by chance no digit. Then only its label or its secret distinguishes it from a word.
-AFTER_ID_LABEL = r"(?:(?<=\bid: )|(?<=\bid )|(?<=\bid  ))"
+AFTER_ID_LABEL = r"(?:(?<=\bid: )|(?<=\bid )|(?<=\bid  )|(?<=\bid {8})|(?<=\blink-))"
 RANDOM = re.compile(
     rf"(?<!\w)(?:(?=[a-z]*\d)[a-z0-9]{{15}}|{AFTER_ID_LABEL}[a-z]{{15}}|[a-z0-9]{{15}}(?=\.[a-z0-9]{{48}})|[a-z0-9]{{20,}})(?!\w)"
 )
