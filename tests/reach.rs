@@ -119,7 +119,7 @@ async fn without_checks_nothing_is_said_to_work_and_no_exit_code_changes() {
         edit_config(&cluster.nodes[0], "[node]\n", "[node]\ncheck_ports = false\n")
     });
     let bed = bed.await.expect("a cluster");
-    bed.visit(Family::V4.node_address(0)).expect("a page");
+    until("a page", || bed.visit(Family::V4.node_address(0)).ok());
     assert!(why(&bed, "web").contains("is not checked from outside"), "{}", why(&bed, "web"));
     let status = bed.pangolinctl("status").expect("exit code 0");
     assert!(
@@ -248,10 +248,13 @@ impl Visited {
         until("the end of the warning", || port_problems(&problems(&self.bed)?).is_empty().then_some(()));
     }
 
+    /// On a busy host, a node can be down for a moment. But none must have been withdrawn.
     #[track_caller]
     fn expect_all_in_dns(&self) {
-        let answers = self.bed.resolve(0, "web.demo.test", Family::V4).expect("an answer");
-        assert_eq!(answers, node_addresses());
+        let answers = || self.bed.resolve(0, "web.demo.test", Family::V4).ok();
+        until("all nodes in DNS", || (answers()? == node_addresses()).then_some(()));
+        let events = until("the events", || self.bed.pangolinctl("events --limit 500").ok());
+        assert!(!events.contains("IPv4 address withdrawn"), "{events}");
     }
 }
 
@@ -274,8 +277,8 @@ async fn a_holder_that_bans_a_site_keeps_its_floating_address_and_its_visitors()
     let Some(bed) = start(RoutedOptions { floating: true, ..RoutedOptions::new(Layout::Three) }).await else {
         return;
     };
-    let node = holder(&bed, Family::V4);
     let visited = Visited::new(bed, &[Family::V4.floating_address()]);
+    let node = holder(&visited.bed, Family::V4);
     visited.bed.network.inject(NetworkFault::SiteBanned { node, site: 0 }).expect("a firewall");
     visited.expect_warning("web", SITE_FAILS, &format!("of n{} over IPv4", node + 1));
     until("the withdrawal", || {
@@ -285,7 +288,7 @@ async fn a_holder_that_bans_a_site_keeps_its_floating_address_and_its_visitors()
     visited.expect_no_outage();
 
     // A new visitor ends the failure, while the withdrawal continues.
-    visited.bed.visit(Family::V4.node_address(node)).expect("a page");
+    until("a page", || visited.bed.visit(Family::V4.node_address(node)).ok());
     visited.expect_no_outage();
     assert_eq!(holder(&visited.bed, Family::V4), node);
 }
@@ -328,7 +331,7 @@ async fn nodes_that_admit_only_a_cdn_stay_in_dns() {
     }
     let warning = "the nodes seem to admit only some clients at port 443";
     visited.expect_warning("web", warning, "such as a CDN");
-    visited.bed.visit(addresses[0]).expect("a new connection of the CDN");
+    until("a new connection of the CDN", || visited.bed.visit(addresses[0]).ok());
     visited.expect_no_outage();
     visited.expect_all_in_dns();
     visited.expect_warning("web", warning, "such as a CDN");

@@ -121,9 +121,13 @@ async fn an_upgraded_cluster_gets_the_defaults_that_nobody_has_switched_off() {
         json!(switches.map(|name| &settings[name])),
         json!([true, true, true, "observe", false, false])
     );
+    // If the test of a certificate takes too long, the leader repeats it later.
     for (id, is_verified) in targets.iter().zip([true, false]) {
-        let target: Value = client.get(&format!("/target/{id}")).await.expect("a target");
-        assert_eq!(target["tlsVerify"], is_verified, "{target}");
+        wait_for(&format!("tlsVerify of target {id} is {is_verified}"), async || {
+            let target: Value = client.get(&format!("/target/{id}")).await.ok()?;
+            (target["tlsVerify"] == is_verified).then_some(())
+        })
+        .await;
     }
     assert!(pangolinctl(&cluster, 0, &["events"]).stdout.contains("defaults of a new one"));
 }
