@@ -12,6 +12,7 @@ use pangolin_core::{
     },
     explain::alerts::heartbeat::is_alive,
     model::{
+        cluster::tunnels::UNCROWDED_MAX,
         floating::{FloatingChange, FloatingDriver, FloatingReport, FloatingStep},
         reach::{
             FailureCause, Family, PortEvidence, PortUse, PublicPort, SiteFailure, TraefikOutage,
@@ -500,6 +501,29 @@ fn the_only_tunnel_of_a_site_does_not_move_to_a_withdrawn_node() {
     assert_eq!(next_home(&lab), Some(lab.nodes[2]));
     lab.withdraw(1, true);
     assert!(next_home(&lab).is_none_or(|home| home == lab.nodes[0]), "a withdrawn home keeps it");
+}
+
+#[test]
+fn a_tunnel_of_a_crowded_node_is_evidence_only_after_it_could_have_expired() {
+    for (more_sites, seconds, answered) in
+        [(0, 6, &[1, 2][..]), (UNCROWDED_MAX, 6, &[1, 2, 3]), (UNCROWDED_MAX, 10, &[1, 2])]
+    {
+        let mut lab = Lab::reached();
+        let org = lab.state.sites()[&SITE].org.clone();
+        let mut batch = Batch::default();
+        for id in (1000..).take(more_sites) {
+            let site =
+                json!({ "orgId": org, "name": format!("Site {id}"), "connectorId": format!("{id:015}") });
+            facts::full::put(&mut batch, &lab.state, &Key::Site(SiteId(id)), &site);
+        }
+        if more_sites > 0 {
+            lab.apply(Body::Batch(Box::new(batch)));
+        }
+        lab.fail(3, PortUse::Https, 2);
+        *lab.claim(3) = SiteFailure { since: ago(seconds), count: 2, cause: FailureCause::NoRoute };
+        lab.settle(NOW);
+        assert_eq!(lab.answered(), answered, "{more_sites} more sites, {seconds} s");
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::{FIRST_CHECKS, PortFailure, PortVerdict, ReachView};
 use crate::{
     model::{
         Actor, Body, Cause, Command, Fence,
+        cluster::tunnels::UNCROWDED_MAX,
         reach::{FailureCause, Family, PublicPort, Withdrawal, WithdrawalChange},
         record::{AdminState, Leadership, Node, NodeHealth},
     },
@@ -25,6 +26,8 @@ const OUTAGE_DIVISOR: u32 = 8;
 const REPEAT_TIME: Duration = Duration::from_secs(6);
 /// A tunnel that is alive for this time after a failure began is not affected by it. An idle one needs 3.5 seconds to expire.
 const TUNNEL_EXPIRY: Duration = Duration::from_secs(4);
+/// The same at crowded nodes, which tolerate late probes.
+const CROWDED_TUNNEL_EXPIRY: Duration = Duration::from_secs(9);
 
 pub(in crate::decide) fn decide(view: ReachView<'_>, leadership: Leadership) -> Vec<Command> {
     let mut commands = Vec::new();
@@ -83,6 +86,8 @@ impl ReachView<'_> {
         {
             return false;
         }
+        let expiry =
+            if self.state.sites().len() > UNCROWDED_MAX { CROWDED_TUNNEL_EXPIRY } else { TUNNEL_EXPIRY };
         self.https_ports(other.id, family).into_iter().any(|own| {
             if matches!(self.judge_checks(other.id, own), PortVerdict::NotReached(_))
                 || self.has_recovered_within(other.id, own, REPEAT_TIME)
@@ -90,7 +95,7 @@ impl ReachView<'_> {
                 return false;
             }
             let keeps_tunnel = self.has_tunnel(other.id)
-                && failure.since.is_some_and(|since| self.now.since(since) >= TUNNEL_EXPIRY);
+                && failure.since.is_some_and(|since| self.now.since(since) >= expiry);
             let is_reached = keeps_tunnel || self.arrival(other.id, own) > failure.since;
             let is_better_for = |(site, cause): (&SiteId, &FailureCause)| match cause {
                 // The node has seen these itself, and the connector might make no attempts.

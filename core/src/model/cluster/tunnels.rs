@@ -13,6 +13,9 @@ use crate::{
 
 /// UDP port for probes, at sites and nodes.
 pub const PROBE_PORT: u16 = 7421;
+/// With more registered sites, the nodes are *crowded*, and pause each unused tunnel. Otherwise, a short overload would end all
+/// pauses, and the tenfold probes would make it last.
+pub const UNCROWDED_MAX: usize = 200;
 /// Maximum weight of a node.
 pub const WEIGHT_MAX: u16 = 256;
 /// Maximum number of provisioning keys of an organisation.
