@@ -28,11 +28,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use pangolin_core::{Timestamp, model::observation::Reachability};
+use pangolin_core::{
+    Timestamp,
+    model::{cluster::tunnels::UNCROWDED_MAX, observation::Reachability},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    probe::{Activity, CROWDED_DELAY, IDLE_PAUSE, PROBE_INTERVAL, PROBE_LIFETIME, UNCROWDED_MAX},
+    probe::{Activity, CROWDED_DELAY, IDLE_PAUSE, PROBE_INTERVAL, PROBE_LIFETIME},
     slow_line::{self, SlowLine},
 };
 
@@ -247,7 +250,7 @@ impl<K: Ord + Copy> Liveness<K> {
 
     /// Whether there are so many tunnels that the one with this request must pause while it is unused.
     pub(crate) fn is_crowded(&self, requested: Activity) -> bool {
-        self.0.len() > UNCROWDED_MAX && requested != Activity::InUse
+        self.0.len() > UNCROWDED_MAX && matches!(requested, Activity::Idle | Activity::Unused)
     }
 
     /// Lets the next probe be late by [`CROWDED_DELAY`]. The end of a pause by [`Self::wake`] also ends that.

@@ -6,8 +6,8 @@
 //! before 0.6 send zero for the shortage and the activity, and ignore both. Nodes before 0.7 ignore that a tunnel is closing.
 //!
 //! In place of the shortage, a response has the number of stream connections that the site can have, plus one. In place of the
-//! closing, it has 1 if the node is *crowded*: it has so many tunnels that it pauses each unused one, without a request. A site
-//! with visitors or a spare connector refuses that in its probes.
+//! closing, it has 1 if the node is *crowded*: it has so many sites that it pauses each unused tunnel, without a request. A site
+//! accepts that with 2 in place of the closing, unless it has visitors or a spare connector, or is stopping.
 //!
 //! A site never asks for a pause on a [slow line](crate::slow_line). It sends its round trip instead of the activity.
 //!
@@ -31,9 +31,7 @@ pub const PROBE_LIFETIME: Duration = Duration::from_secs(1);
 /// ends the pause. It is far below the 30 seconds after which many routers forget a UDP mapping.
 pub(crate) const IDLE_PAUSE: Duration = Duration::from_millis(2500);
 
-/// A node with more tunnels is crowded. Otherwise, a short overload would end all pauses, and the tenfold probes would make it last.
-pub(crate) const UNCROWDED_MAX: usize = 200;
-/// Its probes and responses can be late by this further time. A dead tunnel causes handshakes, reports and problems.
+/// The probes and responses of a crowded node can be late by this further time. A dead tunnel causes handshakes, reports and problems.
 pub(crate) const CROWDED_DELAY: Duration = Duration::from_secs(5);
 
 /// A tunnel whose flows stay open for this time is busy. The check of a TCP target ends after 2.5 seconds, and the edge keeps the
@@ -56,6 +54,8 @@ const ACTIVITY: usize = 6;
 const CLOSING: usize = 7;
 /// Offset of the byte in a response which says that the node is crowded.
 const CROWDED: usize = 7;
+/// The value at [`CLOSING`] for [`Activity::Unused`]. At [`ACTIVITY`], the round trip of a busy node would replace it.
+const UNUSED: u8 = 2;
 const MAGIC: [u8; 4] = *b"PGP\x01";
 
 /// Returns whether an encoded request asks the node to open no more flows.
@@ -115,8 +115,10 @@ pub(crate) enum Activity {
     Unknown,
     /// A request asks for a pause of [`IDLE_PAUSE`], and a response grants it.
     Idle,
-    /// The node has open flows in the tunnel. In a request: the site needs frequent probes, also from a crowded node.
+    /// The node has open flows in the tunnel.
     InUse,
+    /// A request asks for no pause, but accepts one from a crowded node.
+    Unused,
 }
 
 impl Activity {
@@ -125,18 +127,21 @@ impl Activity {
         match bytes.get(ACTIVITY) {
             Some(1) => Self::Idle,
             Some(2) => Self::InUse,
+            _ if bytes.get(CLOSING) == Some(&UNUSED) => Self::Unused,
             _ => Self::Unknown,
         }
     }
 
     /// Writes the activity into an encoded probe.
     pub(crate) fn write_to(self, bytes: &mut [u8]) {
-        if let Some(byte) = bytes.get_mut(ACTIVITY) {
-            *byte = match self {
-                Self::Unknown => 0,
-                Self::Idle => 1,
-                Self::InUse => 2,
-            };
+        let (offset, value) = match self {
+            Self::Unknown => (ACTIVITY, 0),
+            Self::Idle => (ACTIVITY, 1),
+            Self::InUse => (ACTIVITY, 2),
+            Self::Unused => (CLOSING, UNUSED),
+        };
+        if let Some(byte) = bytes.get_mut(offset) {
+            *byte = value;
         }
     }
 }
@@ -222,12 +227,25 @@ mod tests {
                 assert_eq!((Probe::decode(&bytes), grant_in(&bytes)), (Some(probe), Some(connections)));
             }
             assert_eq!(Activity::of(&probe.encode()), Activity::Unknown);
-            for activity in [Activity::Unknown, Activity::Idle, Activity::InUse] {
+            for activity in [Activity::Unknown, Activity::Idle, Activity::InUse, Activity::Unused] {
                 let mut bytes = probe.encode();
                 activity.write_to(&mut bytes);
                 assert_eq!((Probe::decode(&bytes), Activity::of(&bytes)), (Some(probe), activity));
             }
         }
+    }
+
+    #[test]
+    fn a_slow_tunnel_accepts_pauses_only_if_it_says_so_and_is_not_closing() {
+        let round_trip = Duration::from_millis(600);
+        let mut request = Probe::Request(1).encode();
+        write_round_trip(&mut request, round_trip);
+        assert_eq!(Activity::of(&request), Activity::Unknown);
+        Activity::Unused.write_to(&mut request);
+        assert_eq!((Activity::of(&request), round_trip_in(&request)), (Activity::Unused, Some(round_trip)));
+        assert!(!is_closing(&request));
+        mark_closing(&mut request);
+        assert_eq!(Activity::of(&request), Activity::Unknown);
     }
 
     #[test]

@@ -23,16 +23,19 @@ use pangolin_connector::{
     options::{Arguments, Options},
 };
 use pangolin_core::{
-    NodeId, TargetId,
+    NodeId, SiteId, TargetId,
     model::{
+        cluster::tunnels::UNCROWDED_MAX,
         observation::{Attachment, TargetHealth},
         record::Method,
     },
+    plan::SiteTunnel,
 };
 use pangolin_test_support::{HANG_LIMIT, limit_at_night};
 use pangolin_tunnel::{
-    Backend, DEFAULT_MTU, SecretKey,
+    Backend, DEFAULT_MTU, DialError, SecretKey, TunnelStream,
     site::{SiteBackend, SiteTunnels},
+    streams::FlowClass,
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -132,6 +135,33 @@ async fn udp_target(tasks: &mut JoinSet<()>) -> SocketAddr {
     address
 }
 
+/// Opens a flow to the first target. On a busy host, the tunnel can count as dead for a moment.
+async fn open_flow(node: &Node, class: FlowClass) -> TunnelStream {
+    let start = Instant::now();
+    loop {
+        match node.layer.dial_flow(SITE, 40_001, class, HANG_LIMIT).await {
+            Err(DialError::NotConnected(_)) if start.elapsed() < HANG_LIMIT => {}
+            result => return result.unwrap(),
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Opens flows until one uses a stream. WireGuard replaces a stream connection that is late.
+async fn open_stream(node: &Node, class: FlowClass) -> TunnelStream {
+    let streams = async || node.layer.stats().await.unwrap()[&SITE].streams;
+    let start = Instant::now();
+    loop {
+        let before = streams().await;
+        let flow = open_flow(node, class).await;
+        if streams().await > before {
+            return flow;
+        }
+        assert!(start.elapsed() < HANG_LIMIT, "no flow uses a stream");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 /// Sends a text through a node's tunnel and returns the response.
 async fn ask_tcp(node: &Node, port: u16) -> Result<String, String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
@@ -228,7 +258,7 @@ async fn check_forwarding(backend: SiteBackend) {
     assert!(connector.health_file.exists());
 
     // Without a reset, the node would treat this as an orderly end, or wait for the rest of the response.
-    let mut open = nodes[0].layer.dial_tcp(SITE, 40_001, HANG_LIMIT).await.unwrap();
+    let mut open = open_flow(&nodes[0], FlowClass::Requests).await;
     open.write_all(b"hallo").await.unwrap();
     let mut answer = [0; 10];
     open.read_exact(&mut answer).await.unwrap();
@@ -352,7 +382,7 @@ async fn other_tunnels_and_control_survive_a_node_failure() {
         wait_for_response(node, 40_001, true).await;
     }
     assert_eq!(attached_node(nodes.iter()).await, NodeId(1));
-    let mut open = nodes[1].layer.dial_tcp(SITE, 40_001, HANG_LIMIT).await.unwrap();
+    let mut open = open_flow(&nodes[1], FlowClass::Requests).await;
 
     let dead = nodes.remove(0).kill().await;
     open.write_all(b"still").await.unwrap();
@@ -493,8 +523,8 @@ async fn tunnels_use_tls_if_udp_is_blocked() {
         assert_eq!(streams > 0, node.id == NodeId(1), "only the tunnel over TLS uses streams");
     }
     let closed_port = nodes[0].layer.dial_tcp(SITE, 40_002, HANG_LIMIT).await;
-    assert!(matches!(closed_port, Err(pangolin_tunnel::DialError::Refused { .. })));
-    let mut open = nodes[0].layer.dial_tcp(SITE, 40_001, HANG_LIMIT).await.unwrap();
+    assert!(matches!(closed_port, Err(DialError::Refused { .. })));
+    let mut open = open_flow(&nodes[0], FlowClass::Requests).await;
     shared.change_site(|site| site.key = Some(pangolin_tunnel::SecretKey::generate().public()));
     let ended = timeout(limit_at_night(Duration::from_secs(5)), open.read(&mut [0]))
         .await
@@ -515,8 +545,7 @@ async fn the_setting_of_the_site_switches_streams_without_ending_flows() {
     wait_for_response(node, 40_001, true).await;
     shared.change_site(|site| site.uses_streams = true);
     node.wait_for_stream_connections(1).await;
-    let mut open = node.layer.dial_tcp(SITE, 40_001, HANG_LIMIT).await.unwrap();
-    assert_eq!(node.layer.stats().await.unwrap()[&SITE].streams, 1);
+    let mut open = open_stream(node, FlowClass::Requests).await;
     until(node.layer.stream_use(), |sites| sites.used.contains_key(&SITE)).await;
 
     shared.change_site(|site| site.uses_streams = false);
@@ -535,8 +564,6 @@ async fn the_setting_of_the_site_switches_streams_without_ending_flows() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_use_streams_only_with_the_setting_of_the_site() {
-    use pangolin_tunnel::streams::FlowClass;
-
     let mut tasks = JoinSet::new();
     let (shared, nodes) = cluster(1).await;
     let node = &nodes[0];
@@ -548,24 +575,19 @@ async fn sessions_use_streams_only_with_the_setting_of_the_site() {
     let streams = async || node.layer.stats().await.unwrap()[&SITE].streams;
     let uses_stream = async |class| {
         let before = streams().await;
-        node.layer.dial_flow(SITE, 40_001, class, HANG_LIMIT).await.unwrap();
+        open_flow(node, class).await;
         streams().await > before
     };
 
     shared.change_site(|site| site.uses_http_streams = true);
     node.wait_for_stream_connections(1).await;
-    assert!(uses_stream(FlowClass::Requests).await);
+    open_stream(node, FlowClass::Requests).await;
     // On a busy host, a single attempt can be late.
     let in_wireguard = async { while uses_stream(FlowClass::Session).await {} };
     timeout(HANG_LIMIT, in_wireguard).await.expect("a session uses WireGuard");
 
     shared.change_site(|site| site.uses_streams = true);
-    let changed = async {
-        while !uses_stream(FlowClass::Session).await {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-    };
-    timeout(HANG_LIMIT, changed).await.expect("sessions change to streams");
+    open_stream(node, FlowClass::Session).await;
     connector.stop().await;
 }
 
@@ -586,10 +608,39 @@ async fn a_site_gets_more_stream_connections_under_load() {
     wait_for_response(node, 40_001, true).await;
     until(node.layer.stream_use(), |sites| sites.used.get(&SITE) == Some(&1)).await;
 
-    let dial = || node.layer.dial_tcp(SITE, 40_001, HANG_LIMIT);
-    let _flows = [dial().await.unwrap(), dial().await.unwrap()];
+    let _flows = [open_flow(node, FlowClass::Requests).await, open_flow(node, FlowClass::Requests).await];
     until(node.layer.stream_use(), |sites| sites.used.get(&SITE) == Some(&CONNECTIONS)).await;
     connector.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crowded_node_serves_a_paused_site_and_detects_its_stop_early() {
+    let mut tasks = JoinSet::new();
+    let (shared, nodes) = cluster(1).await;
+    let node = &nodes[0];
+    let tcp = tcp_target(&mut tasks).await;
+    shared.change(|plan| {
+        for number in 0..u8::try_from(UNCROWDED_MAX).unwrap() {
+            let offline = SiteTunnel {
+                site: SiteId(100 + u64::from(number)),
+                address: [100, 89, 5, number].into(),
+                key: Some(SecretKey::generate().public()),
+                ..plan.sites[&SITE].clone()
+            };
+            plan.sites.insert(offline.site, offline);
+        }
+    });
+    shared.change_site(|site| site.targets = vec![target(1, Method::Tcp, tcp)]);
+    let connector = connect(&shared, &[node]);
+    node.wait_until_connected().await;
+    for _ in 0..2 {
+        wait_for_response(node, 40_001, true).await;
+        // The next probe begins a pause.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    connector.stop().await;
+    let is_dead = until(node.layer.seen(), |seen| !seen[&SITE].alive);
+    timeout(limit_at_night(Duration::from_secs(2)), is_dead).await.expect("the last probe begins no pause");
 }
 
 /// Forwards the datagrams between one client and `server` until it is cancelled. Then it drops them, like a firewall.
@@ -612,8 +663,6 @@ async fn udp_relay(tasks: &mut JoinSet<()>, server: SocketAddr, block: Cancellat
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_uses_a_connection_for_requests_if_udp_has_just_become_blocked() {
-    use pangolin_tunnel::streams::FlowClass;
-
     let mut tasks = JoinSet::new();
     let (shared, nodes) = cluster(1).await;
     let node = &nodes[0];
@@ -630,7 +679,7 @@ async fn a_session_uses_a_connection_for_requests_if_udp_has_just_become_blocked
     node.wait_for_stream_connections(1).await;
     wait_for_response(node, 40_001, true).await;
     // Its traffic keeps the tunnel alive, so the connector does not change to TLS yet.
-    let mut busy = node.layer.dial_tcp(SITE, 40_001, HANG_LIMIT).await.unwrap();
+    let mut busy = open_stream(node, FlowClass::Requests).await;
     tasks.spawn(async move {
         while busy.write_all(&[0; 4096]).await.is_ok() && busy.read_exact(&mut [0; 8192]).await.is_ok() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
@@ -669,7 +718,7 @@ async fn a_stream_stays_open_when_udp_becomes_blocked() {
     node.wait_until_connected().await;
     node.wait_for_stream_connections(1).await;
     wait_for_response(node, 40_001, true).await;
-    let mut open = node.layer.dial_tcp(SITE, 40_001, HANG_LIMIT).await.unwrap();
+    let mut open = open_stream(node, FlowClass::Requests).await;
     assert!(!node.control.is_over_tls(SITE));
 
     block.cancel();

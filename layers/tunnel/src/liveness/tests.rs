@@ -285,13 +285,17 @@ fn a_crowded_node_pauses_unused_tunnels_without_a_request() {
     let mut liveness = Liveness::new();
     (0..UNCROWDED_MAX).for_each(|id| liveness.add(id, Timestamp(0)));
     liveness.record_probe(1, now, Timestamp(0));
-    assert_eq!(liveness.negotiate_pause(1, Activity::Unknown, now), Activity::Unknown);
+    assert_eq!(liveness.negotiate_pause(1, Activity::Unused, now), Activity::Unknown);
     liveness.add(UNCROWDED_MAX, Timestamp(0));
     let flow = liveness.flow_guard(1);
-    assert_eq!(liveness.negotiate_pause(1, Activity::Unknown, now), Activity::InUse);
+    assert_eq!(liveness.negotiate_pause(1, Activity::Unused, now), Activity::InUse);
     drop(flow);
-    assert_eq!(liveness.negotiate_pause(1, Activity::InUse, now), Activity::Unknown, "the site refuses");
-    assert_eq!(liveness.negotiate_pause(1, Activity::Unknown, now), Activity::Idle);
+    assert_eq!(
+        liveness.negotiate_pause(1, Activity::Unknown, now),
+        Activity::Unknown,
+        "the site does not accept it"
+    );
+    assert_eq!(liveness.negotiate_pause(1, Activity::Unused, now), Activity::Idle);
 
     let late = now + IDLE_PAUSE + CROWDED_DELAY;
     liveness.tick(late, Timestamp(0));

@@ -116,6 +116,7 @@ pub struct SiteTask {
     pub(super) wake_sender: mpsc::Sender<Wake>,
     wakes: mpsc::Receiver<Wake>,
     probing: bool,
+    is_stopping: bool,
     /// Time of the next probes.
     probe_at: Instant,
 }
@@ -151,6 +152,7 @@ impl SiteTask {
             wake_sender,
             wakes,
             probing: true,
+            is_stopping: false,
             probe_at: Instant::now(),
         }
     }
@@ -174,6 +176,7 @@ impl SiteTask {
             ended = self.run_loop() => ended,
         };
         // Otherwise, the nodes would use the tunnels until the end of their pauses.
+        self.is_stopping = true;
         self.wake_all();
         network.close().await;
         sleep(CLOSE_DELAY).await;
@@ -332,7 +335,10 @@ impl SiteTask {
         let now = Instant::now();
         for path in self.paths.values_mut() {
             path.pauses.stay_awake(now);
-            self.liveness.wake(path.node.node, now);
+            // After the failure of one node, all sites probe the others at once, which delays the responses.
+            if !path.pauses.is_crowded {
+                self.liveness.wake(path.node.node, now);
+            }
         }
         self.wake_where(|_| true);
     }
@@ -457,6 +463,13 @@ impl SiteTask {
         self.device.change(PeerChange { remove: vec![node.key], add: vec![peer(node)] }).await
     }
 
+    /// Whether even a crowded node must detect the loss of these tunnels early, because something else would replace them.
+    fn needs_frequent_probes(&self, now: Instant) -> bool {
+        self.is_stopping
+            || self.tunnel_use.lock().has_spare
+            || self.paths.values().any(|path| path.pauses.is_busy(now))
+    }
+
     /// Sends a probe, or a keepalive if probes are disabled. If it is lost, the next one replaces it.
     fn probe(&self, node: &SiteNode) {
         let to = SocketAddrV4::new(node.address, PROBE_PORT);
@@ -471,11 +484,11 @@ impl SiteTask {
         let round_trip = self.liveness.round_trip(node.node);
         if !round_trip.is_zero() {
             probe::write_round_trip(&mut request, round_trip);
-        } else if self.tunnel_use.lock().has_spare || self.paths.values().any(|path| path.pauses.is_busy(now))
-        {
-            Activity::InUse.write_to(&mut request);
-        } else if self.paths.get(&node.node).is_some_and(|path| path.pauses.can_pause(now)) {
-            Activity::Idle.write_to(&mut request);
+        }
+        if !self.needs_frequent_probes(now) {
+            let can_pause = self.paths.get(&node.node).is_some_and(|path| path.pauses.can_pause(now));
+            let activity = if can_pause && round_trip.is_zero() { Activity::Idle } else { Activity::Unused };
+            activity.write_to(&mut request);
         }
         if self.tunnel_use.lock().closing.contains(&node.node) {
             probe::mark_closing(&mut request);
