@@ -87,8 +87,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// affected.
 const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(500);
 /// For this time after a socket has opened, the tunnels that use the connector's key might be its own from before a restart.
-/// Nodes detect the end of idle tunnels only after 3.5 seconds.
-const OLD_TUNNELS_LIFETIME: Duration = Duration::from_secs(5);
+/// Nodes detect the end of idle tunnels only after 3.5 seconds, and crowded nodes after 8.5.
+const OLD_TUNNELS_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The task that keeps the control socket.
 pub(crate) struct Control {
