@@ -31,8 +31,8 @@ const TLS_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Time for UDP after the TLS link has opened or failed. Handshakes are repeated every second. If the whole network was
 /// down, both transports recover at the same time, and UDP is the better one.
 const UDP_PRIORITY_TIME: Duration = Duration::from_millis(1500);
-/// Replaces both times at a crowded node, which gets a handshake only every 8 seconds.
-const CROWDED_UDP_TIME: Duration = Duration::from_secs(10);
+/// Time for either transport at a crowded node, which gets a handshake only every 8 seconds.
+const CROWDED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a tunnel to work over an open TLS link: some round trips and a repeated handshake.
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// After each open TLS link without a working tunnel, both timeouts are doubled, up to this factor. The node
@@ -100,7 +100,7 @@ impl TransportState {
     fn spares_node(&self, now: Timestamp) -> bool {
         let failed_alone_for =
             self.connected_since.map(|since| now.since(since).min(self.unchanged_for(now)));
-        self.is_crowded && !self.was_over_tls && failed_alone_for.is_none_or(|time| time <= CROWDED_UDP_TIME)
+        self.is_crowded && !self.was_over_tls && failed_alone_for.is_none_or(|time| time <= CROWDED_TIMEOUT)
     }
 
     /// Doubles a timeout according to the number of failures.
@@ -133,12 +133,17 @@ fn udp_silent_since(dead: Timestamp, last_reply: Option<Timestamp>) -> Timestamp
 #[must_use]
 pub fn next_transport(state: &TransportState, now: Timestamp) -> Transport {
     let has_priority = !state.was_over_tls || state.failures > 0;
-    let udp_first = match (has_priority, state.is_crowded) {
-        (false, _) => Duration::ZERO,
-        (true, false) => state.with_backoff(UDP_PRIORITY_TIME),
-        (true, true) => CROWDED_UDP_TIME,
+    let udp_first = if !has_priority {
+        Duration::ZERO
+    } else if state.is_crowded && !state.was_over_tls {
+        CROWDED_TIMEOUT
+    } else {
+        state.with_backoff(UDP_PRIORITY_TIME)
     };
-    let tls_timeout = slow_line::extend(state.with_backoff(TLS_TIMEOUT), state.round_trip);
+    let mut tls_timeout = slow_line::extend(state.with_backoff(TLS_TIMEOUT), state.round_trip);
+    if state.is_crowded {
+        tls_timeout = tls_timeout.max(CROWDED_TIMEOUT);
+    }
     let link_is_ready = state.open_since.is_some_and(|open_since| now.since(open_since) > udp_first);
     match state.transport {
         Transport::Udp if !state.alive() && link_is_ready && state.unchanged_for(now) > udp_first => {
@@ -413,6 +418,22 @@ mod tests {
         let open = TransportState { open_since: Some(Timestamp(30_000)), ..connected(0) };
         assert_eq!(next_transport(&open, Timestamp(39_000)), Transport::Udp);
         assert_eq!(next_transport(&open, Timestamp(41_000)), Transport::Tls);
+    }
+
+    #[test]
+    fn a_site_without_udp_keeps_its_tls_link_until_the_next_handshake_with_a_crowded_node() {
+        let waiting = TransportState {
+            transport: Transport::Tls,
+            path: dead(0),
+            open_since: Some(Timestamp(0)),
+            was_over_tls: true,
+            is_crowded: true,
+            ..new_node()
+        };
+        assert_eq!(next_transport(&waiting, Timestamp(9000)), Transport::Tls);
+        assert_eq!(next_transport(&waiting, Timestamp(11_000)), Transport::Udp);
+        let reopened = TransportState { transport: Transport::Udp, failures: 1, ..waiting };
+        assert_eq!(next_transport(&reopened, Timestamp(3100)), Transport::Tls);
     }
 
     #[test]
