@@ -12,7 +12,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::TIMEOUT;
+use super::{TIMEOUT, shared::is_shared};
 
 /// Maximum number of redirects between two pages: to the control host, back to the service, and to the page there.
 const REDIRECTS_MAX: usize = 8;
@@ -22,6 +22,8 @@ pub(crate) struct Browser {
     https: Https,
     nodes: Vec<SocketAddr>,
     next: usize,
+    /// Whether it repeats a request that found no leader. Without a fault, only a busy host causes that.
+    waits_for_leader: bool,
     /// By host, then by name.
     pub(crate) cookies: BTreeMap<String, BTreeMap<String, String>>,
     /// Further header fields of each request, each with its line end.
@@ -52,7 +54,8 @@ impl Browser {
     pub(crate) async fn new(cluster: &Cluster) -> Self {
         let nodes = cluster.nodes.iter().map(|node| node.https()).collect();
         let https = cluster.https_client().await.expect("the authority");
-        Self { https, nodes, next: 0, cookies: BTreeMap::new(), fields: String::new() }
+        let waits_for_leader = is_shared(cluster);
+        Self { https, nodes, next: 0, waits_for_leader, cookies: BTreeMap::new(), fields: String::new() }
     }
 
     pub(crate) async fn open(&mut self, url: &str) -> Page {
@@ -117,6 +120,18 @@ impl Browser {
     }
 
     pub(crate) async fn request(&mut self, method: &str, url: &str, form: &str) -> (Page, Option<String>) {
+        let end = Instant::now() + TIMEOUT;
+        loop {
+            let (page, location) = self.request_once(method, url, form).await;
+            let lacks_leader = page.status == 503 && page.text.contains("sign in right now");
+            if !(lacks_leader && self.waits_for_leader) || Instant::now() >= end {
+                return (page, location);
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+
+    async fn request_once(&mut self, method: &str, url: &str, form: &str) -> (Page, Option<String>) {
         let (authority, path) = match url.strip_prefix("https://").expect("HTTPS").split_once('/') {
             Some((authority, path)) => (authority, format!("/{path}")),
             None => panic!("no path: {url}"),

@@ -68,10 +68,16 @@ impl SharedCluster {
     }
 }
 
+static CLUSTER: OnceLock<Cluster> = OnceLock::new();
+
+/// Returns whether this is the cluster of [`shared`], in which no test causes a fault.
+pub(super) fn is_shared(cluster: &Cluster) -> bool {
+    CLUSTER.get().is_some_and(|shared| std::ptr::eq(shared, cluster))
+}
+
 /// Returns three healthy nodes with the new organisation `org`, and its domain `ORG.test`. Tests share the nodes, so don't
 /// change nodes and cluster settings, and filter the lists that contain objects of all organisations.
 pub(crate) async fn shared(org: &str) -> SharedCluster {
-    static CLUSTER: OnceLock<Cluster> = OnceLock::new();
     let is_alone = std::env::var_os("PANGOLIN_TEST_CLUSTER").is_some_and(|cluster| cluster == "own");
     assert!(!is_alone, "this test uses the shared cluster: add its module to `shared` in tests/sets.toml");
     let starting = || CLUSTER.get_or_init(|| start(3));
