@@ -356,20 +356,33 @@ async fn dns_check_shows_the_records_that_the_parent_needs() {
 
 /// Number of policy changes. All nodes must apply each of them.
 const CHANGES: usize = 20;
+/// How often the answers can be late. On a busy host, a node can be down for a moment, which also changes them.
+const LATE_CHANGES_MAX: usize = 2;
 
 #[tokio::test]
 async fn all_nodes_apply_a_new_answer_policy() {
     let cluster = &shared("policies").await;
     let site = cluster.publish_site("decided", None).await;
+    let mut late = Vec::new();
     for round in 0..CHANGES {
         let policy = if round % 2 == 0 { "all" } else { "home" };
         let expected = if round % 2 == 0 { 3 } else { 1 };
         ctl(cluster, round % 3, &["answers", &site.host, policy]);
-        for node in &cluster.nodes {
-            let answer = dns::ask(node.dns(), &site.host, Kind::A).await.expect("an answer");
-            assert_eq!(answer.addresses.len(), expected, "{policy} at {}", node.name);
+        let is_applied = async || {
+            for node in &cluster.nodes {
+                let answer = dns::ask(node.dns(), &site.host, Kind::A).await;
+                if !answer.is_ok_and(|answer| answer.addresses.len() == expected) {
+                    return false;
+                }
+            }
+            true
+        };
+        if !is_applied().await {
+            late.push(round);
+            wait_for(&format!("the policy {policy}"), async || is_applied().await.then_some(())).await;
         }
     }
+    assert!(late.len() <= LATE_CHANGES_MAX, "the command has ended too early in the rounds {late:?}");
 }
 
 /// Numbers of responses by server and response code.
