@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, combinators::UnsyncBoxBody};
 use crate::{
     access::open::OpenRequest,
     connection::Activity,
+    copies::{Collector, CopyBody},
     pool::Lease,
     progress::{Progress, SilenceTimer},
     request_body::BodyError,
@@ -37,6 +38,7 @@ enum Kind {
     Full(Option<Bytes>),
     Boxed(UnsyncBoxBody<Bytes, BodyError>),
     Proxied(Box<ProxiedBody>),
+    Copy(Box<CopyBody>),
 }
 
 impl EdgeBody {
@@ -76,8 +78,27 @@ impl EdgeBody {
     pub(crate) fn proxied(lease: Lease, progress: Arc<Progress>) -> Self {
         let lease = Some(lease);
         let timer = SilenceTimer::default();
-        let proxied = ProxiedBody { lease, error: None, ended: false, has_trailers: false, progress, timer };
+        let proxied = ProxiedBody {
+            lease,
+            error: None,
+            ended: false,
+            has_trailers: false,
+            progress,
+            timer,
+            collector: None,
+        };
         Self { kind: Kind::Proxied(Box::new(proxied)), running: None, open: None, trace: None, frames: 0 }
+    }
+
+    pub(crate) fn copy(body: CopyBody) -> Self {
+        Self { kind: Kind::Copy(Box::new(body)), running: None, open: None, trace: None, frames: 0 }
+    }
+
+    /// Passes the body of a target also to a collector.
+    pub(crate) fn collect_with(&mut self, collector: Box<Collector>) {
+        if let Kind::Proxied(body) = &mut self.kind {
+            body.collector = Some(collector);
+        }
     }
 
     pub(crate) fn until_withdrawn(mut self, open: Arc<OpenRequest>) -> Self {
@@ -111,8 +132,13 @@ impl Default for EdgeBody {
 impl Drop for EdgeBody {
     fn drop(&mut self) {
         self.open.iter().for_each(|open| open.set_waiting_part(0));
-        if let (Some(trace), Kind::Proxied(body)) = (&self.trace, &self.kind)
-            && !body.is_complete()
+        let is_complete = match &self.kind {
+            Kind::Full(_) | Kind::Boxed(_) => true,
+            Kind::Proxied(body) => body.is_complete(),
+            Kind::Copy(body) => body.is_complete(),
+        };
+        if let Some(trace) = &self.trace
+            && !is_complete
         {
             trace.interrupted();
         }
@@ -135,6 +161,7 @@ impl Body for EdgeBody {
             Kind::Full(bytes) => bytes.take().map(|bytes| Ok(Frame::data(bytes))),
             Kind::Boxed(body) => ready!(Pin::new(body).poll_frame(cx)),
             Kind::Proxied(body) => ready!(Pin::new(&mut **body).poll_frame(cx)),
+            Kind::Copy(body) => body.next_piece().map(|piece| Ok(Frame::data(piece))),
         };
         if let Some(Ok(_)) = frame {
             self.frames += 1;
@@ -153,6 +180,7 @@ impl Body for EdgeBody {
             Kind::Full(bytes) => bytes.is_none(),
             Kind::Boxed(body) => body.is_end_stream(),
             Kind::Proxied(proxied) => proxied.is_end_stream(),
+            Kind::Copy(body) => body.is_complete(),
         }
     }
 
@@ -161,6 +189,7 @@ impl Body for EdgeBody {
             Kind::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
             Kind::Boxed(body) => body.size_hint(),
             Kind::Proxied(proxied) => proxied.size_hint(),
+            Kind::Copy(body) => body.size_hint(),
         }
     }
 }
@@ -174,12 +203,28 @@ struct ProxiedBody {
     has_trailers: bool,
     progress: Arc<Progress>,
     timer: SilenceTimer,
+    /// Set while the body can become a copy.
+    collector: Option<Box<Collector>>,
 }
 
 impl ProxiedBody {
     /// Returns whether all data was read. The server stops reading after trailers, and after the announced length.
     fn is_complete(&self) -> bool {
         self.ended || self.has_trailers || self.is_end_stream() || self.size_hint().exact() == Some(0)
+    }
+
+    /// Passes a frame to the collector. A copy has no trailers, because they can be personal.
+    fn collect_frame(&mut self, frame: &Frame<Bytes>) {
+        let Some(mut collector) = self.collector.take() else { return };
+        if !frame.data_ref().is_some_and(|data| collector.push(data)) {
+            return;
+        }
+        // The server does not ask for another frame after the last one.
+        if self.is_end_stream() {
+            collector.finish();
+        } else {
+            self.collector = Some(collector);
+        }
     }
 }
 
@@ -208,11 +253,15 @@ impl Body for ProxiedBody {
         match frame {
             None => {
                 this.ended = true;
+                if let Some(collector) = this.collector.take() {
+                    collector.finish();
+                }
                 Poll::Ready(None)
             }
             Some(Ok(frame)) => {
                 this.has_trailers = frame.is_trailers();
                 this.progress.target_sent();
+                this.collect_frame(&frame);
                 Poll::Ready(Some(Ok(frame)))
             }
             // hyper sends what it has only when the body waits. A client that gets nothing might repeat its request.

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use pangolin_host::{descriptors, memory};
 
-use crate::page::RenderPage;
+use crate::{copies, page::RenderPage};
 
 /// Bytes of the host's memory for each connection of a client. One needs about 50 KiB with TLS, so more than half is left for the
 /// buffers of transfers and for the rest of the node.
@@ -84,6 +84,8 @@ pub struct Limits {
     /// Most bytes by which the windows for uploads over HTTP/2 and HTTP/3 grow, for all connections together. Default 256 MiB: a
     /// quarter of the memory of the smallest node.
     pub window_budget: usize,
+    /// Most bytes for copies of static files. With 0, the edge keeps none. The default follows from the memory.
+    pub copy_budget: usize,
     /// How long requests can continue when the edge shuts down. Default 10 s.
     pub shutdown_grace: Duration,
 }
@@ -137,6 +139,7 @@ impl Default for Limits {
             stalled_connections: 1024,
             stalled_after: Duration::from_secs(10),
             window_budget: 256 * 1024 * 1024,
+            copy_budget: copies::default_budget(),
             shutdown_grace: Duration::from_secs(10),
         };
         limits.with_connections(connections)

@@ -12,7 +12,7 @@ use http::StatusCode;
 use pangolin_core::SiteId;
 use parking_lot::Mutex;
 
-use crate::dial::Via;
+use crate::{copies::CopyCounters, dial::Via};
 
 /// What an edge has done since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,6 +41,8 @@ pub struct EdgeCounters {
     pub http3_requests: u64,
     /// Whether the edge accepts and announces HTTP/3 now.
     pub has_http3: bool,
+    /// The copies of static files.
+    pub copies: CopyCounters,
 }
 
 /// The current counters. Requests only use atomics. The map is locked once per connection to a target.
@@ -72,6 +74,7 @@ impl Counters {
         active_connections: u64,
         connection_limit: u64,
         has_http3: bool,
+        copies: CopyCounters,
     ) -> EdgeCounters {
         let mut by_class = [0; 5];
         for (sum, counter) in by_class.iter_mut().zip(&self.by_class) {
@@ -90,6 +93,7 @@ impl Counters {
             failed_handshakes: self.failed_handshakes.load(Relaxed),
             http3_requests: self.http3_requests.load(Relaxed),
             has_http3,
+            copies,
         }
     }
 }

@@ -95,6 +95,11 @@ impl Course {
         self.of_path.as_ref().unwrap_or(&self.whole)
     }
 
+    /// Returns the route of the host.
+    pub(crate) fn whole(&self) -> &Arc<Route> {
+        &self.whole
+    }
+
     /// Sets the header fields of the route.
     pub(crate) fn set_fields(&mut self, outgoing: &mut OutgoingRequest<'_>) {
         self.replaced = self.whole.request_fields.apply_for_now(&mut outgoing.fields);

@@ -42,6 +42,7 @@ use crate::{
     compression::Compressors,
     config::EdgeConfig,
     context::EdgeContext,
+    copies::Copies,
     counters::EdgeCounters,
     dial::{BoxedIo, Dialer, TargetError},
     error::{EdgeError, EdgeProblem, KeyPairError},
@@ -199,6 +200,7 @@ impl BoundEdge {
             open: OpenRequests::default(),
             port_changes: Default::default(),
             compressors: Compressors::default(),
+            copies: Copies::new(limits.copy_budget),
             admission: ClientAdmission::new(&limits, &counters),
             counters,
             requests: Arc::default(),
@@ -555,7 +557,8 @@ impl Edge {
     pub fn counters(&self) -> EdgeCounters {
         let context = &self.0.context;
         let open = context.admission.open() as u64;
-        context.counters.read(open, context.limits.connections as u64, context.http3.is_listening())
+        let limit = context.limits.connections as u64;
+        context.counters.read(open, limit, context.http3.is_listening(), context.copies.counters())
     }
 }
 
@@ -688,6 +691,7 @@ async fn sweep(control: &Control) {
             pool.close_stalled(context.limits.stalled_per_address);
         }
         pools.lock().deactivate_idle(now);
+        context.copies.sweep(now);
         tickets.rotate(now);
         let mut ports = open_ports.lock();
         if ports.has_problems() {

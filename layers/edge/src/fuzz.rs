@@ -65,6 +65,7 @@ pub fn request(bytes: &[u8]) {
     let _ = crate::bans::Probe::of(&request);
     access::fuzz(request.into_parts().0);
     crate::compression::fuzz(&headers);
+    crate::copies::fuzz(&headers);
     let _ = sticky::take_number(&mut headers);
     let upgrade = wanted_upgrade(&headers);
     clean_request(&mut headers, upgrade);
@@ -136,6 +137,22 @@ mod tests {
             ),
         ) {
             let mut text = target;
+            for (name, value) in fields {
+                text.push_str(&format!("\n{name}:{value}"));
+            }
+            request(text.as_bytes());
+        }
+
+        #[test]
+        fn random_fields_of_static_files_are_handled(
+            tag in "(W/)?\"[a \"ü]{0,2}\"",
+            fields in prop::collection::vec(
+                ("(cache-control|vary|date|last-modified|content-length|content-type|set-cookie|cookie)",
+                    "(public|private|max-age=|cookie|image/png|Sun, 06 Nov 1994 08:49:37 GMT|[*,\" 1ü]){0,3}"),
+                0..4,
+            ),
+        ) {
+            let mut text = format!("/\netag:{tag}");
             for (name, value) in fields {
                 text.push_str(&format!("\n{name}:{value}"));
             }

@@ -29,6 +29,7 @@ mod connection;
 mod connection_auth;
 mod context;
 mod cookies;
+mod copies;
 mod counters;
 mod course;
 mod dial;
@@ -105,6 +106,7 @@ pub use body::EdgeBody;
 pub use certificates::OpenKey;
 pub use config::{EdgeConfig, Limits};
 pub use cookies::cookie_values;
+pub use copies::CopyCounters;
 pub use counters::EdgeCounters;
 pub use dial::{
     BoxedDatagrams, BoxedIo, Cause, Datagrams, DialError, Dialed, Dialer, SiteLine, TargetError, Via,

@@ -62,6 +62,8 @@ pub(crate) struct OutgoingRequest<'a> {
     pub(crate) grpc: bool,
     /// The number in the cookie for load balancing.
     pub(crate) cookie: Option<u64>,
+    /// The entity tag of a copy, which the next attempt sends as its condition.
+    pub(crate) validator: Option<HeaderValue>,
 }
 
 /// What is known about the last attempt.
@@ -113,10 +115,19 @@ impl<'a> OutgoingRequest<'a> {
         let method = head.method;
         let host = &client.host.value;
         let last_copy = LastCopy::Unsent;
-        (
-            Self { method, path, host, fields, body: OutgoingBody::Empty, last_copy, progress, grpc, cookie },
-            body,
-        )
+        let request = Self {
+            method,
+            path,
+            host,
+            fields,
+            body: OutgoingBody::Empty,
+            last_copy,
+            progress,
+            grpc,
+            cookie,
+            validator: None,
+        };
+        (request, body)
     }
 
     /// Fails if the client does not send the whole of a small body.
@@ -129,6 +140,14 @@ impl<'a> OutgoingRequest<'a> {
             };
         }
         Ok(())
+    }
+
+    pub(crate) fn method(&self) -> &Method {
+        &self.method
+    }
+
+    pub(crate) fn has_body(&self) -> bool {
+        !matches!(self.body, OutgoingBody::Empty)
     }
 
     /// Returns whether the method only reads (RFC 9110 §9.2.1).
@@ -197,6 +216,9 @@ impl<'a> OutgoingRequest<'a> {
             OutgoingBody::Once(body) => UpstreamBody::Once(body.take()?),
         };
         let mut fields = Cow::Borrowed(&self.fields);
+        if let Some(tag) = self.validator.take() {
+            fields.to_mut().insert(header::IF_NONE_MATCH, tag);
+        }
         let path = changes.and_then(|changes| changes.rewrite(&self.path, fields.to_mut()));
         let path = path.map_or(Cow::Borrowed(&self.path), Cow::Owned);
         let host = changes.and_then(|changes| changes.host.as_ref()).unwrap_or(self.host);

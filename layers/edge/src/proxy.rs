@@ -21,6 +21,7 @@ use crate::{
     body::EdgeBody,
     connection_auth::{self, ClientLink, Http1Required},
     context::EdgeContext,
+    copies::{Lookup, Step},
     counters::bump,
     course::{Course, Update},
     dial::{Cause, DialError, Via},
@@ -51,6 +52,8 @@ pub(crate) struct ClientInfo<'a> {
     pub(crate) source: IpAddr,
     /// The user, if one is signed in.
     pub(crate) user: Option<&'a SignedIn>,
+    /// Whether the edge knows the visitor or the device, or would refuse other visitors.
+    pub(crate) has_identity: bool,
     pub(crate) open: &'a Arc<OpenRequest>,
     /// The client's connection, as the owner of private connections to targets.
     pub(crate) owner: &'a Arc<Owner>,
@@ -92,6 +95,8 @@ pub(crate) async fn forward(
         .then(|| Claim::new(client.owner, client.forwarded, has_credentials));
     let (mut selector, mut new_cookie) = selector_for(course.route(), &outgoing, client);
     let mut retries = RetryState::default();
+    // A message of a handshake on a private connection can't be repeated.
+    let mut uses_copies = claim.is_none();
     let active_request = ActiveRequest { source: client.source, progress: Arc::clone(&outgoing.progress) };
     loop {
         let route = &Arc::clone(course.route());
@@ -138,12 +143,25 @@ pub(crate) async fn forward(
             Err(failure) => failure,
             Ok(mut lease) => {
                 client.open.trace.reached(lease.upstream.via);
+                let lookup = if uses_copies {
+                    Lookup::begin(context, course.whole(), pool, client, &outgoing)
+                } else {
+                    None
+                };
+                outgoing.validator = lookup.as_ref().and_then(Lookup::validator);
                 let unanswered = Unanswered::begin(&lease.upstream, protocol, &outgoing, client.open);
                 let exchanged = exchange(context, &mut lease, &mut outgoing, protocol, route, index).await;
                 let is_answered = matches!(exchanged, Exchange::Answered(_) | Exchange::NotProcessed(_));
                 unanswered.end(is_answered || !outgoing.is_in_transit());
                 match exchanged {
                     Exchange::Answered(mut response) => {
+                        let step = lookup
+                            .map_or(Step::Pass, |lookup| lookup.finish(&outgoing, &mut response, protocol));
+                        if let Step::Repeat = step {
+                            lease.release();
+                            uses_copies = false;
+                            continue;
+                        }
                         if let Some(changes) = route.changes(index) {
                             changes.restore_prefix(response.headers_mut(), &client.host.value);
                         }
@@ -153,6 +171,7 @@ pub(crate) async fn forward(
                         }
                         let progress = Arc::clone(&outgoing.progress);
                         let mut response = finish(context, response, progress, lease, upgrade, client)?;
+                        step.apply(response.body_mut());
                         if let Some(cookie) = new_cookie {
                             response.headers_mut().append(header::SET_COOKIE, cookie);
                         }

@@ -11,20 +11,21 @@ use std::{
 
 use imbl::HashMap;
 use pangolin_core::{
-    HostName, ResourceId, Revision, Slug,
+    HostName, ResourceId, Revision, SiteId, Slug,
     model::{
         MaintenanceSpec, Operator,
         routing::{PathRule, Redirect, TrustedProxies},
         traffic::{Balancing, PortKind, PortRules, Share},
     },
     plan,
-    plan::{EdgePlan, Interner, RouteTarget, SharedMap},
+    plan::{EdgePlan, Interner, LocalSite, RouteTarget, SharedMap},
 };
 
 use crate::{
     access::{control::AccessControl, device::DeviceControl},
     balance::{Candidate, Selector, choose},
     certificates::Certificates,
+    copies,
     network::{Network, NetworkPort},
     pool::TargetPool,
     ports::state::{PortState, PortStates, all_ports},
@@ -49,6 +50,8 @@ pub(crate) struct Route {
     pub(crate) request_fields: SetFields,
     pub(crate) response_fields: SetFields,
     pub(crate) compression: bool,
+    /// Whether its header rules allow copies of static files.
+    pub(crate) allows_copies: bool,
     pub(crate) hide_from_search: bool,
     pub(crate) redirect: Option<Redirect>,
     /// Routes for certain paths, the most specific first.
@@ -88,6 +91,7 @@ impl Route {
             request_fields: SetFields::of(&planned.headers.request),
             response_fields: SetFields::of(&planned.headers.response),
             compression: planned.compression,
+            allows_copies: copies::header_rules_allow(&planned.headers),
             hide_from_search: planned.hide_from_search,
             redirect: planned.redirect.clone(),
             paths: paths.collect(),
@@ -99,6 +103,13 @@ impl Route {
             // Starts at the resource's ID, so that not all resources begin with the same target.
             turn: AtomicUsize::new(usize::try_from(planned.resource.0).unwrap_or_default()),
         })
+    }
+
+    /// Returns a route of an organisation, without targets.
+    #[cfg(test)]
+    pub(crate) fn for_test(org: &str) -> Arc<Self> {
+        let planned = plan::Route { org: org.parse().ok(), ..plan::Route::default() };
+        Self::build(&planned, &Pools::default(), &mut Interner::default(), None)
     }
 
     /// Returns how to check devices, if requests can need one.
@@ -232,6 +243,8 @@ pub(crate) struct Snapshot {
     pub(crate) certificates: Certificates,
     /// Networks of proxies that can send the client's address.
     pub(crate) proxies: TrustedProxies,
+    /// The sites whose targets nodes reach without a tunnel.
+    pub(crate) local_sites: SharedMap<SiteId, LocalSite>,
     unlogged: BTreeSet<ResourceId>,
     pub(crate) maintenance: BTreeMap<ResourceId, Arc<MaintenanceSpec>>,
     pub(crate) operator: Arc<Operator>,
@@ -349,6 +362,7 @@ impl Snapshot {
             controls: former.controls.clone(),
             certificates,
             proxies: plan.proxies.clone(),
+            local_sites: plan.local_sites.clone(),
             unlogged: plan.unlogged.clone(),
             maintenance: plan.maintenance.clone(),
             operator: Arc::clone(&plan.operator),

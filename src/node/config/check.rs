@@ -8,6 +8,7 @@ use std::{
 
 use pangolin_core::Slug;
 use pangolin_edge::Limits;
+use pangolin_host::memory;
 use pangolin_storage::{
     UrlError,
     backup::{BucketConfig, Retention},
@@ -80,6 +81,17 @@ impl EdgeSection {
         }
         if let Some(stalled) = self.stalled_connections {
             limits.stalled_connections = stalled;
+        }
+        if let Some(mib) = self.copies_mib {
+            let bytes = u64::from(mib) << 20;
+            let total = memory::total();
+            if bytes > total {
+                return Err((
+                    "edge.copies_mib",
+                    format!("{mib} is more than the memory of this host, {} MiB", total >> 20),
+                ));
+            }
+            limits.copy_budget = usize::try_from(bytes).unwrap_or(usize::MAX);
         }
         Ok(limits)
     }

@@ -120,6 +120,9 @@ pub(super) struct EdgeSection {
     /// Responses and connections whose receiver has read nothing for 10 seconds. Further ones are reset. One resource can have
     /// half of them, and one client address an eighth.
     pub(super) stalled_connections: Option<usize>,
+    /// MiB of memory for [copies of static files](traffic.md#copies-of-static-files). With 0, the node keeps none. Default: from the
+    /// memory of the host.
+    pub(super) copies_mib: Option<u32>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

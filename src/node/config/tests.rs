@@ -41,6 +41,15 @@ fn limits_of_the_edge_follow_its_connections_unless_they_are_set() {
 }
 
 #[test]
+fn the_budget_for_copies_is_in_mib_and_fits_the_host() {
+    let budget = |keys: &str| Some(parse(&format!("{MINIMAL}[edge]\n{keys}")).ok()?.edge_limits.copy_budget);
+    assert!(budget("").is_some_and(|bytes| bytes > 0));
+    assert_eq!(budget("copies_mib = 3"), Some(3 << 20));
+    assert_eq!(budget("copies_mib = 0"), Some(0));
+    assert_eq!(budget("copies_mib = 4000000000"), None);
+}
+
+#[test]
 fn timeouts_of_the_edge_are_seconds() {
     let config = parse(&format!("{MINIMAL}[edge]\nresponse_timeout = 7\n")).expect("a configuration");
     assert_eq!(config.edge_limits.response_timeout, Duration::from_secs(7));

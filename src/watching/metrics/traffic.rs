@@ -215,9 +215,24 @@ fn edge(page: &Page, state: &ClusterState, edge: &EdgeCounters) -> Result<(), pr
             edge.failed_handshakes,
         ),
         ("pangolin_edge_http3_requests_total", "Requests that arrived over HTTP/3.", edge.http3_requests),
+        (
+            "pangolin_edge_copy_responses_total",
+            "Responses whose body came from a copy at this node, after the target had confirmed it.",
+            edge.copies.responses,
+        ),
+        (
+            "pangolin_edge_copy_sent_bytes_total",
+            "Bytes of bodies that came from copies, and so did not cross a tunnel.",
+            edge.copies.sent_bytes,
+        ),
     ] {
         page.counter(name, help, count)?;
     }
+    page.gauge(
+        "pangolin_edge_copy_held_bytes",
+        "Memory that copies of static files use, of the budget `edge.copies_mib`.",
+        edge.copies.held_bytes as f64,
+    )?;
     page.gauge("pangolin_edge_http3", "1 if the node offers HTTP/3.", f64::from(u8::from(edge.has_http3)))?;
     page.gauge("pangolin_edge_connections", "Open client connections.", edge.active_connections as f64)
 }

@@ -63,6 +63,10 @@ pub(super) async fn forward(
         permit: &connection.permit,
         source: exchange.source(),
         user: user.as_ref(),
+        has_identity: user.is_some()
+            || exchange.is_private
+            || connection.chain.is_some()
+            || connection.profile.is_some(),
         open: &open,
         languages: &exchange.languages,
         needs_healthy_target: automatic_maintenance.is_some(),

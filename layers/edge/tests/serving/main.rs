@@ -6,6 +6,7 @@ mod balancing;
 mod capacity;
 mod compression;
 mod connection_auth;
+mod copies;
 mod devices;
 mod failover;
 mod fetch;
