@@ -8,13 +8,14 @@ mod binding;
 mod exchange;
 pub mod fields;
 mod https;
+pub mod media_type;
 pub mod outside;
 mod plain;
 mod retry_after;
 pub mod tls;
 
 pub use backoff::Backoff;
-pub use binding::{BoundConnection, ChannelBinding};
+pub use binding::{BoundConnection, BufferedConnection, ChannelBinding};
 pub use exchange::{BoxConnection, Connection, ExchangeError, send, send_for_head};
 pub use https::{ConnectedRequest, HttpsClient, HttpsError};
 pub use plain::{connect_plain, send_plain, send_plain_with_max};

@@ -1,6 +1,7 @@
 //! Decides from header fields whether to compress a response, and with which coding.
 
 use http::{HeaderMap, StatusCode, header};
+use pangolin_http::media_type::is_compressible;
 
 use super::{coding::Coding, list_items};
 
@@ -8,25 +9,6 @@ use super::{coding::Coding, list_items};
 const LENGTH_MIN: u64 = 1024;
 /// Fields with a checksum of the body, which compression would invalidate (RFC 9530).
 pub(super) const DIGESTS: [&str; 4] = ["content-digest", "repr-digest", "digest", "content-md5"];
-/// Compressible media types other than `text/*`, `*+json` and `*+xml`.
-const COMPRESSIBLE: [&str; 14] = [
-    "application/javascript",
-    "application/json",
-    "application/toml",
-    "application/vnd.ms-fontobject",
-    "application/wasm",
-    "application/x-javascript",
-    "application/x-yaml",
-    "application/xml",
-    "application/yaml",
-    "font/otf",
-    "font/ttf",
-    "image/bmp",
-    "image/vnd.microsoft.icon",
-    "image/x-icon",
-];
-/// Parts of the media types of streams, such as `text/event-stream` and `application/json;stream=watch`.
-const STREAM_MARKERS: [&str; 5] = ["stream", "ndjson", "jsonl", "application/grpc", "application/connect+"];
 
 /// What the edge does with a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,14 +86,6 @@ pub(super) fn decide(coding: Option<Coding>, status: StatusCode, response: &Head
 
 fn forbids_changes(fields: &HeaderMap) -> bool {
     list_items(fields, "cache-control").any(|directive| directive.eq_ignore_ascii_case("no-transform"))
-}
-
-fn is_compressible(content_type: &str) -> bool {
-    let content_type = content_type.to_ascii_lowercase();
-    let name = content_type.split(';').next().unwrap_or_default().trim();
-    let is_text = name.starts_with("text/") || name.ends_with("+json") || name.ends_with("+xml");
-    (is_text || COMPRESSIBLE.contains(&name))
-        && !STREAM_MARKERS.iter().any(|marker| content_type.contains(marker))
 }
 
 #[cfg(test)]
