@@ -54,6 +54,24 @@ fn cgroup_limit(root: &Path, cgroups: &str) -> Option<u64> {
     limits.into_iter().min()
 }
 
+/// Lets the C library's allocator keep the memory of freed buffers for the next ones. With its defaults, it returns them to the
+/// system at once, and the page faults are a quarter of the time of a fast transfer.
+pub fn keep_free_pages() {
+    #[cfg(target_env = "gnu")]
+    {
+        /// Only allocations with at least this many bytes get their own mapping.
+        const MAPPED_MIN: libc::c_int = 1 << 20;
+        /// Each thread keeps up to this many free bytes, which is two of the largest windows of a stream.
+        const FREE_MAX: libc::c_int = 8 << 20;
+        #[expect(unsafe_code, reason = "the C library has no safe interface")]
+        // SAFETY: the arguments are numbers, and the function changes no allocated memory.
+        unsafe {
+            libc::mallopt(libc::M_MMAP_THRESHOLD, MAPPED_MIN);
+            libc::mallopt(libc::M_TRIM_THRESHOLD, FREE_MAX);
+        }
+    }
+}
+
 /// Returns the free pages of the C library's allocator, which otherwise keeps them after a peak. This blocks the thread.
 pub fn release_free_pages() {
     #[cfg(target_env = "gnu")]

@@ -93,6 +93,7 @@ fn run_command() -> anyhow::Result<()> {
         tracing::warn!("ignored Newt options: {}", ignored_newt_options.join(", "));
     }
     pangolin_host::descriptors::raise_limit();
+    pangolin_host::memory::keep_free_pages();
     let runtime = tokio::runtime::Runtime::new()?;
     runtime.block_on(run(arguments))
 }
