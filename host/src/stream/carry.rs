@@ -9,21 +9,19 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Buf as _, Bytes};
+use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::{
-    io::ReadBuf,
+    io::{AsyncReadExt as _, ReadBuf},
     time::{Instant, Sleep, sleep_until},
 };
 
-use super::{ByteStream, Pace};
+use super::{BufferBudget, ByteStream, PIECE_MAX, Portion};
 use crate::stalls::{StallAccount, StallPermit};
 
-/// Most bytes of one read. They are on the stack, so an idle connection has no buffer.
-const READ_MAX: usize = 64 << 10;
-/// Most bytes of one read for a slow receiver. What it does not accept stays in memory.
-const SLOW_READ_MAX: usize = 16 << 10;
-/// Between them, a read has one of this many parts of [`Pace::recent`].
-const READ_PARTS: usize = 8;
+/// Most bytes of one read for small messages, and for a slow receiver. They are on the stack, so an idle connection has no buffer.
+const SMALL_READ_MAX: usize = 16 << 10;
+/// A read can be this many times as large as the previous one.
+const READ_GROWTH: usize = 4;
 /// Number of reads after which other tasks can run.
 const READS_MAX: usize = 16;
 /// Interval for checking the streams, while a read would not show their failure.
@@ -140,9 +138,11 @@ struct Side<'a> {
     input: Input,
     has_sent: bool,
     /// Bytes from this side that the other stream has not accepted yet.
-    waiting: Bytes,
-    /// Of the bytes from this side.
-    pace: Pace,
+    waiting: BytesMut,
+    /// How many of them can wait.
+    portion: Portion,
+    /// The length of the previous read.
+    last_read: usize,
     /// Since when the other stream accepts nothing.
     blocked_since: Option<Instant>,
     needs_flush: bool,
@@ -161,8 +161,9 @@ impl<'a> Side<'a> {
             stream,
             input: Input::Open,
             has_sent: false,
-            waiting: Bytes::new(),
-            pace: Pace::new(Instant::now().into_std()),
+            waiting: BytesMut::new(),
+            portion: Portion::new(PIECE_MAX, BufferBudget::of_process(), Instant::now().into_std()),
+            last_read: 0,
             blocked_since: None,
             needs_flush: false,
             undelivered: 0,
@@ -186,7 +187,7 @@ impl<'a> Side<'a> {
         if let Poll::Ready(Err(error)) = polled {
             // If only the end was not accepted, no data is lost.
             self.input = if self.input == Input::Ending { Input::Ended } else { Input::Refused };
-            self.waiting = Bytes::new();
+            self.waiting = BytesMut::new();
             to.fail(error);
         }
         has_written || self.input != before
@@ -199,8 +200,7 @@ impl<'a> Side<'a> {
         to: &mut Side<'_>,
         has_written: &mut bool,
     ) -> Poll<io::Result<()>> {
-        let mut space = [MaybeUninit::uninit(); READ_MAX];
-        let now = Instant::now().into_std();
+        let mut space = [MaybeUninit::uninit(); SMALL_READ_MAX];
         for _ in 0..READS_MAX {
             match self.input {
                 Input::Open => {}
@@ -216,17 +216,20 @@ impl<'a> Side<'a> {
                 }
                 Input::Ended | Input::Broken | Input::Refused => return Poll::Ready(Ok(())),
             }
-            let mut rest = &self.waiting[..];
-            let sent = to.poll_write_all(cx, &mut rest, has_written);
-            self.waiting.advance(self.waiting.len() - rest.len());
-            ready!(sent)?;
-            self.waiting = Bytes::new();
+            while !self.waiting.is_empty() {
+                let written = ready!(to.stream.poll_write_chunk(cx, &mut self.waiting))?;
+                to.record_write(written)?;
+                *has_written = true;
+            }
+            self.waiting = BytesMut::new();
 
-            let size = (self.pace.recent(now) / READ_PARTS).clamp(SLOW_READ_MAX, READ_MAX);
-            let mut buffer = ReadBuf::uninit(&mut space[..size]);
-            match Pin::new(&mut *self.stream).poll_read(cx, &mut buffer) {
-                Poll::Pending => return to.poll_flush(cx),
-                Poll::Ready(Ok(())) if buffer.filled().is_empty() => self.input = Input::Ending,
+            let mut small = ReadBuf::uninit(&mut space);
+            match self.poll_read(cx, &mut small) {
+                Poll::Pending => {
+                    self.portion.release();
+                    return to.poll_flush(cx);
+                }
+                Poll::Ready(Ok(0)) => self.input = Input::Ending,
                 // Many programs end TLS without `close_notify`. On a direct connection, their peer would see the end of TCP.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     self.input = Input::Ending
@@ -235,12 +238,15 @@ impl<'a> Side<'a> {
                     self.input = Input::Breaking;
                     self.fail(error);
                 }
-                Poll::Ready(Ok(())) => {
+                Poll::Ready(Ok(length)) => {
                     self.has_sent = true;
-                    self.pace.record(buffer.filled().len());
-                    let mut rest = buffer.filled();
+                    self.last_read = length;
+                    self.portion.record(length);
+                    let mut rest = small.filled();
                     let sent = to.poll_write_all(cx, &mut rest, has_written);
-                    self.waiting = Bytes::copy_from_slice(rest);
+                    if !rest.is_empty() {
+                        self.waiting = rest.into();
+                    }
                     ready!(sent)?;
                 }
             }
@@ -249,13 +255,37 @@ impl<'a> Side<'a> {
         Poll::Ready(Ok(()))
     }
 
+    /// Reads the next bytes, and returns their number. Those of a fast transfer are then in `waiting`, from where the other stream
+    /// can keep them without a copy. Others are in `small`.
+    fn poll_read(&mut self, cx: &mut Context<'_>, small: &mut ReadBuf<'_>) -> Poll<io::Result<usize>> {
+        let mut size = self.last_read * READ_GROWTH;
+        if size > SMALL_READ_MAX {
+            size = size.min(self.portion.size(Instant::now().into_std()));
+        }
+        if size <= SMALL_READ_MAX {
+            return Pin::new(&mut *self.stream).poll_read(cx, small).map_ok(|()| small.filled().len());
+        }
+        if let Some(chunk) = self.stream.take_chunk(size) {
+            self.waiting = chunk;
+        } else {
+            let mut chunk = Vec::with_capacity(size);
+            ready!(pin!(self.stream.read_buf(&mut chunk)).poll(cx))?;
+            // Windows count only the bytes, so most of the allocation must be used.
+            if chunk.len() < size / 2 {
+                chunk.shrink_to_fit();
+            }
+            self.waiting = Bytes::from(chunk).into();
+        }
+        Poll::Ready(Ok(self.waiting.len()))
+    }
+
     /// Fails if the stream was reset. A read shows that only after all received bytes, and the peer can also have closed the stream
     /// after an orderly end. So if it is closed, these bytes are moved to `waiting`.
     fn check_for_reset(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.input != Input::Open || self.stream.undelivered().is_ok() {
             return Ok(());
         }
-        let mut space = [MaybeUninit::uninit(); SLOW_READ_MAX];
+        let mut space = [MaybeUninit::uninit(); SMALL_READ_MAX];
         let mut rest = Vec::new();
         loop {
             let mut buffer = ReadBuf::uninit(&mut space);
@@ -266,9 +296,7 @@ impl<'a> Side<'a> {
             }
             rest.extend_from_slice(buffer.filled());
         }
-        if !rest.is_empty() {
-            self.waiting = [&self.waiting[..], &rest].concat().into();
-        }
+        self.waiting.extend_from_slice(&rest);
         Ok(())
     }
 
@@ -280,15 +308,21 @@ impl<'a> Side<'a> {
         has_written: &mut bool,
     ) -> Poll<io::Result<()>> {
         while !bytes.is_empty() {
-            match ready!(Pin::new(&mut *self.stream).poll_write(cx, bytes))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => bytes.advance(written),
-            }
+            let written = ready!(Pin::new(&mut *self.stream).poll_write(cx, bytes))?;
+            self.record_write(written)?;
+            bytes.advance(written);
             *has_written = true;
-            self.needs_flush = true;
-            self.has_unconfirmed = true;
         }
         Poll::Ready(Ok(()))
+    }
+
+    fn record_write(&mut self, written: usize) -> io::Result<()> {
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        self.needs_flush = true;
+        self.has_unconfirmed = true;
+        Ok(())
     }
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -14,8 +14,13 @@ mod pace;
 mod portion;
 mod short_queue;
 
-use std::io;
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
 
+use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio_rustls::{client, server};
 
@@ -23,7 +28,7 @@ pub use self::{
     budget::{BudgetShare, BufferBudget},
     carry::{Carried, CarryLimits, End, carry, carry_requests},
     kernel::KernelStream,
-    pace::Pace,
+    pace::{PIECE_MAX, Pace, TLS_BUFFER_MAX},
     portion::Portion,
 };
 
@@ -40,6 +45,20 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {
     /// # Errors
     /// The connection has failed. With `BrokenPipe`, the received bytes can still be complete.
     fn undelivered(&self) -> io::Result<usize>;
+
+    /// Reads at most `limit` bytes without copying them, if the stream has a large piece in memory. Otherwise, use `poll_read`.
+    fn take_chunk(&mut self, limit: usize) -> Option<BytesMut> {
+        let _ = limit;
+        None
+    }
+
+    /// Writes as `poll_write` does, and removes the written bytes from `chunk`. A stream that keeps them in memory does not copy them.
+    fn poll_write_chunk(&mut self, cx: &mut Context<'_>, chunk: &mut BytesMut) -> Poll<io::Result<usize>> {
+        Pin::new(self).poll_write(cx, chunk).map_ok(|written| {
+            chunk.advance(written);
+            written
+        })
+    }
 }
 
 impl<S: ByteStream + ?Sized> ByteStream for Box<S> {
@@ -54,6 +73,14 @@ impl<S: ByteStream + ?Sized> ByteStream for Box<S> {
     fn undelivered(&self) -> io::Result<usize> {
         (**self).undelivered()
     }
+
+    fn take_chunk(&mut self, limit: usize) -> Option<BytesMut> {
+        (**self).take_chunk(limit)
+    }
+
+    fn poll_write_chunk(&mut self, cx: &mut Context<'_>, chunk: &mut BytesMut) -> Poll<io::Result<usize>> {
+        (**self).poll_write_chunk(cx, chunk)
+    }
 }
 
 impl<S: ByteStream + ?Sized> ByteStream for &mut S {
@@ -67,6 +94,14 @@ impl<S: ByteStream + ?Sized> ByteStream for &mut S {
 
     fn undelivered(&self) -> io::Result<usize> {
         (**self).undelivered()
+    }
+
+    fn take_chunk(&mut self, limit: usize) -> Option<BytesMut> {
+        (**self).take_chunk(limit)
+    }
+
+    fn poll_write_chunk(&mut self, cx: &mut Context<'_>, chunk: &mut BytesMut) -> Poll<io::Result<usize>> {
+        (**self).poll_write_chunk(cx, chunk)
     }
 }
 

@@ -11,8 +11,14 @@ const PERIOD: Duration = Duration::from_millis(250);
 const PARTS: usize = 16;
 /// The smallest portion. With the headers of TLS and a WebSocket, it fills two packets.
 const PORTION_MIN: usize = 2700;
-/// The largest one. With these headers, it fits the 64 KiB that rustls passes to one system call.
+/// The largest one for most lines. With these headers, it fits the 64 KiB that rustls passes to one system call by default.
 const PORTION_MAX: usize = 63 << 10;
+/// A larger portion saves CPU time. It is one of this many parts, so it needs only a millisecond.
+const LARGE_PARTS: usize = 256;
+/// The most bytes of one write or read, with any speed. Larger pieces would not fit the processor's cache.
+pub const PIECE_MAX: usize = 256 << 10;
+/// With this limit for its buffer, rustls passes the records of such a write to one system call.
+pub const TLS_BUFFER_MAX: usize = PIECE_MAX + (1 << 10);
 
 /// The recent writes of a connection.
 #[derive(Debug)]
@@ -36,7 +42,8 @@ impl Pace {
 
     /// Returns the number of bytes for the next write.
     pub fn portion(&mut self, now: Instant) -> usize {
-        (self.recent(now) / PARTS).clamp(PORTION_MIN, PORTION_MAX)
+        let recent = self.recent(now);
+        (recent / PARTS).clamp(PORTION_MIN, PORTION_MAX).max(recent / LARGE_PARTS).min(PIECE_MAX)
     }
 
     /// Returns the number of bytes that the connection has recently accepted in a quarter of a second.
@@ -59,6 +66,7 @@ fn a_portion_follows_the_recent_rate() {
         ("a quarter of 2 Mbit/s", 16_000, 250, PORTION_MIN),
         ("10 Mbit/s", 320_000, 250, 20_000),
         ("a fast start", 4 << 20, 10, PORTION_MAX),
+        ("10 Gbit/s", 320 << 20, 250, PIECE_MAX),
         ("a line that has become slow", 320_000, 2000, PORTION_MIN),
     ] {
         let mut pace = Pace::new(start);

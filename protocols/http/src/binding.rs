@@ -1,8 +1,9 @@
 //! Identifies a TLS session, so that two programs can find out whether a proxy ends TLS between them.
 
 use rustls::{ConnectionCommon, ProtocolVersion};
+use tokio::io::{AsyncBufRead, BufReader};
 
-use crate::BoxConnection;
+use crate::Connection;
 
 /// The label and the length of `tls-exporter` (RFC 9266 §2).
 const LABEL: &[u8] = b"EXPORTER-Channel-Binding";
@@ -23,10 +24,14 @@ impl ChannelBinding {
     }
 }
 
+/// A connection whose received bytes can be used where they are. TLS has decrypted them into a buffer anyway.
+pub trait BufferedConnection: Connection + AsyncBufRead {}
+impl<T: Connection + AsyncBufRead> BufferedConnection for T {}
+
 /// A connection with the binding of its TLS session.
 pub struct BoundConnection {
     /// The connection.
-    pub io: BoxConnection,
+    pub io: Box<dyn BufferedConnection>,
     /// `None` unless it uses TLS 1.3.
     pub binding: Option<ChannelBinding>,
 }
@@ -34,7 +39,7 @@ pub struct BoundConnection {
 impl BoundConnection {
     /// Returns a connection without TLS, or whose session is not known.
     #[must_use]
-    pub fn unbound(io: BoxConnection) -> Self {
-        Self { io, binding: None }
+    pub fn unbound(io: impl Connection + 'static) -> Self {
+        Self { io: Box::new(BufReader::new(io)), binding: None }
     }
 }

@@ -1,6 +1,6 @@
 use pangolin_core::ResourceId;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, duplex},
     net::{TcpListener, TcpStream},
     task::JoinHandle,
     time::sleep,
