@@ -14,7 +14,7 @@ use pangolin_core::TargetId;
 
 use super::{
     rules::Description,
-    store::{Copies, FileCopy, FileKey, FileName, Reservation},
+    store::{Copies, FileCopy, FileKey, FileName, Reservation, Ticket},
 };
 
 /// Bytes in each piece of a copy. Between two pieces, the edge detects a withdrawn access, and a visitor who does not read.
@@ -24,6 +24,7 @@ const PIECE: usize = 64 * 1024;
 pub(crate) struct Collector {
     copies: Arc<Copies>,
     key: FileKey,
+    ticket: Ticket,
     target: TargetId,
     description: Description,
     received: Instant,
@@ -62,6 +63,7 @@ impl Collector {
         Some(Self {
             copies: Arc::clone(copies),
             key: name.to_key(),
+            ticket: copies.ticket(name)?,
             target,
             description,
             received: now,
@@ -89,7 +91,7 @@ impl Collector {
 
     /// Stores the copy. The body must have ended without an error and without trailers.
     pub(crate) fn finish(self) {
-        let Self { copies, key, target, description, received, mut data } = self;
+        let Self { copies, key, ticket, target, description, received, mut data } = self;
         if description.length.is_some_and(|length| length != data.bytes.len()) {
             return;
         }
@@ -97,7 +99,12 @@ impl Collector {
         data.bytes.shrink_to_fit();
         data.reservation.release(capacity - data.bytes.capacity());
         let weight = data.reservation.bytes();
-        copies.insert(key, FileCopy { target, description, body: Bytes::from_owner(data), weight }, received);
+        copies.insert(
+            key,
+            &ticket,
+            FileCopy { target, description, body: Bytes::from_owner(data), weight },
+            received,
+        );
     }
 }
 

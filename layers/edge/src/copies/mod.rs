@@ -1,7 +1,7 @@
 //! Keeps the static files that targets have just sent, so that they cross the line of a site only once.
 //!
 //! This is no cache in the usual sense, because the target decides about every request
-//! (docs/development/decisions/0078-copies-at-the-node.md). For each attempt of a request, [`crate::proxy`] creates a [`Lookup`]. If
+//! (docs/development/decisions/0077-copies-at-the-node.md). For each attempt of a request, [`crate::proxy`] creates a [`Lookup`]. If
 //! that finds a copy, the target receives its entity tag in `If-None-Match`. The response then determines the [`Step`]: a 304 that
 //! confirms the copy becomes a 200 with its body, and the body of a 200 is collected while its visitor receives it.
 //!
@@ -46,7 +46,7 @@ pub(crate) enum Step {
     Collect(Box<Collector>),
     /// It was a 304, and gets this body.
     Send(CopyBody),
-    /// It only makes sense with the condition that the edge has added, so the request must be sent again without it.
+    /// It might be caused by the condition that the edge has added, so the request must be sent again without it.
     Repeat,
 }
 
@@ -111,7 +111,14 @@ impl<'a> Lookup<'a> {
                 copy.description.complete(response.headers_mut());
                 Step::Send(copies.send(copy))
             }
-            (StatusCode::NOT_MODIFIED | StatusCode::PRECONDITION_FAILED, Some(_)) => {
+            // An application that passes the condition on can fail at the 304 of its own backend.
+            (
+                StatusCode::NOT_MODIFIED
+                | StatusCode::BAD_REQUEST
+                | StatusCode::PRECONDITION_FAILED
+                | StatusCode::INTERNAL_SERVER_ERROR,
+                Some(_),
+            ) => {
                 copies.exclude(name, Instant::now());
                 Step::Repeat
             }
@@ -128,7 +135,9 @@ impl<'a> Lookup<'a> {
                 }
                 self.collector(request, response, protocol).map_or(Step::Pass, Step::Collect)
             }
-            (StatusCode::NOT_FOUND | StatusCode::GONE, Some(_)) => {
+            (status, Some(_))
+                if status.is_server_error() || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE) =>
+            {
                 copies.remove(name);
                 Step::Pass
             }

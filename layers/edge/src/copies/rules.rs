@@ -14,16 +14,19 @@ use crate::headers::tokens;
 
 /// Fields of requests that contain no credentials: those that browsers send to everyone, and those that the edge adds to each request.
 /// Applications invent their own fields for keys, so every other field counts as an identity.
-const HARMLESS: [&str; 21] = [
+const HARMLESS: [&str; 24] = [
     "accept",
     "accept-encoding",
     "accept-language",
+    "alt-used",
     "cache-control",
     "dnt",
     "host",
     "origin",
     "priority",
+    "purpose",
     "referer",
+    "save-data",
     "sec-gpc",
     "sec-purpose",
     "service-worker",
@@ -55,6 +58,25 @@ const CONTENT_FIELDS: [&str; 12] = [
     "repr-digest",
     "vary",
 ];
+/// Fields that restrict what a browser does with a file. A server can set them by the file's type, and send only its general ones in
+/// a 304. So the 304 must repeat their values.
+static POLICY_FIELDS: [HeaderName; 11] = [
+    header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
+    header::ACCESS_CONTROL_ALLOW_ORIGIN,
+    header::CONTENT_DISPOSITION,
+    header::CONTENT_SECURITY_POLICY,
+    header::REFERRER_POLICY,
+    header::X_CONTENT_TYPE_OPTIONS,
+    header::X_FRAME_OPTIONS,
+    HeaderName::from_static("cross-origin-embedder-policy"),
+    HeaderName::from_static("cross-origin-opener-policy"),
+    HeaderName::from_static("cross-origin-resource-policy"),
+    HeaderName::from_static("permissions-policy"),
+];
+
+/// Most fields that select a variant. Their values are hashed for each request.
+const SELECTING_MAX: usize = 16;
+
 /// Fields that the edge adds to a response, so that a 304 can omit them.
 const ADDED_BY_EDGE: [&str; 2] = ["date", "x-request-id"];
 
@@ -179,26 +201,30 @@ fn tag_of(response: &HeaderMap) -> Option<&HeaderValue> {
     (tag.as_bytes().iter().all(u8::is_ascii_graphic) && response.typed_get::<ETag>().is_some()).then_some(tag)
 }
 
-/// Returns the fields that select the variant of a response: `Accept-Encoding`, and those in `Vary`. None for `*`, or an invalid name.
+/// Returns the fields that select the variant of a response: those in `Vary`, and two that servers often omit there. None for `*`, an
+/// invalid name, or too many.
 fn selecting_names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
-    let mut names = vec![header::ACCEPT_ENCODING];
+    let mut names = vec![header::ACCEPT_ENCODING, header::ORIGIN];
     let Some(vary) = response.typed_try_get::<Vary>().ok()? else { return Some(names) };
     // The parser skips values that are not ASCII.
     if vary.is_any() || response.get_all(header::VARY).iter().any(|value| value.to_str().is_err()) {
         return None;
     }
     for name in vary.iter_strs().filter(|name| !name.is_empty()) {
-        names.push(name.parse().ok()?);
+        let name = name.parse().ok()?;
+        if !names.contains(&name) {
+            (names.len() < SELECTING_MAX).then(|| names.push(name))?;
+        }
     }
     Some(names)
 }
 
-/// Returns a hash of the values that a request has for these fields. They can be credentials, which must not stay in memory.
-fn selection(names: &[HeaderName], request: &HeaderMap) -> digest::Digest {
+/// Returns a hash of the values of these fields. They can be credentials, which must not stay in memory.
+fn hash_of(names: &[HeaderName], fields: &HeaderMap) -> digest::Digest {
     let mut hash = digest::Context::new(&digest::SHA256);
     // Values contain neither of the separators.
     for name in names {
-        for value in request.get_all(name) {
+        for value in fields.get_all(name) {
             hash.update(value.as_bytes());
             hash.update(b"\n");
         }
@@ -230,6 +256,8 @@ pub(super) struct Description {
     audience: Audience,
     selecting_names: Vec<HeaderName>,
     selection: digest::Digest,
+    /// The hash of the [`POLICY_FIELDS`].
+    policy: digest::Digest,
     /// Those of the [`CONTENT_FIELDS`].
     content_fields: Vec<(HeaderName, HeaderValue)>,
     /// The names of the other fields. The 304 must contain them, or its visitor would miss one.
@@ -253,7 +281,8 @@ impl Description {
             None => None,
         };
         let selecting_names = selecting_names(response)?;
-        let selection = selection(&selecting_names, request);
+        let selection = hash_of(&selecting_names, request);
+        let policy = hash_of(&POLICY_FIELDS, response);
         let mut content_fields = Vec::new();
         let mut other_names = Vec::new();
         for (name, value) in response {
@@ -263,13 +292,13 @@ impl Description {
                 other_names.push(name.clone());
             }
         }
-        Some(Self { tag, length, audience, selecting_names, selection, content_fields, other_names })
+        Some(Self { tag, length, audience, selecting_names, selection, policy, content_fields, other_names })
     }
 
     /// Returns whether a request for the same file and target can use the copy.
     pub(super) fn fits(&self, request: &HeaderMap, is_anonymous: bool) -> bool {
         self.audience.includes(is_anonymous)
-            && selection(&self.selecting_names, request).as_ref() == self.selection.as_ref()
+            && hash_of(&self.selecting_names, request).as_ref() == self.selection.as_ref()
     }
 
     /// Returns whether both are for the same requests.
@@ -279,10 +308,7 @@ impl Description {
 
     /// Returns whether a 304 selects the copy (RFC 9111 §4.3.4), and contains all that its visitor would get with a 200.
     pub(super) fn is_confirmed_by(&self, not_modified: &HeaderMap) -> bool {
-        // nginx weakens the tag of a 200 that it compresses, but not that of a 304.
-        let repeats_tag = tag_of(not_modified).is_some_and(|tag| {
-            *tag == self.tag || self.tag.as_bytes().strip_prefix(b"W/") == Some(tag.as_bytes())
-        });
+        let repeats_tag = tag_of(not_modified).is_some_and(|tag| self.has_tag(tag.as_bytes()));
         let has_same_time = not_modified.get_all(header::LAST_MODIFIED).iter().all(|time| {
             self.content_fields.iter().any(|(name, value)| name == header::LAST_MODIFIED && value == time)
         });
@@ -292,7 +318,20 @@ impl Description {
             && has_same_time
             && has_same_variants
             && Audience::of(not_modified) >= self.audience
+            && hash_of(&POLICY_FIELDS, not_modified).as_ref() == self.policy.as_ref()
             && self.other_names.iter().all(|name| not_modified.contains_key(name))
+    }
+
+    /// Returns whether a tag is that of the copy. Servers change the tag of a 200 that they compress, but not that of a 304: nginx
+    /// weakens it, and Caddy appends the coding.
+    fn has_tag(&self, tag: &[u8]) -> bool {
+        let own = self.tag.as_bytes();
+        let mut codings = self.content_fields.iter().filter(|(name, _)| name == header::CONTENT_ENCODING);
+        let with_coding =
+            |coding: &HeaderValue| [&tag[..tag.len() - 1], b"-", coding.as_bytes(), b"\""].concat();
+        own == tag
+            || own.strip_prefix(b"W/") == Some(tag)
+            || codings.any(|(_, coding)| own == with_coding(coding))
     }
 
     /// Turns the fields of a 304 that confirms the copy into those of a 200.

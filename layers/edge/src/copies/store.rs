@@ -4,8 +4,8 @@
 //! counts while it is collected, and while a slow visitor receives it after its eviction.
 
 use std::{
-    collections::BTreeMap,
-    hash::{Hash, Hasher},
+    collections::{BTreeMap, HashMap},
+    hash::{BuildHasher as _, Hash, Hasher},
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -165,10 +165,24 @@ impl Weighter<FileKey, Entry> for ByReservation {
 /// The files of one organisation.
 struct Share {
     files: Cache<FileKey, Entry, ByReservation>,
+    /// The tickets of the files that are being collected, by the hash of their key.
+    tickets: HashMap<u64, Weak<()>>,
     account: Arc<Account>,
 }
 
+/// The permission to store a body that is being collected. It ends if its file is removed meanwhile, because a slow visitor would
+/// otherwise bring back the bytes that a hard reload has dropped.
+pub(super) struct Ticket(Arc<()>);
+
 impl Share {
+    fn ticket_key(&self, parts: &KeyParts<'_>) -> u64 {
+        self.tickets.hasher().hash_one(parts)
+    }
+
+    fn knows(&self, parts: &KeyParts<'_>) -> bool {
+        self.files.contains_key(parts) || self.tickets.contains_key(&self.ticket_key(parts))
+    }
+
     /// Removes entries of at least this weight, preferably those that were not used.
     fn evict(&mut self, bytes: usize) {
         let capacity = self.files.capacity();
@@ -269,9 +283,10 @@ impl Copies {
         let org = &name.route.org;
         // Each write of a visitor calls this, and must not block the readers.
         let is_known = self.held.load(Relaxed) > 0
-            && self.shares.read().get(org).is_some_and(|share| share.files.contains_key(&name.parts()));
+            && self.shares.read().get(org).is_some_and(|share| share.knows(&name.parts()));
         if is_known && let Some(share) = self.shares.write().get_mut(org) {
             share.files.remove(&name.parts());
+            share.tickets.remove(&share.ticket_key(&name.parts()));
         }
     }
 
@@ -285,11 +300,26 @@ impl Copies {
         }
     }
 
+    /// Returns the ticket for a file. Its organisation must have a reservation.
+    pub(super) fn ticket(&self, name: FileName<'_>) -> Option<Ticket> {
+        let mut shares = self.shares.write();
+        let share = shares.get_mut(&name.route.org)?;
+        let current = share.tickets.entry(share.ticket_key(&name.parts())).or_default();
+        let ticket = current.upgrade().unwrap_or_default();
+        *current = Arc::downgrade(&ticket);
+        Some(Ticket(ticket))
+    }
+
     /// Adds a copy whose response has begun at `received`. It replaces one for the same target and variant.
-    pub(super) fn insert(&self, key: FileKey, copy: FileCopy, received: Instant) {
+    pub(super) fn insert(&self, key: FileKey, ticket: &Ticket, copy: FileCopy, received: Instant) {
         let Some(route) = key.route.upgrade() else { return };
         let mut shares = self.shares.write();
         let Some(share) = shares.get_mut(&route.org) else { return };
+        if share.tickets.get(&share.ticket_key(&key.parts())).map(Weak::as_ptr)
+            != Some(Arc::as_ptr(&ticket.0))
+        {
+            return;
+        }
         let copy = Arc::new(copy);
         let mut copies = vec![Arc::clone(&copy)];
         let mut expires = received + LIFETIME;
@@ -310,6 +340,7 @@ impl Copies {
     pub(super) fn reserve(&self, org: Option<&Slug>, bytes: usize) -> Option<Reservation> {
         let new_share = || Share {
             files: Cache::with_weighter(self.org_budget() as u64, ByReservation),
+            tickets: HashMap::new(),
             account: Arc::new(Account {
                 org: org.cloned(),
                 held: AtomicUsize::new(0),
@@ -321,8 +352,8 @@ impl Copies {
         self.extend(&mut reservation, bytes).then_some(reservation)
     }
 
-    /// Adds bytes to a reservation, and returns whether that was possible. If the whole budget is used, the organisation with the
-    /// most copies loses some, so each one can get an equal part.
+    /// Adds bytes to a reservation, and returns whether that was possible. If the whole budget is used, the organisation that
+    /// holds most loses copies, so each one can get an equal part.
     pub(super) fn extend(&self, reservation: &mut Reservation, bytes: usize) -> bool {
         let account = &reservation.account;
         let mut shares = self.shares.write();
@@ -332,7 +363,9 @@ impl Copies {
             let (share, excess) = if own_excess > 0 {
                 (shares.get_mut(&account.org), own_excess)
             } else if total_excess > 0 {
-                (shares.values_mut().max_by_key(|share| share.files.weight()), total_excess)
+                let held = |share: &&mut Share| share.account.held.load(Relaxed);
+                let largest = shares.values_mut().filter(|share| !share.files.is_empty()).max_by_key(held);
+                (largest.filter(|share| held(share) >= account.held.load(Relaxed)), total_excess)
             } else {
                 break;
             };
@@ -349,6 +382,7 @@ impl Copies {
     pub(crate) fn sweep(&self, now: Instant) {
         self.shares.write().retain(|_, share| {
             share.files.retain(|key, entry| now < entry.expires && key.route.strong_count() > 0);
+            share.tickets.retain(|_, ticket| ticket.strong_count() > 0);
             // Each reservation has a reference.
             Arc::strong_count(&share.account) > 1
         });

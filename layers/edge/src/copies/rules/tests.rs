@@ -46,7 +46,7 @@ fn only_plain_reads_are_candidates() {
 
 #[test]
 fn each_unknown_field_is_an_identity() {
-    let browser = "host: a | user-agent: b | accept: */* | sec-fetch-dest: script | sec-ch-ua-mobile: ?0 | priority: u=1";
+    let browser = "host: a | user-agent: b | accept: */* | sec-fetch-dest: script | sec-ch-ua-mobile: ?0 | priority: u=1 | alt-used: a";
     assert!(has_only_harmless_fields(&fields(browser)));
     for name in
         ["cookie", "authorization", "x-api-key", "x-plex-token", "remote-user", "x-forwarded-user", "sec-key"]
@@ -87,7 +87,10 @@ fn the_response_decides_whose_requests_store_and_use_it() {
     use Audience::{Anonymous, Everyone, Nobody};
     let just_changed = format!("last-modified: {NOON} | date: {NOON}");
     let settled = format!("last-modified: {NOON} | date: {LATER}");
+    let many_variants =
+        (0..SELECTING_MAX).fold("vary: a".to_owned(), |text, number| format!("{text}, a{number}"));
     for (more, expected) in [
+        (many_variants.as_str(), Nobody),
         ("", Anonymous),
         ("cache-control: max-age=31536000, immutable", Anonymous),
         ("cache-control: s-maxage=60, must-revalidate, no-cache", Anonymous),
@@ -123,6 +126,12 @@ fn the_response_decides_whose_requests_store_and_use_it() {
 }
 
 #[test]
+fn a_repeated_name_in_vary_is_hashed_once() {
+    let stored = describe("", &format!("{TAG} | vary: {}", "a,".repeat(1000)));
+    assert_eq!(stored.selecting_names, ["accept-encoding", "origin", "a"]);
+}
+
+#[test]
 fn an_invalid_tag_is_not_stored() {
     for tag in ["a", "*", "\"", r#""a b""#, r#""a", "b""#, r#"w/"a""#, "\"ü\""] {
         assert!(
@@ -139,6 +148,7 @@ fn a_copy_fits_requests_with_the_same_selecting_fields() {
         ("accept-encoding: gzip | x-a: 1 | x-c: 2", true),
         ("accept-encoding: br | x-a: 1", false),
         ("x-a: 1", false),
+        ("accept-encoding: gzip | x-a: 1 | origin: https://a.example", false),
         ("accept-encoding: gzip | x-a: 2", false),
         ("accept-encoding: gzip | x-b: 1", false),
         ("accept-encoding: gzip | x-a: 1 | x-b:", false),
@@ -157,6 +167,8 @@ fn only_a_304_with_the_same_tag_confirms_a_copy() {
         (TAG, r#"etag: W/"a""#, false),
         (TAG, r#"etag: "b""#, false),
         (r#"etag: "a-gzip""#, TAG, false),
+        (r#"etag: "a-gzip" | content-encoding: gzip"#, TAG, true),
+        (r#"etag: "a-gzip" | content-encoding: zstd"#, TAG, false),
         (TAG, r#"etag: "a" | etag: "b""#, false),
         (TAG, "", false),
     ] {
@@ -171,7 +183,10 @@ fn a_304_must_not_omit_or_contradict_fields() {
     for (stored, received, expected) in [
         ("content-type: text/css | accept-ranges: bytes | date: x | x-request-id: 1", "", true),
         ("x-trace: ann", "x-trace: bob | set-cookie: bob", true),
-        ("content-security-policy: sandbox", "", false),
+        ("x-own-policy: 1", "", false),
+        ("content-security-policy: sandbox", "content-security-policy: sandbox", true),
+        ("content-security-policy: sandbox", "content-security-policy: default-src *", false),
+        ("", "access-control-allow-origin: *", false),
         ("cache-control: public", "cache-control: public, max-age=5", true),
         ("cache-control: public", "cache-control: max-age=5", false),
         ("", "cache-control: private", false),

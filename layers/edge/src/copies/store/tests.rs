@@ -104,6 +104,32 @@ fn an_excluded_file_gets_no_copy_for_a_while() {
 }
 
 #[test]
+fn a_running_download_does_not_undo_a_removal() {
+    let copies = Copies::new(BUDGET);
+    let route = Route::for_test("a");
+    let file = name(&route, "/a");
+    let now = Instant::now();
+    let before = begin(&copies, file, 1, now);
+    copies.remove(file);
+    let after = begin(&copies, file, 2, now);
+    before.finish();
+    after.finish();
+    assert_eq!(Vec::from_iter(found(&copies, file, now).iter().map(|copy| copy.target)), [TargetId(2)]);
+}
+
+#[test]
+fn the_slow_downloads_of_others_leave_an_organisation_its_copies() {
+    let copies = Copies::new(BUDGET);
+    let quiet = Route::for_test("quiet");
+    assert!(store(&copies, name(&quiet, "/1"), LARGE));
+    let mut running = Vec::new();
+    for route in [Route::for_test("a"), Route::for_test("b")] {
+        running.extend((0..4).filter_map(|_| copies.reserve(route.org.as_ref(), LARGE)));
+    }
+    assert_eq!((running.len(), found(&copies, name(&quiet, "/1"), Instant::now()).len()), (7, 1));
+}
+
+#[test]
 fn a_body_counts_while_it_is_collected_and_until_its_last_piece_is_sent() {
     let copies = Copies::new(BUDGET);
     let route = Route::for_test("a");

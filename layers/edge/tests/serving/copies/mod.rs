@@ -119,6 +119,7 @@ async fn a_visitor_without_a_condition_never_gets_the_answer_to_one() {
         ("HTTP/1.1 304 Not Modified\r\n\r\n".to_owned(), &[false, true, false, false][..]),
         ("HTTP/1.1 304 Not Modified\r\netag: \"2\"\r\n\r\n".to_owned(), &[false, true, false, false]),
         ("HTTP/1.1 412 Failed\r\ncontent-length: 2\r\n\r\nno".to_owned(), &[false, true, false, false]),
+        ("HTTP/1.1 500 Error\r\ncontent-length: 0\r\n\r\n".to_owned(), &[false, true, false, false]),
         (file(TAG, "a"), &[false, true, false]),
     ] {
         let mut lab = Lab::start();
