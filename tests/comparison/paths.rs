@@ -183,6 +183,9 @@ impl Paths {
             }
             sites.push(site);
         }
+        // Otherwise, no route would use the TCP of the interfaces or of the programs. The office has streams because it has no UDP.
+        lab.ctl("settings cluster --http-streams false");
+        lab.ctl("site update branch --streams true");
         lab.ctl("site create rack");
         lab.ctl("site local rack --node n1");
 

@@ -9,6 +9,7 @@ use std::{
 };
 
 use pangolin_core::values::pem;
+use pangolin_host::stream::TLS_BUFFER_MAX;
 use pangolin_http::{
     BoundConnection, BoxConnection, ChannelBinding, Connection,
     tls::{self, SYSTEM_CA_FILES, Verifier},
@@ -28,6 +29,8 @@ use crate::{endpoint::ControlServer, line};
 pub(crate) const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for resolving a name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most bytes that wait in a TLS connection, which is the default of rustls.
+const BUFFER_MAX: usize = 64 << 10;
 
 /// The trusted certificates are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +61,8 @@ pub enum TrustError {
 pub struct Tls {
     verified: TlsConnector,
     unverified: TlsConnector,
+    /// Most encrypted bytes that wait for the socket of a verified connection.
+    buffer_limit: usize,
 }
 
 impl Tls {
@@ -99,7 +104,13 @@ impl Tls {
         Ok(Self {
             verified: Arc::new(tls::config_with_roots(roots)?).into(),
             unverified: Arc::new(tls::config_with_verifier(Verifier::any_certificate())?).into(),
+            buffer_limit: BUFFER_MAX,
         })
+    }
+
+    /// Returns the settings for a connection that adapts the size of its writes to its speed.
+    pub(crate) fn for_large_writes(&self) -> Self {
+        Self { buffer_limit: TLS_BUFFER_MAX, ..self.clone() }
     }
 
     /// Opens a TLS connection to a server with a trusted certificate for `name`.
@@ -111,7 +122,10 @@ impl Tls {
         stream: impl Connection + 'static,
         name: &str,
     ) -> io::Result<BoundConnection> {
-        let secured = self.verified.connect(server_name(name)?, stream).await;
+        let secured = self.verified.connect_with(server_name(name)?, stream, |session| {
+            session.set_buffer_limit(Some(self.buffer_limit));
+        });
+        let secured = secured.await;
         let stream =
             secured.map_err(|error| if is_unknown_issuer(&error) { with_advice(&error) } else { error })?;
         Ok(BoundConnection { binding: ChannelBinding::of(stream.get_ref().1), io: Box::new(stream) })

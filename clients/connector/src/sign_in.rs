@@ -146,7 +146,8 @@ impl SignedIn {
             KernelStream::new(dial::server(&self.server).await.map_err(SignInError::Unreachable)?);
         streams::prepare_socket(&mut stream);
         let BoundConnection { io, binding } =
-            secure(BufReader::with_capacity(READ_AHEAD, stream), &self.server, tls).await?;
+            secure(BufReader::with_capacity(READ_AHEAD, stream), &self.server, &tls.for_large_writes())
+                .await?;
         let socket =
             self.upgrade(io, DATAGRAMS_PATH, streams::CLIENT_TYPE, streams::websocket_limits()).await?;
         Ok(StreamSocket { socket, binding })
@@ -160,16 +161,17 @@ impl SignedIn {
         let mut stream =
             KernelStream::new(dial::server(&self.server).await.map_err(SignInError::Unreachable)?);
         stream.keep_queue_short();
-        self.upgrade(secure(stream, &self.server, tls).await?.io, path, "newt", config).await
+        let connection: BoxConnection = secure(stream, &self.server, tls).await?.io;
+        self.upgrade(connection, path, "newt", config).await
     }
 
-    async fn upgrade(
+    async fn upgrade<C: Connection>(
         &self,
-        connection: BoxConnection,
+        connection: C,
         path: &str,
         client_type: &str,
         config: WebSocketConfig,
-    ) -> Result<Socket, SignInError> {
+    ) -> Result<WebSocketStream<C>, SignInError> {
         let Self { server, token, .. } = self;
         let scheme = if server.endpoint.tls { "wss" } else { "ws" };
         // A node behind a router can't see that its public address has changed.
@@ -234,7 +236,7 @@ async fn secure(
     tls: &Tls,
 ) -> Result<BoundConnection, SignInError> {
     if !server.endpoint.tls {
-        return Ok(BoundConnection::unbound(Box::new(stream)));
+        return Ok(BoundConnection::unbound(stream));
     }
     // The certificate must match the configured name, whatever address is used.
     let secured = with_timeout("TLS", tls.verified(stream, &server.endpoint.host)).await?;

@@ -111,9 +111,11 @@ impl Tunnels {
                 self.flow_tasks.clone(),
                 stop.clone(),
             );
+            // These connections must outlive the flows and the task, so that the nodes receive the resets of all streams.
+            let mut streams = StreamLinks::new(Arc::clone(&self.access), tunnels.clone());
             let ended = tokio::select! {
                 ended = &mut task => Some(ended),
-                () = self.keep_tunnels(&tunnels, &flows, address, connects) => None,
+                () = self.keep_tunnels(&tunnels, &flows, &mut streams, address, connects) => None,
             };
             stop.cancel();
             flows.end().await;
@@ -136,7 +138,14 @@ impl Tunnels {
     }
 
     /// Keeps the tunnels for one site address, until it changes.
-    async fn keep_tunnels(&mut self, tunnels: &SiteTunnels, flows: &Flows, address: Ipv4Addr, connects: u64) {
+    async fn keep_tunnels(
+        &mut self,
+        tunnels: &SiteTunnels,
+        flows: &Flows,
+        streams: &mut StreamLinks,
+        address: Ipv4Addr,
+        connects: u64,
+    ) {
         let mut paths = tunnels.paths();
         let mut alive = BTreeMap::new();
         let mut paths_changed = false;
@@ -148,7 +157,6 @@ impl Tunnels {
             ..Endpoints::default()
         };
         let mut transports = Transports::new(Arc::clone(&self.access), public_key);
-        let mut streams = StreamLinks::new(Arc::clone(&self.access), tunnels.clone());
         let mut learned = self.access.learned.subscribe();
         let mut status = self.status.subscribe();
         let mut current: Vec<SiteNode> = Vec::new();
@@ -232,7 +240,7 @@ impl Tunnels {
                     let is_alive = |node| seen.get(&node).is_some_and(|seen| seen.alive);
                     streams.update(&nodes, is_alive, |node| edge_address(node, &desired));
                 }
-                self.update_status(&desired, &nodes, &closing, &seen, &transports, &streams);
+                self.update_status(&desired, &nodes, &closing, &seen, &transports, streams);
                 let round_trips = tunnels.round_trips();
                 if !round_trips.is_empty() {
                     line::record_round_trip(tunnels.slow_round_trip());

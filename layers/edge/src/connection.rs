@@ -14,12 +14,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use http::{Request, Version, header};
 use pangolin_host::stream::ByteStream;
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf},
     sync::Notify,
     time::{Sleep, sleep},
 };
@@ -360,6 +360,25 @@ impl<T: AsyncRead + Unpin> AsyncRead for ClientStream<T> {
         }
         buf.put_slice(&this.escaped.split_to(this.escaped.len().min(buf.remaining())));
         Poll::Ready(Ok(()))
+    }
+}
+
+/// Only for a stream that is [upgraded](Self::upgraded), because it does not look for requests.
+impl<T: AsyncBufRead + Unpin> AsyncBufRead for ClientStream<T> {
+    fn poll_fill_buf(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<&[u8]>> {
+        let this = self.get_mut();
+        if this.escaped.is_empty() {
+            return Pin::new(&mut this.io).poll_fill_buf(cx);
+        }
+        Poll::Ready(Ok(&this.escaped))
+    }
+
+    fn consume(mut self: Pin<&mut Self>, length: usize) {
+        if self.escaped.is_empty() {
+            Pin::new(&mut self.io).consume(length);
+        } else {
+            self.escaped.advance(length);
+        }
     }
 }
 

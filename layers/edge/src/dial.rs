@@ -185,6 +185,16 @@ pub trait Dialer: Send + Sync + 'static {
         self.dial(target, exclude)
     }
 
+    /// Connects as [`Dialer::dial`] does, for a request that can be sent twice. It can return before the site has accepted the
+    /// connection, which saves a round trip. If the site then does not accept it, the first read fails with `NotConnected`.
+    fn dial_early(
+        &self,
+        target: &RouteTarget,
+        exclude: &[NodeId],
+    ) -> BoxFuture<'_, Result<Dialed, DialError>> {
+        self.dial(target, exclude)
+    }
+
     /// Opens a datagram session to `target` and returns it with its path. Each client gets its own session.
     fn dial_datagrams(
         &self,

@@ -492,7 +492,7 @@ impl TargetPool {
         {
             return Ok(self.lease(Sender::Http1(idle.sender), idle.upstream, true));
         }
-        let (io, upstream) = self.connect_for(connector, protocol, exclude, reuse == Reuse::Session).await?;
+        let (io, upstream) = self.connect_for(connector, protocol, exclude, reuse).await?;
         Ok(self.lease(Sender::Http1(upstream.start_http1(io)), upstream, false))
     }
 
@@ -502,7 +502,7 @@ impl TargetPool {
         protocol: Protocol,
         exclude: &[NodeId],
     ) -> Result<(crate::dial::BoxedIo, Arc<UpstreamConnection>), AcquireError> {
-        self.connect_for(connector, protocol, exclude, false).await
+        self.connect_for(connector, protocol, exclude, Reuse::None).await
     }
 
     async fn connect_for(
@@ -510,8 +510,9 @@ impl TargetPool {
         connector: &Connector,
         protocol: Protocol,
         exclude: &[NodeId],
-        is_session: bool,
+        reuse: Reuse,
     ) -> Result<(crate::dial::BoxedIo, Arc<UpstreamConnection>), AcquireError> {
+        let is_session = reuse == Reuse::Session;
         self.make_room(is_session)?;
         // A connector that stops does not wait for a session, so the connection of a refused WebSocket must not carry requests.
         let is_single_use = is_session || self.is_moving();
@@ -524,10 +525,11 @@ impl TargetPool {
             let via = tokio::select! {
                 biased;
                 dialed = async {
-                    if is_session {
-                        connector.open_session(&self.target, &exclude).await
-                    } else {
-                        connector.open(&self.target, protocol, &exclude).await
+                    match reuse {
+                        Reuse::Session => connector.open_session(&self.target, &exclude).await,
+                        // The request could also use an idle connection, which is just as uncertain.
+                        Reuse::All => connector.open_early(&self.target, &exclude).await,
+                        Reuse::Safe | Reuse::None => connector.open(&self.target, protocol, &exclude).await,
                     }
                 } => break dialed,
                 via = next_lost_path(&mut lost, &exclude, own) => via,

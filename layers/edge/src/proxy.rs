@@ -130,7 +130,10 @@ pub(crate) async fn forward(
                 Break(end) => return end,
                 Continue(Update::SameRoute) => {}
                 Continue(Update::NewRoute) => {
-                    if let Ok(lease) = acquired {
+                    // The site might not have accepted a new connection yet, so a write must not find it in the pool.
+                    if let Ok(lease) = acquired
+                        && lease.reused
+                    {
                         lease.release();
                     }
                     (selector, new_cookie) = selector_for(course.route(), &outgoing, client);

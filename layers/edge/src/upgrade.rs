@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use pangolin_host::stream::{ByteStream as _, CarryLimits, End, KernelStream, carry};
+use pangolin_host::stream::{ByteStream as _, CarryLimits, End, KernelStream, TLS_BUFFER_MAX, carry};
 use pangolin_http::{BoundConnection, ChannelBinding};
 
 use crate::{
@@ -56,11 +56,12 @@ pub(crate) fn join(
 pub fn bulk_connection(upgraded: Upgraded, prepare: fn(&mut KernelStream)) -> BoundConnection {
     let parts = match upgraded.downcast::<TokioIo<ClientStream<Box<ClientTls>>>>() {
         Ok(parts) => parts,
-        Err(other) => return BoundConnection::unbound(Box::new(TokioIo::new(other))),
+        Err(other) => return BoundConnection::unbound(TokioIo::new(other)),
     };
     let mut stream = parts.io.into_inner().upgraded();
     let (transport, session) = stream.io_mut().get_mut();
     let binding = ChannelBinding::of(session);
+    session.set_buffer_limit(Some(TLS_BUFFER_MAX));
     transport.read_ahead();
     if let Transport::Tcp(tcp) = transport.inner_mut() {
         prepare(tcp);

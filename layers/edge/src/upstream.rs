@@ -105,6 +105,19 @@ impl Connector {
         self.finish_dial(self.dialer.dial_session(target, exclude), target, Protocol::Http1).await
     }
 
+    /// Opens a stream to the target for a request with HTTP/1.1 that can be sent twice.
+    pub(crate) async fn open_early(
+        &self,
+        target: &RouteTarget,
+        exclude: &[NodeId],
+    ) -> Result<Dialed, DialError> {
+        // A failure of the path during a TLS handshake would count as one of the target.
+        if target.method == Method::Https {
+            return self.open(target, Protocol::Http1, exclude).await;
+        }
+        self.finish_dial(self.dialer.dial_early(target, exclude), target, Protocol::Http1).await
+    }
+
     async fn finish_dial(
         &self,
         dial: BoxFuture<'_, Result<Dialed, DialError>>,

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes, BytesMut};
 use pangolin_host::stream::{ByteStream, KernelStream};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
@@ -132,6 +132,27 @@ impl ByteStream for TunnelStream {
             Backend::Stack(stream) => stream.undelivered(),
             Backend::Stream(stream) => stream.undelivered(),
         }
+    }
+
+    fn take_chunk(&mut self, limit: usize) -> Option<BytesMut> {
+        let Backend::Stream(stream) = &mut self.backend else { return None };
+        stream.take_chunk(limit)
+    }
+
+    fn poll_write_chunk(
+        &mut self,
+        context: &mut Context<'_>,
+        chunk: &mut BytesMut,
+    ) -> Poll<io::Result<usize>> {
+        let written = match &mut self.backend {
+            Backend::Kernel(stream) => stream.poll_write_chunk(context, chunk),
+            Backend::Stream(stream) => stream.poll_write_chunk(context, chunk),
+            Backend::Stack(stream) => Pin::new(stream).poll_write(context, chunk).map_ok(|written| {
+                chunk.advance(written);
+                written
+            }),
+        };
+        self.unless_moved(context, written)
     }
 }
 

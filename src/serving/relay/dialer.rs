@@ -88,6 +88,14 @@ impl Dialer for NodeDialer {
         Box::pin(self.connect(target.site, target.port, FlowClass::Session, exclude.to_vec()))
     }
 
+    fn dial_early(
+        &self,
+        target: &RouteTarget,
+        exclude: &[NodeId],
+    ) -> BoxFuture<'_, Result<Dialed, DialError>> {
+        Box::pin(self.connect(target.site, target.port, FlowClass::EarlyRequests, exclude.to_vec()))
+    }
+
     fn dial_datagrams(
         &self,
         target: &RouteTarget,

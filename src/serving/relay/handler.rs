@@ -64,7 +64,7 @@ impl RelayHandler {
         };
         accept(&mut stream).await?;
         let carried = match class {
-            FlowClass::Requests => carry_requests(&mut stream, &mut target).await,
+            FlowClass::Requests | FlowClass::EarlyRequests => carry_requests(&mut stream, &mut target).await,
             FlowClass::Session => carry(&mut stream, &mut target, CarryLimits::default()).await,
         };
         match carried.end {

@@ -12,7 +12,7 @@ pub(super) fn has_http_streams() -> bool {
 pub(super) enum Path {
     /// A forwarded port of the router, without the cluster.
     Direct,
-    /// Requests use streams and sessions WireGuard, unless [`has_http_streams`] says otherwise.
+    /// Requests and sessions use streams, unless [`has_http_streams`] says otherwise.
     Defaults,
     /// The setting `streams` of the site.
     Streams,

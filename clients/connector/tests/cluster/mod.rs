@@ -563,7 +563,7 @@ async fn the_setting_of_the_site_switches_streams_without_ending_flows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_use_streams_only_with_the_setting_of_the_site() {
+async fn sessions_and_requests_use_streams_beside_each_other() {
     let mut tasks = JoinSet::new();
     let (shared, nodes) = cluster(1).await;
     let node = &nodes[0];
@@ -572,23 +572,17 @@ async fn sessions_use_streams_only_with_the_setting_of_the_site() {
     let connector = connect_with(&shared, &[node], |options| options.tunnels = 1);
     node.wait_until_connected().await;
     wait_for_response(node, 40_001, true).await;
-    let streams = async || node.layer.stats().await.unwrap()[&SITE].streams;
-    let uses_stream = async |class| {
-        let before = streams().await;
-        open_flow(node, class).await;
-        streams().await > before
-    };
-
     shared.change_site(|site| site.uses_http_streams = true);
-    node.wait_for_stream_connections(1).await;
+    let mut session = open_stream(node, FlowClass::Session).await;
+    // The session has the only connection of the idle site, so this needs another one.
     open_stream(node, FlowClass::Requests).await;
-    // On a busy host, a single attempt can be late.
-    let in_wireguard = async { while uses_stream(FlowClass::Session).await {} };
-    timeout(HANG_LIMIT, in_wireguard).await.expect("a session uses WireGuard");
-
-    shared.change_site(|site| site.uses_streams = true);
-    open_stream(node, FlowClass::Session).await;
+    let mut early = open_stream(node, FlowClass::EarlyRequests).await;
+    early.write_all(b"hallo").await.unwrap();
+    timeout(HANG_LIMIT, early.read_exact(&mut [0; 10])).await.expect("a response").unwrap();
+    drop(early);
     connector.stop().await;
+    let read = timeout(limit_at_night(Duration::from_secs(2)), session.read(&mut [0])).await;
+    read.expect("the stop resets the session, without a wait for another transport").unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -662,7 +656,7 @@ async fn udp_relay(tasks: &mut JoinSet<()>, server: SocketAddr, block: Cancellat
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_uses_a_connection_for_requests_if_udp_has_just_become_blocked() {
+async fn a_session_gets_a_stream_beside_a_transfer_if_udp_has_just_become_blocked() {
     let mut tasks = JoinSet::new();
     let (shared, nodes) = cluster(1).await;
     let node = &nodes[0];

@@ -162,6 +162,27 @@ impl Connection {
         if previous > READ_MIN {
             self.read_size = previous.min(self.portion.size(Instant::now()));
         }
+        let is_large = self.read_size > READ_MIN && self.input.is_empty();
+        let read = if is_large && let Some(chunk) = self.stream.take_chunk(self.read_size) {
+            self.input = chunk;
+            // The chunk can be a part of a larger allocation.
+            self.capacity = READ_MAX;
+            self.input.len()
+        } else {
+            self.prepare_input(previous);
+            match ready!(self.stream.poll_read(cx, &mut self.input)) {
+                // Many servers end TLS without `close_notify`. Lengths and chunks still show that a body is incomplete.
+                Err(ExchangeError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
+                read => read?,
+            }
+        };
+        self.portion.record(read);
+        self.read_size = read.saturating_mul(4).clamp(READ_MIN, READ_MAX);
+        Poll::Ready(Ok(read))
+    }
+
+    /// Makes room for a read. `previous` is the size that it would have for a fast visitor.
+    fn prepare_input(&mut self, previous: usize) {
         // Reads would continue to fill the large buffer of a visitor who has become slow.
         if self.input.is_empty()
             && self.capacity > self.read_size * SHRINK_FACTOR
@@ -176,14 +197,6 @@ impl Connection {
             self.input.reserve(self.read_size);
             self.capacity = self.capacity.max(self.input.capacity());
         }
-        let read = match ready!(self.stream.poll_read(cx, &mut self.input)) {
-            // Many servers end TLS without `close_notify`. Lengths and chunks still show that a body is incomplete.
-            Err(ExchangeError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
-            read => read?,
-        };
-        self.portion.record(read);
-        self.read_size = read.saturating_mul(4).clamp(READ_MIN, READ_MAX);
-        Poll::Ready(Ok(read))
     }
 
     /// Ends an exchange, and returns whether the connection can have another one.

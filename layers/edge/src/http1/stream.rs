@@ -96,6 +96,11 @@ impl SharedStream {
         }
     }
 
+    /// See [`pangolin_host::stream::ByteStream::take_chunk`].
+    pub(super) fn take_chunk(&self, limit: usize) -> Option<BytesMut> {
+        self.io.lock().as_mut().ok()?.take_chunk(limit)
+    }
+
     /// Writes and flushes all bytes.
     pub(super) fn poll_send(&self, cx: &Context<'_>, bytes: &mut impl Buf) -> Poll<io::Result<()>> {
         let mut send = || {

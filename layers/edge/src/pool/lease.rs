@@ -1,6 +1,7 @@
 //! A connection while one request uses it.
 
 use std::{
+    io::ErrorKind,
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll},
@@ -133,6 +134,8 @@ impl Lease {
                 }
                 connection.begin(&head, body, &self.upstream);
                 let response = connection.response(head.method).await;
+                // The site has not accepted an early connection. As with an idle one, that says nothing about the target.
+                self.reused |= matches!(&response, Err(ExchangeError::Io(error)) if error.kind() == ErrorKind::NotConnected);
                 response.map_err(|error| match error {
                     ExchangeError::RequestBody | ExchangeError::Revoked => SendError::RequestBody,
                     // On a used connection, the bytes might belong to the previous response.

@@ -549,7 +549,7 @@ impl ControlService {
             let Some(upgraded) = upgraded(request).await else { return };
             let connection = match bulk {
                 Some(BulkUpgrade(prepare)) => prepare(upgraded.into_inner()),
-                None => BoundConnection::unbound(Box::new(upgraded)),
+                None => BoundConnection::unbound(upgraded),
             };
             if let Err(error) = slot.serve(connection).await {
                 tracing::debug!(%site, %error, "stream connection closed");

@@ -33,8 +33,10 @@ pub(super) struct Demand {
     pub is_over_tls: bool,
     /// The number of open flows that use a stream, or would if the site had a connection.
     pub flows: usize,
-    /// Whether a stream carries a session or a long transfer, which the next flow should not disturb, or wait for.
-    pub has_long_stream: bool,
+    /// Whether a stream carries a long transfer, which the next flow should not wait for.
+    pub has_download: bool,
+    /// Whether one carries a session, whose connection requests avoid.
+    pub has_session: bool,
 }
 
 /// Why a site has a place, from the least important reason.
@@ -93,9 +95,12 @@ impl Share {
     fn record_demand(&mut self, demand: Demand, now: Instant) -> impl Iterator<Item = Priority> + use<> {
         self.probed_at = now;
         let is_busy = demand.flows > 0 && self.record_use(now);
-        if demand.has_long_stream || (is_busy && demand.flows > 1) {
+        if demand.has_download || (is_busy && demand.flows > 1) {
             self.busy_at = Some(now);
             self.loaded_at = Some(now);
+        }
+        if demand.has_session {
+            self.busy_at = Some(now);
         }
         let is_recent = |time: Option<Instant>| time.is_some_and(|time| now < time + IDLE_AFTER);
         let first = if demand.is_over_tls {
@@ -105,7 +110,7 @@ impl Share {
         } else {
             Priority::Idle
         };
-        let most = if is_recent(self.loaded_at) { CONNECTIONS } else { 1 };
+        let most = if is_recent(self.loaded_at) { CONNECTIONS } else { 1 + usize::from(demand.has_session) };
         let count = if demand.wants_streams { most } else { 0 };
         std::iter::once(first).chain(std::iter::repeat(Priority::Additional)).take(count)
     }
@@ -203,10 +208,11 @@ mod tests {
     use super::*;
     use crate::probe::PROBE_INTERVAL;
 
-    const IDLE: Demand = Demand { wants_streams: true, is_over_tls: false, flows: 0, has_long_stream: false };
+    const IDLE: Demand = Demand { wants_streams: true, is_over_tls: false, flows: 0, has_download: false, has_session: false };
     const VISITOR: Demand = Demand { flows: 1, ..IDLE };
     const VISITORS: Demand = Demand { flows: 2, ..IDLE };
-    const DOWNLOAD: Demand = Demand { has_long_stream: true, ..VISITOR };
+    const DOWNLOAD: Demand = Demand { has_download: true, ..VISITOR };
+    const SESSION: Demand = Demand { has_session: true, ..VISITOR };
     const NO_UDP: Demand = Demand { is_over_tls: true, ..IDLE };
     const SWITCHED_OFF: Demand = Demand { wants_streams: false, ..VISITORS };
 
@@ -245,6 +251,7 @@ mod tests {
             ("two checks at the same time", 2, VISITORS, 1),
             ("several visitors", 4, VISITORS, CONNECTIONS),
             ("a download", 1, DOWNLOAD, CONNECTIONS),
+            ("a session", 1, SESSION, 2),
             ("no UDP", 1, NO_UDP, 1),
             ("streams are off", 10, SWITCHED_OFF, 0),
         ] {
@@ -266,6 +273,13 @@ mod tests {
         assert_eq!(node.run(4, &[VISITOR, VISITOR, IDLE, DOWNLOAD, IDLE]), [1, 1, 0, 1, 0]);
         assert_eq!(node.run(9, &[VISITOR, VISITOR, VISITOR, DOWNLOAD, IDLE]), [1, 1, 0, 1, 0]);
         assert_eq!(node.run(1, &[VISITOR, VISITOR, VISITOR, DOWNLOAD, NO_UDP]), [1, 1, 0, 0, 1]);
+    }
+
+    #[test]
+    fn a_site_with_a_session_is_never_idle() {
+        let mut node = Node::new(1);
+        assert_eq!(node.run(1, &[SESSION, IDLE]), [1, 0]);
+        assert_eq!(node.run(300, &[SESSION, VISITOR]), [1, 0]);
     }
 
     #[test]

@@ -1,80 +1,78 @@
-//! Selects the path of a TCP flow to a site: a stream or WireGuard. Pure.
+//! Selects the path of a TCP flow to a site: one of its stream connections, or WireGuard. Pure.
+//!
+//! A lost packet delays all streams of its connection, and a full line loses many. So sessions, at which a person might be typing,
+//! and requests have separate connections. If there is none for a flow, it uses WireGuard, where flows don't delay each other.
 //!
 //! This is only the first choice. If it does not respond in time, `dial` also tries the other one, because a network can begin to block
 //! TCP or UDP at any time. A relayed flow brings its class along, so the node with the tunnel selects as it does for its own.
 
-use pangolin_core::plan::SiteTunnel;
+use std::cmp::Reverse;
 
-use crate::streams::FlowClass;
+use crate::streams::{FlowClass, Load};
 
-/// What carries a flow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Path {
-    Stream,
-    WireGuard,
-}
+/// Most connections of a site for sessions. With two, a transfer at a port does not delay the session that was there before it.
+const SESSION_CONNECTIONS_MAX: usize = 2;
 
-/// Which flows the operator wants in streams while UDP works.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StreamScope {
-    Nothing,
-    Requests,
-    Everything,
-}
-
-impl StreamScope {
-    pub(super) fn of(site: &SiteTunnel) -> Self {
-        if site.uses_streams {
-            Self::Everything
-        } else if site.uses_http_streams {
-            Self::Requests
-        } else {
-            Self::Nothing
-        }
+/// Returns the index of the connection that keeps a flow apart from the other class. `loads` has the connections that respond, the
+/// oldest first.
+pub(super) fn select(class: FlowClass, loads: &[Load]) -> Option<usize> {
+    let with_sessions = loads.iter().filter(|load| load.sessions > 0).count();
+    let unused = loads.iter().rposition(|load| load.streams == 0);
+    let with_room = loads.iter().enumerate().filter(|(_, load)| !load.is_full);
+    if class != FlowClass::Session {
+        // The first session must find a connection without requests.
+        let reserved = (with_sessions == 0 && loads.len() > 1).then(|| unused.unwrap_or(loads.len() - 1));
+        let usable = with_room.filter(|(index, load)| load.sessions == 0 && Some(*index) != reserved);
+        return usable.min_by_key(|(_, load)| (load.has_download, load.streams)).map(|(index, _)| index);
     }
-}
-
-/// What the path depends on, apart from the flow.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct TunnelCondition {
-    pub scope: StreamScope,
-    /// Whether WireGuard's datagrams travel in a WebSocket, because the site has no UDP.
-    pub is_over_tls: bool,
-    /// Whether a stream connection responds, and has room.
-    pub has_connection: bool,
-}
-
-/// Returns the path that a new flow tries first.
-pub(super) fn select(class: FlowClass, tunnel: TunnelCondition) -> Path {
-    match (tunnel.scope, class) {
-        _ if !tunnel.has_connection => Path::WireGuard,
-        // Otherwise, two TCPs would react to the same congestion.
-        _ if tunnel.is_over_tls => Path::Stream,
-        (StreamScope::Everything, _) | (StreamScope::Requests, FlowClass::Requests) => Path::Stream,
-        // In WireGuard, a lost packet of a download does not delay a keystroke.
-        (StreamScope::Requests, FlowClass::Session) | (StreamScope::Nothing, _) => Path::WireGuard,
+    if with_sessions == 0 {
+        // Otherwise, the requests in the connection leave it as soon as the site has another one.
+        let quiet = with_room.filter(|(_, load)| !load.has_download);
+        return unused.or(quiet.min_by_key(|(_, load)| load.streams).map(|(index, _)| index));
     }
+    if with_sessions < SESSION_CONNECTIONS_MAX && unused.is_some() {
+        return unused;
+    }
+    // Many sessions in one connection share their writes.
+    let shared = with_room.filter(|(_, load)| load.sessions > 0);
+    shared.min_by_key(|(_, load)| (load.has_download, Reverse(load.sessions))).map(|(index, _)| index)
+}
+
+/// Returns the index of a connection for a flow that can't use WireGuard.
+pub(super) fn select_any(class: FlowClass, loads: &[Load]) -> Option<usize> {
+    let with_room = loads.iter().enumerate().filter(|(_, load)| !load.is_full);
+    let least_used = with_room.min_by_key(|(_, load)| (load.has_download, load.streams));
+    select(class, loads).or(least_used.map(|(index, _)| index))
 }
 
 #[test]
-fn each_condition_has_its_path() {
-    use Path::{Stream, WireGuard};
-    use StreamScope::{Everything, Nothing, Requests};
-
-    for (what, scope, is_over_tls, has_connection, of_request, of_session) in [
-        ("the default", Requests, false, true, Stream, WireGuard),
-        ("an idle site that has lost its connection", Requests, false, false, WireGuard, WireGuard),
-        ("the site's setting", Everything, false, true, Stream, Stream),
-        ("the site's setting, but TCP is blocked", Everything, false, false, WireGuard, WireGuard),
-        ("both settings were just switched off", Nothing, false, true, WireGuard, WireGuard),
-        ("both settings are off", Nothing, false, false, WireGuard, WireGuard),
-        ("no UDP", Requests, true, true, Stream, Stream),
-        ("no UDP, and the site's setting", Everything, true, true, Stream, Stream),
-        ("no UDP, and both settings are off", Nothing, true, true, Stream, Stream),
-        ("no UDP, before the first connection", Requests, true, false, WireGuard, WireGuard),
+fn sessions_and_requests_have_separate_connections() {
+    const UNUSED: Load = Load { streams: 0, sessions: 0, has_download: false, is_full: false };
+    const REQUEST: Load = Load { streams: 1, ..UNUSED };
+    const REQUESTS: Load = Load { streams: 9, ..UNUSED };
+    const DOWNLOAD: Load = Load { has_download: true, ..REQUEST };
+    const SESSION: Load = Load { sessions: 1, ..REQUEST };
+    const SESSIONS: Load = Load { sessions: 9, ..REQUESTS };
+    const TRANSFER: Load = Load { has_download: true, ..SESSIONS };
+    const FULL: Load = Load { is_full: true, ..SESSIONS };
+    for (what, loads, of_request, of_session) in [
+        ("no connection", &[][..], None, None),
+        ("an idle site", &[UNUSED], Some(0), Some(0)),
+        ("a page", &[REQUESTS], Some(0), Some(0)),
+        ("a download", &[DOWNLOAD], Some(0), None),
+        ("a session, before the site has more", &[SESSION], None, Some(0)),
+        ("one is reserved", &[REQUESTS, DOWNLOAD, REQUEST, UNUSED], Some(2), Some(3)),
+        ("one is about to be free", &[REQUESTS, REQUEST], Some(0), Some(1)),
+        ("a site with one session", &[SESSION, UNUSED], Some(1), Some(1)),
+        ("a second session", &[SESSION, UNUSED, UNUSED, UNUSED], Some(1), Some(3)),
+        ("the first session stays alone", &[SESSION, UNUSED, UNUSED, SESSIONS], Some(1), Some(3)),
+        ("a transfer at a port", &[SESSION, DOWNLOAD, REQUESTS, TRANSFER], Some(2), Some(0)),
+        ("too many sessions", &[FULL, REQUEST, UNUSED, FULL], Some(2), None),
     ] {
-        let tunnel = TunnelCondition { scope, is_over_tls, has_connection };
-        assert_eq!(select(FlowClass::Requests, tunnel), of_request, "{what}");
-        assert_eq!(select(FlowClass::Session, tunnel), of_session, "{what}");
+        assert_eq!(select(FlowClass::Requests, loads), of_request, "{what}");
+        assert_eq!(select(FlowClass::Session, loads), of_session, "{what}");
+        for class in [FlowClass::Requests, FlowClass::Session] {
+            assert_eq!(select_any(class, loads).is_some(), !loads.is_empty(), "{what}");
+        }
     }
 }

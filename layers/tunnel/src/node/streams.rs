@@ -27,11 +27,11 @@ use tokio_util::sync::CancellationToken;
 use super::{
     State, TunnelLayer,
     budget::{Demand, StreamBudget},
-    path::{self, Path, StreamScope, TunnelCondition},
+    path,
 };
 use crate::streams::{
-    self, CONNECTIONS, Connection, ConnectionId, FlowClass, Greeting, Role, StreamCounters, StreamError,
-    StreamSocket, Transport, TransportIo, websocket_limits,
+    self, CONNECTIONS, Connection, ConnectionId, FlowClass, Greeting, Load, Role, StreamCounters,
+    StreamError, StreamSocket, Transport, TransportIo, websocket_limits,
 };
 use crate::{liveness::FlowGuard, slow_line};
 
@@ -53,7 +53,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(4);
 /// Which sites use streams.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamUse {
-    /// The sites whose new requests use streams, each with the number of its connections.
+    /// The sites whose new flows use streams, each with the number of its connections.
     pub used: BTreeMap<SiteId, usize>,
     /// Those whose stream connections have stopped responding, so that new connections use WireGuard.
     pub stalled: BTreeSet<SiteId>,
@@ -117,35 +117,37 @@ impl NodeStreams {
         self.sources.insert((site, Family::of(source)), source.to_canonical());
     }
 
-    /// Returns the connection for a new stream, if one is ready.
-    fn connection(&self, site: SiteId, class: FlowClass) -> Option<&Connection> {
+    /// Returns the connection for a new stream, as a function of [`path`] selects it.
+    fn connection(
+        &self,
+        site: SiteId,
+        class: FlowClass,
+        select: fn(FlowClass, &[Load]) -> Option<usize>,
+    ) -> Option<Connection> {
         let streams = self.of(site).filter(|streams| !streams.is_stalled)?;
-        let ready = streams.ready.iter().filter_map(|ready| Some((ready.connection.load(class)?, ready)));
-        ready.min_by_key(|(load, _)| *load).map(|(_, ready)| &ready.connection)
+        let ready =
+            streams.ready.iter().filter_map(|ready| Some((&ready.connection, ready.connection.load()?)));
+        let (connections, loads): (Vec<_>, Vec<_>) = ready.unzip();
+        Some(connections[select(class, &loads)?].clone())
     }
 }
 
 impl State {
-    fn select_path(&self, site: SiteId, class: FlowClass, has_connection: bool) -> Path {
-        let scope = self.sites.planned(site).map_or(StreamScope::Nothing, StreamScope::of);
-        let is_over_tls = self.streams.tls_tunnels.contains_key(&site);
-        path::select(class, TunnelCondition { scope, is_over_tls, has_connection })
+    /// Returns whether WireGuard's datagrams travel in a WebSocket, because the site has no UDP.
+    fn is_over_tls(&self, site: SiteId) -> bool {
+        self.streams.tls_tunnels.contains_key(&site)
     }
 
-    /// Returns whether any flow to a site would use a stream connection, if it had one.
+    /// Returns whether the flows to a site use its stream connections.
     fn wants_streams(&self, site: SiteId) -> bool {
-        self.select_path(site, FlowClass::Requests, true) == Path::Stream
+        let is_planned =
+            self.sites.planned(site).is_some_and(|site| site.uses_streams || site.uses_http_streams);
+        is_planned || self.is_over_tls(site)
     }
 
-    /// Records a new TCP flow. It is a reason for a stream connection only if it would use one.
-    pub(super) fn record_flow(
-        &mut self,
-        site: SiteId,
-        class: FlowClass,
-        guard: &mut FlowGuard,
-        now: Instant,
-    ) {
-        if self.select_path(site, class, true) == Path::Stream {
+    /// Records a new TCP flow, which is a reason for a stream connection.
+    pub(super) fn record_flow(&mut self, site: SiteId, guard: &mut FlowGuard, now: Instant) {
+        if self.wants_streams(site) {
             self.liveness.count_for_streams(site, guard);
             self.streams.budget.record_flow(site, now);
         }
@@ -154,11 +156,14 @@ impl State {
     /// Records a probe of a site, and returns the number of stream connections that it can have.
     pub(super) fn grant_streams(&mut self, site: SiteId, now: Instant) -> usize {
         let flows = self.liveness.flows_for_streams(site);
+        let ready = self.streams.of(site).filter(|_| flows > 0).map_or(&[][..], |streams| &streams.ready);
+        let has_any = |test: fn(&Connection) -> bool| ready.iter().any(|ready| test(&ready.connection));
         let demand = Demand {
             wants_streams: self.wants_streams(site),
-            is_over_tls: self.streams.tls_tunnels.contains_key(&site),
+            is_over_tls: self.is_over_tls(site),
             flows,
-            has_long_stream: flows > 0 && self.streams.of(site).is_some_and(SiteStreams::has_long_stream),
+            has_download: has_any(Connection::has_download),
+            has_session: has_any(Connection::has_session),
         };
         if !self.liveness.is_alive(site) {
             self.streams.budget.record_new_tunnel(now);
@@ -188,7 +193,7 @@ struct ReadyConnection {
     id: ConnectionId,
     /// Whether its last transport has no inner TLS.
     is_direct: bool,
-    transports: mpsc::Sender<Box<dyn TransportIo>>,
+    transports: mpsc::Sender<TransportIo>,
 }
 
 /// The stream connections of one site. Dropping it ends them.
@@ -213,10 +218,6 @@ impl SiteStreams {
 
     pub(super) fn direct_connections(&self) -> usize {
         self.ready.iter().filter(|ready| ready.is_direct).count()
-    }
-
-    fn has_long_stream(&self) -> bool {
-        self.ready.iter().any(|ready| ready.connection.has_long_stream())
     }
 
     /// Returns the connections that are not retired, or left over from an earlier connector.
@@ -328,16 +329,14 @@ impl TunnelLayer {
     /// Returns the connection for a new flow; none if it should try WireGuard first.
     pub(super) fn first_connection(&self, site: SiteId, class: FlowClass) -> Option<Connection> {
         let state = self.0.state.lock();
-        let connection = state.streams.connection(site, class);
-        match state.select_path(site, class, connection.is_some()) {
-            Path::Stream => connection.cloned(),
-            Path::WireGuard => None,
-        }
+        // Without UDP, two TCPs would react to the same congestion in WireGuard.
+        let select = if state.is_over_tls(site) { path::select_any } else { path::select };
+        state.wants_streams(site).then(|| state.streams.connection(site, class, select))?
     }
 
     /// Returns the connection for a flow that gets no response in WireGuard.
     pub(super) fn spare_connection(&self, site: SiteId, class: FlowClass) -> Option<Connection> {
-        self.0.state.lock().streams.connection(site, class).cloned()
+        self.0.state.lock().streams.connection(site, class, path::select_any)
     }
 
     /// Updates [`TunnelLayer::stream_use`], and frees what is no longer used. Call it periodically.
@@ -380,7 +379,7 @@ impl StreamSlot {
         let socket =
             WebSocketStream::from_raw_socket(io, protocol::Role::Server, Some(websocket_limits())).await;
         let socket = StreamSocket { socket, binding };
-        let Transport { mut io, is_direct } =
+        let Transport { mut io, is_direct, has_compression } =
             Transport::accept(socket, &self.layer.0.secret, self.key, self.address).await?;
         let Greeting { id, resumes } = Greeting::receive(&mut io).await?;
         if resumes {
@@ -390,6 +389,9 @@ impl StreamSlot {
             return Err(StreamError::TooMany);
         }
         let connection = Connection::new(Role::Node, Arc::clone(&self.counters));
+        if has_compression {
+            connection.allow_compression();
+        }
         let (transports, replacements) = mpsc::channel(1);
 
         let new = ReadyConnection { connection: connection.clone(), id, is_direct, transports };
@@ -407,7 +409,7 @@ impl StreamSlot {
     async fn resume(
         &self,
         id: ConnectionId,
-        mut io: Box<dyn TransportIo>,
+        mut io: TransportIo,
         is_direct: bool,
     ) -> Result<(), StreamError> {
         let known = self.change(|ready| {
@@ -511,6 +513,6 @@ mod tests {
         };
         layer.admit_streams(SITE, None, endpoint.ip()).unwrap().change(|ready| ready.push(unused));
         assert!(layer.dial_tcp(SITE, PORT, HANG_LIMIT).await.is_ok());
-        assert!(broken.load(FlowClass::Requests).is_none(), "the dial has tried it first");
+        assert!(broken.load().is_none(), "the dial has tried it first");
     }
 }

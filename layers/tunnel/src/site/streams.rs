@@ -159,7 +159,7 @@ struct TransportKeeper {
     greeting: Greeting,
     node: SiteNode,
     opener: Arc<dyn OpenWebSocket>,
-    transports: mpsc::Sender<Box<dyn TransportIo>>,
+    transports: mpsc::Sender<TransportIo>,
 }
 
 impl TransportKeeper {

@@ -18,10 +18,11 @@ use tokio::{
 
 use super::{
     StreamError,
+    compression::LineLimit,
     frame::{Decoder, Kind},
     handle::{Connection, Stream, TransportState},
     replay::Replay,
-    table::{Effects, Opened, Role},
+    table::{Batch, Effects, Opened, Role},
 };
 use crate::slow_line;
 
@@ -29,6 +30,8 @@ use crate::slow_line;
 const READS_MAX: usize = 16;
 /// Number of batches after which other tasks can run.
 const WRITES_MAX: usize = 4;
+/// Most chunks of one write.
+const SLICES_MAX: usize = 32;
 /// Interval of the timer while frames are exchanged. Data gets a response within it, which shows that the tunnel is alive
 /// while a full line delays its probes.
 const BUSY_TICK: Duration = Duration::from_millis(250);
@@ -52,6 +55,7 @@ pub(super) struct Driver {
     effects: Effects,
     replay: Replay,
     pace: Pace,
+    line_limit: LineLimit,
     needs_flush: bool,
     received_at: Instant,
     sent_at: Instant,
@@ -70,6 +74,7 @@ impl Driver {
             effects: Effects::default(),
             replay: Replay::default(),
             pace: Pace::new(now.into_std()),
+            line_limit: LineLimit::default(),
             needs_flush: false,
             received_at: now,
             sent_at: now,
@@ -167,7 +172,9 @@ impl Driver {
         }
         received?;
         self.check_timer(cx, timer, now)?;
-        ready!(self.poll_send(cx, io, now))?;
+        if self.poll_send(cx, io, now)?.is_pending() {
+            self.line_limit.record_blocked(Instant::now().into_std());
+        }
         Poll::Pending
     }
 
@@ -212,8 +219,10 @@ impl Driver {
         now: Instant,
     ) -> Poll<io::Result<()>> {
         for _ in 0..WRITES_MAX {
-            while let Some(bytes) = self.replay.unwritten() {
-                match ready!(Pin::new(&mut *io).poll_write(cx, bytes))? {
+            while self.replay.has_unwritten() {
+                let mut slices = [io::IoSlice::new(&[]); SLICES_MAX];
+                match ready!(Pin::new(&mut *io).poll_write_vectored(cx, self.replay.unwritten(&mut slices)))?
+                {
                     0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                     written => self.replay.advance(written),
                 }
@@ -223,18 +232,24 @@ impl Driver {
                 ready!(Pin::new(&mut *io).poll_flush(cx))?;
                 self.needs_flush = false;
             }
+            self.line_limit.record_drained(now.into_std());
             let mut table = self.connection.table.lock();
             if !table.has_output() {
                 table.driver = Some(cx.waker().clone());
                 return Poll::Ready(Ok(()));
             }
             table.driver = None;
-            let batch = table.fill(self.pace.portion(now.into_std()), &mut self.effects.woken);
+            let batch = Batch {
+                frames: &mut self.replay.frames,
+                limit: self.pace.portion(now.into_std()),
+                compresses: self.line_limit.is_reached(),
+            };
+            let length = table.fill(batch, &mut self.effects.woken);
             drop(table);
             self.effects.woken.drain(..).for_each(Waker::wake);
-            self.connection.counters.sent.fetch_add(batch.len() as u64, Relaxed);
-            self.pace.record(batch.len());
-            self.replay.push(batch);
+            self.connection.counters.sent.fetch_add(length as u64, Relaxed);
+            self.pace.record(length);
+            self.line_limit.record_sent(length);
             self.sent_at = now;
         }
         cx.waker().wake_by_ref();
@@ -268,6 +283,7 @@ impl Driver {
         }
         let mut table = self.connection.table.lock();
         table.maintain();
+        table.expire_early_streams(now, &mut self.effects.woken);
         let ping_after = if table.is_in_use() { PING_AFTER } else { KEEPALIVE_AFTER };
         if table.role == Role::Connector && now >= self.received_at + ping_after {
             table.ping();
@@ -278,6 +294,7 @@ impl Driver {
         }
         let is_late = table.waiting_since.is_some_and(|since| now > since + self.connection.late_after());
         drop(table);
+        self.effects.woken.drain(..).for_each(Waker::wake);
         if is_late {
             self.set_working(false);
         }
@@ -298,11 +315,17 @@ impl Drop for Driver {
 /// See [`crate::fuzz`]: the frames of the other side, in both roles.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn fuzz(bytes: &[u8]) {
-    use super::{frame::HEADER, table::Table, window::GROWTH_MAX};
+    use super::{frame::HEADER, queue::ByteQueue, table::Table, window::GROWTH_MAX};
+
+    super::compression::fuzz(bytes);
+    let fill = |table: &mut Table| {
+        let batch = Batch { frames: &mut ByteQueue::default(), limit: usize::MAX, compresses: true };
+        table.fill(batch, &mut Vec::new());
+    };
 
     // Most random headers would have an unknown kind or stream.
     let plausible = bytes.as_chunks::<4>().0.iter().flat_map(|chunk| -> [u8; HEADER] {
-        [chunk[0] % 11, 0, 0, 0, chunk[1] % 4, 0, chunk[2] / 250, 0, chunk[3] % 4 * 9]
+        [chunk[0] % 12, 0, 0, 0, chunk[1] % 4, 0, chunk[2] / 250, 0, chunk[3] % 4 * 9]
     });
     let plausible: Vec<u8> = plausible.collect();
     for role in [Role::Node, Role::Connector] {
@@ -310,16 +333,17 @@ pub(crate) fn fuzz(bytes: &[u8]) {
             let mut table = Table::new(role);
             let mut decoder = Decoder::default();
             let mut effects = Effects::default();
-            table.open(1, true);
+            table.has_compression = role == Role::Node;
+            table.open(1, true, None);
             while let Ok(Some(piece)) = decoder.next_piece(&mut input) {
                 // The driver would end at an error, but the table must stay consistent.
                 let _ = table.receive(piece, &mut effects);
                 table.maintain();
-                table.fill(usize::MAX, &mut effects.woken);
+                fill(&mut table);
                 assert!(table.growth <= GROWTH_MAX);
             }
             Vec::from_iter(table.streams.keys().copied()).into_iter().for_each(|id| table.release(id));
-            table.fill(usize::MAX, &mut effects.woken);
+            fill(&mut table);
             assert!(table.streams.is_empty() && table.growth == 0);
         }
     }

@@ -6,6 +6,8 @@ use super::StreamError;
 pub(super) const HEADER: usize = 9;
 /// A value of [`Kind::Keepalive`].
 pub(super) const ASKS_FOR_RESPONSE: usize = 1;
+/// A bit above the port in the value of [`Kind::Open`]: the stream carries requests, and the node accepts [`Kind::Block`].
+pub(super) const ACCEPTS_BLOCKS: usize = 1 << 16;
 
 /// What a frame means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub(super) enum Kind {
     Retire = 9,
     /// The number of bytes of all frames that the sender has received: its high half as the ID, and its low half as the value.
     Received = 10,
+    /// From the connector: as many bytes of the next frames with data as the value are one compressed block.
+    Block = 11,
 }
 
 /// The header of a frame.
@@ -56,6 +60,7 @@ impl Header {
             8 => Kind::Keepalive,
             9 => Kind::Retire,
             10 => Kind::Received,
+            11 => Kind::Block,
             _ => return Err(StreamError::Protocol("unknown kind of frame")),
         };
         let number = |at: usize| u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
@@ -63,11 +68,12 @@ impl Header {
     }
 }
 
-/// Appends a header. No value is larger than a window.
-pub(super) fn put_header(output: &mut Vec<u8>, kind: Kind, id: u32, value: usize) {
-    output.push(kind as u8);
-    output.extend_from_slice(&id.to_be_bytes());
-    output.extend_from_slice(&(value as u32).to_be_bytes());
+/// Returns the bytes of a header. No value is larger than a window.
+pub(super) fn encode_header(kind: Kind, id: u32, value: usize) -> [u8; HEADER] {
+    let mut bytes = [kind as u8; HEADER];
+    bytes[1..5].copy_from_slice(&id.to_be_bytes());
+    bytes[5..].copy_from_slice(&(value as u32).to_be_bytes());
+    bytes
 }
 
 /// A part of the received bytes.
@@ -78,6 +84,8 @@ pub(super) enum Piece<'a> {
     Data {
         id: u32,
         bytes: &'a [u8],
+        /// The number of bytes of the frame that follow them.
+        missing: usize,
     },
 }
 
@@ -103,7 +111,7 @@ impl Decoder {
         *input = &all[bytes.len()..];
         if self.missing > 0 {
             self.missing -= bytes.len();
-            return Ok(Some(Piece::Data { id: self.id, bytes }));
+            return Ok(Some(Piece::Data { id: self.id, bytes, missing: self.missing }));
         }
         self.header[self.header_length..][..bytes.len()].copy_from_slice(bytes);
         self.header_length += bytes.len();

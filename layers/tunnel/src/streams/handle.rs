@@ -9,11 +9,13 @@ use std::{
     time::Duration,
 };
 
+use bytes::BytesMut;
 use pangolin_host::stream::ByteStream;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::watch,
+    time::Instant,
 };
 
 use super::{
@@ -26,6 +28,10 @@ use crate::slow_line;
 /// A connection that has not responded for this time gets no new streams, and the connector opens another transport for it.
 /// It might have lost packets, or its path.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(1);
+
+/// A request waits for its acceptance if the connection has already waited this long for a response. The line might have failed,
+/// and only a waiting request can try other paths at the same time.
+const EARLY_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// A stream connection. A cheap handle; [`super::drive`] does the work.
 #[derive(Clone)]
@@ -51,17 +57,20 @@ pub enum FlowClass {
     Requests,
     /// A port or a WebSocket, at which a person might be typing.
     Session,
+    /// HTTP requests, of which the first one can be sent twice. It might not wait until the connector has accepted the stream.
+    /// If that does not happen in time, a read fails with `NotConnected`.
+    EarlyRequests,
 }
 
-/// How unsuitable a connection is for a new stream. A full line loses many packets, and each one delays all streams of its
-/// connection. So sessions share few connections, and requests use the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// What a connection carries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
-    /// For a session: whether it receives a long transfer. For requests: whether it has sessions.
-    is_avoided: bool,
-    /// For a session: whether it has none. For requests: whether it receives a long transfer.
-    is_second_choice: bool,
-    streams: usize,
+    pub(crate) streams: usize,
+    /// How many of them are sessions.
+    pub(crate) sessions: usize,
+    /// Whether it receives a long transfer.
+    pub(crate) has_download: bool,
+    pub(crate) is_full: bool,
 }
 
 impl Connection {
@@ -125,10 +134,13 @@ impl Connection {
         !table.is_retired && !table.is_doubted
     }
 
-    /// Returns whether it has a session, or receives a long transfer.
-    pub(crate) fn has_long_stream(&self) -> bool {
-        let table = self.table.lock();
-        table.sessions > 0 || table.growth > 0
+    /// Returns whether it receives a long transfer.
+    pub(crate) fn has_download(&self) -> bool {
+        self.table.lock().growth > 0
+    }
+
+    pub(crate) fn has_session(&self) -> bool {
+        self.table.lock().sessions > 0
     }
 
     /// Returns whether its end would reset a stream.
@@ -136,23 +148,28 @@ impl Connection {
         self.table.lock().is_in_use()
     }
 
-    /// Returns the load; none if the connection is not ready for a stream.
-    pub(crate) fn load(&self, class: FlowClass) -> Option<Load> {
-        let table = self.table.lock();
-        let is_late = table.waiting_since.is_some_and(|since| since.elapsed() > self.late_after());
-        let has_growth = table.growth > 0;
-        let has_sessions = table.sessions > 0;
-        let streams = table.streams.len();
-        let load = match class {
-            FlowClass::Requests => Load { is_avoided: has_sessions, is_second_choice: has_growth, streams },
-            FlowClass::Session => Load { is_avoided: has_growth, is_second_choice: !has_sessions, streams },
-        };
-        (table.can_open() && !is_late && !table.is_doubted).then_some(load)
+    /// Lets the connector compress static text in new streams.
+    pub(crate) fn allow_compression(&self) {
+        self.table.lock().has_compression = true;
     }
 
-    /// Opens a stream to a tunnel port, and waits until the connector accepts it. Returns none if the connection can't carry it.
+    /// Returns the load; none if the connection does not respond, or is retired.
+    pub(crate) fn load(&self) -> Option<Load> {
+        let table = self.table.lock();
+        let is_late = table.waiting_since.is_some_and(|since| since.elapsed() > self.late_after());
+        (table.is_open() && !is_late && !table.is_doubted).then(|| Load {
+            streams: table.streams.len(),
+            sessions: table.sessions,
+            has_download: table.growth > 0,
+            is_full: table.is_full(),
+        })
+    }
+
+    /// Opens a stream to a tunnel port, and usually waits until the connector accepts it. Returns none if the connection can't carry it.
     pub(crate) async fn open(&self, port: u16, class: FlowClass) -> Option<io::Result<Stream>> {
-        let id = self.change(|table| table.open(port, class == FlowClass::Session))?;
+        let is_early = class == FlowClass::EarlyRequests && self.waited() <= EARLY_WAIT_MAX;
+        let accept_by = is_early.then(|| Instant::now() + self.late_after());
+        let id = self.change(|table| table.open(port, class == FlowClass::Session, accept_by))?;
         let stream = Stream { connection: self.clone(), id };
         let is_accepted = poll_fn(|cx| {
             let mut table = self.table.lock();
@@ -165,7 +182,7 @@ impl Connection {
                 _ => Poll::Ready(false),
             }
         });
-        if is_accepted.await {
+        if is_early || is_accepted.await {
             self.counters.accepted.fetch_add(1, Relaxed);
             return Some(Ok(stream));
         }
@@ -236,7 +253,13 @@ impl Stream {
         Poll::Ready(Ok(()))
     }
 
-    fn write_to(&self, table: &mut Table, cx: &Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    /// Calls `add` if the stream accepts bytes. That appends at most as many as the credit allows, and returns their number.
+    fn write_with(
+        &self,
+        table: &mut Table,
+        cx: &Context<'_>,
+        add: impl FnOnce(&mut Entry) -> usize,
+    ) -> Poll<io::Result<usize>> {
         let entry = self.entry(table)?;
         entry.check()?;
         if entry.sending != Sending::Open {
@@ -246,12 +269,19 @@ impl Stream {
             entry.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let written = bytes.len().min(entry.credit).min(WRITE_MAX);
-        entry.unsent.push(&bytes[..written]);
+        let written = add(entry);
         entry.credit -= written;
         entry.idle_ticks = 0;
         table.schedule(self.id);
         Poll::Ready(Ok(written))
+    }
+
+    fn take_chunk_from(&self, table: &mut Table, limit: usize) -> Option<BytesMut> {
+        let entry = self.entry(table).ok().filter(|entry| !entry.is_held)?;
+        let chunk = entry.received.pop_chunk(limit)?;
+        entry.window.record_read(chunk.len());
+        table.grant_if_due(self.id);
+        Some(chunk)
     }
 
     fn end_in(&self, table: &mut Table) -> io::Result<()> {
@@ -290,6 +320,20 @@ impl ByteStream for Stream {
         let in_transit = entry.sent_until.saturating_sub(confirmed) as usize;
         Ok(in_transit + entry.unsent.len() + usize::from(entry.sending == Sending::Ending))
     }
+
+    fn take_chunk(&mut self, limit: usize) -> Option<BytesMut> {
+        self.connection.change(|table| self.take_chunk_from(table, limit))
+    }
+
+    fn poll_write_chunk(&mut self, cx: &mut Context<'_>, chunk: &mut BytesMut) -> Poll<io::Result<usize>> {
+        let add = |entry: &mut Entry| {
+            let length = chunk.len().min(entry.credit);
+            entry.record_written(&chunk[..length]);
+            entry.unsent.push_chunk(chunk.split_to(length));
+            length
+        };
+        self.connection.change(|table| self.write_with(table, cx, add))
+    }
 }
 
 impl AsyncRead for Stream {
@@ -304,7 +348,13 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.connection.change(|table| self.write_to(table, cx, bytes))
+        let add = |entry: &mut Entry| {
+            let bytes = &bytes[..bytes.len().min(entry.credit).min(WRITE_MAX)];
+            entry.record_written(bytes);
+            entry.unsent.push(bytes);
+            bytes.len()
+        };
+        self.connection.change(|table| self.write_with(table, cx, add))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -40,7 +40,9 @@ use crate::key::SecretKey;
 /// Time for the handshake and both proofs, which need two round trips, also on a slow line.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The version of the frames, for ALPN.
-const PROTOCOL: &[u8] = b"pangolin-streams/2";
+const PROTOCOL: &[u8] = b"pangolin-streams/3";
+/// That of version 0.7, which has no compression.
+const PREVIOUS_PROTOCOL: &[u8] = b"pangolin-streams/2";
 /// The start of the message in each proof. It does not change with [`PROTOCOL`].
 const PROOF_LABEL: &[u8] = b"pangolin-streams/1";
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-pangolin-streams";
@@ -52,6 +54,13 @@ pub(super) struct Secured<S> {
     pub(super) tls: TlsStream<S>,
     /// Whether both have proved that they share the outer session.
     pub(super) is_direct: bool,
+}
+
+impl<S> Secured<S> {
+    /// Returns whether both sides know compressed blocks.
+    pub(super) fn has_compression(&self) -> bool {
+        self.tls.get_ref().1.alpn_protocol() == Some(PROTOCOL)
+    }
 }
 
 /// Starts a connection at the connector. `site` is its tunnel address.
@@ -109,7 +118,7 @@ async fn start_client<S: AsyncRead + AsyncWrite + Unpin>(io: S) -> Result<client
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier::unchecked()))
         .with_no_client_auth();
-    config.alpn_protocols = vec![PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![PROTOCOL.to_vec(), PREVIOUS_PROTOCOL.to_vec()];
     config.resumption = Resumption::disabled();
     let name = ServerName::try_from("node.invalid").map_err(io::Error::other)?;
     Ok(TlsConnector::from(Arc::new(config)).connect(name, io).await?)
@@ -130,7 +139,7 @@ fn server_config() -> Result<ServerConfig, rustls::Error> {
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-    config.alpn_protocols = vec![PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![PROTOCOL.to_vec(), PREVIOUS_PROTOCOL.to_vec()];
     config.send_tls13_tickets = 0;
     Ok(config)
 }

@@ -5,6 +5,7 @@
 //! layers. `driver` exchanges the frames (`frame`) of all streams of a *stream connection*.
 //! It shares a `table` of streams with their handles (`handle`). Each stream has its own
 //! `window`, so a slow reader stops only its own sender, and `senders` lets small streams overtake large ones.
+//! On a slow line, static text travels with `compression`.
 //!
 //! A connection outlives its transport. Each side keeps the bytes that the other one has not confirmed (`replay`). If a transport
 //! breaks or stops responding, the connector opens another one, and both continue there (`resume`).
@@ -12,6 +13,7 @@
 //! Only the node opens streams, and its responses to probes say how many connections the site can have. WireGuard's probes still decide
 //! whether a tunnel is alive, and WireGuard carries a flow if no connection is ready.
 
+mod compression;
 mod driver;
 mod frame;
 mod handle;
@@ -41,7 +43,7 @@ use tokio::time::Instant;
 pub(crate) use self::driver::fuzz;
 pub use self::{handle::FlowClass, transport::StreamSocket, websocket::websocket_limits};
 pub(crate) use self::{
-    handle::{Connection, LATE_AFTER, Stream},
+    handle::{Connection, LATE_AFTER, Load, Stream},
     resume::{ConnectionId, Greeting, drive, refuse},
     table::Role,
     transport::{Transport, TransportIo},
@@ -123,7 +125,7 @@ impl StreamCounters {
         self.working.load(Relaxed)
     }
 
-    /// Returns the number of streams that the connector has accepted.
+    /// Returns the number of streams that the connector has accepted, or that have not waited for this.
     pub(crate) fn accepted(&self) -> u64 {
         self.accepted.load(Relaxed)
     }

@@ -6,7 +6,8 @@ use tokio::time::Instant;
 
 use super::{
     StreamError,
-    frame::{ASKS_FOR_RESPONSE, HEADER, Header, Kind, Piece, put_header},
+    compression::{Block, Compressor},
+    frame::{ACCEPTS_BLOCKS, ASKS_FOR_RESPONSE, HEADER, Header, Kind, Piece, encode_header},
     queue::ByteQueue,
     senders::Senders,
     window::{WINDOW_MAX, WINDOW_MIN, Window},
@@ -14,7 +15,7 @@ use super::{
 
 /// Most streams that a node opens in one connection. The connector allows twice as many, because its ends can close later.
 pub(super) const STREAMS_MAX: usize = 1024;
-/// A stream accepts a write of up to this many bytes while fewer wait for the connection.
+/// A stream accepts a write while fewer bytes than this wait for the connection. It copies at most so many.
 pub(super) const WRITE_MAX: usize = 64 << 10;
 /// No data is sent while this many bytes are not confirmed. They are kept for another transport.
 const UNCONFIRMED_MAX: u64 = 8 << 20;
@@ -24,6 +25,8 @@ const CONFIRM_AFTER: u64 = 256 << 10;
 const CONTROL_MAX: usize = 1 << 20;
 /// Most unsent bytes of dropped streams. No other limit counts them, and the other side can delay them without an end.
 pub(super) const ORPHAN_BYTES_MAX: usize = 2 << 20;
+/// The small frames of several streams in a batch share allocations of this many bytes.
+const SHARED_CHUNK: usize = 16 << 10;
 /// A sender returns its additional credit after this number of calls of [`Table::maintain`] without a write.
 const IDLE_TICKS: u8 = 4;
 
@@ -47,9 +50,15 @@ pub(super) enum Sending {
 pub(super) struct Entry {
     is_session: bool,
     pub(super) is_accepted: bool,
+    /// If it is used before its acceptance: when it fails without that.
+    accept_by: Option<Instant>,
     pub(super) received: ByteQueue,
     pub(super) window: Window,
     pub(super) has_received_end: bool,
+    /// At the connector, if the node accepts blocks.
+    compressor: Option<Box<Compressor>>,
+    /// At the node: the block that the next data belongs to.
+    block: Option<Box<Block>>,
     /// Written bytes. Their credit is already used, so only the connection can delay them.
     pub(super) unsent: ByteQueue,
     /// The position in the connection after its last frame with data or the end.
@@ -75,9 +84,12 @@ impl Entry {
         Self {
             is_session: false,
             is_accepted: false,
+            accept_by: None,
             received: ByteQueue::default(),
             window: Window::new(),
             has_received_end: false,
+            compressor: None,
+            block: None,
             unsent: ByteQueue::default(),
             sent_until: 0,
             credit: WINDOW_MIN,
@@ -97,9 +109,35 @@ impl Entry {
     pub(super) fn check(&self) -> io::Result<()> {
         match (self.is_reset, self.has_received_end) {
             (false, _) => Ok(()),
+            (true, _) if !self.is_accepted => Err(io::ErrorKind::NotConnected.into()),
             (true, true) => Err(io::ErrorKind::BrokenPipe.into()),
             (true, false) => Err(io::ErrorKind::ConnectionReset.into()),
         }
+    }
+
+    /// Records bytes that are about to be added to the unsent ones.
+    pub(super) fn record_written(&mut self, bytes: &[u8]) {
+        if let Some(compressor) = &mut self.compressor {
+            compressor.record_written(bytes, self.unsent.len());
+        }
+    }
+
+    /// Adds received data, after which `missing` bytes of its frame follow.
+    fn add_received(&mut self, mut bytes: &[u8], missing: usize) -> Result<(), StreamError> {
+        if let Some(block) = &mut self.block
+            && let Some(text) = block.collect(&mut bytes)?
+        {
+            self.block = None;
+            self.window.record_received(text.len())?;
+            self.received.push(&text);
+        }
+        if let Some(compressor) = &mut self.compressor {
+            compressor.record_received(bytes);
+        }
+        self.window.record_received(bytes.len())?;
+        // A large chunk stays until all of it is read, so only a fast reader gets one.
+        self.received.push_expecting(bytes, missing.min(self.window.growth()));
+        Ok(())
     }
 
     fn fail(&mut self, woken: &mut Vec<Waker>) {
@@ -127,6 +165,16 @@ pub(super) struct Effects {
     pub(super) opened: Vec<Opened>,
 }
 
+/// The frames for one write.
+pub(super) struct Batch<'a> {
+    /// They are appended to it.
+    pub(super) frames: &'a mut ByteQueue,
+    /// Most bytes of the batch, apart from frames without data.
+    pub(super) limit: usize,
+    /// Whether static text is compressed.
+    pub(super) compresses: bool,
+}
+
 /// The state that the driver of a connection shares with the handles.
 pub(super) struct Table {
     pub(super) role: Role,
@@ -145,6 +193,8 @@ pub(super) struct Table {
     pub(super) streams: BTreeMap<u32, Entry>,
     /// At the node: how many of them are sessions.
     pub(super) sessions: usize,
+    /// At the node: whether the connector can send blocks.
+    pub(super) has_compression: bool,
     last_id: u32,
     senders: Senders,
     /// Frames without data. They are sent first.
@@ -178,6 +228,7 @@ impl Table {
             is_doubted: false,
             streams: BTreeMap::new(),
             sessions: 0,
+            has_compression: false,
             last_id: 0,
             senders: Senders::default(),
             control: Vec::new(),
@@ -247,25 +298,31 @@ impl Table {
     /// Queues a frame without data.
     pub(super) fn send(&mut self, kind: Kind, id: u32, value: usize) {
         if !self.is_closed {
-            put_header(&mut self.control, kind, id, value);
+            self.control.extend(encode_header(kind, id, value));
         }
     }
 
-    pub(super) fn can_open(&self) -> bool {
-        !self.is_retired && !self.is_closed && !self.is_broken && self.streams.len() < STREAMS_MAX
+    /// Returns whether it accepts streams, unless it is full.
+    pub(super) fn is_open(&self) -> bool {
+        !self.is_retired && !self.is_closed && !self.is_broken
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.streams.len() >= STREAMS_MAX
     }
 
     /// Opens a stream and returns its ID; none if this connection accepts no more.
-    pub(super) fn open(&mut self, port: u16, is_session: bool) -> Option<u32> {
-        if !self.can_open() {
+    pub(super) fn open(&mut self, port: u16, is_session: bool, accept_by: Option<Instant>) -> Option<u32> {
+        if !self.is_open() || self.is_full() {
             return None;
         }
         self.last_id += 1;
         // IDs are never used twice, so the connector must open another connection.
         self.is_retired = self.last_id == u32::MAX;
-        self.streams.insert(self.last_id, Entry { is_session, ..Entry::new() });
+        self.streams.insert(self.last_id, Entry { is_session, accept_by, ..Entry::new() });
         self.sessions += usize::from(is_session);
-        self.send(Kind::Open, self.last_id, port.into());
+        let flags = if self.has_compression && !is_session { ACCEPTS_BLOCKS } else { 0 };
+        self.send(Kind::Open, self.last_id, usize::from(port) | flags);
         self.waiting_since.get_or_insert_with(Instant::now);
         Some(self.last_id)
     }
@@ -352,11 +409,10 @@ impl Table {
         self.is_doubted = false;
         let header = match piece {
             Piece::Header(header) => header,
-            Piece::Data { id, bytes } => {
+            Piece::Data { id, bytes, missing } => {
                 self.owes_response = true;
                 if let Some(entry) = self.streams.get_mut(&id).filter(|entry| !entry.is_reset) {
-                    entry.window.record_received(bytes.len())?;
-                    entry.received.push(bytes);
+                    entry.add_received(bytes, missing)?;
                     entry.is_held = self.hold_until.is_some();
                     effects.woken.extend(entry.reader.take());
                     if entry.is_orphan {
@@ -398,13 +454,17 @@ impl Table {
             (Kind::Open, Role::Node) | (Kind::Accept, Role::Connector) => {
                 Err(StreamError::Protocol("only the node opens streams"))
             }
+            (Kind::Block, _) if !self.has_compression => {
+                Err(StreamError::Protocol("a block that was not allowed"))
+            }
             _ => self.receive_for_stream(header, &mut effects.woken),
         }
     }
 
     fn receive_open(&mut self, header: Header, effects: &mut Effects) -> Result<(), StreamError> {
         let Header { id, value, .. } = header;
-        let port = u16::try_from(value).map_err(|_| StreamError::Protocol("invalid port"))?;
+        let port =
+            u16::try_from(value & !ACCEPTS_BLOCKS).map_err(|_| StreamError::Protocol("invalid port"))?;
         if id <= self.last_id {
             return Err(StreamError::Protocol("the ID of a stream was used before"));
         }
@@ -412,7 +472,8 @@ impl Table {
         if self.streams.len() >= 2 * STREAMS_MAX {
             self.send(Kind::Reset, id, 0);
         } else {
-            self.streams.insert(id, Entry::new());
+            let compressor = (value & ACCEPTS_BLOCKS != 0).then(Box::default);
+            self.streams.insert(id, Entry { compressor, ..Entry::new() });
             effects.opened.push(Opened { id, port });
         }
         Ok(())
@@ -433,6 +494,10 @@ impl Table {
                 woken.extend(entry.writer.take());
             }
             Kind::Data if entry.has_received_end => return Err(StreamError::Protocol("data after the end")),
+            Kind::Block | Kind::End if entry.block.is_some() => {
+                return Err(StreamError::Protocol("an incomplete block"));
+            }
+            Kind::Block => entry.block = Some(Box::new(Block::begin(value, entry.window.credit())?)),
             Kind::End => {
                 entry.has_received_end = true;
                 woken.extend(entry.reader.take());
@@ -476,56 +541,78 @@ impl Table {
         for (id, entry) in self.streams.iter_mut().filter(|(_, entry)| !entry.is_reset) {
             let credit = entry.window.grant_rest(&mut self.growth);
             if credit > 0 {
-                put_header(&mut self.control, Kind::Credit, *id, credit);
+                self.control.extend(encode_header(Kind::Credit, *id, credit));
             }
             entry.idle_ticks = entry.idle_ticks.saturating_add(1);
             if entry.idle_ticks > IDLE_TICKS && entry.credit > WINDOW_MIN {
-                put_header(&mut self.control, Kind::Release, *id, entry.credit - WINDOW_MIN);
+                self.control.extend(encode_header(Kind::Release, *id, entry.credit - WINDOW_MIN));
                 entry.credit = WINDOW_MIN;
             }
         }
     }
 
-    /// Returns the next frames. Their data is at most `limit` bytes long.
-    pub(super) fn fill(&mut self, limit: usize, woken: &mut Vec<Waker>) -> Vec<u8> {
-        let mut batch = Vec::new();
+    /// Resets the streams that are in use, but were not accepted in time. Their requests then try another path.
+    pub(super) fn expire_early_streams(&mut self, now: Instant, woken: &mut Vec<Waker>) {
+        for (id, entry) in self.streams.iter_mut().filter(|(_, entry)| !entry.is_accepted && !entry.is_reset)
+        {
+            if entry.accept_by.is_some_and(|deadline| now >= deadline) {
+                entry.fail(woken);
+                self.control.extend(encode_header(Kind::Reset, *id, 0));
+            }
+        }
+    }
+
+    /// Adds the next frames to a batch, and returns their length.
+    pub(super) fn fill(&mut self, mut batch: Batch<'_>, woken: &mut Vec<Waker>) -> usize {
+        let start = self.sent;
         // Resets come before the confirmation that ends a hold.
-        batch.append(&mut self.control);
         if self.reported < self.received {
             self.reported = self.received;
-            put_header(
-                &mut batch,
-                Kind::Received,
-                (self.received >> 32) as u32,
-                self.received as u32 as usize,
-            );
+            let high = (self.received >> 32) as u32;
+            self.control.extend(encode_header(Kind::Received, high, self.received as u32 as usize));
         }
+        let control = std::mem::take(&mut self.control);
+        batch.frames.push(&control);
+        self.sent += control.len() as u64;
         let data_before = self.data_until;
         self.senders.begin_batch();
-        while batch.len() + HEADER < limit
+        while let Some(room) = batch.limit.checked_sub((self.sent - start) as usize + HEADER)
+            && room > 0
             && self.can_send_data()
             && let Some(id) = self.senders.take_next()
         {
-            self.add_frames(id, limit, &mut batch, woken);
+            self.add_frames(id, room, &mut batch, woken);
         }
         if self.data_until > data_before {
             self.waiting_since.get_or_insert_with(Instant::now);
         }
-        self.owes_response &= batch.is_empty();
-        self.sent += batch.len() as u64;
-        batch
+        self.owes_response &= self.sent == start;
+        (self.sent - start) as usize
     }
 
-    /// Adds the frames of one turn of a stream to a batch.
-    fn add_frames(&mut self, id: u32, limit: usize, batch: &mut Vec<u8>, woken: &mut Vec<Waker>) {
+    /// Adds the frames of one turn of a stream to a batch, with at most `room` bytes of data.
+    fn add_frames(&mut self, id: u32, mut room: usize, batch: &mut Batch<'_>, woken: &mut Vec<Waker>) {
         let Some(entry) = self.streams.get_mut(&id) else { return };
-        let length = entry.unsent.len().min(limit - HEADER - batch.len());
+        let following = if self.senders.is_empty() { 0 } else { room.min(SHARED_CHUNK) };
+        let mut put_header = |frames: &mut ByteQueue, kind: Kind, value: usize| {
+            frames.push_expecting(&encode_header(kind, id, value), following);
+            self.sent += (HEADER + if kind == Kind::Data { value } else { 0 }) as u64;
+            self.sent
+        };
+        if let Some(compressor) = entry.compressor.as_mut().filter(|_| batch.compresses) {
+            if let Some(length) = compressor.compress(&mut entry.unsent) {
+                put_header(batch.frames, Kind::Block, length);
+            }
+            room = room.min(compressor.bytes_before_text());
+        }
+        let length = entry.unsent.len().min(room);
         if length > 0 {
-            batch.reserve(length + 3 * HEADER);
-            put_header(batch, Kind::Data, id, length);
-            entry.unsent.pop(length, |bytes| batch.extend_from_slice(bytes));
-            entry.sent_until = self.sent + batch.len() as u64;
+            entry.sent_until = put_header(batch.frames, Kind::Data, length);
+            entry.unsent.move_to(batch.frames, length);
             self.data_until = entry.sent_until;
+            if let Some(compressor) = &mut entry.compressor {
+                compressor.record_sent(length);
+            }
             if entry.credit > 0 && entry.unsent.len() < WRITE_MAX {
                 woken.extend(entry.writer.take());
             }
@@ -536,11 +623,12 @@ impl Table {
         entry.is_scheduled = false;
         match entry.sending {
             _ if entry.is_reset => {}
-            Sending::Open if entry.credit == 0 => put_header(batch, Kind::Blocked, id, 0),
+            Sending::Open if entry.credit == 0 => {
+                put_header(batch.frames, Kind::Blocked, 0);
+            }
             Sending::Ending => {
-                put_header(batch, Kind::End, id, 0);
+                entry.sent_until = put_header(batch.frames, Kind::End, 0);
                 entry.sending = Sending::Ended;
-                entry.sent_until = self.sent + batch.len() as u64;
                 self.data_until = entry.sent_until;
                 if entry.is_orphan {
                     self.remove(id);

@@ -1,9 +1,11 @@
 //! Streams between both roles, through a pipe in memory.
 
+mod compression;
+
 use std::{io::ErrorKind, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use pangolin_host::stream::ByteStream as _;
+use pangolin_host::stream::{ByteStream as _, CarryLimits, carry};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream, copy_bidirectional, duplex},
     sync::mpsc,
@@ -14,7 +16,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     Connection,
-    FlowClass::{Requests, Session},
+    FlowClass::{EarlyRequests, Requests},
     Role, Stream, StreamError, drive,
     table::{ORPHAN_BYTES_MAX, STREAMS_MAX, WRITE_MAX},
     window::{WINDOW_MAX, WINDOW_MIN},
@@ -69,7 +71,10 @@ struct Ends {
 
 impl Pair {
     fn start() -> Self {
-        let (line, near, far) = Line::open();
+        Self::start_on(Line::open())
+    }
+
+    fn start_on((line, near, far): (Line, Transport, Transport)) -> Self {
         let node = Connection::new(Role::Node, Arc::default());
         let connector = Connection::new(Role::Connector, Arc::default());
         let (sender, accepted) = mpsc::unbounded_channel();
@@ -213,9 +218,9 @@ async fn a_connection_without_responses_is_avoided_and_fails() {
     let (near, _far) = duplex(1000);
     let node = Connection::new(Role::Node, Arc::default());
     let task = tokio::spawn(drive(BufReader::new(near), node.clone(), mpsc::channel(1).1, |_, _| {}));
-    assert!(node.load(Requests).is_some());
+    assert!(node.load().is_some());
     assert!(timeout(2 * SECOND, node.open(PORT, Requests)).await.is_err());
-    assert!(node.load(Requests).is_none());
+    assert!(node.load().is_none());
     assert!(matches!(timeout(100 * SECOND, task).await, Ok(Ok(Err(StreamError::TimedOut)))));
 }
 
@@ -229,7 +234,7 @@ async fn a_full_or_retired_connection_keeps_its_streams() {
     assert!(pair.node.open(PORT, Requests).await.is_none());
     all.truncate(1);
     sleep(SECOND).await;
-    assert!(pair.node.load(Requests).is_some());
+    assert!(pair.node.load().is_some());
     pair.connector.retire();
     sleep(60 * SECOND).await;
     assert!(pair.node.open(PORT, Requests).await.is_none());
@@ -286,15 +291,48 @@ async fn the_connector_notices_a_broken_transport_while_its_streams_are_idle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sessions_share_a_connection_that_requests_avoid() {
-    let [first, mut second] = [(); 2].map(|()| Pair::start());
-    let session = first.node.open(PORT, Session).await.unwrap().unwrap();
-    let _requests = [second.open().await, second.open().await];
-    assert!(first.node.load(Session) < second.node.load(Session));
-    assert!(second.node.load(Requests) < first.node.load(Requests));
-    drop(session);
+async fn an_early_request_does_not_wait_for_the_connector() {
+    let mut pair = Pair::start();
+    let mut near = pair.node.open(PORT, EarlyRequests).now_or_never().unwrap().unwrap().unwrap();
+    near.write_all(b"GET").now_or_never().unwrap().unwrap();
+    let mut received = [0; 3];
+    pair.accepted.recv().await.unwrap().read_exact(&mut received).await.unwrap();
+    assert_eq!(&received, b"GET");
+
+    let mut refused = pair.node.open(PORT + 1, EarlyRequests).await.unwrap().unwrap();
+    refused.write_all(b"GET").await.unwrap();
+    assert_eq!(refused.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::NotConnected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_a_dead_line_an_early_request_fails_soon_and_later_ones_wait() {
+    let pair = Pair::start();
+    pair.line.is_cut.cancel();
     sleep(SECOND).await;
-    assert!(first.node.load(Requests) < second.node.load(Requests));
+    let mut first = pair.node.open(PORT, EarlyRequests).await.unwrap().unwrap();
+    first.write_all(b"GET").await.unwrap();
+    sleep(SECOND / 10).await;
+    assert!(pair.node.open(PORT, EarlyRequests).now_or_never().is_none());
+    let read = timeout(2 * SECOND, first.read(&mut [0])).await.unwrap();
+    assert_eq!(read.unwrap_err().kind(), ErrorKind::NotConnected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_pieces_pass_as_chunks_in_their_order() {
+    let mut pair = Pair::start();
+    let Ends { mut near, mut far } = pair.open().await;
+    let (mut target, mut from_target) = duplex(1 << 20);
+    let (mut visitor, mut to_visitor) = duplex(1 << 20);
+    tokio::spawn(async move { carry(&mut far, &mut from_target, CarryLimits::default()).await });
+    tokio::spawn(async move { carry(&mut to_visitor, &mut near, CarryLimits::default()).await });
+    let sent = Vec::from_iter(0..251_u8).repeat(4 * WINDOW_MAX / 251);
+    let mut received = Vec::new();
+    let send = async {
+        target.write_all(&sent).await?;
+        target.shutdown().await
+    };
+    tokio::try_join!(send, visitor.read_to_end(&mut received)).unwrap();
+    assert!(received == sent);
 }
 
 #[tokio::test(start_paused = true)]
@@ -361,8 +399,8 @@ async fn a_doubted_connection_gets_streams_only_after_it_has_responded() {
             sleep(SECOND).await;
         }
         pair.node.doubt();
-        assert!(pair.node.load(Requests).is_none());
+        assert!(pair.node.load().is_none());
         sleep(SECOND / 2).await;
-        assert_eq!(pair.node.load(Requests).is_none(), is_cut);
+        assert_eq!(pair.node.load().is_none(), is_cut);
     }
 }

@@ -7,8 +7,7 @@
 use std::net::Ipv4Addr;
 
 use pangolin_core::model::record::TunnelKey;
-use pangolin_http::{BoxConnection, ChannelBinding};
-use tokio::io::{AsyncBufRead, AsyncWrite, BufReader};
+use pangolin_http::{BufferedConnection, ChannelBinding};
 use tokio_rustls::TlsStream;
 use tokio_tungstenite::WebSocketStream;
 
@@ -19,27 +18,24 @@ use super::{
 };
 use crate::key::SecretKey;
 
-/// Most bytes of one read: one TLS record.
-const READ_MAX: usize = 16 << 10;
-
 /// The WebSocket of a stream connection.
 pub struct StreamSocket {
     /// The WebSocket, in which nothing was sent yet.
-    pub socket: WebSocketStream<BoxConnection>,
+    pub socket: WebSocketStream<Box<dyn BufferedConnection>>,
     /// The binding of the TLS session around it.
     pub binding: Option<ChannelBinding>,
 }
 
 /// The inner or the outer TLS.
-pub(crate) trait TransportIo: AsyncBufRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncBufRead + AsyncWrite + Send + Unpin> TransportIo for T {}
+pub(crate) type TransportIo = Box<dyn BufferedConnection>;
 
 /// An encrypted connection in which both sides have proved their keys.
 pub(crate) struct Transport {
-    pub(crate) io: Box<dyn TransportIo>,
+    pub(crate) io: TransportIo,
     /// Whether it has no inner TLS.
     pub(crate) is_direct: bool,
+    /// Whether the connector can compress static text.
+    pub(crate) has_compression: bool,
 }
 
 impl Transport {
@@ -63,16 +59,14 @@ impl Transport {
         handshake::accept(WebSocketBytes::new(socket), binding, own, connector, site).await.map(Self::new)
     }
 
-    fn new(Secured { tls, is_direct }: Secured<WebSocketBytes>) -> Self {
-        let io: Box<dyn TransportIo> = match (tls, is_direct) {
-            (TlsStream::Client(tls), true) => without_inner_layers(tls.into_inner().0),
-            (TlsStream::Server(tls), true) => without_inner_layers(tls.into_inner().0),
+    fn new(secured: Secured<WebSocketBytes>) -> Self {
+        let has_compression = secured.has_compression();
+        let Secured { tls, is_direct } = secured;
+        let io = match (tls, is_direct) {
+            (TlsStream::Client(tls), true) => tls.into_inner().0.into_connection(),
+            (TlsStream::Server(tls), true) => tls.into_inner().0.into_connection(),
             (tls, false) => Box::new(tls),
         };
-        Self { io, is_direct }
+        Self { io, is_direct, has_compression }
     }
-}
-
-fn without_inner_layers(bytes: WebSocketBytes) -> Box<dyn TransportIo> {
-    Box::new(BufReader::with_capacity(READ_MAX, bytes.into_connection()))
 }

@@ -8,14 +8,14 @@ use std::{
 
 use bytes::{Buf as _, Bytes};
 use futures_util::{SinkExt as _, StreamExt as _};
-use pangolin_http::BoxConnection;
+use pangolin_http::BufferedConnection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_tungstenite::{
     WebSocketStream,
     tungstenite::{self, Message, protocol::WebSocketConfig},
 };
 
-/// Maximum length of a message, in bytes. A batch of frames needs half of it.
+/// Maximum length of a message, in bytes. Only the batches of a very fast line need several.
 const MESSAGE_MAX: usize = 128 << 10;
 /// Most bytes of one read: one TLS record. tungstenite fills this many with zeros before each attempt.
 const READ_MAX: usize = 16 << 10;
@@ -32,18 +32,18 @@ pub fn websocket_limits() -> WebSocketConfig {
 }
 
 pub(crate) struct WebSocketBytes {
-    socket: WebSocketStream<BoxConnection>,
+    socket: WebSocketStream<Box<dyn BufferedConnection>>,
     /// The rest of the last message.
     unread: Bytes,
 }
 
 impl WebSocketBytes {
-    pub(crate) fn new(socket: WebSocketStream<BoxConnection>) -> Self {
+    pub(crate) fn new(socket: WebSocketStream<Box<dyn BufferedConnection>>) -> Self {
         Self { socket, unread: Bytes::new() }
     }
 
     /// Returns the connection below the WebSocket. Bytes that were received but not read are lost.
-    pub(super) fn into_connection(self) -> BoxConnection {
+    pub(super) fn into_connection(self) -> Box<dyn BufferedConnection> {
         self.socket.into_inner()
     }
 }

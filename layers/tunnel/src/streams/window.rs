@@ -58,6 +58,11 @@ impl Window {
         self.share.bytes()
     }
 
+    /// Returns how many more bytes the other side can send.
+    pub(super) fn credit(&self) -> usize {
+        self.credit
+    }
+
     pub(super) fn record_received(&mut self, bytes: usize) -> Result<(), StreamError> {
         self.credit = self.credit.checked_sub(bytes).ok_or(StreamError::Protocol("data without credit"))?;
         self.received_since_growth = self.received_since_growth.saturating_add(bytes);
