@@ -66,7 +66,7 @@ enum Command {
     Downloads(edge::downloads::Options),
     /// Compare the throughput and CPU time of tunnels with wireguard-go; needs root
     Tunnel(tunnel::Options),
-    /// Compare requests through a node and a tunnel with nginx in front of wireguard-go, rathole and ssh; needs root
+    /// Compare each interface of a node and a tunnel with proxies in front of wireguard-go, rathole and ssh; needs root
     Visitor(tunnel::visitor::Options),
     /// Compare downloads, uploads and waiting times on slow and lossy lines with Newt and wireguard-go; needs root
     Line(tunnel::line::Options),

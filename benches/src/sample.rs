@@ -52,6 +52,14 @@ impl Sample {
         self.cpu += other.cpu;
     }
 
+    pub(crate) fn operations(&self) -> usize {
+        self.micros.len()
+    }
+
+    pub(crate) fn per_second(&self) -> f64 {
+        self.operations() as f64 / self.took.as_secs_f64().max(f64::MIN_POSITIVE)
+    }
+
     /// Returns the statistics.
     pub(crate) fn figures(&self) -> Figures {
         let mut sorted = self.micros.clone();
@@ -60,7 +68,7 @@ impl Sample {
         let mut stalls: Vec<u64> = self.stalls.iter().map(|stall| stall.as_micros() as u64).collect();
         stalls.sort_unstable();
         Figures {
-            per_second: round(sorted.len() as f64 / self.took.as_secs_f64().max(f64::MIN_POSITIVE)),
+            per_second: round(self.per_second()),
             p50_ms: millis(quantile(&sorted, 0.50)),
             p99_ms: millis(quantile(&sorted, 0.99)),
             max_ms: millis(sorted.last().copied().unwrap_or(0)),

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the benchmarks for the figures in docs/development/benchmarks.md, and continues after a failure.
-# Needs root and a machine without other load. This takes about an hour on two cores. The runs are shorter than the defaults
+# Needs root and a machine without other load. This takes about 80 minutes on two cores. The runs are shorter than the defaults
 # of each script.
 #
 #     all.sh [--programs DIR] [--only PART,PART...] [--out DIR]
@@ -85,7 +85,7 @@ for part in "${parts[@]}"; do
         bans) start bans 170 bans.sh ;;
         uploads) start uploads 400 uploads ;;
         downloads) start downloads 400 downloads ;;
-        visitor) NEWT_BIN="$newt" start visitor 470 visitor.sh --rounds 3 --seconds 2 ;;
+        visitor) NEWT_BIN="$newt" start visitor 1500 visitor.sh --rounds 3 --seconds 2 ;;
         vpn) start vpn 240 visitor.sh vpn ;;
         line) NEWT_BIN="$newt" start line 300 visitor.sh line --seconds 2 --delays 20,80 --losses 0,0.01 \
             --systems container,wireguard,in-process,newt,wireguard-go ;;

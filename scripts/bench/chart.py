@@ -58,6 +58,9 @@ def draw(rates: list[dict[str, float]]) -> str:
 def main() -> None:
     results = json.loads(RESULT.read_text())["results"]
     rates = {result["load"]: result["medians"] for result in results if result["figure"] == "per_second"}
+    # The bar of rathole shows the faster of its transports.
+    for medians in (rates[load] for load in LOADS):
+        medians["rathole"] = max(medians["rathole"], medians.get("rathole-tls", 0))
     chart = draw([rates[load] for load in LOADS])
     if sys.argv[1:] != ["--check"]:
         CHART.write_text(chart)

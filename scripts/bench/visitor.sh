@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Measures requests through a node and a tunnel to an application, with pangolin-connector and with Newt. Compares them with nginx in
-# front of wireguard-go, rathole and `ssh -R`, with nginx and oauth2-proxy, and with nginx alone. Needs root.
+# Measures each interface through a node and a tunnel to an application, with pangolin-connector and with Newt. Compares them with
+# proxies in front of wireguard-go, rathole and `ssh -R`, with nginx and oauth2-proxy, and with nginx alone. Needs root.
 # It uses the Newt in $NEWT_BIN, or the one that .ci/run has built. Without $RATHOLE_BIN, it builds rathole once with Cargo. Without
-# $OAUTH2_PROXY_BIN, it installs oauth2-proxy from conda-forge with micromamba.
+# $OAUTH2_PROXY_BIN, it installs oauth2-proxy from conda-forge with micromamba. It skips the peers that the run does not use.
+# With `--goals`, it is a quick run against the peers with ssh, and needs only Debian's packages.
 # Arguments are passed to `pangolin-bench visitor` (`--help` lists them). The last line is JSON, with "ok" at the end.
 # With `line` as the first argument, it runs `pangolin-bench line`: the same path with a limited rate, delay and loss.
 # With `vpn`, it measures a device in the VPN on such a line.
@@ -10,23 +11,36 @@
 set -euo pipefail
 # shellcheck source=scripts/bench/programs.sh
 source "$(dirname "$0")/programs.sh"
-# shellcheck source=scripts/bench/wireguard-go.sh
-source "$(dirname "$0")/wireguard-go.sh"
+
+arguments=" $* "
+# uses PATTERN: succeeds if the run includes a system whose name matches.
+uses() {
+    if [[ $arguments =~ --systems[\ =]([^\ ]+) ]]; then
+        [[ ${BASH_REMATCH[1]} =~ $1 ]]
+    else
+        [[ $arguments != *" --goals "* ]]
+    fi
+}
+
+if uses 'wireguard-go|vpn'; then
+    # shellcheck source=scripts/bench/wireguard-go.sh
+    source "$(dirname "$0")/wireguard-go.sh"
+fi
 
 # The lock file of rathole 0.5.0 does not build with Rust 1.80 or later. Both versions have the same code for TCP and Noise.
 RATHOLE_VERSION=0.4.8
 OAUTH2_PROXY_VERSION=7.15.1
 cache="${PANGOLIN_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pangolin-ci}"
-rathole="$cache/rathole-$RATHOLE_VERSION"
+rathole="$cache/rathole-$RATHOLE_VERSION-tls"
 oauth2_proxy="$cache/oauth2-proxy-$OAUTH2_PROXY_VERSION"
 
 install_peers() {
     "$(dirname "$0")/../ci/install-tools.sh" sshd
-    if [[ -z ${RATHOLE_BIN:-} && ! -x $rathole/bin/rathole ]]; then
-        cargo install --locked --version "$RATHOLE_VERSION" --no-default-features --features server,client,noise --root "$rathole" rathole ||
+    if uses rathole && [[ -z ${RATHOLE_BIN:-} && ! -x $rathole/bin/rathole ]]; then
+        cargo install --locked --version "$RATHOLE_VERSION" --no-default-features --features server,client,noise,tls --root "$rathole" rathole ||
             echo "note: can't build rathole; continuing without it"
     fi
-    if [[ -z ${OAUTH2_PROXY_BIN:-} && ! -x $oauth2_proxy/bin/oauth2-proxy ]]; then
+    if uses oauth2 && [[ -z ${OAUTH2_PROXY_BIN:-} && ! -x $oauth2_proxy/bin/oauth2-proxy ]]; then
         # An interrupted installation leaves a folder that micromamba refuses.
         rm -rf "$oauth2_proxy"
         micromamba create -q -y -p "$oauth2_proxy" -c conda-forge "oauth2-proxy=$OAUTH2_PROXY_VERSION" ||
@@ -35,12 +49,13 @@ install_peers() {
 }
 
 missing=()
-for package in nginx wireguard-go wireguard-tools wrk nghttp2-client openssl curl ethtool; do
+for package in nginx haproxy caddy wireguard-go wireguard-tools wrk nghttp2-client nghttp2-server libjs-jquery-ui openssl libssl-dev pkg-config \
+    curl ethtool; do
     dpkg -s "$package" > /dev/null 2>&1 || missing+=("$package")
 done
 if [[ ${#missing[@]} -gt 0 ]]; then
-    # The package starts this service, which would disturb the measurement.
-    systemctl mask nginx > /dev/null 2>&1 || true
+    # The packages start these services, which would disturb the measurement.
+    systemctl mask nginx haproxy caddy > /dev/null 2>&1 || true
     apt-get install -y --no-install-recommends "${missing[@]}"
 fi
 

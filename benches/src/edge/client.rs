@@ -3,7 +3,10 @@
 use std::{ffi::OsStr, fs, net::SocketAddr, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result};
-use pangolin_chaos::{host::Host, process};
+use pangolin_chaos::{
+    host::{Host, Network},
+    process::{self, Output},
+};
 use tempfile::NamedTempFile;
 
 use super::http3::{self, Streams};
@@ -29,7 +32,7 @@ enum Source {
 }
 
 impl Load {
-    pub(super) fn is_http3(self) -> bool {
+    pub(crate) fn is_http3(self) -> bool {
         matches!(self.source, Source::Http3(_))
     }
 }
@@ -44,15 +47,25 @@ pub(crate) const LARGE_SINGLE: Load = Load {
     name: "HTTP/1.1, 1 MiB, one connection",
     source: Source::Program(&["wrk", "-t1", "-c1"], "large"),
 };
+pub(crate) const HTTP2_LARGE: Load =
+    Load { name: "HTTP/2, 1 MiB", source: Source::Program(&["h2load", "-t1", "-c4", "-m4"], "large") };
+pub(crate) const GRPC: Load = Load {
+    name: "gRPC, 100 bytes",
+    source: Source::Program(&["h2load", "-t1", "-c4", "-m8"], "grpc/small.grpc"),
+};
+pub(crate) const GRPC_LARGE: Load = Load {
+    name: "gRPC, 1 MiB",
+    source: Source::Program(&["h2load", "-t1", "-c4", "-m4"], "grpc/large.grpc"),
+};
 pub(super) const NEW_CONNECTIONS: Load = Load {
     name: "a new connection for each request",
     source: Source::Program(&["wrk", "-t1", "-c16", "-H", "Connection: close"], "small"),
 };
-pub(super) const HTTP3: Load = Load {
+pub(crate) const HTTP3: Load = Load {
     name: "HTTP/3, 1 KiB",
     source: Source::Http3(Streams { connections: 32, each: 8, path: "small" }),
 };
-pub(super) const HTTP3_LARGE: Load =
+pub(crate) const HTTP3_LARGE: Load =
     Load { name: "HTTP/3, 1 MiB", source: Source::Http3(Streams { connections: 4, each: 1, path: "large" }) };
 pub(crate) const SEQUENTIAL: Load = Load {
     name: "one request at a time",
@@ -77,6 +90,14 @@ pub(crate) struct Sent {
 }
 
 impl Client {
+    /// Returns the network namespace of the client.
+    ///
+    /// # Errors
+    /// The client runs in the namespace of this process.
+    pub(crate) fn network(&self) -> Result<&Network> {
+        self.host.network.as_ref().context("the visitor has no network namespace")
+    }
+
     /// Sends requests as fast as the proxy responds.
     ///
     /// # Errors
@@ -100,7 +121,7 @@ impl Client {
     }
 
     /// Like [`Self::send`], with further options of the program.
-    pub(super) fn run(&self, load: Load, seconds: u32, options: &[&OsStr]) -> Result<Sent> {
+    pub(crate) fn run(&self, load: Load, seconds: u32, options: &[&OsStr]) -> Result<Sent> {
         let (program, path) = match load.source {
             Source::Program(program, path) => (program, path),
             Source::Http3(streams) => {
@@ -109,6 +130,26 @@ impl Client {
             }
         };
         let is_wrk = program[0] == "wrk";
+        let duration = if is_wrk { format!("-d{seconds}s") } else { format!("-D{seconds}") };
+        let options = [options, &[OsStr::new(&duration)]].concat();
+        let output = self.run_program(program, &options, path, Duration::from_secs(seconds.into()))?;
+        let sent = if is_wrk { read_wrk(&output.stdout) } else { read_h2load(&output.stdout) };
+        sent.filter(|sent| sent.requests > 0).with_context(|| {
+            format!("{}: not all responses are as expected:\n{}{}", load.name, output.stdout, output.stderr)
+        })
+    }
+
+    /// Runs a program that needs about `span`, with the cookie and the URL of a path as its last arguments.
+    ///
+    /// # Errors
+    /// The program does not end in time.
+    pub(crate) fn run_program(
+        &self,
+        program: &[&str],
+        options: &[&OsStr],
+        path: &str,
+        span: Duration,
+    ) -> Result<Output> {
         // The clients use the name in the URL for the TLS handshake, so it must resolve.
         let hosts = NamedTempFile::new()?;
         fs::write(hosts.path(), format!("{} {HOST}\n", self.proxy.ip()))?;
@@ -118,17 +159,12 @@ impl Client {
             .arg(hosts.path())
             .args(program)
             .args(options)
-            .arg(if is_wrk { format!("-d{seconds}s") } else { format!("-D{seconds}") })
             .args(self.cookie.iter().flat_map(|cookie| ["-H".to_owned(), format!("Cookie: {cookie}")]))
             .arg(format!("https://{HOST}:{}/{path}", self.proxy.port()))
             // Ignores the configuration of this host, so that the key exchange is the default.
             .env("OPENSSL_CONF", "/dev/null");
         self.host.configure(&mut command);
-        let output = process::run(command, "", CLIENT_TIMEOUT + Duration::from_secs(seconds.into()))?;
-        let sent = if is_wrk { read_wrk(&output.stdout) } else { read_h2load(&output.stdout) };
-        sent.filter(|sent| sent.requests > 0).with_context(|| {
-            format!("{}: not all responses are as expected:\n{}{}", load.name, output.stdout, output.stderr)
-        })
+        process::run(command, "", CLIENT_TIMEOUT + span)
     }
 }
 

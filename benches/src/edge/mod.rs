@@ -176,8 +176,10 @@ async fn start_proxy(system: System, service: SocketAddr) -> Result<(Proxy, Clie
         System::Pin => (Access::Pin, true),
         System::Public => (Access::Public, true),
         System::Nginx => return start_other(|at| servers::start_nginx(&Host::default(), at, service)),
-        System::Haproxy => return start_other(|at| servers::start_haproxy(at, service)),
-        System::Caddy => return start_other(|at| servers::start_caddy(at, service)),
+        System::Haproxy => {
+            return start_other(|at| servers::start_haproxy(&Host::default(), at, service, ""));
+        }
+        System::Caddy => return start_other(|at| servers::start_caddy(&Host::default(), at, service)),
     };
     let processors = if system == System::TwoThreads { BOTH } else { PROXY };
     let (cluster, client) = start_node(service, access, is_logged, processors).await?;

@@ -28,6 +28,10 @@ const KEEP_CONNECTIONS: &str = "keepalive_requests 100000000;";
 /// Settings of a `location` with which nginx reuses its connections to an upstream.
 const REUSE_UPSTREAM: &str =
     "proxy_http_version 1.1; proxy_set_header Connection \"\"; proxy_set_header Host $host;";
+/// Start of the paths of WebSockets, and the settings of a `location` with which nginx forwards them.
+pub(crate) const WEBSOCKET_PATH: &str = "/websocket/";
+pub(crate) const FORWARD_UPGRADE: &str = "proxy_http_version 1.1; proxy_set_header Connection upgrade; \
+     proxy_set_header Upgrade $http_upgrade; proxy_set_header Host $host;";
 
 /// A running server. Fields are dropped in order, so it ends before its files are deleted.
 pub(crate) struct Server {
@@ -105,15 +109,19 @@ impl Server {
 /// # Errors
 /// The program does not start.
 pub(crate) fn start_service(host: &Host, address: SocketAddr) -> Result<Server> {
-    start_service_with(host, address, "")
+    start_service_in(tempfile::tempdir()?, host, address, "")
 }
 
-/// Like [`start_service`], with further settings of the block `server`.
+/// Like [`start_service`], with the further files in `dir`, and further settings of the block `server`.
 ///
 /// # Errors
 /// The program does not start.
-pub(crate) fn start_service_with(host: &Host, address: SocketAddr, settings: &str) -> Result<Server> {
-    let dir = tempfile::tempdir()?;
+pub(crate) fn start_service_in(
+    dir: TempDir,
+    host: &Host,
+    address: SocketAddr,
+    settings: &str,
+) -> Result<Server> {
     fs::write(dir.path().join("small"), vec![b'a'; 1024])?;
     fs::write(dir.path().join("large"), vec![b'a'; 1024 * 1024])?;
     let path = dir.path().display();
@@ -131,7 +139,7 @@ pub(crate) fn start_service_with(host: &Host, address: SocketAddr, settings: &st
 pub(crate) fn start_nginx(host: &Host, address: SocketAddr, service: SocketAddr) -> Result<Server> {
     let dir = create_certificate()?;
     let log = dir.path().join("access.log");
-    let proxy = nginx_proxy(&dir, service, &format!("listen {address} ssl http2;"));
+    let proxy = nginx_proxy(&dir, "http", service, &format!("listen {address} ssl http2;"));
     run_nginx(host, address, dir, &format!("access_log {}; {proxy}", log.display()))
 }
 
@@ -143,6 +151,24 @@ pub(crate) fn start_nginx(host: &Host, address: SocketAddr, service: SocketAddr)
 pub(crate) fn start_tuned_nginx(
     host: &Host,
     address: SocketAddr,
+    service: SocketAddr,
+    oauth2_proxy: Option<SocketAddr>,
+) -> Result<Server> {
+    run_tuned_nginx(host, address, "http", service, oauth2_proxy)
+}
+
+/// Like [`start_tuned_nginx`], in front of another proxy that it reaches with TLS.
+///
+/// # Errors
+/// The program does not start.
+pub(crate) fn start_relaying_nginx(host: &Host, address: SocketAddr, proxy: SocketAddr) -> Result<Server> {
+    run_tuned_nginx(host, address, "https", proxy, None)
+}
+
+fn run_tuned_nginx(
+    host: &Host,
+    address: SocketAddr,
+    scheme: &str,
     service: SocketAddr,
     oauth2_proxy: Option<SocketAddr>,
 ) -> Result<Server> {
@@ -163,7 +189,7 @@ pub(crate) fn start_tuned_nginx(
              proxy_pass_request_body off; proxy_set_header Content-Length \"\"; }}"
         );
     }
-    http += &nginx_proxy(&dir, service, &server);
+    http += &nginx_proxy(&dir, scheme, service, &server);
     // Only root can use the directory.
     let config = nginx_config(&dir, "user root; worker_processes auto;", &http);
     Server::spawn_contained(host, dir, "", &["nginx", "-c"], &config)?.wait_for_port(host, address)
@@ -174,7 +200,7 @@ fn nginx_upstream(name: &str, address: SocketAddr) -> String {
 }
 
 /// Returns the settings of a proxy in front of the service. `server` becomes a part of its block `server`.
-fn nginx_proxy(dir: &TempDir, service: SocketAddr, server: &str) -> String {
+fn nginx_proxy(dir: &TempDir, scheme: &str, service: SocketAddr, server: &str) -> String {
     let path = dir.path().display();
     let upstream = nginx_upstream("service", service);
     // nginx 1.22 has TLS 1.3 only with this setting, as in Debian's nginx.conf. With TLS 1.2, a resumed handshake would have no
@@ -182,13 +208,23 @@ fn nginx_proxy(dir: &TempDir, service: SocketAddr, server: &str) -> String {
     format!(
         "ssl_protocols TLSv1.2 TLSv1.3; {upstream} \
          server {{ {server} ssl_certificate {path}/cert.pem; ssl_certificate_key {path}/key.pem; \
-         location / {{ proxy_pass http://service; {REUSE_UPSTREAM} proxy_set_header X-Forwarded-For $remote_addr; \
+         location {WEBSOCKET_PATH} {{ proxy_pass {scheme}://service; {FORWARD_UPGRADE} }} \
+         location / {{ proxy_pass {scheme}://service; {REUSE_UPSTREAM} proxy_set_header X-Forwarded-For $remote_addr; \
          client_max_body_size 0; proxy_request_buffering off; proxy_max_temp_file_size 0; }} }}"
     )
 }
 
-/// Starts HAProxy in front of the service. Like the other proxies, it uses the cipher that the client prefers.
-pub(super) fn start_haproxy(address: SocketAddr, service: SocketAddr) -> Result<Server> {
+/// Starts HAProxy in front of the service. Like the other proxies, it uses the cipher that the client prefers. `options`
+/// become a part of its line `server`.
+///
+/// # Errors
+/// The program does not start.
+pub(crate) fn start_haproxy(
+    host: &Host,
+    address: SocketAddr,
+    service: SocketAddr,
+    options: &str,
+) -> Result<Server> {
     let dir = create_certificate()?;
     let file = |name: &str| dir.path().join(name);
     fs::write(file("both.pem"), [fs::read(file("cert.pem"))?, fs::read(file("key.pem"))?].concat())?;
@@ -197,14 +233,17 @@ pub(super) fn start_haproxy(address: SocketAddr, service: SocketAddr) -> Result<
          defaults\n mode http\n log global\n option httplog\n option forwardfor\n http-reuse always\n \
          timeout connect 5s\n timeout client 30s\n timeout server 30s\n\
          frontend edge\n bind {address} ssl crt {} alpn h2,http/1.1 prefer-client-ciphers\n default_backend service\n\
-         backend service\n server service {service}\n",
+         backend service\n server service {service} {options}\n",
         file("both.pem").display()
     );
-    start(&Host::default(), address, dir, &["haproxy", "-db", "-f"], &config)
+    start(host, address, dir, &["haproxy", "-db", "-f"], &config)
 }
 
 /// Starts Caddy in front of the service.
-pub(super) fn start_caddy(address: SocketAddr, service: SocketAddr) -> Result<Server> {
+///
+/// # Errors
+/// The program does not start.
+pub(crate) fn start_caddy(host: &Host, address: SocketAddr, service: SocketAddr) -> Result<Server> {
     let dir = create_certificate()?;
     let path = dir.path().display();
     let ip = address.ip();
@@ -214,11 +253,14 @@ pub(super) fn start_caddy(address: SocketAddr, service: SocketAddr) -> Result<Se
          tls {path}/cert.pem {path}/key.pem\n log {{\n output file {path}/access.log\n }}\n \
          reverse_proxy {service} {{\n transport http {{\n keepalive_idle_conns_per_host {IDLE_CONNECTIONS}\n }}\n }}\n}}\n"
     );
-    start(&Host::default(), address, dir, &["caddy", "run", "--adapter", "caddyfile", "--config"], &config)
+    start(host, address, dir, &["caddy", "run", "--adapter", "caddyfile", "--config"], &config)
 }
 
 /// Returns a new directory with `cert.pem` and `key.pem`.
-fn create_certificate() -> Result<TempDir> {
+///
+/// # Errors
+/// `openssl` fails.
+pub(crate) fn create_certificate() -> Result<TempDir> {
     let dir = tempfile::tempdir()?;
     let mut command = Command::new("openssl");
     command

@@ -91,7 +91,7 @@ pub(crate) async fn run() -> Result<bool> {
 
 async fn measure(address: IpAddr, visitor: &VirtualHost, service: SocketAddr) -> Result<Vec<Check>> {
     let caddy = SocketAddr::new(address, 8443);
-    let _caddy = servers::start_caddy(caddy, service)?;
+    let _caddy = servers::start_caddy(&Host::default(), caddy, service)?;
     let mut checks = Vec::new();
     for protocol in [Protocol::Http2, Protocol::Http3] {
         let mut cluster = start_node(address, service).await?;

@@ -126,14 +126,22 @@ impl Lab {
         self.wait_for_streams(0)
     }
 
-    /// Lets HTTP requests use WireGuard.
+    /// Runs `pangolinctl` at the first node with the words of `line`, and returns its output.
+    ///
+    /// # Errors
+    /// The command fails.
+    pub(crate) fn run_pangolinctl(&self, line: &str) -> Result<String> {
+        let mut command = self.cluster.pangolinctl(0);
+        command.args(line.split(' '));
+        Ok(process::run(command, "", RECOVERY_TIMEOUT)?.ok(line)?.stdout)
+    }
+
+    /// Lets all connections use WireGuard.
     ///
     /// # Errors
     /// The command fails.
     pub(crate) fn switch_streams_off(&mut self) -> Result<()> {
-        let mut command = self.cluster.pangolinctl(0);
-        command.args(["settings", "cluster", "--http-streams", "false"]);
-        process::run(command, "", RECOVERY_TIMEOUT)?.ok("settings")?;
+        self.run_pangolinctl("settings cluster --http-streams false")?;
         // Without stream connections, no request can use one.
         self.site.kill_connector();
         self.site.start_connector()

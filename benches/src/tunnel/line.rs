@@ -21,7 +21,7 @@ use crate::{check::Check, edge::http3, print_line, sample::round};
 
 /// Rates of the lines in Mbit/s, including all headers.
 pub(super) const FAST_LINE: f64 = 200.0;
-const SLOW_LINE: f64 = 20.0;
+pub(super) const SLOW_LINE: f64 = 20.0;
 const USUAL: Conditions = Conditions { loss: 0.0, delay_ms: 20 };
 /// The systems that have targets.
 const OURS: [System; 3] = [System::Connector, System::Container, System::InProcess];
@@ -78,9 +78,9 @@ pub(crate) async fn run(options: &Options) -> Result<bool> {
     let application = |site: &_| {
         let counter = Counter::default();
         counters.borrow_mut().push(counter.clone());
-        transfers::serve(site, counter).map(|()| None)
+        transfers::serve(site, counter).map(|()| Vec::new())
     };
-    let setups = setup::start(Some(&options.systems), &application).await?;
+    let setups = setup::start(&options.systems, &application, None).await?;
     let mut paths = Vec::new();
     for ((system, setup), received) in setups.into_iter().zip(counters.take()) {
         setup.hosts().plugs.iter().try_for_each(|plug| set_segmentation(&plug.network, false))?;

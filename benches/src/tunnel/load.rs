@@ -112,7 +112,12 @@ impl Pacer {
 
 /// Starts the far end on plain sockets. Its threads end with their streams, and the listener ends with the process.
 pub(super) fn serve(network: &Network) -> Result<()> {
-    let listener = network.within(|| Ok(TcpListener::bind(("0.0.0.0", PORT))?))?;
+    serve_at(network, PORT)
+}
+
+/// Like [`serve`], at another port.
+pub(super) fn serve_at(network: &Network, port: u16) -> Result<()> {
+    let listener = network.within(move || Ok(TcpListener::bind(("0.0.0.0", port))?))?;
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             // The other end reports errors of the stream.

@@ -1,14 +1,19 @@
 //! Compares the throughput and CPU time of tunnels with wireguard-go, and with no tunnel. Both ends run in network
 //! namespaces, and the runs of the systems alternate.
 
+mod cases;
 mod comparison;
+mod echoes;
 pub(crate) mod end;
 mod forwarding;
 mod hosts;
+mod keystrokes;
 pub(crate) mod line;
 mod load;
+mod page;
 pub(crate) mod peers;
 mod relay;
+mod services;
 mod setup;
 mod system;
 mod transfers;

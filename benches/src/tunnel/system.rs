@@ -6,6 +6,7 @@ use std::{
     os::unix::net::UnixStream,
     path::PathBuf,
     process::Command,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
@@ -27,6 +28,9 @@ use crate::processes::cpu_seconds;
 
 /// Time limit until a program opens its control socket.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Numbers the interfaces of wireguard-go, because all network namespaces share the directory of their control sockets.
+static WIREGUARD_GO_STARTS: AtomicU32 = AtomicU32::new(0);
 
 /// A system that carries the streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
@@ -77,20 +81,16 @@ impl RunningSystem {
                 running.start_end(hosts, hosts.site(), mtu, &[&["site"], in_process].concat())?;
             }
             System::WireguardGo => {
-                running.start_wireguard_go(hosts.node(), "wgbnode")?;
-                running.start_wireguard_go(hosts.site(), "wgbsite")?;
-                configure(
-                    "wgbnode",
-                    &node_key(),
-                    Some(WIREGUARD_PORT),
-                    &site_key(),
-                    SITE_INSIDE.into(),
-                    None,
-                )?;
+                let number = WIREGUARD_GO_STARTS.fetch_add(1, Relaxed);
+                let at_node = &format!("wgbnode{number}");
+                let at_site = &format!("wgbsite{number}");
+                running.start_wireguard_go(hosts.node(), at_node)?;
+                running.start_wireguard_go(hosts.site(), at_site)?;
+                configure(at_node, &node_key(), Some(WIREGUARD_PORT), &site_key(), SITE_INSIDE.into(), None)?;
                 let to = Some(hosts.node_endpoint());
-                configure("wgbsite", &site_key(), None, &node_key(), NODE_INSIDE.into(), to)?;
+                configure(at_site, &site_key(), None, &node_key(), NODE_INSIDE.into(), to)?;
                 for (plug, name, address) in
-                    [(hosts.node(), "wgbnode", NODE_INSIDE), (hosts.site(), "wgbsite", SITE_INSIDE)]
+                    [(hosts.node(), at_node, NODE_INSIDE), (hosts.site(), at_site, SITE_INSIDE)]
                 {
                     let batch =
                         format!("addr add {address}/16 dev {name}\nlink set dev {name} mtu {mtu} up\n");

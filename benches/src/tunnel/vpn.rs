@@ -1,16 +1,14 @@
 //! Compares a download from a private port with one from a plain WireGuard server, and measures the memory of idle profiles.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result};
 use pangolin_chaos::{
-    cluster::{Backend, COMMAND_TIMEOUT},
-    connector::Connector,
-    host::Network,
-    process,
-    testbed::network::VirtualNetwork,
-    vpn_device::VpnDevice,
-    wire::Wire,
+    cluster::Backend, connector::Connector, host::Network, testbed::network::VirtualNetwork,
+    vpn_device::VpnDevice, wire::Wire,
 };
 use pangolin_core::model::access::{USER_PROFILES_MAX, VPN_MTU};
 use serde_json::{Value, json};
@@ -43,22 +41,11 @@ pub(crate) async fn run() -> Result<bool> {
     load::serve(&hosts.site().network)?;
     load::serve(&lab.site_network()?)?;
     let peer = RunningSystem::start(System::WireguardGo, &hosts, VPN_MTU)?;
-    let ctl = |line: &str| {
-        let mut command = lab.cluster.pangolinctl(0);
-        command.args(line.split(' '));
-        process::run(command, "", COMMAND_TIMEOUT)?.ok(line)
-    };
-    let device = VpnDevice::new(lab.visitor_network()?)?;
     let name = format!("nas.{}", lab.cluster.options.zone);
-    ctl("vpn enable")?;
-    ctl(&format!("publish {name} --to tcp://127.0.0.1:{} --private", load::PORT))?;
-    ctl("user invite ada@example.com")?;
-    device.connect(&ctl("vpn add ada@example.com --name laptop")?.stdout)?;
-    let found = device.run(&format!("getent ahostsv4 {name}"))?.stdout;
-    let service = SocketAddr::new(
-        found.split(' ').next().unwrap_or_default().parse().context("no address")?,
-        load::PORT,
-    );
+    lab.run_pangolinctl("vpn enable")?;
+    lab.run_pangolinctl(&format!("publish {name} --to tcp://127.0.0.1:{} --private", load::PORT))?;
+    let device = connect_device(&lab)?;
+    let service = SocketAddr::new(resolve(&device, &name)?, load::PORT);
 
     let _lines = (lossy_line(&lab.virtual_network, VISITOR)?, lossy_line(&hosts.virtual_network, SITE)?);
     let mut ours = Vec::new();
@@ -77,6 +64,30 @@ pub(crate) async fn run() -> Result<bool> {
     let ok = checks.iter().all(|check| check.ok);
     print_line(&json!({ "bench": "vpn", "checks": checks, "ok": ok }).to_string());
     Ok(ok)
+}
+
+/// Connects the host of the visitor to the VPN of a cluster, as the device of a new member.
+///
+/// # Errors
+/// A command fails.
+pub(super) fn connect_device(lab: &Lab) -> Result<VpnDevice> {
+    let device = VpnDevice::new(lab.visitor_network()?)?;
+    // The device of the peer uses this program too. `wg-quick` finds it in the directory of the device.
+    if let Some(program) = std::env::var_os("WIREGUARD_GO_BIN") {
+        device.run(&format!("ln -s '{}' wireguard-go", program.display()))?.ok("ln")?;
+    }
+    lab.run_pangolinctl("user invite ada@example.com")?;
+    device.connect(&lab.run_pangolinctl("vpn add ada@example.com --name laptop --until-served")?)?;
+    Ok(device)
+}
+
+/// Returns the address of a private name.
+///
+/// # Errors
+/// The name has no address.
+pub(super) fn resolve(device: &VpnDevice, name: &str) -> Result<IpAddr> {
+    let found = device.run(&format!("getent ahostsv4 {name}"))?.stdout;
+    found.split(' ').next().unwrap_or_default().parse().with_context(|| format!("{name} has no address"))
 }
 
 fn lossy_line(network: &VirtualNetwork, host: usize) -> Result<Wire> {
