@@ -208,7 +208,8 @@ mod tests {
     use super::*;
     use crate::probe::PROBE_INTERVAL;
 
-    const IDLE: Demand = Demand { wants_streams: true, is_over_tls: false, flows: 0, has_download: false, has_session: false };
+    const IDLE: Demand =
+        Demand { wants_streams: true, is_over_tls: false, flows: 0, has_download: false, has_session: false };
     const VISITOR: Demand = Demand { flows: 1, ..IDLE };
     const VISITORS: Demand = Demand { flows: 2, ..IDLE };
     const DOWNLOAD: Demand = Demand { has_download: true, ..VISITOR };
