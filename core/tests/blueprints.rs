@@ -33,7 +33,7 @@ use crate::facts::{
 const NOW: Timestamp = Timestamp(1_000_000);
 pub(crate) const PIN: &str = "auth.pincode=012345";
 
-struct PlainHashes;
+pub(crate) struct PlainHashes;
 
 impl Services for PlainHashes {
     fn check_secret(&self, _: SecretKind, _: &str) -> Result<(), InvalidValue> {

@@ -4,6 +4,7 @@ mod commands;
 mod edits;
 mod fields;
 pub(crate) mod lab;
+mod manifests;
 mod random;
 mod targets;
 mod visitors;

@@ -213,7 +213,7 @@ impl Twins {
                 let is_declined = command.path == "access.public"
                     && command.value == true
                     && self.real.settings(&objects.resource)["access"]["public"] == true;
-                let earlier = lasting_restrictions(&self.real.state, &batch, &edit);
+                let earlier = lasting_restrictions(&self.real.state, &batch, &|state, _| edit(state));
                 self.real
                     .apply(&root(), with_restrictions(batch, earlier).expect("encoded"))
                     .expect("accepted");

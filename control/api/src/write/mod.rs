@@ -26,7 +26,7 @@ mod replay;
 mod turns;
 mod unshown;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use pangolin_core::{
     Body, ClusterState, RequestId,
@@ -113,7 +113,7 @@ impl Call {
         edit: &(dyn Fn(&ClusterState) -> Result<Batch, ApiFailure> + Sync),
     ) -> Result<AppliedChange, ApiFailure> {
         self.condition()?;
-        let elsewhere = |other: &ClusterState| edit(other).ok();
+        let elsewhere = |other: &ClusterState, _: &BTreeSet<Key>| edit(other).ok();
         let mut id = self.request_id();
         let mut state = self.state.clone();
         let mut turn = None;

@@ -40,13 +40,32 @@ pub(super) struct Inventory<'a> {
 
 impl<'a> Inventory<'a> {
     pub(super) fn of(state: &'a ClusterState, org: &Slug) -> Self {
-        let domains = state.domains().values().map(|domain| (domain.name.as_str(), domain)).collect_map();
+        Self::new(state, org, &mut state.domains().values(), &mut state.specs().iter())
+    }
+
+    /// Returns an inventory that has only these objects. They must include the domains above their record sets.
+    pub(super) fn of_keys(state: &'a ClusterState, org: &Slug, keys: &BTreeSet<Key>) -> Self {
+        let mut domains = keys.iter().filter_map(|key| match key {
+            Key::Domain(id) => state.domains().get(id),
+            _ => None,
+        });
+        let mut objects = keys.iter().filter_map(|key| state.specs().get_key_value(key));
+        Self::new(state, org, &mut domains, &mut objects)
+    }
+
+    fn new(
+        state: &'a ClusterState,
+        org: &Slug,
+        domains: &mut dyn Iterator<Item = &'a Domain>,
+        objects: &mut dyn Iterator<Item = (&'a Key, &'a Spec)>,
+    ) -> Self {
+        let domains = domains.map(|domain| (domain.name.as_str(), domain)).collect_map();
         let mut inventory = Self { state, domains, objects: Vec::new() };
         let is_own = |(key, spec): &(&Key, &Spec)| match key {
             Key::RecordSet(name, _) => inventory.domain_of(name.as_str()).is_some_and(|of| of.org == *org),
             _ => matches!(key.kind(), Kind::Site | Kind::Domain | Kind::Resource) && spec.org() == Some(org),
         };
-        inventory.objects = state.specs().iter().filter(is_own).collect();
+        inventory.objects = objects.filter(is_own).collect();
         inventory
     }
 

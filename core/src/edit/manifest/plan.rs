@@ -70,6 +70,30 @@ pub fn plan(
         return Err(invalid(path, r#"only pangolinctl reads variables and files: send {"value": "…"}"#));
     }
     let org = &manifest.org;
+    let Draft { batch, involved, paths } =
+        draft(state, manifest, Inventory::of(state, org), principal, options, services)?;
+    finish(state, org, principal, batch, &involved, &paths)
+}
+
+/// The operations of a plan, before the state has checked them.
+pub(super) struct Draft {
+    pub(super) batch: Batch,
+    /// The objects that must not change in the meantime.
+    involved: BTreeSet<Key>,
+    /// The objects that the document contains, with their paths.
+    paths: BTreeMap<Key, String>,
+}
+
+/// Compares a document with the objects in `inventory`.
+pub(super) fn draft<'a>(
+    state: &'a ClusterState,
+    manifest: &'a Manifest,
+    inventory: Inventory<'a>,
+    principal: &'a Principal,
+    options: PlanOptions,
+    services: &'a dyn Services,
+) -> Result<Draft> {
+    let org = &manifest.org;
     let roles = state.roles().values().filter(|role| role.org == *org);
     let roles = roles.map(|role| ((Kind::Role, role.name.clone()), role.id.0));
     let nodes = state.nodes().values().map(|node| ((Kind::Node, node.spec.name.to_string()), node.id.0));
@@ -77,7 +101,7 @@ pub fn plan(
         state,
         manifest,
         options,
-        inventory: Inventory::of(state, org),
+        inventory,
         resolver: Resolver {
             state,
             principal,
@@ -98,7 +122,7 @@ pub fn plan(
         None => planner.delete_missing()?,
     }
     let involved = planner.inventory.involved(&manifest.name, &planner.joining);
-    finish(state, org, principal, planner.batch, &involved, &planner.paths)
+    Ok(Draft { batch: planner.batch, involved, paths: planner.paths })
 }
 
 /// Returns the changes that remove all objects from a manifest, and keep them.

@@ -60,6 +60,7 @@ pub(super) struct Entry {
 }
 
 /// A site or a resource.
+#[derive(Clone)]
 pub(super) struct NamedEntry {
     pub(super) entry: Entry,
     pub(super) name: Slug,

@@ -158,7 +158,7 @@ async fn apply(call: CallTo<PutManifest>) -> Reply<PutManifest> {
     }
     let mut planner = Planner::new(&call, manifest, PlanOptions { adopt, take_over, delete_many });
     let plan = planner.plan(&state).await?;
-    Box::pin(request.finish(&state, plan, Some(&|other| planner.batch_for(other)))).await
+    Box::pin(request.finish(&state, plan, Some(&|other, objects| planner.batch_for(other, objects)))).await
 }
 
 async fn delete(call: CallTo<DeleteManifest>) -> Reply<DeleteManifest> {

@@ -1,12 +1,16 @@
 //! Runs the plan function of `core`, with hashes, random IDs and the parser for records.
 
-use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use pangolin_core::{
     ClusterState, HostName, InvalidValue,
     edit::manifest::{self, Manifest, ManifestError, ManifestPlan, PlanOptions, SecretKind, Services},
     model::{
-        Batch,
+        Batch, Key,
         record::{RecordData, RecordKind},
     },
 };
@@ -66,9 +70,13 @@ impl<'a> Planner<'a> {
         Self { call, manifest, options, hashes: Hashes::new() }
     }
 
+    fn services(&self) -> NodeServices {
+        NodeServices { node: self.call.app.node.clone(), hashes: self.hashes.clone().into() }
+    }
+
     /// Returns the plan, and the hashes that it has asked for.
     fn run(&self, state: &ClusterState) -> Result<(ManifestPlan, Hashes), ManifestError> {
-        let services = NodeServices { node: self.call.app.node.clone(), hashes: self.hashes.clone().into() };
+        let services = self.services();
         let plan = manifest::plan(state, &self.manifest, &self.call.principal, self.options, &services)?;
         Ok((plan, services.hashes.into_inner()))
     }
@@ -98,9 +106,10 @@ impl<'a> Planner<'a> {
         Ok(self.run(state)?.0)
     }
 
-    /// Returns the batch for another state, after [`Self::plan`].
-    pub(super) fn batch_for(&self, state: &ClusterState) -> Option<Batch> {
-        self.run(state).ok().map(|(plan, _)| plan.batch)
+    /// Returns the batch for some objects in another state, after [`Self::plan`].
+    pub(super) fn batch_for(&self, state: &ClusterState, objects: &BTreeSet<Key>) -> Option<Batch> {
+        let principal = &self.call.principal;
+        manifest::batch_for_objects(state, &self.manifest, principal, self.options, &self.services(), objects)
     }
 }
 

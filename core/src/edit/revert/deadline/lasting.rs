@@ -6,7 +6,7 @@
 //! order gives more access, the stored earlier settings get the stricter value. The same commit contains the edit and
 //! this correction, so no revert can happen between them.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde_json::Value;
 
@@ -22,15 +22,20 @@ use crate::{
 };
 
 /// Returns the batch of a request for any state. `None`: the request would fail there.
-pub type Edit<'a> = &'a (dyn Fn(&ClusterState) -> Option<Batch> + Sync);
+///
+/// Only its effect on the given objects matters. A request with many objects must omit the others, because it runs once
+/// for each pending change.
+pub type Edit<'a> = &'a (dyn Fn(&ClusterState, &BTreeSet<Key>) -> Option<Batch> + Sync);
 
 /// Returns the settings to which reverts must return, so that they admit nobody whom `edit` would refuse without their
 /// changes. `batch` is the complete result of `edit` for `state`.
 #[must_use]
 pub fn lasting_restrictions(state: &ClusterState, batch: &Batch, edit: Edit<'_>) -> Vec<EarlierSettings> {
-    let is_named = |key: &Key| {
-        key.kind() != Kind::Restriction && batch.operations.iter().any(|operation| operation.key == *key)
-    };
+    if state.deadlines().pending.is_empty() {
+        return Vec::new();
+    }
+    let named: BTreeSet<&Key> = batch.operations.iter().map(|operation| &operation.key).collect();
+    let is_named = |key: &Key| key.kind() != Kind::Restriction && named.contains(key);
     let has_named = |deadline: &&Deadline| deadline.objects.iter().any(|object| is_named(&object.key));
     let deadlines: Vec<&Deadline> = state.deadlines().pending.values().rev().filter(has_named).collect();
     if deadlines.is_empty() {
@@ -42,17 +47,23 @@ pub fn lasting_restrictions(state: &ClusterState, batch: &Batch, edit: Edit<'_>)
     // The latest change is first, because its stored settings contain the earlier ones.
     for deadline in deadlines {
         unedited = revert(&unedited, deadline).after;
+        // An object that the change has created has no earlier settings to correct.
+        let objects =
+            deadline.objects.iter().filter(|object| is_named(&object.key) && object.before.is_some());
+        let keys: BTreeSet<Key> = objects.clone().map(|object| object.key.clone()).collect();
         // `wanted` is the revert followed by the edit, and `reverted` is the edit followed by the revert.
-        let wanted = after_edit(&unedited, edit).unwrap_or_else(|| unedited.clone());
+        let wanted = after_edit(&unedited, edit, &keys).unwrap_or_else(|| unedited.clone());
         let reverted = revert(&edited, deadline).after;
-        for object in deadline.objects.iter().filter(|object| is_named(&object.key)) {
+        for object in objects {
             let Some(earlier) = stricter_settings(deadline, object, &reverted, &wanted) else { continue };
             if edited.replace_earlier_settings(&earlier).is_ok() {
                 found.push(earlier);
             }
         }
-        if let Some(corrected) = edited.deadlines().pending.get(&deadline.id) {
-            edited = revert(&edited, corrected).after;
+        match edited.deadlines().pending.get(&deadline.id) {
+            Some(same) if same == deadline => edited = reverted,
+            Some(corrected) => edited = revert(&edited, corrected).after,
+            None => {}
         }
     }
     found
@@ -69,8 +80,12 @@ pub fn with_restrictions(batch: Batch, earlier: Vec<EarlierSettings>) -> Result<
     wrap(batch, |payload| DeadlineChange::Restricted { payload, earlier })
 }
 
-fn after_edit(state: &ClusterState, edit: Edit<'_>) -> Option<ClusterState> {
-    let mut batch = edit(state)?;
+/// Returns a state in which the edit has changed at least `objects`. `None`: it fails, or there are no objects.
+fn after_edit(state: &ClusterState, edit: Edit<'_>, objects: &BTreeSet<Key>) -> Option<ClusterState> {
+    if objects.is_empty() {
+        return None;
+    }
+    let mut batch = edit(state, objects)?;
     record_changes(state, &mut batch).ok()?;
     state.preview_settings(&batch, UNLIMITED).ok()
 }
