@@ -7,16 +7,21 @@ use pangolin_core::{
     Timestamp,
     model::request_log::{LoggedRequest, RequestFilter},
 };
+use pangolin_storage::history::TimeSpan;
 
 /// Most entries. They need 17 MiB without their texts.
 const ENTRIES_MAX: usize = 65_536;
 /// Most bytes in the texts of all entries. Usual entries have less than 100, and the longest 1,100.
 const TEXT_MAX: usize = 15 << 20;
+/// Number of positions in a chunk. A search reads or skips whole chunks.
+const CHUNK: u64 = 512;
 
 /// A ring of entries. Each has a position, which also grows across restarts.
 #[derive(Debug)]
 pub(super) struct RequestLog {
     entries: VecDeque<LoggedRequest>,
+    /// The times of each chunk, beginning with that of the oldest entry. A chunk starts at a multiple of [`CHUNK`].
+    spans: VecDeque<TimeSpan>,
     text_len: usize,
     /// Position of the first entry since the start.
     start: u64,
@@ -36,6 +41,7 @@ impl RequestLog {
         let entries = VecDeque::new();
         Self {
             entries,
+            spans: VecDeque::new(),
             text_len: 0,
             start,
             first: start,
@@ -65,6 +71,12 @@ impl RequestLog {
     pub(super) fn add(&mut self, entry: LoggedRequest) {
         self.text_len += entry.text_len();
         self.remove_while(|log, _| log.entries.len() >= ENTRIES_MAX || log.text_len > TEXT_MAX);
+        if self.entries.is_empty() || self.end().is_multiple_of(CHUNK) {
+            self.spans.push_back(TimeSpan::EMPTY);
+        }
+        if let Some(span) = self.spans.back_mut() {
+            span.add(entry.at);
+        }
         self.entries.push_back(entry);
     }
 
@@ -83,7 +95,38 @@ impl RequestLog {
             self.complete_since = self.complete_since.max(Timestamp(oldest.at.0.saturating_add(1)));
             self.not_stored += u64::from(self.unstored.is_some_and(|unstored| unstored <= self.first));
             self.first += 1;
+            if self.entries.is_empty() || self.first.is_multiple_of(CHUNK) {
+                self.spans.pop_front();
+            }
         }
+    }
+
+    /// Returns the newest `limit` entries that `matches` accepts, in any order. It only gets entries of the chunks that
+    /// overlap the times of `filter`, so that the cost of a page does not depend on the size of the log.
+    fn newest(
+        &self,
+        filter: &RequestFilter,
+        limit: usize,
+        mut matches: impl FnMut(&LoggedRequest) -> bool,
+    ) -> Vec<&LoggedRequest> {
+        let mut since = filter.since;
+        let until = filter.before.map_or(Timestamp(u64::MAX), |(at, _)| at);
+        let mut found: Vec<&LoggedRequest> = Vec::new();
+        for (index, span) in self.spans.iter().enumerate().rev() {
+            if !span.overlaps(since, until) {
+                continue;
+            }
+            let chunk = self.first / CHUNK + index as u64;
+            let positions = (chunk * CHUNK).max(self.first)..(chunk + 1) * CHUNK;
+            let entries = self.entries_from(positions.start).zip(positions).map(|(entry, _)| entry);
+            found.extend(entries.filter(|entry| matches(entry)));
+            if found.len() > limit {
+                let (_, omitted, _) = found.select_nth_unstable_by_key(limit, |entry| Reverse(entry.key()));
+                since = since.max(omitted.at);
+                found.truncate(limit);
+            }
+        }
+        found
     }
 
     /// Returns at most `limit` entries: the oldest from a position on, or the newest.
@@ -93,11 +136,8 @@ impl RequestLog {
         let mut found =
             FoundRequests { next: self.end(), complete_since, not_stored, ..FoundRequests::default() };
         let Some(from) = from else {
-            let mut matching: Vec<_> = self.entries.iter().filter(|entry| filter.matches(entry)).collect();
-            if matching.len() > limit {
-                matching.select_nth_unstable_by_key(limit, |entry| Reverse(entry.key()));
-            }
-            found.entries = matching.into_iter().take(limit).cloned().collect();
+            let newest = self.newest(filter, limit, |entry| filter.matches(entry));
+            found.entries = newest.into_iter().cloned().collect();
             return found;
         };
         // Other positions belong to an earlier run of this node.
@@ -207,5 +247,39 @@ mod tests {
         assert_eq!((numbers(&first), first.more), (vec![9, 11], true));
         assert_eq!((numbers(&second), second.more), (vec![13], false));
         assert_eq!(numbers(&log.search(&odd, Some(u64::MAX), 1)), [1], "the position of an earlier run");
+    }
+
+    #[test]
+    fn all_pages_together_read_each_entry_a_few_times() {
+        let mut log = RequestLog::new(STARTED);
+        // Some entries are replaced, and the clock is set back once.
+        (0..60_000).chain(30_000..40_000).zip(0..).for_each(|(number, id)| {
+            log.add(LoggedRequest { id: entry(id, 1).id, ..entry(number, 1) });
+        });
+        let mut expected: Vec<_> = log.entries.iter().map(LoggedRequest::key).collect();
+        expected.sort_unstable_by_key(|key| Reverse(*key));
+        let mut found = Vec::new();
+        let mut read = 0;
+        for _ in 0..ENTRIES_MAX.div_ceil(1000) {
+            let filter = RequestFilter { before: found.last().copied(), ..RequestFilter::default() };
+            let mut page = log.newest(&filter, 1000, |entry| {
+                read += 1;
+                filter.matches(entry)
+            });
+            page.sort_unstable_by_key(|entry| Reverse(entry.key()));
+            found.extend(page.into_iter().map(LoggedRequest::key));
+        }
+        assert!(found == expected);
+        assert!(read < 5 * ENTRIES_MAX, "{read} entries were read");
+    }
+
+    #[test]
+    fn a_log_that_was_empty_finds_its_new_entries() {
+        let mut log = RequestLog::new(STARTED);
+        (0..700).for_each(|number| log.add(entry(number, 1)));
+        log.remove_before(Timestamp(u64::MAX));
+        assert!(log.spans.is_empty());
+        (700..2000).for_each(|number| log.add(entry(number, 1)));
+        assert!(numbers(&log.search(&RequestFilter::default(), None, 5000)).into_iter().eq(700..2000));
     }
 }

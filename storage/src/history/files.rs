@@ -2,6 +2,8 @@
 //!
 //! A new file begins with each hour, after each start or error, and after 1 MiB. Its name is the time of its oldest entry, in
 //! milliseconds. It consists of blocks: length, CRC-32, and a list of entries in bincode and zstd. Nothing is read at a start.
+//!
+//! A search remembers the times of each block that it has decoded. So the next page of a result decodes only its own blocks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +12,7 @@ use std::{
     marker::PhantomData,
     os::unix::fs::OpenOptionsExt as _,
     path::PathBuf,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -20,7 +23,7 @@ use pangolin_core::{
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{pack, unpack};
+use super::{TimeSpan, pack, unpack};
 use crate::{DiskSpace, StorageError, state_dir::create};
 
 /// The ending of the files. Another format needs another one, so that this version ignores its files after a rollback.
@@ -91,9 +94,40 @@ struct FileInfo {
     size: u64,
     /// The resources of its entries. `None` until a file of an earlier run has been read.
     resources: Option<ResourceBits>,
+    /// A search keeps its own reference, so that it can't describe a later file with the same name.
+    index: Arc<Mutex<BlockIndex>>,
 }
 
-/// Selects the files that are read. They can also contain other entries.
+impl FileInfo {
+    fn new(size: u64, resources: Option<ResourceBits>) -> Self {
+        Self { size, resources, index: Arc::default() }
+    }
+}
+
+/// The times of the blocks at the start of a file, as the last search has found them.
+#[derive(Clone, Debug, Default)]
+struct BlockIndex {
+    /// The size of the file at that time.
+    size: u64,
+    spans: Vec<TimeSpan>,
+}
+
+impl BlockIndex {
+    /// Returns whether a file of this size has no entry from `since` to `until`.
+    fn excludes(&self, size: u64, since: Timestamp, until: Timestamp) -> bool {
+        self.size == size && !self.spans.iter().any(|span| span.overlaps(since, until))
+    }
+}
+
+/// A file that a search might read.
+struct Candidate {
+    start: Timestamp,
+    size: u64,
+    has_resources: bool,
+    index: Arc<Mutex<BlockIndex>>,
+}
+
+/// Selects the blocks that are read. They can also contain other entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Search<'a> {
     /// Only those with entries of these resources.
@@ -146,7 +180,7 @@ impl<T: Logged> HourFiles<T> {
     pub fn open(dir: PathBuf) -> Self {
         let listed = fs::read_dir(&dir).into_iter().flatten().flatten().filter_map(|file| {
             let start = file.file_name().to_str()?.strip_suffix(ENDING)?.parse().ok()?;
-            Some((Timestamp(start), FileInfo { size: file.metadata().ok()?.len(), resources: None }))
+            Some((Timestamp(start), FileInfo::new(file.metadata().ok()?.len(), None)))
         });
         Self { files: Mutex::new(listed.collect()), dir, current: Mutex::default(), entries: PhantomData }
     }
@@ -199,7 +233,7 @@ impl<T: Logged> HourFiles<T> {
             .mode(0o600)
             .open(self.path(start))
             .map_err(failed)?;
-        let info = files.entry(start).or_insert(FileInfo { size: 0, resources: Some(ResourceBits::EMPTY) });
+        let info = files.entry(start).or_insert_with(|| FileInfo::new(0, Some(ResourceBits::EMPTY)));
         info.size += block.len() as u64;
         if let Some(resources) = &mut info.resources {
             entries.iter().for_each(|entry| resources.add(entry.resource()));
@@ -250,35 +284,68 @@ impl<T: Logged> HourFiles<T> {
         resources.into_iter().flatten().for_each(|id| wanted.add(*id));
         let is_wanted =
             |file: &FileInfo| resources.and(file.resources.as_ref()).is_none_or(|own| own.overlaps(&wanted));
-        let files: Vec<_> =
-            self.files.lock().range(..=until).map(|(start, file)| (*start, is_wanted(file))).collect();
+        let candidate = |(start, file): (&Timestamp, &FileInfo)| Candidate {
+            start: *start,
+            size: file.size,
+            has_resources: is_wanted(file),
+            index: Arc::clone(&file.index),
+        };
+        let files: Vec<Candidate> = self.files.lock().range(..=until).map(candidate).collect();
         let mut reached = Timestamp(u64::MAX);
-        for (start, is_wanted) in files.into_iter().rev() {
+        for file in files.iter().rev() {
             if reached < since {
                 break;
             }
             if reached < until && Instant::now() >= deadline {
                 return Ok(Some(reached));
             }
-            if is_wanted {
-                let path = self.path(start);
-                let bytes = match fs::read(&path) {
-                    // A file can be deleted during the search.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-                    bytes => bytes.map_err(|error| StorageError::io("read", &path, &error))?,
-                };
-                let unreadable =
-                    |error: io::Error| StorageError::History { path: path.clone(), found: error.to_string() };
-                let mut found = ResourceBits::EMPTY;
-                for block in blocks(&bytes).map_err(unreadable)?.into_iter().rev() {
-                    let entries: Vec<T> = unpack(block).map_err(unreadable)?;
-                    entries.iter().for_each(|entry| found.add(entry.resource()));
-                    since = since.max(read(entries));
-                }
-                self.files.lock().entry(start).and_modify(|file| _ = file.resources.get_or_insert(found));
+            if file.has_resources && !file.index.lock().excludes(file.size, since, until) {
+                since = self.search_file(file, since, until, read)?;
             }
-            reached = start + DISORDER;
+            reached = file.start + DISORDER;
         }
         Ok(None)
+    }
+
+    /// Passes the blocks of one file to `read`, and returns the time before which it needs no more entries.
+    fn search_file(
+        &self,
+        file: &Candidate,
+        mut since: Timestamp,
+        until: Timestamp,
+        read: &mut dyn FnMut(Vec<T>) -> Timestamp,
+    ) -> Result<Timestamp, StorageError> {
+        let path = self.path(file.start);
+        let bytes = match fs::read(&path) {
+            // A file can be deleted during the search.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(since),
+            bytes => bytes.map_err(|error| StorageError::io("read", &path, &error))?,
+        };
+        let unreadable =
+            |error: io::Error| StorageError::History { path: path.clone(), found: error.to_string() };
+        let blocks = blocks(&bytes).map_err(unreadable)?;
+        let mut spans = file.index.lock().spans.clone();
+        let known = spans.len();
+        spans.resize(blocks.len(), TimeSpan::EMPTY);
+        let mut found = ResourceBits::EMPTY;
+        for (position, (block, span)) in blocks.into_iter().zip(&mut spans).enumerate().rev() {
+            if position < known && !span.overlaps(since, until) {
+                continue;
+            }
+            let entries: Vec<T> = unpack(block).map_err(unreadable)?;
+            for entry in &entries {
+                found.add(entry.resource());
+                span.add(entry.at());
+            }
+            if span.overlaps(since, until) {
+                since = since.max(read(entries));
+            }
+        }
+        // Only the first search of a file has decoded all of its blocks.
+        if known == 0 {
+            self.files.lock().entry(file.start).and_modify(|info| _ = info.resources.get_or_insert(found));
+        }
+        *file.index.lock() = BlockIndex { size: bytes.len() as u64, spans };
+        Ok(since)
     }
 }

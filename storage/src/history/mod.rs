@@ -5,6 +5,7 @@
 mod files;
 mod periods;
 mod retention;
+mod span;
 
 use std::{
     cell::RefCell,
@@ -16,6 +17,7 @@ use pangolin_core::values::codec;
 pub use periods::{Periods, Table};
 pub use retention::RetentionClock;
 use serde::{Serialize, de::DeserializeOwned};
+pub use span::TimeSpan;
 use zstd::zstd_safe::{DCtx, ResetDirective, get_error_name};
 
 /// Most bytes of a value before compression.

@@ -1,6 +1,7 @@
 //! The history keeps its limits, and survives damage.
 
 use std::{
+    cell::Cell,
     collections::BTreeSet,
     fs,
     path::Path,
@@ -146,6 +147,78 @@ fn searches_skip_files_and_continue_after_their_deadline() {
         (next, pages) = (stop, pages + 1);
     }
     assert_eq!((found.len(), pages), (169, 169));
+}
+
+thread_local! {
+    /// Number of [`Counted`] entries that this thread has decoded.
+    static DECODED: Cell<u64> = const { Cell::new(0) };
+}
+
+/// An entry that consists of its time.
+#[derive(Serialize)]
+struct Counted(u64);
+
+impl<'de> serde::Deserialize<'de> for Counted {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        DECODED.set(DECODED.get() + 1);
+        u64::deserialize(from).map(Self)
+    }
+}
+
+impl Logged for Counted {
+    fn at(&self) -> Timestamp {
+        Timestamp(START + self.0)
+    }
+
+    fn resource(&self) -> ResourceId {
+        ResourceId(1)
+    }
+}
+
+/// Returns the newest `limit` times before `end`, the newest first.
+fn page(files: &HourFiles<Counted>, end: u64, limit: usize) -> Vec<u64> {
+    let mut times: Vec<u64> = Vec::new();
+    let search = Search { until: Timestamp(START + end), ..all() };
+    let mut add = |block: Vec<Counted>| {
+        times.extend(block.iter().map(|entry| entry.0).filter(|time| *time < end));
+        times.sort_unstable_by(|first, second| second.cmp(first));
+        times.truncate(limit);
+        times.get(limit - 1).map_or(Timestamp(0), |last| Timestamp(START + last))
+    };
+    files.search(search, &mut add).expect("readable");
+    times
+}
+
+#[test]
+fn pages_decode_only_their_own_blocks() {
+    const COUNT: u64 = 100_000;
+    let dir = tempfile::tempdir().expect("a directory");
+    HourFiles::open(dir.path().into()).append((0..COUNT).map(Counted).collect(), u64::MAX).expect("written");
+    let files = HourFiles::open(dir.path().into());
+    let mut found: Vec<u64> = Vec::new();
+    for _ in 0..COUNT / 1000 {
+        found.extend(page(&files, found.last().copied().unwrap_or(COUNT), 1000));
+    }
+    assert!(found.into_iter().eq((0..COUNT).rev()));
+    assert!(DECODED.get() < 5 * COUNT, "{} entries were decoded", DECODED.get());
+}
+
+#[test]
+fn a_search_finds_the_blocks_that_were_added_since_the_last_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let files = HourFiles::open(dir.path().into());
+    let append = |times: &[u64]| {
+        files.append(times.iter().copied().map(Counted).collect(), u64::MAX).expect("written");
+    };
+    append(&[0]);
+    append(&[50, 60]);
+    assert_eq!(page(&files, 100, 2), [60, 50]);
+    // The second block is late, so it is older than the one before it.
+    append(&[70]);
+    append(&[40, 55]);
+    assert_eq!(page(&files, 100, 2), [70, 60]);
+    assert_eq!(page(&files, 60, 2), [55, 50]);
+    assert_eq!(page(&files, 50, 3), [40, 0]);
 }
 
 #[test]
