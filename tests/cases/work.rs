@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use pangolin_chaos::site::Site;
+use pangolin_chaos::{cluster::Cluster, site::Site};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -41,28 +41,37 @@ impl Counter {
     }
 
     /// Returns the allocations of an operation. Periodic tasks only add to them, so this is one of the lowest counts.
-    async fn measure(&mut self, mut operation: impl AsyncFnMut(usize)) -> u64 {
+    async fn measure(&mut self, operation: impl AsyncFnMut(usize)) -> u64 {
+        self.measure_in(ROUNDS, operation).await
+    }
+
+    async fn measure_in(&mut self, rounds: usize, mut operation: impl AsyncFnMut(usize)) -> u64 {
         let mut counts = Vec::new();
-        for round in 0..ROUNDS {
+        for round in 0..rounds {
             let before = timeout(TIMEOUT, self.read()).await.expect("a pause");
             operation(round).await;
             counts.push(timeout(TIMEOUT, self.read()).await.expect("a pause") - before);
         }
         counts.sort_unstable();
-        counts[ROUNDS / 10]
+        counts[rounds / 10]
     }
 }
 
-#[tokio::test]
-async fn frequent_operations_need_no_more_work_than_before() {
+/// Starts a node that counts its allocations, with the organisation `demo`.
+async fn start_counting() -> (Cluster, Counter) {
     let (mut cluster, _) = prepare_cluster(1, |_, _| String::new());
     let socket = cluster.dir().join("allocations");
     let listener = UnixListener::bind(&socket).expect("a socket");
     cluster.nodes[0].start_with(&[("ALLOCATIONS_SOCKET", &socket)]).expect("started");
     cluster.nodes[0].ready(TIMEOUT).await.expect("ready");
-    let mut counter = Counter(listener.accept().await.expect("the node").0);
-
+    let counter = Counter(listener.accept().await.expect("the node").0);
     Site::create_org(&cluster).await.expect("an organisation");
+    (cluster, counter)
+}
+
+#[tokio::test]
+async fn frequent_operations_need_no_more_work_than_before() {
+    let (cluster, mut counter) = start_counting().await;
     let mut lab = Lab::new(&cluster, "work").await;
     lab.set_password("a+long+password").await;
     lab.browser.cookies.clear();
@@ -118,5 +127,61 @@ async fn frequent_operations_need_no_more_work_than_before() {
             "{name} needs {count} allocations instead of {expected}; all: {counts:?}"
         );
         assert!(count >= expected / 3, "{name} needs only {count} allocations: lower its number");
+    }
+}
+
+#[tokio::test]
+async fn pending_changes_at_most_double_the_work_of_a_manifest() {
+    let (cluster, mut counter) = start_counting().await;
+    let client = cluster.nodes[0].client();
+    let mut manifest = json!({ "version": 1, "manifest": "all", "org": "demo", "sites": { "home": {} } });
+    for number in 0..RESOURCES {
+        let targets = json!([{ "site": "home", "url": "http://app" }]);
+        manifest["resources"][format!("r{number}")] =
+            json!({ "host": format!("r{number}.demo.test"), "access": "public", "targets": targets });
+    }
+    let apply = async |manifest: &Value| {
+        client.put::<_, Value>("/org/demo/manifest/all", manifest).await.expect("applied");
+    };
+    let rename = async |round: usize| {
+        let mut manifest = manifest.clone();
+        manifest["resources"]["r0"]["name"] = format!("Round {round}").into();
+        apply(&manifest).await;
+    };
+    apply(&manifest).await;
+    let without =
+        [counter.measure_in(3, async |_| apply(&manifest).await).await, counter.measure_in(3, &rename).await];
+    apply(&manifest).await;
+    for number in 0..RESOURCES / 50 {
+        let name = format!("demo/r{number}");
+        let arguments = ["resource", "update", &name, "--enabled", "false", "--revert-after", "1h"];
+        let disabled = pangolinctl(&cluster, 0, &arguments);
+        assert!(disabled.success, "{disabled:?}");
+    }
+    let with =
+        [counter.measure_in(3, async |_| apply(&manifest).await).await, counter.measure_in(3, &rename).await];
+    assert!(
+        with[0] <= 2 * without[0] && with[1] <= 2 * without[1],
+        "{with:?} allocations instead of {without:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_manifest_with_tiny_objects_is_refused_before_they_are_stored() {
+    let (cluster, mut counter) = start_counting().await;
+    let client = cluster.nodes[0].client();
+    let list = |count| json!(vec![json!({ "a": "b" }); count]);
+    for (region, expected) in [
+        (list(150_000), "sites.home.region: too many entries"),
+        (json!(vec![list(1000); 150]), "too many values"),
+    ] {
+        let manifest = json!({ "version": 1, "manifest": "all", "org": "demo", "sites": { "home": { "region": region } } });
+        let send = async |_| {
+            let refusal =
+                client.put::<_, Value>("/org/demo/manifest/all", &manifest).await.expect_err("refused");
+            assert!(refusal.to_string().contains(expected), "{refusal}");
+        };
+        let count = counter.measure_in(3, send).await;
+        assert!(count < 15_000, "{count} allocations");
     }
 }

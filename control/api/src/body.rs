@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, header};
 use pangolin_core::{ClusterState, decode_text};
-use pangolin_wire::{JsonObject, REQUEST_BODY_MAX};
+use pangolin_wire::{Code, JsonObject, REQUEST_BODY_MAX, limits::TooManyValues};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, error::Category};
 
@@ -51,6 +51,17 @@ pub(crate) fn reject_empty(body: &str) -> Result<(), ApiFailure> {
             .hint("Send a JSON object. To use the defaults of all fields, send {}."));
     }
     Ok(())
+}
+
+/// Returns the refusal of a body that would need too much memory.
+pub(crate) fn too_many_values(error: TooManyValues) -> ApiFailure {
+    let text = error.to_string();
+    match error {
+        TooManyValues::InList { path } => ApiFailure { field: Some(path), ..ApiFailure::invalid(text) },
+        TooManyValues::InTotal { .. } | TooManyValues::ForSize { .. } => {
+            ApiFailure::new(Code::TooLarge, format!("the request body has {text}"))
+        }
+    }
 }
 
 /// Parses the body of a request. An empty body is the same as an empty object.

@@ -3,7 +3,6 @@
 use std::ops::Deref;
 
 use pangolin_wire::{
-    Code,
     endpoints::{Endpoint, Query},
     limits::check_values,
 };
@@ -43,8 +42,7 @@ impl<E: Endpoint> CallTo<E> {
     /// Parses the body.
     pub(crate) fn body(&self) -> Result<E::Body, ApiFailure> {
         let text = body::decode(&self.call.request.body)?;
-        check_values(text.as_bytes(), E::DECLARATION.options.body_max)
-            .map_err(|error| ApiFailure::new(Code::TooLarge, error.to_string()))?;
+        check_values(text.as_bytes(), E::DECLARATION.options.body_max).map_err(body::too_many_values)?;
         let parsed = body::parse(&text);
         if !E::DECLARATION.options.optional_body && parsed.is_ok() {
             body::reject_empty(&text)?;

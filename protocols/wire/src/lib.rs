@@ -15,6 +15,7 @@ mod bans;
 mod block_lists;
 mod blueprints;
 mod catalog;
+mod census;
 mod certificate;
 mod changes;
 pub mod client;

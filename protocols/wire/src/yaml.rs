@@ -4,7 +4,10 @@ use pangolin_core::values::{BoxError, sort};
 use serde::{Serialize, Serializer, de::DeserializeOwned};
 use serde_json::Value;
 
-use crate::MANIFEST_MAX;
+use crate::{
+    MANIFEST_MAX,
+    census::{Census, TooManyValues},
+};
 
 /// Most keys and values in a file.
 const NODES_MAX: usize = 1_000_000;
@@ -47,6 +50,9 @@ pub enum YamlError {
         /// Maximum number of keys and values.
         nodes: usize,
     },
+    /// The parsed text would need too much memory.
+    #[error(transparent)]
+    TooManyValues(#[from] TooManyValues),
     /// Another mistake, with its line. The parser's own error is no source, because its text is for programmers.
     #[error("{0}")]
     Invalid(String),
@@ -72,6 +78,12 @@ pub fn read_untrusted<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, YamlErr
 }
 
 fn read_at_most<T: DeserializeOwned>(text: &str, nodes: usize) -> Result<Vec<T>, YamlError> {
+    let documents = parse::<Census>(text, nodes)?;
+    documents.into_iter().fold(Census::default(), Census::combined).check(text.len(), MANIFEST_MAX)?;
+    parse(text, nodes)
+}
+
+fn parse<T: DeserializeOwned>(text: &str, nodes: usize) -> Result<Vec<T>, YamlError> {
     let options = serde_saphyr::options! {
         // Otherwise, `region: no` is a boolean, and `012` is a number.
         strict_booleans: true,
@@ -137,11 +149,22 @@ mod tests {
 
     #[test]
     fn only_the_documented_limits_apply() {
-        let merges = format!("- &a {{x: 1}}\n{}", "- {<<: *a}\n".repeat(50_001));
-        assert_eq!(read::<Vec<Value>>(&merges).map(|documents| documents[0].len()).expect("YAML"), 50_002);
+        let merges: Vec<String> = (0..50_001).map(|number| format!("name-{number}: {{<<: *a}}")).collect();
+        let merges = format!("first: &a {{x: 1}}\n{}", merges.join("\n"));
+        assert_eq!(read::<Value>(&merges).expect("YAML")[0]["name-50000"]["x"], 1);
         assert_eq!(
             read::<Value>(&"---\na: 1\n".repeat(2000)).map(|documents| documents.len()).expect("YAML"),
             2000
         );
+    }
+
+    #[test]
+    fn tiny_objects_are_refused_before_they_are_stored() {
+        let long = format!("sites:\n  home:\n    region:\n{}", "    - a: b\n".repeat(20_001));
+        let error = read::<Value>(&long).expect_err("too long").to_string();
+        assert!(error.starts_with("sites.home.region: too many entries"), "{error}");
+        let documents = format!("---\n{}", "- a: b\n".repeat(1000)).repeat(60);
+        let error = read::<Value>(&documents).expect_err("too many");
+        assert!(matches!(error, YamlError::TooManyValues(TooManyValues::ForSize { .. })), "{error}");
     }
 }
