@@ -2,7 +2,11 @@
 //!
 //! Where the log lacks a fact, the check runs with each possible value. If the effects differ, the effect is unknown.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -138,6 +142,32 @@ impl Tally {
 /// Whether the new settings admit a request, and why. `None`: the current ones do the same.
 type Effect = Option<(bool, Reason)>;
 
+/// The facts that the rules of two policies ask for. They are found once, because that reads all rules.
+#[derive(Debug)]
+struct NeededFacts {
+    location: PlaceQuery,
+    device: bool,
+    /// The sites in the rules, for a client that is at none of them.
+    away: AtSites,
+    /// The same for a client that is at all of them.
+    there: AtSites,
+}
+
+impl NeededFacts {
+    fn of(policies: &[AccessPolicy; 2]) -> Self {
+        let [before, after] = policies.each_ref().map(AccessPolicy::uses_location);
+        let [away, there] = [false, true].map(|is_there| -> AtSites {
+            policies.iter().flat_map(AccessPolicy::sites).map(|site| (site, is_there)).collect_map()
+        });
+        Self {
+            location: before.union(after),
+            device: policies.iter().any(AccessPolicy::uses_device),
+            away,
+            there,
+        }
+    }
+}
+
 /// Compares the settings of one change.
 #[derive(Debug)]
 pub struct Replay<'a> {
@@ -145,6 +175,8 @@ pub struct Replay<'a> {
     resource: &'a Resource,
     change: &'a AccessChange,
     policies: [AccessPolicy; 2],
+    /// Set at the first request, because most resources of an organisation have none.
+    needed: OnceLock<NeededFacts>,
     /// Whether examples name the host, because the result covers several resources.
     pub(super) names_host: bool,
     /// The result so far.
@@ -178,6 +210,7 @@ impl<'a> Replay<'a> {
             resource: state.resources().get(&change.resource)?,
             change,
             policies,
+            needed: OnceLock::new(),
             names_host: false,
             tally: Tally::default(),
         })
@@ -188,13 +221,17 @@ impl<'a> Replay<'a> {
         for (policy, rules) in self.policies.iter_mut().zip(lists) {
             policy.org_rules = rules;
         }
+        self.needed = OnceLock::new();
+    }
+
+    fn needed(&self) -> &NeededFacts {
+        self.needed.get_or_init(|| NeededFacts::of(&self.policies))
     }
 
     /// Returns whether the country of a client is needed, and whether its autonomous system is.
     #[must_use]
     pub fn uses_location(&self) -> PlaceQuery {
-        let [before, after] = self.policies.each_ref().map(AccessPolicy::uses_location);
-        before.union(after)
+        self.needed().location
     }
 
     /// Adds a request to the resource. It is left out if it had no access check.
@@ -287,13 +324,11 @@ impl<'a> Replay<'a> {
         let basic = hashes.map(|hash| logged.has_basic == Some(true) && hash.is_some() && hash == hashes[0]);
 
         // The log does not say which addresses the sites had at that time.
-        let [away, there] = [false, true].map(|is_there| -> AtSites {
-            self.policies.iter().flat_map(AccessPolicy::sites).map(|site| (site, is_there)).collect_map()
-        });
-        let facts = RequestFacts { place: Location { sites: Some(&away), ..place }, ..facts };
+        let NeededFacts { away, there, device: uses_device, .. } = self.needed();
+        let facts = RequestFacts { place: Location { sites: Some(away), ..place }, ..facts };
         let mut cases = vec![("", facts, basic)];
         if !there.is_empty() {
-            let place = Location { sites: Some(&there), ..place };
+            let place = Location { sites: Some(there), ..place };
             cases.push(("the address of the site", RequestFacts { place, ..cases[0].1.clone() }, basic));
         }
         if logged.has_basic.is_none() {
@@ -302,7 +337,7 @@ impl<'a> Replay<'a> {
                     .map(|basic| ("the Basic credentials", cases[0].1.clone(), basic)),
             );
         }
-        if logged.has_device.is_none() && self.policies.iter().any(AccessPolicy::uses_device) {
+        if logged.has_device.is_none() && *uses_device {
             for (_, facts, basic) in cases.clone() {
                 cases.push(("the device", RequestFacts { device: Some(&device), ..facts }, basic));
             }
