@@ -89,9 +89,9 @@ pub struct SiteTunnel {
     pub networks: Vec<TunnelNetwork>,
     /// The hosts and ports of all targets, also of disabled ones. Networks exclude them. Empty if there are no networks.
     pub published: Vec<(String, u16)>,
-    /// Whether the connector opens stream connections although UDP works.
+    /// The site's setting `streams`: it uses streams although UDP works, even if `uses_http_streams` is off.
     pub uses_streams: bool,
-    /// The same, but only for HTTP requests.
+    /// The cluster's setting `httpStreams`: all sites use streams for HTTP requests, WebSockets and TCP ports.
     pub uses_http_streams: bool,
 }
 

@@ -89,9 +89,9 @@ pub struct ClusterSpec {
     /// It is on unless you switch it off.
     #[schemars(title = "Clear cookies for the next person", extend("x-level" = 7, "x-restore" = "current", "x-stricter" = "on"))]
     pub clear_cookies: bool,
-    /// HTTP requests reach all sites as streams over TLS, which needs less CPU time than WireGuard. It is on unless you switch
-    /// it off.
-    #[schemars(title = "Streams for HTTP requests", extend("x-level" = 7, "x-restore" = "earlier"))]
+    /// HTTP requests, WebSockets and TCP ports reach all sites as streams over TLS, which needs less CPU time than WireGuard.
+    /// It is on unless you switch it off. Then they all use WireGuard, except at sites that have `streams`.
+    #[schemars(title = "Streams for all sites", extend("x-level" = 7, "x-restore" = "earlier"))]
     pub http_streams: bool,
     /// The pages for visitors and accounts use the language of the browser, and mails that of the organisation. It is on unless you
     /// switch it off.

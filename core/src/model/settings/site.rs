@@ -39,8 +39,8 @@ pub struct SiteSpec {
     #[serde(default)]
     #[schemars(extend("x-restore" = "earlier"))]
     pub region: Option<Slug>,
-    /// Whether TCP connections are streams over TLS also while UDP works. That needs less CPU time than WireGuard, but a lost
-    /// packet delays other connections too. Newt ignores it. HTTP requests use streams anyway if the cluster has `httpStreams`.
+    /// Whether this site uses streams over TLS even if the cluster setting `httpStreams` is off. They need less CPU time than
+    /// WireGuard, but a lost packet delays other connections too. Newt ignores it.
     #[serde(default)]
     #[schemars(title = "Streams over TLS", extend("x-level" = 6, "x-restore" = "earlier"))]
     pub streams: bool,
