@@ -99,6 +99,8 @@ pub(crate) struct FlowGuard {
     count: Arc<()>,
     /// The same for the flows that would use a stream if the site had a connection.
     count_for_streams: Option<Arc<()>>,
+    /// The same for sessions.
+    pub(crate) session: Option<Arc<()>>,
     /// Cancelled when the peer has moved to another node. Only peers without probes have one.
     pub(crate) moved: Option<CancellationToken>,
 }

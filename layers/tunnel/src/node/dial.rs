@@ -81,7 +81,7 @@ impl TunnelLayer {
         class: FlowClass,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
-        let NewFlow { address, guard, was_idle, round_trip } = self.begin_flow(site, true)?;
+        let NewFlow { address, guard, was_idle, round_trip } = self.begin_flow(site, Some(class))?;
         // The first response after a pause shows whether the tunnel still works. Until then, another node can take the flow.
         let class = if was_idle && class == FlowClass::EarlyRequests { FlowClass::Requests } else { class };
         let timeout = slow_line::extend(timeout, round_trip);
@@ -184,7 +184,7 @@ impl TunnelLayer {
     /// The site has no live tunnel to this node, or there are too many sessions.
     #[expect(clippy::unused_async, reason = "the same interface as dial_tcp, which waits")]
     pub async fn dial_udp(&self, site: SiteId, port: u16) -> Result<TunnelDatagrams, DialError> {
-        let NewFlow { address, guard, .. } = self.begin_flow(site, false)?;
+        let NewFlow { address, guard, .. } = self.begin_flow(site, None)?;
         let remote = SocketAddrV4::new(address, port);
         let opened = match &self.0.node_network {
             NodeNetwork::Interface { name, filter } => connect_udp(name, remote).and_then(|socket| {
@@ -209,16 +209,16 @@ impl TunnelLayer {
         }
     }
 
-    /// Ends the pause of a live tunnel on both sides.
-    fn begin_flow(&self, site: SiteId, is_tcp: bool) -> Result<NewFlow, DialError> {
+    /// Ends the pause of a live tunnel on both sides. A flow of UDP has no `class`.
+    fn begin_flow(&self, site: SiteId, class: Option<FlowClass>) -> Result<NewFlow, DialError> {
         let mut state = self.0.state.lock();
         let address = state.sites.get(site).ok_or(DialError::UnknownSite(site))?.address;
         let mut guard = state.liveness.flow_guard(site).ok_or(DialError::NotConnected(site))?;
         let pace = state.liveness.pace(site);
         let round_trip = state.liveness.round_trip(site);
         let now = Instant::now();
-        if is_tcp {
-            state.record_flow(site, &mut guard, now);
+        if let Some(class) = class {
+            state.record_flow(site, class, &mut guard, now);
         }
         if pace == Pace::Paused {
             state.liveness.wake(site, now);

@@ -1,21 +1,37 @@
 //! Selects the path of a TCP flow to a site: one of its stream connections, or WireGuard. Pure.
 //!
 //! A lost packet delays all streams of its connection, and a full line loses many. So sessions, at which a person might be typing,
-//! and requests have separate connections. If there is none for a flow, it uses WireGuard, where flows don't delay each other.
+//! and requests have separate connections. Any session can become a download, so a few sessions on a long line don't
+//! share one either. If there is none for a flow, it uses WireGuard, where flows don't delay each other.
 //!
 //! This is only the first choice. If it does not respond in time, `dial` also tries the other one, because a network can begin to block
 //! TCP or UDP at any time. A relayed flow brings its class along, so the node with the tunnel selects as it does for its own.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, time::Duration};
 
 use crate::streams::{FlowClass, Load};
 
 /// Most connections of a site for sessions. With two, a transfer at a port does not delay the session that was there before it.
 const SESSION_CONNECTIONS_MAX: usize = 2;
+/// A lost packet delays the others by about a round trip. Nobody notices a shorter one than this.
+const NOTICED_ROUND_TRIP: Duration = Duration::from_millis(10);
+/// A site with more sessions than this needs too much CPU time if they use WireGuard.
+const FEW_SESSIONS: usize = 8;
 
-/// Returns the index of the connection that keeps a flow apart from the other class. `loads` has the connections that respond, the
-/// oldest first.
-pub(super) fn select(class: FlowClass, loads: &[Load]) -> Option<usize> {
+/// The state of a site when a flow begins.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SiteLoad<'a> {
+    /// The connections that respond, the oldest first.
+    pub loads: &'a [Load],
+    /// The number of its sessions on both paths, including a new one.
+    pub sessions: usize,
+    /// The shortest round trip of its line.
+    pub round_trip: Duration,
+}
+
+/// Returns the index of the connection that keeps a flow apart from the other class.
+pub(super) fn select(class: FlowClass, site: SiteLoad<'_>) -> Option<usize> {
+    let loads = site.loads;
     let with_sessions = loads.iter().filter(|load| load.sessions > 0).count();
     let unused = loads.iter().rposition(|load| load.streams == 0);
     let with_room = loads.iter().enumerate().filter(|(_, load)| !load.is_full);
@@ -33,16 +49,18 @@ pub(super) fn select(class: FlowClass, loads: &[Load]) -> Option<usize> {
     if with_sessions < SESSION_CONNECTIONS_MAX && unused.is_some() {
         return unused;
     }
+    let is_near = site.round_trip < NOTICED_ROUND_TRIP;
+    let can_share = |load: &Load| is_near || (site.sessions > FEW_SESSIONS && !load.has_download);
     // Many sessions in one connection share their writes.
-    let shared = with_room.filter(|(_, load)| load.sessions > 0);
+    let shared = with_room.rev().filter(|(_, load)| load.sessions > 0 && can_share(load));
     shared.min_by_key(|(_, load)| (load.has_download, Reverse(load.sessions))).map(|(index, _)| index)
 }
 
 /// Returns the index of a connection for a flow that can't use WireGuard.
-pub(super) fn select_any(class: FlowClass, loads: &[Load]) -> Option<usize> {
-    let with_room = loads.iter().enumerate().filter(|(_, load)| !load.is_full);
+pub(super) fn select_any(class: FlowClass, site: SiteLoad<'_>) -> Option<usize> {
+    let with_room = site.loads.iter().enumerate().filter(|(_, load)| !load.is_full);
     let least_used = with_room.min_by_key(|(_, load)| (load.has_download, load.streams));
-    select(class, loads).or(least_used.map(|(index, _)| index))
+    select(class, site).or(least_used.map(|(index, _)| index))
 }
 
 #[test]
@@ -69,10 +87,21 @@ fn sessions_and_requests_have_separate_connections() {
         ("a transfer at a port", &[SESSION, DOWNLOAD, REQUESTS, TRANSFER], Some(2), Some(0)),
         ("too many sessions", &[FULL, REQUEST, UNUSED, FULL], Some(2), None),
     ] {
-        assert_eq!(select(FlowClass::Requests, loads), of_request, "{what}");
-        assert_eq!(select(FlowClass::Session, loads), of_session, "{what}");
+        let site = SiteLoad { loads, sessions: 2, round_trip: Duration::ZERO };
+        assert_eq!(select(FlowClass::Requests, site), of_request, "{what}");
+        assert_eq!(select(FlowClass::Session, site), of_session, "{what}");
         for class in [FlowClass::Requests, FlowClass::Session] {
-            assert_eq!(select_any(class, loads).is_some(), !loads.is_empty(), "{what}");
+            assert_eq!(select_any(class, site).is_some(), !loads.is_empty(), "{what}");
         }
+    }
+    for (what, loads, sessions, expected) in [
+        ("the first one", &[REQUESTS][..], 1, Some(0)),
+        ("the second one", &[SESSION, UNUSED], 2, Some(1)),
+        ("the third one", &[SESSION, SESSION, UNUSED], 3, None),
+        ("one of many", &[SESSION, SESSION, UNUSED], FEW_SESSIONS + 1, Some(1)),
+        ("one of many, beside a transfer", &[TRANSFER, UNUSED, TRANSFER], FEW_SESSIONS + 1, None),
+    ] {
+        let site = SiteLoad { loads, sessions, round_trip: NOTICED_ROUND_TRIP };
+        assert_eq!(select(FlowClass::Session, site), expected, "{what} on a long line");
     }
 }

@@ -27,11 +27,11 @@ use tokio_util::sync::CancellationToken;
 use super::{
     State, TunnelLayer,
     budget::{Demand, StreamBudget},
-    path,
+    path::{self, SiteLoad},
 };
 use crate::streams::{
-    self, CONNECTIONS, Connection, ConnectionId, FlowClass, Greeting, Load, Role, StreamCounters,
-    StreamError, StreamSocket, Transport, TransportIo, websocket_limits,
+    self, CONNECTIONS, Connection, ConnectionId, FlowClass, Greeting, Role, StreamCounters, StreamError,
+    StreamSocket, Transport, TransportIo, websocket_limits,
 };
 use crate::{liveness::FlowGuard, slow_line};
 
@@ -122,13 +122,15 @@ impl NodeStreams {
         &self,
         site: SiteId,
         class: FlowClass,
-        select: fn(FlowClass, &[Load]) -> Option<usize>,
+        select: fn(FlowClass, SiteLoad<'_>) -> Option<usize>,
     ) -> Option<Connection> {
         let streams = self.of(site).filter(|streams| !streams.is_stalled)?;
         let ready =
             streams.ready.iter().filter_map(|ready| Some((&ready.connection, ready.connection.load()?)));
         let (connections, loads): (Vec<_>, Vec<_>) = ready.unzip();
-        Some(connections[select(class, &loads)?].clone())
+        let sessions = Arc::strong_count(&streams.sessions) - 1;
+        let site = SiteLoad { loads: &loads, sessions, round_trip: streams.round_trip };
+        Some(connections[select(class, site)?].clone())
     }
 }
 
@@ -146,7 +148,16 @@ impl State {
     }
 
     /// Records a new TCP flow, which is a reason for a stream connection.
-    pub(super) fn record_flow(&mut self, site: SiteId, guard: &mut FlowGuard, now: Instant) {
+    pub(super) fn record_flow(
+        &mut self,
+        site: SiteId,
+        class: FlowClass,
+        guard: &mut FlowGuard,
+        now: Instant,
+    ) {
+        if class == FlowClass::Session {
+            guard.session = self.streams.of(site).map(|streams| Arc::clone(&streams.sessions));
+        }
         if self.wants_streams(site) {
             self.liveness.count_for_streams(site, guard);
             self.streams.budget.record_flow(site, now);
@@ -205,6 +216,10 @@ pub(super) struct SiteStreams {
     resume_slots: Arc<Semaphore>,
     pub(super) counters: Arc<StreamCounters>,
     ended: CancellationToken,
+    /// The guard of each session has a clone, also in WireGuard.
+    sessions: Arc<()>,
+    /// The shortest one at the start of a connection.
+    round_trip: Duration,
     /// The received bytes at the last check, and when they have last changed.
     received: u64,
     received_at: Instant,
@@ -293,6 +308,8 @@ impl TunnelLayer {
             slots: Arc::new(Semaphore::new(SITE_CONNECTIONS_MAX)),
             counters: Arc::default(),
             ended: self.0.closed.child_token(),
+            sessions: Arc::default(),
+            round_trip: Duration::MAX,
             received: 0,
             received_at: Instant::now(),
             is_stalled: false,
@@ -381,7 +398,10 @@ impl StreamSlot {
         let socket = StreamSocket { socket, binding };
         let Transport { mut io, is_direct, has_compression } =
             Transport::accept(socket, &self.layer.0.secret, self.key, self.address).await?;
+        // The connector sends its greeting as soon as it has the proofs of this node.
+        let proved_at = Instant::now();
         let Greeting { id, resumes } = Greeting::receive(&mut io).await?;
+        let round_trip = proved_at.elapsed();
         if resumes {
             return self.resume(id, io, is_direct).await;
         }
@@ -395,14 +415,15 @@ impl StreamSlot {
         let (transports, replacements) = mpsc::channel(1);
 
         let new = ReadyConnection { connection: connection.clone(), id, is_direct, transports };
-        self.change(|ready| {
+        self.change(|streams| {
+            streams.round_trip = streams.round_trip.min(round_trip);
             // The connector might have been restarted during an outage, and then the others would only delay flows.
-            ready.iter().for_each(|other| other.connection.doubt());
-            ready.push(new);
+            streams.ready.iter().for_each(|other| other.connection.doubt());
+            streams.ready.push(new);
         });
         // The table refuses streams from a connector before this is called.
         let ended = streams::drive(io, connection.clone(), replacements, |_, _| {}).await;
-        self.change(|ready| ready.retain(|other| !other.connection.is_same(&connection)));
+        self.change(|streams| streams.ready.retain(|other| !other.connection.is_same(&connection)));
         ended
     }
 
@@ -412,8 +433,8 @@ impl StreamSlot {
         mut io: TransportIo,
         is_direct: bool,
     ) -> Result<(), StreamError> {
-        let known = self.change(|ready| {
-            let resumed = ready.iter_mut().find(|ready| ready.id == id)?;
+        let known = self.change(|streams| {
+            let resumed = streams.ready.iter_mut().find(|ready| ready.id == id)?;
             resumed.is_direct = is_direct;
             Some(resumed.transports.clone())
         });
@@ -423,13 +444,13 @@ impl StreamSlot {
         }
     }
 
-    /// Changes the ready connections of the site, unless the tunnel has ended. It might have another key by now.
-    fn change<T>(&self, change: impl FnOnce(&mut Vec<ReadyConnection>) -> T) -> Option<T> {
+    /// Changes the connections of the site, unless the tunnel has ended. It might have another key by now.
+    fn change<T>(&self, change: impl FnOnce(&mut SiteStreams) -> T) -> Option<T> {
         let mut state = self.layer.0.state.lock();
         if self.ended.is_cancelled() {
             return None;
         }
-        Some(change(&mut state.streams.by_site.get_mut(&self.site)?.ready))
+        Some(change(state.streams.by_site.get_mut(&self.site)?))
     }
 }
 
