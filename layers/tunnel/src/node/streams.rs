@@ -532,7 +532,7 @@ mod tests {
             is_direct: false,
             transports: mpsc::channel(1).0,
         };
-        layer.admit_streams(SITE, None, endpoint.ip()).unwrap().change(|ready| ready.push(unused));
+        layer.admit_streams(SITE, None, endpoint.ip()).unwrap().change(|streams| streams.ready.push(unused));
         assert!(layer.dial_tcp(SITE, PORT, HANG_LIMIT).await.is_ok());
         assert!(broken.load().is_none(), "the dial has tried it first");
     }
