@@ -196,7 +196,8 @@ impl<'de> DeserializeSeed<'de> for FieldName<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
-        from.deserialize_any(self)
+        // Otherwise, YAML would read a name such as `12e4567` as a number.
+        from.deserialize_str(self)
     }
 }
 

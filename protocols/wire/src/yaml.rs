@@ -159,6 +159,13 @@ mod tests {
     }
 
     #[test]
+    fn a_key_that_looks_like_a_huge_number_is_a_name() {
+        for name in ["12e4567", "123456789012345678901234567890"] {
+            assert_eq!(read::<Value>(&format!("{name}: 1")).expect("YAML")[0][name], 1);
+        }
+    }
+
+    #[test]
     fn tiny_objects_are_refused_before_they_are_stored() {
         let long = format!("sites:\n  home:\n    region:\n{}", "    - a: b\n".repeat(20_001));
         let error = read::<Value>(&long).expect_err("too long").to_string();
