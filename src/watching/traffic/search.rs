@@ -25,6 +25,8 @@ use super::{Shared, disk::StoredUsage};
 
 /// Most visits in a reply. It is above the size of a page, because other nodes have further parts of them.
 const VISITS_MAX: usize = 5000;
+/// A node can start with a clock that is this far behind. Its files then have entries that seem newer than those in memory.
+const CLOCK_SETBACK_MAX: Duration = Duration::from_hours(1);
 
 /// The results of a preview.
 struct Replayed {
@@ -59,7 +61,8 @@ impl Shared {
         };
         let since = add(Vec::new());
         if from.is_none() && limit > 0 && since < found.complete_since {
-            let until = filter.before.map_or(found.complete_since, |(at, _)| at.min(found.complete_since));
+            let newest = found.complete_since + CLOCK_SETBACK_MAX;
+            let until = filter.before.map_or(newest, |(at, _)| at.min(newest));
             found.stopped_at = self
                 .disk
                 .requests
