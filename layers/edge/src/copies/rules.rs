@@ -201,10 +201,10 @@ fn tag_of(response: &HeaderMap) -> Option<&HeaderValue> {
     (tag.as_bytes().iter().all(u8::is_ascii_graphic) && response.typed_get::<ETag>().is_some()).then_some(tag)
 }
 
-/// Returns the fields that select the variant of a response: those in `Vary`, and two that servers often omit there. None for `*`, an
+/// Returns the fields that select the variant of a response: those in `Vary`, and three that servers often omit there. None for `*`, an
 /// invalid name, or too many.
 fn selecting_names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
-    let mut names = vec![header::ACCEPT_ENCODING, header::ORIGIN];
+    let mut names = vec![header::ACCEPT_ENCODING, header::ORIGIN, header::VIA];
     let Some(vary) = response.typed_try_get::<Vary>().ok()? else { return Some(names) };
     // The parser skips values that are not ASCII.
     if vary.is_any() || response.get_all(header::VARY).iter().any(|value| value.to_str().is_err()) {

@@ -128,7 +128,7 @@ fn the_response_decides_whose_requests_store_and_use_it() {
 #[test]
 fn a_repeated_name_in_vary_is_hashed_once() {
     let stored = describe("", &format!("{TAG} | vary: {}", "a,".repeat(1000)));
-    assert_eq!(stored.selecting_names, ["accept-encoding", "origin", "a"]);
+    assert_eq!(stored.selecting_names, ["accept-encoding", "origin", "via", "a"]);
 }
 
 #[test]
