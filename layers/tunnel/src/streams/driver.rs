@@ -242,14 +242,14 @@ impl Driver {
             let batch = Batch {
                 frames: &mut self.replay.frames,
                 limit: self.pace.portion(now.into_std()),
-                compresses: self.line_limit.is_reached(),
+                compresses: self.line_limit.is_reached(now.into_std()),
             };
             let length = table.fill(batch, &mut self.effects.woken);
             drop(table);
             self.effects.woken.drain(..).for_each(Waker::wake);
             self.connection.counters.sent.fetch_add(length as u64, Relaxed);
             self.pace.record(length);
-            self.line_limit.record_sent(length);
+            self.line_limit.record_sent(length, now.into_std());
             self.sent_at = now;
         }
         cx.waker().wake_by_ref();

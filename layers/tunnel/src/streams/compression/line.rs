@@ -1,7 +1,8 @@
 //! Detects whether the line limits a connection. Pure: the caller passes the time.
 //!
 //! It compares the time in which the transport accepts nothing with the time that compression would need for the sent bytes. So it
-//! needs no estimate of the rate, and reacts within the first file of a page.
+//! needs no estimate of the rate, and reacts within the first file of a page. The result stays for a while, because the queue of
+//! a router can accept a whole file without a wait.
 
 use std::time::{Duration, Instant};
 
@@ -9,14 +10,23 @@ use std::time::{Duration, Instant};
 const FAST_BYTE: Duration = Duration::from_nanos(80);
 /// The line is the limit after it has needed this much more time than a fast one.
 const EXCESS_MIN: Duration = Duration::from_millis(3);
-/// No more is remembered, so that a fast line is compressed for at most a megabyte after a stall.
-const EXCESS_MAX: Duration = Duration::from_millis(80);
+/// The kernel accepts up to this many writes, and the next wait is for all of them.
+const QUEUED_WRITES: f64 = 3.0;
+/// The line stays the limit for this time, unless it proves to be fast.
+const MEMORY: Duration = Duration::from_secs(60);
+/// For that, it must carry this many bytes in the time that a fast line needs. So a stall of a fast line has little effect.
+const PROOF_BYTES: usize = 2 << 20;
 
 /// The recent waits of a connection for its transport.
 #[derive(Default)]
 pub(in crate::streams) struct LineLimit {
     blocked_since: Option<Instant>,
-    excess: Duration,
+    /// How much longer than a fast line it has waited, in seconds. Negative after writes without a wait.
+    excess: f64,
+    reached_at: Option<Instant>,
+    /// The bytes since `proof_start`.
+    proof_bytes: usize,
+    proof_start: Option<Instant>,
 }
 
 impl LineLimit {
@@ -27,17 +37,32 @@ impl LineLimit {
 
     /// Records that the transport has accepted all bytes so far.
     pub(in crate::streams) fn record_drained(&mut self, now: Instant) {
-        if let Some(since) = self.blocked_since.take() {
-            self.excess = (self.excess + now.saturating_duration_since(since)).min(EXCESS_MAX);
+        let Some(since) = self.blocked_since.take() else { return };
+        self.excess += now.saturating_duration_since(since).as_secs_f64();
+        if self.excess >= EXCESS_MIN.as_secs_f64() {
+            self.excess = 0.0;
+            self.reached_at = Some(now);
         }
     }
 
-    pub(in crate::streams) fn record_sent(&mut self, bytes: usize) {
-        self.excess = self.excess.saturating_sub(FAST_BYTE * bytes as u32);
+    pub(in crate::streams) fn record_sent(&mut self, bytes: usize, now: Instant) {
+        let fast = (FAST_BYTE * bytes as u32).as_secs_f64();
+        self.excess = (self.excess - fast).max(-QUEUED_WRITES * fast);
+        if self.reached_at.is_none() {
+            return;
+        }
+        if self.proof_start.is_none_or(|start| now > start + FAST_BYTE * PROOF_BYTES as u32) {
+            self.proof_start = Some(now);
+            self.proof_bytes = 0;
+        }
+        self.proof_bytes += bytes;
+        if self.proof_bytes >= PROOF_BYTES {
+            self.reached_at = None;
+        }
     }
 
-    pub(in crate::streams) fn is_reached(&self) -> bool {
-        self.excess >= EXCESS_MIN
+    pub(in crate::streams) fn is_reached(&self, now: Instant) -> bool {
+        self.reached_at.is_some_and(|at| now < at + MEMORY)
     }
 }
 
@@ -46,15 +71,23 @@ fn only_a_slow_line_is_the_limit() {
     const BATCH: usize = 10_000;
     let mut line = LineLimit::default();
     let mut now = Instant::now();
-    for (megabits, batches, expected) in
-        [(1000, 1000, false), (20, 2, true), (50, 1000, true), (1000, 120, false), (150, 1000, false)]
-    {
+    for (what, megabits, waits, batches, expected) in [
+        ("a fast line", 1000, true, 1000, false),
+        ("a slow line", 20, true, 3, true),
+        ("files that the queue accepts", 20, false, 1000, true),
+        ("a line that has become fast", 1000, true, 500, false),
+        ("just too slow", 80, true, 1000, true),
+        ("a minute of little traffic", 1, false, 800, false),
+        ("just fast enough", 150, true, 1000, false),
+    ] {
         for _ in 0..batches {
-            line.record_sent(BATCH);
-            line.record_blocked(now);
+            line.record_sent(BATCH, now);
+            if waits {
+                line.record_blocked(now);
+            }
             now += Duration::from_micros(BATCH as u64 * 8 / megabits);
             line.record_drained(now);
         }
-        assert_eq!(line.is_reached(), expected, "{megabits} Mbit/s");
+        assert_eq!(line.is_reached(now), expected, "{what}");
     }
 }
