@@ -11,12 +11,16 @@
 
 use std::time::Duration;
 
-use super::ranking::{Gain, Load, Ranking};
+use super::{
+    ranking::{Gain, Load, Ranking},
+    reach::ReachView,
+};
 use crate::{
     model::{
         Actor, Body, Cause, Command, Fence, Object,
         decision::Aspect,
         observation::Observations,
+        reach::Family,
         record::{AdminState, Leadership, NodeHealth, NodeRole, Placement, Site},
     },
     state::ClusterState,
@@ -214,8 +218,7 @@ fn better_home(view: &View<'_>, site: &Site, current: &Placement, ranking: &Rank
     }
     // The node must not have the control socket, because the tunnel would have to move again.
     let single = is_single_homed(view.state, site.id);
-    let mut others =
-        ranking.best().filter(|id| *id != current.home && !view.state.topology.has_withdrawal(*id));
+    let mut others = ranking.best().filter(|id| *id != current.home && is_reachable(view, *id));
     let to = others.find(|id| !(single && holds_socket(view, site, *id)))?;
     let gain = ranking.gain(current.home, to)?;
     let balances = gain == Gain::Balance;
@@ -223,6 +226,14 @@ fn better_home(view: &View<'_>, site: &Site, current: &Placement, ranking: &Rank
         return None;
     }
     Some(Choice { home: to, reason: Some(ranking.reason(gain, current.home, to)), balances })
+}
+
+/// Returns whether nothing indicates that sites can't reach a node. A withdrawal can follow the failed checks much later, because it
+/// needs another node that is reached.
+fn is_reachable(view: &View<'_>, node: NodeId) -> bool {
+    let reach = ReachView { state: view.state, seen: view.seen, now: view.now };
+    !view.state.topology.has_withdrawal(node)
+        && Family::ALL.into_iter().all(|family| reach.possible_https_failure(node, family).is_none())
 }
 
 /// Returns whether a site, and its tunnel if there is only one, has been stable for long enough for an optional move.
@@ -302,9 +313,7 @@ fn home_without_socket(
     let mut others: Vec<NodeId> = candidates
         .iter()
         .copied()
-        .filter(|id| {
-            *id != current.home && !state.topology.has_withdrawal(*id) && !holds_socket(view, site, *id)
-        })
+        .filter(|id| *id != current.home && is_reachable(view, *id) && !holds_socket(view, site, *id))
         .collect();
     let standby = |id: &NodeId| current.standbys.iter().position(|other| other == id).unwrap_or(usize::MAX);
     sort::by_key(&mut others, |id| {

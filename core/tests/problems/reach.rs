@@ -501,6 +501,10 @@ fn the_only_tunnel_of_a_site_does_not_move_to_a_withdrawn_node() {
     assert_eq!(next_home(&lab), Some(lab.nodes[2]));
     lab.withdraw(1, true);
     assert!(next_home(&lab).is_none_or(|home| home == lab.nodes[0]), "a withdrawn home keeps it");
+    lab.withdraw(1, false);
+    assert_eq!(next_home(&lab), Some(lab.nodes[2]));
+    lab.lose_route();
+    assert!(next_home(&lab).is_none_or(|home| home == lab.nodes[0]), "n3 is about to be withdrawn");
 }
 
 #[test]
