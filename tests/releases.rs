@@ -25,7 +25,7 @@ use pangolin_chaos::{
 };
 use pangolin_core::{FeatureLevel, model::cluster::agreement::CHECKPOINT_PERIOD, values::feature};
 use pangolin_storage::{Journal, Retention};
-use pangolin_wire::Client;
+use pangolin_wire::{Client, ClusterStatus};
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
@@ -77,9 +77,10 @@ fn hosts() -> Cluster {
 }
 
 /// Waits until the leader has raised an old state to the level at which settings can change.
-async fn wait_for_floor(cluster: &Cluster) {
+async fn wait_for_floor(client: &Client) {
     crate::hosts::wait_for("a level at which settings can change", || async {
-        (cluster.status().await.ok()?.feature_level >= feature::FLOOR).then_some(())
+        let status: ClusterStatus = client.get("/cluster/status").await.ok()?;
+        (status.feature_level >= feature::FLOOR).then_some(())
     })
     .await;
 }
@@ -128,6 +129,8 @@ const ALSO_COUNTED_MAX: u64 = 16;
 
 /// Asserts that every object has all fields that the earlier release returned.
 async fn check_objects(client: &Client, release: &Path) {
+    // Until then, restrictions have an earlier form, which the warnings of a site omit.
+    wait_for_floor(client).await;
     let mut found = Vec::new();
     for (path, old) in &objects(release) {
         let new: Value = client.get(path).await.unwrap_or_else(|error| panic!("{path}: {error}"));
@@ -234,7 +237,6 @@ async fn the_state_directory_of_an_earlier_release_is_read_completely() {
         let events = journal["entries"].as_array().expect("entries");
         assert!(events.len() > 20, "the journal has lost entries: {journal:#}");
         credentials::check(&cluster.nodes[0], &release).await;
-        wait_for_floor(&cluster).await;
         crate::hosts::create_org(&client, "after").await;
     }
 }

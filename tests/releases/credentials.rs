@@ -82,7 +82,7 @@ async fn applications_get_a_stored_name_without_direction_characters() {
     let mut cluster = hosts();
     unpack(&release.join("state.tar.xz"), &cluster.nodes[0].state_dir());
     cluster.nodes[0].start_ready().await.expect("it starts");
-    wait_for_floor(&cluster).await;
+    wait_for_floor(&cluster.nodes[0].client()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     // The application responds with the header fields that it has received.
