@@ -276,6 +276,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_connector_of_the_previous_version_gets_no_compression() {
+        for (offered, expected) in
+            [(&[PREVIOUS_PROTOCOL, b"pangolin-streams/1"], false), (&[PROTOCOL, PREVIOUS_PROTOCOL], true)]
+        {
+            let mut config = pangolin_http::tls::config_with_verifier(Verifier::unchecked()).unwrap();
+            config.alpn_protocols = offered.map(<[u8]>::to_vec).into();
+            let (near, far) = duplex(BUFFER);
+            let connect =
+                TlsConnector::from(Arc::new(config)).connect("node.invalid".try_into().unwrap(), far);
+            let (accepted, connected) = tokio::join!(Box::pin(start_server(near)), Box::pin(connect));
+            assert_eq!(connected.unwrap().get_ref().1.alpn_protocol(), Some(offered[0]));
+            assert_eq!(
+                Secured { tls: accepted.unwrap().into(), is_direct: false }.has_compression(),
+                expected
+            );
+        }
+    }
+
+    #[tokio::test]
     async fn a_shared_outer_session_does_not_replace_the_key() {
         let [node, connector, other] = [(); 3].map(|()| SecretKey::generate());
         let outer = Some(ChannelBinding([1; 32]));
