@@ -10,19 +10,17 @@ macro_rules! files {
 
 #[rustfmt::skip]
 pub(crate) static ALL: ManualFiles = files![
-    "README.md", "access-rules.md", "access.md", "accounts.md", "alerts.md", "api.md", "applications.md", "backups.md",
-    "bans.md", "block-lists.md", "blueprints.md", "certificates.md", "change-domain.md", "command-line.md",
-    "configuration-files.md", "configuration.md", "confirmations.md", "connections.md", "connectors.md", "containers.md", "crowdsec.md",
-    "dashboard.md", "database-failover.md", "devices.md", "dns-providers.md", "dns-webhooks.md", "dns-zones.md", "dns.md",
-    "downloads.md", "failover.md", "floating-addresses.md", "how-it-works.md", "http3.md", "identity-providers.md", "installation.md",
-    "keyring.md", "kubernetes.md", "languages.md", "limits.md", "locations.md", "mail.md", "maintenance.md",
-    "metrics.md", "move-from-pangolin.md", "networks.md", "newt.md", "nodes.md", "oidc.md", "organisations.md",
-    "outside-checks.md", "pangolin-api.md", "people.md", "ports.md", "postgres.md", "private-access.md", "problems.md",
-    "prometheus.md", "publishing.md", "requests.md", "requirements.md", "rotate-secrets.md", "services.md", "settings.md",
-    "temporary-changes.md", "traefik.md", "traffic.md", "troubleshooting.md", "tunnels.md", "tutorial.md",
-    "upgrades.md", "valkey.md", "web-server.md", "what-if.md", "images/dashboard-node-down.png",
-    "images/dashboard-overview.png", "images/dashboard-resource.png", "images/failover.svg", "images/how-it-works.svg",
-    "images/one-node.svg", "images/speed.svg",
+    "README.md", "access-rules.md", "access.md", "accounts.md", "alerts.md", "api.md", "applications.md", "backups.md", "bans.md",
+    "blueprints.md", "certificates.md", "change-domain.md", "command-line.md", "configuration-files.md", "configuration.md",
+    "confirmations.md", "connectors.md", "containers.md", "crowdsec.md", "dashboard.md", "database-failover.md", "devices.md",
+    "dns-providers.md", "dns-zones.md", "dns.md", "downloads.md", "failover.md", "floating-addresses.md", "how-it-works.md",
+    "identity-providers.md", "installation.md", "keyring.md", "kubernetes.md", "languages.md", "limits.md", "locations.md",
+    "mail.md", "maintenance.md", "metrics.md", "move-from-pangolin.md", "networks.md", "nodes.md", "oidc.md", "organisations.md",
+    "outside-checks.md", "pangolin-api.md", "people.md", "ports.md", "private-access.md", "problems.md", "publishing.md",
+    "requests.md", "requirements.md", "rotate-secrets.md", "services.md", "settings.md", "temporary-changes.md", "traefik.md",
+    "traffic.md", "troubleshooting.md", "tunnels.md", "tutorial.md", "upgrades.md", "web-server.md", "what-if.md",
+    "images/dashboard-node-down.png", "images/dashboard-overview.png", "images/dashboard-resource.png", "images/failover.svg",
+    "images/how-it-works.svg", "images/one-node.svg", "images/speed.svg",
 ];
 
 #[test]

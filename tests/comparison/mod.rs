@@ -30,7 +30,7 @@ const AT_ONCE: usize = 12;
 /// More than all buffers of a path hold.
 const BEYOND_BUFFERS: u64 = 16 * MIB;
 
-/// Returns false if a path can't run a script. This and [`expected`] are all known differences. `docs/connections.md` names
+/// Returns false if a path can't run a script. This and [`expected`] are all known differences. `docs/traffic.md` names
 /// them for users.
 fn is_possible(path: &Path, script: &Script) -> bool {
     if path.protocol().is_http() {

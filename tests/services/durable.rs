@@ -14,7 +14,7 @@ use crate::{
     rollback::{roll_back, take_snapshot},
 };
 
-const MANUAL: &str = include_str!("../../docs/postgres.md");
+const MANUAL: &str = include_str!("../../docs/services.md");
 
 pub(super) fn start_postgres() -> Option<Postgres> {
     let postgres = Postgres::start();

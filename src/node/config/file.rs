@@ -98,7 +98,7 @@ pub(super) struct EdgeSection {
     pub(super) http3: Option<bool>,
     /// The HTTPS port for visitors, if [a web server](web-server.md) forwards it. Default: port of `edge.https`.
     pub(super) public_port: Option<NonZeroU16>,
-    /// [Connections of visitors](connections.md#how-many-connections), as far as the open files allow. At the limit, the longest idle
+    /// [Connections of visitors](traffic.md#how-many-connections), as far as the open files allow. At the limit, the longest idle
     /// one is closed. Default: from the memory of the host.
     pub(super) connections: Option<NonZeroUsize>,
     /// Those from one client address (IPv6: /64). Default: from `edge.connections`.
@@ -280,7 +280,7 @@ pub(super) struct LogSection {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MetricsSection {
-    /// Where the node exports [metrics](prometheus.md), such as `["127.0.0.1:9465"]`.
+    /// Where the node exports [metrics](metrics.md), such as `["127.0.0.1:9465"]`.
     pub(super) listen: Option<Vec<SocketAddr>>,
     /// File with the token that clients must send. It is required on public addresses.
     pub(super) token_file: Option<PathBuf>,

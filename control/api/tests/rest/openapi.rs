@@ -27,7 +27,7 @@ async fn the_served_document_is_the_committed_one() {
 
 #[tokio::test]
 async fn the_manual_lists_exactly_the_writes_that_never_wait_for_postgres() {
-    let manual = include_str!("../../../../docs/postgres.md");
+    let manual = include_str!("../../../../docs/services.md");
     let table = manual.split_once("These never wait:\n\n").and_then(|(_, rest)| rest.split("\n\n").next());
     let listed: Vec<&str> = table.expect("a table").split('`').filter(|text| text.starts_with('/')).collect();
     let covers = |entry: &str, path: &str| {

@@ -48,7 +48,7 @@ pub struct Options {
     /// The response is the data itself, without the envelope.
     pub bare_response: bool,
     /// With a synchronous connection, a write succeeds only when Postgres has stored it. False for requests that change
-    /// nothing, and for those that operators need during an outage. docs/postgres.md lists them.
+    /// nothing, and for those that operators need during an outage. docs/services.md lists them.
     pub waits_for_postgres: bool,
     /// A user must always have signed in recently. Other routes need this only for a change that opens something.
     pub recent_sign_in: bool,
