@@ -93,10 +93,7 @@ impl EdgeContext {
         remove_forbidden_body(&mut response, method);
         let fields = response.headers_mut();
         fields.insert(headers::NODE, self.node_header.clone());
-        let mut id = id.clone();
-        // Keeps it out of the compression table of HTTP/2, where it would replace values that are sent again.
-        id.set_sensitive(true);
-        fields.insert(headers::REQUEST_ID, id);
+        fields.insert(headers::REQUEST_ID, id.clone());
         response
     }
 }

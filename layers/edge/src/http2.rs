@@ -166,8 +166,7 @@ impl Connection {
             Ok(sent) => sent,
             Err(error) => return Err(send_error(&error, Some(body))),
         };
-        let upload =
-            (!body.is_end_stream()).then(|| AbortOnDropHandle::new(tokio::spawn(upload(body, stream))));
+        let upload = begin_upload(body, stream);
         let window = self.window.open();
         let mut cancellation = Cancellation(Some(Arc::clone(&self.cancelled)));
         let (mut head, stream) = match response.await {
@@ -221,6 +220,16 @@ fn send_error(error: &h2::Error, unsent: Option<UpstreamBody>) -> SendError {
         (false, true, Some(Reason::CANCEL)) => SendError::RequestBody,
         _ => SendError::Broken { reason, unsent },
     }
+}
+
+/// Sends what has arrived of a body. Only one that has to wait gets a task, so a unary gRPC call needs none.
+fn begin_upload(body: UpstreamBody, stream: SendStream<Bytes>) -> Option<AbortOnDropHandle<Option<()>>> {
+    if body.is_end_stream() {
+        return None;
+    }
+    let mut upload = Box::pin(upload(body, stream));
+    let polled = upload.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    polled.is_pending().then(|| AbortOnDropHandle::new(tokio::spawn(upload)))
 }
 
 /// Sends the body of a request, until the target resets the stream. Resets it if the client fails.

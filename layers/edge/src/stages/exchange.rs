@@ -81,7 +81,9 @@ pub(crate) fn request_id() -> (EdgeRequestId, HeaderValue) {
     for (pair, byte) in digits.as_chunks_mut::<2>().0.iter_mut().zip(id) {
         *pair = [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]);
     }
-    let field = HeaderValue::from_bytes(&digits).unwrap_or_else(|_| HeaderValue::from_static("0"));
+    let mut field = HeaderValue::from_bytes(&digits).unwrap_or_else(|_| HeaderValue::from_static("0"));
+    // Keeps it out of the compression tables of HTTP/2, where it would replace values that are sent again.
+    field.set_sensitive(true);
     (EdgeRequestId(id), field)
 }
 
