@@ -139,7 +139,7 @@ pub(super) fn is_static_file(response: &HeaderMap) -> bool {
             .is_some_and(|value| media_type::is_static(value.as_bytes()))
 }
 
-/// Returns whether the end of an HTTP/1 response can be told from a broken connection (RFC 9112 §6.3).
+/// Returns whether the end of an HTTP/1 response differs from a broken connection (RFC 9112 §6.3).
 pub(super) fn has_marked_end(response: &HeaderMap) -> bool {
     response.contains_key(header::CONTENT_LENGTH)
         || tokens(response, &header::TRANSFER_ENCODING).any(|coding| coding.eq_ignore_ascii_case("chunked"))
@@ -191,7 +191,10 @@ fn mentions(value: &HeaderValue, word: &str) -> bool {
 
 fn only_value<'a>(fields: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
     let mut values = fields.get_all(name).iter();
-    values.next().filter(|_| values.next().is_none())
+    match (values.next(), values.next()) {
+        (only, None) => only,
+        _ => None,
+    }
 }
 
 /// Returns the entity tag of a response, if it is valid (RFC 9110 §8.8.3).

@@ -167,7 +167,10 @@ impl State {
     /// Records a probe of a site, and returns the number of stream connections that it can have.
     pub(super) fn grant_streams(&mut self, site: SiteId, now: Instant) -> usize {
         let flows = self.liveness.flows_for_streams(site);
-        let ready = self.streams.of(site).filter(|_| flows > 0).map_or(&[][..], |streams| &streams.ready);
+        let ready = match self.streams.of(site) {
+            Some(streams) if flows > 0 => &streams.ready[..],
+            _ => &[],
+        };
         let has_any = |test: fn(&Connection) -> bool| ready.iter().any(|ready| test(&ready.connection));
         let demand = Demand {
             wants_streams: self.wants_streams(site),

@@ -87,7 +87,9 @@ impl ByteQueue {
 
     /// Moves the first bytes to another queue. There must be so many.
     pub(super) fn move_to(&mut self, other: &mut Self, mut length: usize) {
-        while let Some(first) = self.chunks.front().map(BytesMut::len).filter(|_| length > 0) {
+        while length > 0
+            && let Some(first) = self.chunks.front().map(BytesMut::len)
+        {
             if let Some(chunk) = self.pop_chunk(length) {
                 length -= chunk.len();
                 other.push_chunk(chunk);

@@ -599,7 +599,9 @@ impl Table {
             self.sent += (HEADER + if kind == Kind::Data { value } else { 0 }) as u64;
             self.sent
         };
-        if let Some(compressor) = entry.compressor.as_mut().filter(|_| batch.compresses) {
+        if batch.compresses
+            && let Some(compressor) = &mut entry.compressor
+        {
             if let Some(length) = compressor.compress(&mut entry.unsent) {
                 put_header(batch.frames, Kind::Block, length);
             }

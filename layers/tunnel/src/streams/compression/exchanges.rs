@@ -124,7 +124,8 @@ fn parse_request(bytes: &[u8]) -> httparse::Result<(usize, Request)> {
         ["transfer-encoding", "upgrade"].iter().any(|name| value_of(head.headers, name).is_some());
     let length = value_of(head.headers, "content-length")
         .map_or(Some(0), |text| str::from_utf8(text).ok()?.parse().ok());
-    let request = match length.filter(|_| !has_other_framing) {
+    let request = match length {
+        _ if has_other_framing => Request::Unknown,
         Some(0) if head.method == Some("GET") => Request::Get,
         Some(length) => Request::Other { length },
         None => Request::Unknown,
