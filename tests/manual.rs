@@ -82,7 +82,7 @@ fn rejected_examples(parser: &Command, command: &Command) -> Vec<String> {
 }
 
 /// Returns one result for each command of this parser on the page.
-fn check_page(parser: &Command, page: &str) -> Vec<Result<(), String>> {
+pub(crate) fn check_page(parser: &Command, page: &str) -> Vec<Result<(), String>> {
     let mut results = Vec::new();
     for Snippet { line, code, is_inline } in snippets(page) {
         for words in shell_commands(&code) {
