@@ -6,6 +6,7 @@ mod sessions;
 mod sign_out;
 
 use clap::Subcommand;
+use pangolin_core::values::shell_word;
 use pangolin_wire::{
     CreateAccountLink, CreateUser, CreatedAccountLink, SetMembership, UpdateUser, User, UserList,
     endpoints::{
@@ -31,7 +32,7 @@ use crate::{
   pangolinctl user assign ada@example.com --role editors    replace the roles of a user
   pangolinctl user suspend ada@example.com                  lock a user out, until `user resume`")]
 pub(crate) enum Verb {
-    /// Create a user
+    /// Create a user without a password. To add a person who signs in with one, use `user invite`
     Create {
         /// E-mail address
         email: String,
@@ -162,9 +163,13 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Create { email, name, administrator } => {
             let name = name.unwrap_or_else(|| email.clone());
-            session.done(
-                &session.send(PutUser, &CreateUser { email, name, administrator, settings: None }).await?,
-            )
+            let steps = next_steps(&email, administrator);
+            let request = CreateUser { email, name, administrator, settings: None };
+            session.done(&session.send(PutUser, &request).await?)?;
+            if !session.is_json() {
+                print::remark(&steps);
+            }
+            Ok(())
         }
         Verb::Invite { email, name, roles, mail } => invite(session, email, name, roles, mail).await,
         Verb::Sessions { user } => {
@@ -252,6 +257,18 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     }
 }
 
+/// Returns the commands without which a new user can't sign in, or has no access.
+fn next_steps(email: &str, is_administrator: bool) -> String {
+    let email = shell_word(email);
+    let mut text = format!("For a link that sets the password, run `pangolinctl user invite {email}`.");
+    if !is_administrator {
+        text += &format!(
+            "\nTo make the user a member of an organisation, run `pangolinctl user assign {email} --no-roles`."
+        );
+    }
+    text
+}
+
 async fn invite(
     session: &Session,
     email: String,
@@ -306,7 +323,7 @@ async fn invite(
         session.warn([&format!(
             "{} is not a member of an organisation yet: pangolinctl --org ORG user assign {} --role ROLE",
             user.email,
-            pangolin_core::values::shell_word(&user.email)
+            shell_word(&user.email)
         )]);
     }
     if mail || session.is_json() {

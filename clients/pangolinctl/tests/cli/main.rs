@@ -384,7 +384,8 @@ async fn api_keys_work_over_tls() {
 async fn users_get_roles_by_name() {
     let server = Server::start().await;
     ok(&server, &["org", "create", "lab"]).await;
-    ok(&server, &["user", "create", "ada@example.com", "--name", "Ada"]).await;
+    let created = run(&server, &["user", "create", "ada@example.com", "--name", "Ada"]).await;
+    assert!(text(&created.stderr).contains("`pangolinctl user invite ada@example.com`"), "{created:?}");
     ok(&server, &["role", "create", "Readers"]).await;
     ok(&server, &["user", "assign", "ada@example.com", "--role", "Readers"]).await;
     assert!(ok(&server, &["--org", "lab", "user", "list"]).await.contains("ada@example.com"));
