@@ -26,6 +26,7 @@ const FIRST_MONTH: Group = Group {
         "status",
         "why",
         "undo",
+        "backup",
         "access",
         "user",
         "site",
@@ -198,7 +199,7 @@ mod tests {
             assert_eq!(page.matches(&format!("\n  {name}  ")).count(), 1, "{name} in {page}");
         }
         let shown = visible.iter().filter(|name| first_page.contains(&format!("\n  {name}  ")));
-        assert_eq!(shown.count(), 12, "{first_page}");
+        assert_eq!(shown.count(), FIRST_MONTH.commands.len(), "{first_page}");
     }
 
     #[test]
