@@ -175,8 +175,13 @@ fn list(list: BackupList) -> String {
     for problem in &list.problems {
         text.push_str(&format!("\nUNREADABLE  {problem}"));
     }
-    let key = list.recovery_key.unwrap_or_else(|| "none yet".to_owned());
-    text.push_str(&format!("\n\nRecovery key: {key}"));
+    text.push_str(&match list.recovery_key {
+        Some(fingerprint) => format!(
+            "\n\nTo restore on a new host, you need the recovery key that you have saved. It can't be shown again.\n\
+             New backups use the key whose fingerprint is {fingerprint}."
+        ),
+        None => "\n\nThe cluster has no recovery key yet.".to_owned(),
+    });
     text
 }
 
@@ -184,10 +189,9 @@ fn verified(report: &VerifiedBackups, message: &str, on_terminal: bool) -> Strin
     let counted = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     let mut text = match on_terminal {
         true => format!(
-            "{message}\nchecked {}, {}, and {} of the log from one state to the next",
+            "{message}\nchecked {} and {} of changes",
             counted(report.states, "saved state"),
-            counted(report.segments, "log segment"),
-            counted(report.joined, "replay")
+            counted(report.segments, "file")
         ),
         false => format!(
             "{message}: {} states, {} log segments, {} pairs of states joined by the log",
@@ -203,7 +207,7 @@ fn verified(report: &VerifiedBackups, message: &str, on_terminal: bool) -> Strin
 #[test]
 fn a_terminal_gets_the_verified_files_with_correct_plurals() {
     let report = VerifiedBackups { states: 2, segments: 1, joined: 1, problems: Vec::new() };
-    assert!(verified(&report, "ok", true).contains("checked 2 saved states, 1 log segment, and 1 replay of"));
+    assert!(verified(&report, "ok", true).ends_with("checked 2 saved states and 1 file of changes"));
     assert_eq!(
         verified(&report, "ok", false),
         "ok: 2 states, 1 log segments, 1 pairs of states joined by the log"
