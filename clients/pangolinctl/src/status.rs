@@ -144,11 +144,10 @@ fn human(status: &ClusterStatus, list: &ProblemList, floating: Option<String>, d
     if !details && print::on_terminal() {
         notes.retain(|note| !legacy::repeats_tolerance(note));
     }
-    if !details && (status.upgrade.is_some() || status.common_level > status.feature_level) {
-        notes.push(format!("feature level {}", level(status)));
-    }
     if details {
         parts.push(internals(status, &name));
+    } else {
+        notes.extend(upgrade_note(status).map(str::to_owned));
     }
     parts.push(if details { node_details(status, entries, &name) } else { nodes(status, entries) });
     parts.extend(floating);
@@ -186,13 +185,21 @@ fn internals(status: &ClusterStatus, name: &dyn Fn(&NodeId) -> String) -> String
 
 fn level(status: &ClusterStatus) -> String {
     let level = status.feature_level;
-    match &status.upgrade {
-        Some(upgrade) if upgrade.rollback => format!("{level}; a rollback is in progress (`upgrade plan`)"),
-        Some(_) => format!("{level}; an upgrade is in progress (`upgrade plan`)"),
-        None if status.common_level > level => {
-            format!("{level}; all nodes support {} (`upgrade plan`)", status.common_level)
-        }
+    match upgrade_note(status) {
+        Some(note) => format!("{level}; all nodes support {}; {note}", status.common_level),
         None => level.to_string(),
+    }
+}
+
+/// Returns a note if an upgrade is not finished.
+fn upgrade_note(status: &ClusterStatus) -> Option<&'static str> {
+    match &status.upgrade {
+        Some(upgrade) if upgrade.rollback => Some("a rollback is in progress (`upgrade plan`)"),
+        Some(_) => Some("an upgrade is in progress (`upgrade plan`)"),
+        None if status.common_level > status.feature_level => {
+            Some("the features of the new version are not enabled yet (`upgrade plan`)")
+        }
+        None => None,
     }
 }
 

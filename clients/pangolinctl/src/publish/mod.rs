@@ -24,7 +24,8 @@ use pangolin_core::{
     },
 };
 use pangolin_wire::{
-    CatalogueEntry, CreateInvitation, CreatedInvitation, Published, ServiceAddress, Site, WantedPorts,
+    Address, CatalogueEntry, CreateInvitation, CreatedInvitation, Published, ServiceAddress, Site,
+    WantedPorts,
     endpoints::{PutInvitation, PutPublication},
 };
 pub(crate) use remove::{Unpublish, unpublish};
@@ -212,12 +213,11 @@ fn creation(published: &Published, kind: &str, is_private: bool) -> String {
         ("resource", true, ..) => format!("application {host} created"),
         ("resource", false, ..) => format!("resource {host} created with id {id}"),
         ("target", true, Some(target), _) => {
-            format!(
-                "target {} created: the address to which {host} leads",
-                pangolin_wire::Address::from(target)
-            )
+            format!("target {} created: the address to which {host} leads", Address::from(target))
         }
-        ("target", false, Some(target), _) => format!("target {} of resource {id} created", target.target_id),
+        ("target", false, Some(target), _) => {
+            format!("target {} created with id {}", Address::from(target), target.target_id)
+        }
         ("port", _, _, Some(ports)) if is_private => format!("{ports} opened inside the VPN"),
         ("port", _, _, Some(ports)) => format!("{ports} opened on every node. {}", firewall_reminder(ports)),
         _ => format!("{kind} created"),
