@@ -31,7 +31,7 @@ async fn all_names_share_the_target_and_the_protection() {
         }
     }
     assert!(ctl(cluster, &["resource", "show", near]).contains(&format!("{deep},{near}")));
-    assert!(ctl(cluster, &["why", near]).contains(&format!("an alias of {first}")));
+    assert!(ctl(cluster, &["why", near, "--verbose"]).contains(&format!("an alias of {first}")));
 
     let client = cluster.nodes[0].client();
     let list: pangolin_wire::ResourceList =

@@ -135,7 +135,7 @@ async fn a_second_connector_waits_until_the_first_one_stops() {
         })
         .await;
     }
-    let why = pangolinctl(&setup.cluster, 2, &["why", &setup.site.host]);
+    let why = pangolinctl(&setup.cluster, 2, &["why", &setup.site.host, "--verbose"]);
     assert!(why.stdout.contains("2 connectors use the credentials of site"), "{why:?}");
     // Long enough for another attempt of the second one.
     tokio::time::sleep(Duration::from_secs(3)).await;

@@ -138,7 +138,10 @@ async fn a_spare_waits_takes_over_and_ends_with_the_secret_of_the_site() {
         .await;
     }
     wait_for("the explanation names the spare", || async {
-        ctl(&format!("why {}", site.host)).stdout.contains("twin-hosts has 2 connectors").then_some(())
+        ctl(&format!("why {} --verbose", site.host))
+            .stdout
+            .contains("twin-hosts has 2 connectors")
+            .then_some(())
     })
     .await;
     // A used invitation, a new one, a repeated request, the third spare, and a fourth one.

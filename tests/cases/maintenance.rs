@@ -30,7 +30,7 @@ async fn repeating_maintenance_stays_after_other_maintenance() {
     let repeats = format!("repeats daily {start}-");
     assert!(maintenance(&format!("--start {start} --end 40m --repeat daily")).contains(&repeats));
     expect_minutes(30).await;
-    let why = cluster.ctl(0, &["why", site.host.as_str()]).stdout;
+    let why = cluster.ctl(0, &["why", site.host.as_str(), "--verbose"]).stdout;
     assert!(why.contains("is in maintenance until") && why.contains("schedule daily"), "{why}");
 
     for (options, minutes) in [("--end 50m", 50), ("--off", 0), ("--on --end 10m", 10), ("--off", 0)] {

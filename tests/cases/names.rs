@@ -140,7 +140,7 @@ async fn addresses_copied_from_a_browser_are_accepted_or_corrected() {
             Err(part) => assert_refused(&output, 1, part),
         }
     }
-    assert!(ctl_ok(cluster, "why https://t1.copied.test:8443/start").contains("t1.copied.test"));
+    assert!(ctl_ok(cluster, "why https://t1.copied.test:8443/start --verbose").contains("t1.copied.test"));
     assert!(ctl_ok(cluster, "resource show BÜCHER --org copied").contains("xn--bcher-kva.copied.test"));
 }
 

@@ -194,7 +194,7 @@ async fn a_move_names_unlikely_records_and_those_that_hide_an_application() {
         "publish wiki.demo.test --site barn --public --yes --to http://{}",
         start_rejecting_application().await
     );
-    let commands = [&*publish, "status", "why wiki.demo.test"];
+    let commands = [&*publish, "status", "why wiki.demo.test --verbose"];
     let remove = "dns record remove wiki.demo.test CNAME";
     for text in commands.map(run) {
         assert!(

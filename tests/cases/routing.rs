@@ -79,7 +79,7 @@ async fn header_fields_and_redirects_are_set_at_every_node() {
         assert_eq!(page.status, 308);
         assert_eq!(page.header("location"), Some("https://new.example.org/docs/a?b=c"));
     }
-    let why = pangolinctl(cluster, 2, &["why", &host]).stdout;
+    let why = pangolinctl(cluster, 2, &["why", &host, "--verbose"]).stdout;
     assert!(
         why.contains("requests for /old/* are redirected to https://new.example.org/docs (308)"),
         "{why}"
@@ -138,7 +138,7 @@ async fn paths_lead_to_their_own_targets() {
     expect_page(cluster, &https, &host, "/api/users?a=1", &rewritten).await;
     expect_page(cluster, &https, &host, "/apis", &["web\nget /apis http", &format!("host: {host}")]).await;
 
-    let why = pangolinctl(cluster, 1, &["why", &host]).stdout;
+    let why = pangolinctl(cluster, 1, &["why", &host, "--verbose"]).stdout;
     assert!(why.contains("requests for /api/* go to target"), "{why}");
     assert!(why.contains("without /api, with the Host header backend.internal:81"), "{why}");
 

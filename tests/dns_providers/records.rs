@@ -165,7 +165,7 @@ async fn a_key_for_certificates_is_refused_and_a_record_that_hides_a_name_is_rep
     }
     let is_reported = || ctl(&lab.cluster, "problems").stdout.contains("a DNS record hides wiki.demo.test");
     within(30, "the problem", is_reported).await;
-    let why = ctl(&lab.cluster, "why wiki.demo.test").stdout;
+    let why = ctl(&lab.cluster, "why wiki.demo.test --verbose").stdout;
     assert!(!why.contains("DNS answers 127."), "{why}");
     lab.knot.update("del wiki.demo TXT");
     within(30, "its end", || !is_reported()).await;

@@ -95,7 +95,8 @@ async fn visitors_use_an_address_that_has_passed_its_test() {
     let name = format!("n{}", lab.served_by_one(V4, None) + 1);
     assert!(lab.ctl(1, "status").contains("FLOATING ADDRESS"));
     assert!(
-        lab.ctl(1, "why host web.demo.test").contains(&format!("{name} holds the floating address {V4}"))
+        lab.ctl(1, "why host web.demo.test --verbose")
+            .contains(&format!("{name} holds the floating address {V4}"))
     );
     let why = lab.ctl(1, &format!("why {V4}"));
     assert!(

@@ -54,7 +54,7 @@ async fn an_upgrade_gives_nobody_access_and_its_plan_names_who_loses_it() {
 
     finish_upgrade(&cluster).await;
     wait_for_defaults(&client).await;
-    assert!(ctl("why git.demo.test").contains("not verified"));
+    assert!(ctl("why git.demo.test --verbose").contains("not verified"));
 
     let reach =
         |port: &Value| ["nothing", "part", "everything"].iter().position(|known| port["strangers"] == *known);

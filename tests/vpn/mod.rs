@@ -131,7 +131,7 @@ fn ports_stay_private(lab: &Lab) {
     lab.ctl("resource delete shell.demo.test --yes");
 
     assert!(lab.ctl("access show nas.demo.test").contains("22/tcp"));
-    assert!(lab.ctl("why nas.demo.test").contains("100.88.0.2, 100.88.64.2, 100.88.128.2"));
+    assert!(lab.ctl("why nas.demo.test --verbose").contains("100.88.0.2, 100.88.64.2, 100.88.128.2"));
     lab.wait_for_output("vpn list", &format!("at n3 from {}", lab.network.plugs[ROUTER].address));
 }
 

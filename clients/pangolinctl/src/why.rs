@@ -12,9 +12,12 @@ use pangolin_wire::{
 
 use crate::{escape, events, failure::Failure, names, print, problems, session::Session};
 
+const MORE: &str = "For its settings and other details, add --verbose.";
+
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   pangolinctl why wiki                     whether it works, or at which step a request fails
+  pangolinctl why wiki --verbose           the same, with the facts: settings, DNS answers and nodes
   pangolinctl why wiki --history           the same, with the decisions that led to each fact
   pangolinctl why wiki --from 192.0.2.7    the same, with the ban or rule that refuses this visitor
   pangolinctl why lab/home                 where the tunnel of a site ends
@@ -29,6 +32,9 @@ pub(crate) struct Why {
     /// Host name, resource, site, node or request ID. If the name is ambiguous, write host, site, cert or node before it
     #[arg(required = true, num_args = 1..=2, value_name = "SUBJECT")]
     subject: Vec<String>,
+    /// Also show the facts about an application: its settings, DNS answers, nodes and certificate
+    #[arg(long)]
+    verbose: bool,
     /// Also show the decisions that led to each fact
     #[arg(long)]
     history: bool,
@@ -40,8 +46,7 @@ pub(crate) struct Why {
 pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
     let query = query(&args.subject, session.org.as_ref().map(|org| org.as_str()))?;
     let answer = session.query(GetWhy, &WhyQuery { from: args.from, ..query }).await?;
-    session
-        .show_document(&answer, |explanation| document(explanation, args.history, print::on_terminal()))?;
+    session.show_document(&answer, |explanation| document(explanation, args, print::on_terminal()))?;
     if let Some(range) =
         session.parse_exact::<Explanation>(&answer)?.history.filter(|_| args.history && !session.is_json())
     {
@@ -52,7 +57,7 @@ pub(crate) async fn run(session: &Session, args: &Why) -> Result<(), Failure> {
 
 /// Returns the verdict, the path of a request, the problems and the facts. Programs get no steps, because they
 /// search this text for words such as `works`.
-fn document(mut explanation: Explanation, history: bool, on_terminal: bool) -> String {
+fn document(mut explanation: Explanation, args: &Why, on_terminal: bool) -> String {
     let mut parts = Vec::from_iter(explanation.verdict.as_deref().map(escape::line));
     let partial = explanation.partial.as_deref();
     parts
@@ -65,20 +70,28 @@ fn document(mut explanation: Explanation, history: bool, on_terminal: bool) -> S
         (on_terminal && !explanation.path.is_empty()).then(|| path(&explanation.path, decisive.as_ref()));
     let problems = (!explanation.problems.is_empty()).then(|| problems::paragraphs(&explanation.problems));
     parts.extend(path.into_iter().chain(problems));
-    let worded = |line: &str| if on_terminal { in_plain_terms(line) } else { line.to_owned() };
-    parts.push(match history {
-        true => text(explanation).split('\n').map(worded).collect::<Vec<_>>().join("\n"),
-        false => {
-            let facts = explanation
-                .facts
-                .iter()
-                .filter(|fact| !fact.is_history)
-                .map(|fact| format!("\n  {}", escape::line(&worded(&fact.text))));
-            format!("{}{}", escape::line(&explanation.about), facts.collect::<String>())
-        }
-    });
+    parts.push(facts(explanation, args, on_terminal));
     let document = parts.join("\n\n");
     if on_terminal { print::with_short_times(&document) } else { document }
+}
+
+/// Returns the facts. For an application, they are only the background of the verdict, so they need an option.
+fn facts(explanation: Explanation, args: &Why, on_terminal: bool) -> String {
+    let worded = |line: &str| if on_terminal { in_plain_terms(line) } else { line.to_owned() };
+    if args.history {
+        return text(explanation).split('\n').map(worded).collect::<Vec<_>>().join("\n");
+    }
+    let current = explanation.facts.iter().filter(|fact| !fact.is_history);
+    let mut lines = current.map(|fact| escape::line(&worded(&fact.text)));
+    let is_application = !explanation.path.is_empty();
+    if args.verbose || !is_application {
+        return lines.fold(escape::line(&explanation.about), |text, line| text + "\n  " + &line);
+    }
+    // With --from, the first fact is the answer about the visitor.
+    match args.from.and_then(|_| lines.next()) {
+        Some(of_visitor) => format!("{of_visitor}\n\n{MORE}"),
+        None => MORE.to_owned(),
+    }
 }
 
 /// Returns one line for each step. The step of the `decisive` problem also has its cause and its remedy.
@@ -110,7 +123,7 @@ fn text(Explanation { about, facts, text, .. }: Explanation) -> String {
 /// Explains the certificate for a name.
 pub(crate) async fn certificate(session: &Session, name: &str, history: bool) -> Result<(), Failure> {
     let name = names::full_host(session, name).await?;
-    run(session, &Why { subject: vec!["cert".to_owned(), name], history, from: None }).await
+    run(session, &Why { subject: vec!["cert".to_owned(), name], verbose: false, history, from: None }).await
 }
 
 /// Returns the query of the request.
@@ -152,7 +165,7 @@ mod tests {
     fn a_terminal_has_cause_and_remedy_at_the_failing_step() {
         let step = |label: &str, verdict, summary, problem: Option<&str>| serde_json::json!({ "step": "", "label": label, "verdict": verdict, "summary": summary, "problemId": problem });
         let explanation = serde_json::json!({
-            "about": "host a.test", "facts": [], "text": "", "verdict": "fails",
+            "about": "host a.test", "facts": [{ "text": "n1 is included", "steps": [] }], "text": "", "verdict": "fails",
             "path": [
                 step("DNS", "unchecked", "no answer", None),
                 step("Tunnel", "fails", "site lab/home is offline", Some("site:1")),
@@ -168,13 +181,11 @@ mod tests {
         let steps =
             "DNS          not checked  no answer\nTunnel       FAILS        site lab/home is offline\n";
         let details = "             cause        no connector\n             remedy       Start it.\n";
-        assert_eq!(
-            document(explanation.clone(), false, true),
-            format!("fails\n\n{steps}{details}\nhost a.test")
-        );
-        let piped = document(explanation, false, false);
+        let short = Why { subject: Vec::new(), verbose: false, history: false, from: None };
+        assert_eq!(document(explanation.clone(), &short, true), format!("fails\n\n{steps}{details}\n{MORE}"));
+        let piped = document(explanation, &Why { verbose: true, ..short }, false);
         assert!(piped.starts_with("fails\n\nCRITICAL: site lab/home is offline"), "{piped}");
-        assert!(piped.ends_with("Start it.\n\nhost a.test"), "{piped}");
+        assert!(piped.ends_with("Start it.\n\nhost a.test\n  n1 is included"), "{piped}");
     }
 
     #[test]

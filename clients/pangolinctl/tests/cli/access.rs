@@ -40,7 +40,11 @@ async fn an_application_is_protected_with_a_pin_rules_and_passwords() {
     {
         assert!(shown.contains(part), "{part}: {shown}");
     }
-    assert!(ok(&server, &["why", HOST]).await.contains("access: visitors with the PIN or Basic credentials"));
+    assert!(
+        ok(&server, &["why", HOST, "--verbose"])
+            .await
+            .contains("access: visitors with the PIN or Basic credentials")
+    );
 
     // A password from standard input.
     let mut child =
@@ -144,7 +148,7 @@ async fn a_new_application_is_published_for_users_or_with_a_pin() {
     let explain = |user| ["access", "explain", "intern", "--from", "192.0.2.1", "--as", user];
     assert!(ok(&server, &explain("bob@example.com")).await.contains("has access: signed in"));
     assert!(fails(&server, 1, &explain("eve@example.com")).await.contains("has no user"));
-    assert!(ok(&server, &["why", "intern.lab.example.com"]).await.contains("visitors with an account"));
+    assert!(ok(&server, &["why", "intern", "--verbose"]).await.contains("visitors with an account"));
     ok(&server, &["access", "set", "intern", "--user", "bob@example.com", "--second-factor"]).await;
     let shown = ok(&server, &["access", "show", "intern"]).await;
     assert!(shown.contains("bob@example.com, with a second factor"), "{shown}");

@@ -199,7 +199,7 @@ async fn the_first_commands_in_a_terminal_show_no_internal_terms() {
     for (line, part) in [
         ("publish wiki.lab.example.com --site home --to 10.0.0.5 --no-wait", "it contains your sites"),
         ("status", "NODE"),
-        ("why wiki.lab.example.com", " of organisation "),
+        ("why wiki.lab.example.com", "add --verbose"),
         ("site list", "home"),
         ("token create", "join"),
         ("events", "organisation "),
@@ -208,11 +208,13 @@ async fn the_first_commands_in_a_terminal_show_no_internal_terms() {
             return println!("skipped: no terminal without script");
         };
         assert!(shown.contains(part), "{line}: {shown}");
-        for term in ["epoch", "parent zone", "generation", "learner"] {
+        for term in ["epoch", "parent zone", "generation", "learner", "drained", "wiki-lab-example-com"] {
             assert!(!shown.contains(term), "{line} shows {term}: {shown}");
         }
         assert!(!shown.split_whitespace().any(|word| word == "org"), "{line}: {shown}");
     }
+    let shown = answer(&server, "why wiki --verbose", "y").await.expect("a terminal");
+    assert!(shown.contains("resource wiki-lab-example-com of organisation "), "{shown}");
 }
 
 #[tokio::test]

@@ -31,5 +31,5 @@ expect n1 "pangolinctl site show home" "can't read /run/docker.sock"
 sleep 3
 NAME=app.lab.example.com pages_within 1 "${ADDRESSES[n1]}"
 run site "chmod 660 /run/docker.sock; docker kill other"
-expect n1 "pangolinctl why app.lab.example.com" "disabled"
+expect n1 "pangolinctl why app.lab.example.com --verbose" "disabled"
 echo '{"ok":true}'

@@ -44,7 +44,7 @@ names=(wiki ipv6 office)
 expect site "pangolin-connector status" "(over UDP: alive.*){3}"
 expect ipv6 "pangolin-connector status" "(at \[2001:db8::.\]:51820 over UDP: alive.*){3}"
 expect office "pangolin-connector status" "through the proxy 10.1.0.1:3128.*(over TLS: alive.*with streams.*){3}"
-expect n2 "pangolinctl why office.lab.example.com" "reaches n., n. and n. over TLS"
+expect n2 "pangolinctl why office.lab.example.com --verbose" "reaches n., n. and n. over TLS"
 for host in site ipv6 office; do run "$host" "pangolin-connector doctor"; done
 run office "! journalctl --unit pangolin-connector | grep -E 's3cret|previous run'"
 all_pages 30 "${ADDRESSES[@]}"
