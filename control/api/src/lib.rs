@@ -59,7 +59,11 @@ pub use failure::ApiFailure;
 pub use identity::{IdentityPort, ProviderTest};
 pub use keyring::KeyringPort;
 pub use locations::LocationPort;
-pub use node_port::{LastCheck, NewToken, NodePort, ReportsError, TrafficError};
+pub use node_port::{
+    AlertPort, ChangePort, DatabasePort, DnsProviderPort, InstallationPort, LastCheck, MembershipPort,
+    NewToken, NodePort, ReportsError, StatusPort, TargetPort, TrafficError, VisitorPort,
+};
+pub use pangolin_storage::postgres::Postgres;
 pub use routes::{
     blocked_methods,
     manifest::planning::{check_manifest_secret, hash_to_store},

@@ -1,17 +1,17 @@
-//! The requests to a DNS provider with which a connection begins and ends.
+//! The requests to a DNS provider with which a connection begins and ends, and the test of the token of a floating address.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use pangolin_api::ApiFailure;
+use pangolin_api::{ApiFailure, DnsProviderPort};
 use pangolin_core::{
     HostName, NodeId,
     decide::dns_provider::{ProviderError, ProviderRecords, SCRATCH_LABEL, Trial},
     model::{DnsProviderSpec, record::RecordKind},
     state::Connection,
 };
-use pangolin_dns_providers::{Permission, ProviderClient, TRIAL_TIMEOUT};
+use pangolin_dns_providers::{Api, FloatingIpClient, Permission, ProviderClient, Settings, TRIAL_TIMEOUT};
 use pangolin_peer::{Handler, Refusal, Service};
 use pangolin_wire::Code;
 use serde_json::json;
@@ -24,6 +24,8 @@ use crate::cluster::leader::{LeaderTasks, dns_providers::open_token};
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest time for the last write. Hetzner needs seconds for each set, and `pangolinctl` 0.5 waits for 90 s.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(80);
+/// Longest time for the test of the token of a floating address: less than a client of the API waits.
+const FLOATING_TEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// Additional time for a request to another node.
 const PEER_MARGIN: Duration = Duration::from_secs(1);
 
@@ -114,10 +116,49 @@ impl Handler for TrialHandler {
     }
 }
 
+impl DnsProviderPort for ApiBackend {
+    fn read_dns_provider<'a>(
+        &'a self,
+        connection: Connection<'a>,
+        replace: &'a BTreeSet<HostName>,
+    ) -> BoxFuture<'a, Result<(ProviderRecords, Vec<String>), ApiFailure>> {
+        Box::pin(self.read_everywhere(connection, replace))
+    }
+
+    fn try_dns_provider<'a>(&'a self, connection: Connection<'a>) -> BoxFuture<'a, Trial> {
+        Box::pin(self.try_on_leader(connection))
+    }
+
+    fn leave_dns_provider<'a>(
+        &'a self,
+        connection: Connection<'a>,
+    ) -> BoxFuture<'a, Result<(), ProviderError>> {
+        Box::pin(async move {
+            let mut client = client(&self.leader_tasks, connection.zone, connection.spec)?;
+            in_time(LEAVE_TIMEOUT, Box::pin(client.leave(connection))).await
+        })
+    }
+
+    fn test_floating_token(
+        &self,
+        address: IpAddr,
+        url: Option<String>,
+        token: String,
+    ) -> BoxFuture<'_, Result<Option<String>, ProviderError>> {
+        Box::pin(async move {
+            let zone = self.ctx.cluster.state().settings().map(|settings| settings.zone.clone());
+            let zone = zone.ok_or_else(|| ProviderError::Failed("there is no cluster yet".to_owned()))?;
+            let settings = Settings { api: Api::Hetzner, zone, url, token, roots: Vec::new() };
+            let test = Box::pin(FloatingIpClient::test_permission(&settings, address));
+            Ok(in_time(FLOATING_TEST_TIMEOUT, test).await?.warning())
+        })
+    }
+}
+
 impl ApiBackend {
     /// Reads the records, and tests the permission to write and the access from the other data nodes. Also returns a warning for each
     /// test without a result.
-    pub(super) async fn read_everywhere(
+    async fn read_everywhere(
         &self,
         connection: Connection<'_>,
         replace: &BTreeSet<HostName>,
@@ -182,7 +223,7 @@ impl ApiBackend {
 
     /// Lets the leader try the provider, because it counts the requests of the account. If the leader is older or fails, this node does
     /// it, which also removes the records of an interrupted trial.
-    pub(super) async fn try_on_leader(&self, connection: Connection<'_>) -> Trial {
+    async fn try_on_leader(&self, connection: Connection<'_>) -> Trial {
         let leader = self.ctx.cluster.status().leader;
         if let Some(leader) = leader.filter(|node| *node != self.ctx.node && !self.ctx.is_witness(*node)) {
             let start = Instant::now();
@@ -198,11 +239,5 @@ impl ApiBackend {
             }
         }
         run_trial(self.leader_tasks.clone(), connection.zone.clone(), connection.spec.clone()).await
-    }
-
-    /// Writes the wanted values a last time, and deletes the marker.
-    pub(super) async fn write_without_marker(&self, connection: Connection<'_>) -> Result<(), ProviderError> {
-        let mut client = client(&self.leader_tasks, connection.zone, connection.spec)?;
-        in_time(LEAVE_TIMEOUT, Box::pin(client.leave(connection))).await
     }
 }

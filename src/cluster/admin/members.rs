@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use pangolin_api::ApiFailure;
+use futures_util::future::BoxFuture;
+use pangolin_api::{ApiFailure, MembershipPort};
 use pangolin_core::{
     Body, Cause, ClusterState, Fence, NodeId, Object, Refusal, RequestId, Slug, model::record::AdminState,
 };
@@ -18,15 +19,52 @@ use super::{
 /// How long after the cluster was disbanded its last node can leave without another confirmation.
 const LAST_LEAVES_WITHIN: Duration = Duration::from_secs(60);
 
-impl ApiBackend {
-    /// Removes a node. Once the log contains the request, this is a task of the leader, and it continues if the client
-    /// disconnects or the leader changes. The last node can leave only if the cluster has just been disbanded.
-    pub(super) async fn remove_node(
+impl MembershipPort for ApiBackend {
+    fn leave(
+        &self,
+        node: Option<NodeId>,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(self.remove_node(node.unwrap_or(self.ctx.node), cause, request))
+    }
+
+    fn promote(
         &self,
         node: NodeId,
         cause: Cause,
         request: RequestId,
-    ) -> Result<(), ApiFailure> {
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(self.promote_learner(node, cause, request))
+    }
+
+    fn disband(
+        &self,
+        cluster: Slug,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(self.disband_to_this(cluster, cause, request))
+    }
+
+    fn transfer_leader(
+        &self,
+        to: Option<NodeId>,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<NodeId, ApiFailure>> {
+        Box::pin(self.request_leader_transfer(to, cause, request))
+    }
+
+    fn finish_upgrade(&self, cause: Cause) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        Box::pin(self.request_upgrade_end(cause))
+    }
+}
+
+impl ApiBackend {
+    /// Removes a node. Once the log contains the request, this is a task of the leader, and it continues if the client
+    /// disconnects or the leader changes. The last node can leave only if the cluster has just been disbanded.
+    async fn remove_node(&self, node: NodeId, cause: Cause, request: RequestId) -> Result<(), ApiFailure> {
         let state = self.ctx.cluster.state();
         let is_confirmed = || self.disbanded.lock().is_some_and(|at| at.elapsed() < LAST_LEAVES_WITHIN);
         if node == self.ctx.node && state.nodes().keys().eq([&node]) && is_confirmed() {
@@ -57,7 +95,7 @@ impl ApiBackend {
     }
 
     /// Makes a learner a voter.
-    pub(super) async fn promote_learner(
+    async fn promote_learner(
         &self,
         node: NodeId,
         cause: Cause,
@@ -77,12 +115,7 @@ impl ApiBackend {
     }
 
     /// Removes all other nodes. `name` is the name of the cluster, as confirmation.
-    pub(super) async fn disband_to_this(
-        &self,
-        name: Slug,
-        cause: Cause,
-        request: RequestId,
-    ) -> Result<(), ApiFailure> {
+    async fn disband_to_this(&self, name: Slug, cause: Cause, request: RequestId) -> Result<(), ApiFailure> {
         let state = self.ctx.cluster.state();
         let cluster = state.cluster().ok_or_else(|| ApiFailure::from(Refusal::NoCluster))?;
         if cluster.name != name {

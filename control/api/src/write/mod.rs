@@ -12,7 +12,7 @@
 //! with that copy, so it has the same warnings.
 //!
 //! Before and after the handler, `dispatch` checks the caller, and waits for [`postgres`] and until the change is served. The
-//! leader's own decisions, the operations that `NodePort` performs for the membership, and the pages of `pangolin-web` for a person's
+//! leader's own decisions, the operations of `MembershipPort`, and the pages of `pangolin-web` for a person's
 //! own account don't take this way.
 
 mod change;

@@ -7,32 +7,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::rt::TokioIo;
-use pangolin_api::{
-    Api, ApiFailure, BackupPort, Caller, CertificatePort, Credentials, DnsPort, IdentityPort, KeyringPort,
-    NewToken, NodePort, TrafficError, TrafficQuery, TrafficReply,
-};
+use pangolin_api::{Api, Caller, Credentials};
 use pangolin_core::{
-    Actor, Body, Cause, ClusterState, FeatureLevel, Fence, NodeId, Object, Outcome, RequestId, Slug, TokenId,
+    Actor, Body, Cause, FeatureLevel, Fence,
     edit::harms::HarmCode,
-    model::{
-        ClusterCreated,
-        record::{self, JoinToken, NodeSpec},
-    },
+    model::{ClusterCreated, record::NodeSpec},
     samples,
     values::feature,
 };
 use pangolin_raft::{Cluster, Proposal};
 use pangolin_test_support::HANG_LIMIT;
-use pangolin_wire::{
-    ApiWrite, CONFIRM_HEADER, Client, ClusterStatus, Code, CreatedToken, JournalEntry, JournalEvent,
-    JournalLine, JournalPage, LeaderStatus, NodeStatus, QuorumStatus, REQUEST_ID_HEADER, RaftPart,
-    TargetCondition, TargetState,
-};
+use pangolin_wire::{ApiWrite, CONFIRM_HEADER, Client, REQUEST_ID_HEADER};
 use serde_json::Value;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -40,10 +29,7 @@ use tokio::{
     task::JoinSet,
 };
 
-use crate::{
-    automatic_bans::AutomaticBans, backups::RecordedStates, no_dns::NoDns, no_keyring::NoKeyring,
-    unchecked_certificates::UncheckedCertificates, unchecked_identity::UncheckedIdentity,
-};
+use crate::{automatic_bans::AutomaticBans, backups::RecordedStates, one_node::OneNode};
 
 /// Pause before a request is repeated.
 const REPEAT_PAUSE: Duration = Duration::from_millis(50);
@@ -322,234 +308,4 @@ pub(crate) fn cluster_created(feature_level: FeatureLevel) -> Body {
 pub(crate) fn proposal(body: Body) -> Proposal {
     let cause = Cause::new(Actor::Operator("tester".into()), "test");
     Proposal { request: None, cause, fence: Fence::None, body }
-}
-
-/// The node of the API, as far as the tests need it.
-struct OneNode {
-    cluster: Cluster,
-    backups: RecordedStates,
-    automatic_bans: AutomaticBans,
-    writes: Writes,
-}
-
-impl OneNode {
-    fn propose(&self, request: RequestId, cause: Cause, body: Body) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        Box::pin(async move {
-            let proposal = Proposal { request: Some(request), cause, fence: Fence::None, body };
-            match self.cluster.propose(proposal).await?.outcome {
-                Outcome::Done(_) => Ok(()),
-                Outcome::Refused(refusal) => Err(refusal.into()),
-            }
-        })
-    }
-}
-
-impl NodePort for OneNode {
-    fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, ApiFailure>> {
-        Box::pin(async {
-            let state = self.cluster.state();
-            let cluster = state.cluster().expect("a cluster");
-            let settings = state.settings().expect("settings");
-            let nodes = state.nodes().values().map(|node| NodeStatus {
-                id: node.id,
-                name: node.spec.name.clone(),
-                role: node.spec.role,
-                raft: if node.id == NodeId(1) { RaftPart::Leader } else { RaftPart::Learner },
-                verdict: node.verdict,
-                state: None,
-                admin: node.admin,
-                address: node.spec.peer_address,
-                version: node.spec.version.clone(),
-                feature_level: node.spec.feature_level,
-                started_at: None,
-                serving: None,
-                applied: Some(state.revision()),
-                lag: Some(0),
-                seen_by: vec![],
-            });
-            Ok(ClusterStatus {
-                cluster_id: cluster.id,
-                name: cluster.name.clone(),
-                zone: settings.zone.clone(),
-                control_host: settings.control_host.clone(),
-                leader: Some(LeaderStatus { node_id: NodeId(1), name: None, term: 1, since: None }),
-                quorum: QuorumStatus::new(1, 1),
-                revision: state.revision(),
-                nodes: nodes.collect(),
-                sites: vec![],
-                feature_level: state.feature_level(),
-                common_level: state.feature_level(),
-                upgrade: None,
-                remarks: vec![],
-                notes: None,
-                services: Vec::new(),
-                databases: Vec::new(),
-                deadlines: Vec::new(),
-                partial: None,
-                practice_copy: state.is_practice_copy(),
-            })
-        })
-    }
-
-    fn situation(&self) -> pangolin_core::explain::problems::Situation {
-        let state = ClusterState::clone(&self.cluster.state());
-        pangolin_core::explain::problems::Situation {
-            state_size: 0,
-            agents: Default::default(),
-            now: state.time(),
-            clock: state.time(),
-            state,
-            seen: Default::default(),
-            node: NodeId(1),
-            voters: [NodeId(1)].into(),
-            has_leader: true,
-            clocks: Default::default(),
-        }
-    }
-
-    fn accepts_changes(&self) -> bool {
-        true
-    }
-
-    fn create_token(
-        &self,
-        wanted: NewToken,
-        cause: Cause,
-        request: RequestId,
-    ) -> BoxFuture<'_, Result<CreatedToken, ApiFailure>> {
-        Box::pin(async move {
-            let NewToken { role, lifetime, replaces } = wanted;
-            let now = self.cluster.state().time();
-            let token = JoinToken {
-                id: TokenId(request.client.0[..8].try_into().expect("eight bytes")),
-                secret: samples::sealed(),
-                role,
-                expires_at: now + lifetime,
-                replaces,
-                created_at: now,
-                used: None,
-            };
-            let id = token.id;
-            let expires_at = token.expires_at;
-            let body = Body::TokenCreated(Box::new(token));
-            let proposal = Proposal { request: Some(request), cause, fence: Fence::None, body };
-            self.cluster.propose(proposal).await?.outcome.into_result()?;
-            Ok(CreatedToken {
-                id,
-                install_command: None,
-                token: Some(format!("token-{id}")),
-                expires_at: expires_at.into(),
-            })
-        })
-    }
-
-    fn leave(
-        &self,
-        node: Option<NodeId>,
-        cause: Cause,
-        request: RequestId,
-    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        self.propose(request, cause, Body::NodeRemoved(node.unwrap_or(NodeId(1))))
-    }
-
-    fn finish_upgrade(&self, _cause: Cause) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        Box::pin(async { Ok(()) })
-    }
-
-    fn promote(
-        &self,
-        node: NodeId,
-        cause: Cause,
-        request: RequestId,
-    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        self.propose(request, cause, Body::NodePromoted(node))
-    }
-
-    fn disband(
-        &self,
-        cluster: Slug,
-        cause: Cause,
-        request: RequestId,
-    ) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        if self.cluster.state().cluster().is_none_or(|known| known.name != cluster) {
-            let failure = ApiFailure::new(Code::Conflict, format!("this is not the cluster {cluster}"));
-            return Box::pin(async { Err(failure) });
-        }
-        self.propose(request, cause, Body::Disbanded { survivor: NodeId(1) })
-    }
-
-    fn transfer_leader(
-        &self,
-        to: Option<NodeId>,
-        _: Cause,
-        _: RequestId,
-    ) -> BoxFuture<'_, Result<NodeId, ApiFailure>> {
-        Box::pin(async move {
-            match to {
-                None | Some(NodeId(1)) => Ok(NodeId(1)),
-                Some(id) => Err(ApiFailure::new(Code::Conflict, format!("{} is no voter", Object::Node(id)))),
-            }
-        })
-    }
-
-    fn backups(&self) -> &dyn BackupPort {
-        &self.backups
-    }
-
-    fn dns(&self) -> &dyn DnsPort {
-        &NoDns
-    }
-
-    fn keyring(&self) -> &dyn KeyringPort {
-        &NoKeyring
-    }
-
-    fn certificates(&self) -> &dyn CertificatePort {
-        &UncheckedCertificates
-    }
-
-    fn identity(&self) -> &dyn IdentityPort {
-        &UncheckedIdentity
-    }
-
-    fn target_state(&self, _: &ClusterState, _: &record::Target) -> Option<TargetState> {
-        Some(TargetState {
-            last_error: None,
-            slow_ms: None,
-            standing: TargetCondition::Unknown,
-            reason: "nobody looks".to_owned(),
-            checked_at: None,
-        })
-    }
-
-    fn traffic(&self, _: NodeId, query: TrafficQuery) -> BoxFuture<'_, Result<TrafficReply, TrafficError>> {
-        Box::pin(std::future::ready(self.automatic_bans.reply(&self.cluster.state(), &query)))
-    }
-
-    fn stopping(&self) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::pending())
-    }
-
-    fn audit(&self, write: ApiWrite) {
-        self.writes.lock().expect("no panic").push(write);
-    }
-
-    fn journal(
-        &self,
-        _node: Option<NodeId>,
-        after: Option<u64>,
-        limit: usize,
-    ) -> BoxFuture<'_, Result<JournalPage, ApiFailure>> {
-        Box::pin(async move {
-            let writes = self.writes.lock().expect("no panic");
-            let first = after.map_or(writes.len().saturating_sub(limit), |after| after as usize + 1);
-            let line = |(serial, write): (usize, &ApiWrite)| {
-                let event = JournalEvent::ApiWrite(write.clone());
-                let entry = JournalEntry { at: self.cluster.state().time(), revision: None, event };
-                JournalLine::new(serial as u64, &entry)
-            };
-            let entries = writes.iter().enumerate().skip(first).take(limit).map(line).collect();
-            Ok(JournalPage { node_id: NodeId(1), entries })
-        })
-    }
 }

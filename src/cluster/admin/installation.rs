@@ -1,14 +1,16 @@
-//! Join tokens for new hosts.
+//! Join tokens, packages and commands for new hosts.
 
 use std::time::Duration;
 
-use pangolin_api::{ApiFailure, NewToken};
+use futures_util::future::BoxFuture;
+use pangolin_api::{ApiFailure, InstallationPort, NewToken};
 use pangolin_core::{
-    Body, Cause, Fence, Object, Refusal, RequestId, Timestamp, TokenId, model::record::JoinToken,
+    Body, Cause, Fence, InvitationText, Object, Refusal, RequestId, Timestamp, TokenId,
+    model::record::{Digest, JoinToken},
 };
 use pangolin_peer::{join::JoinTokenText, keys::spki_digest_of_certificate};
 use pangolin_raft::Proposal;
-use pangolin_wire::{Code, CreatedToken, Moment};
+use pangolin_wire::{Code, CreatedToken, Moment, Package};
 
 use super::backend::ApiBackend;
 use crate::{
@@ -19,9 +21,33 @@ use crate::{
 /// How long this node can take to apply a new token.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
+impl InstallationPort for ApiBackend {
+    fn create_token(
+        &self,
+        wanted: NewToken,
+        cause: Cause,
+        request: RequestId,
+    ) -> BoxFuture<'_, Result<CreatedToken, ApiFailure>> {
+        Box::pin(self.create_join_token(wanted, cause, request))
+    }
+
+    fn packages(&self) -> BoxFuture<'_, Vec<Package>> {
+        Box::pin(self.packages.list())
+    }
+
+    fn install_command<'a>(
+        &'a self,
+        invitation: &'a InvitationText,
+        stored: Digest,
+        is_spare: bool,
+    ) -> BoxFuture<'a, Option<String>> {
+        Box::pin(self.packages.connector_command(invitation, stored, is_spare))
+    }
+}
+
 impl ApiBackend {
     /// Creates a join token, and returns its text.
-    pub(super) async fn create_join_token(
+    async fn create_join_token(
         &self,
         wanted: NewToken,
         cause: Cause,
