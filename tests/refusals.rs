@@ -28,7 +28,7 @@ const REASONS: &[(&str, &[&str])] = &[
             "host/src/udp_flows.rs",
             "layers/dns/src/server.rs",
             "layers/edge/src/ports/state.rs",
-            "layers/edge/src/proxy.rs",
+            "layers/edge/src/proxy/connect.rs",
             "layers/tunnel/src/stack/mod.rs",
         ],
     ),

@@ -26,8 +26,8 @@ use crate::{
 /// A request that has waited less keeps its route and identity. A change needs longer to reach all nodes.
 const CURRENT_FOR: Duration = Duration::from_millis(100);
 
-/// How a request ends without a target: with a redirect, or an error page.
-pub(crate) type EarlyEnd = Result<Response<EdgeBody>, FailedRequest>;
+/// The response to a request, or the error page to show.
+pub(crate) type ProxyResult = Result<Response<EdgeBody>, FailedRequest>;
 
 /// The route of one request.
 pub(crate) struct Course {
@@ -54,7 +54,7 @@ impl Course {
         whole: &Arc<Route>,
         path: PathAndQuery,
         client: &ClientInfo<'_>,
-    ) -> ControlFlow<EarlyEnd, (Self, PathAndQuery)> {
+    ) -> ControlFlow<ProxyResult, (Self, PathAndQuery)> {
         let mut forwarded = path.clone();
         let mut of_path = None;
         if !whole.paths.is_empty() {
@@ -121,7 +121,7 @@ impl Course {
         context: &EdgeContext,
         client: &ClientInfo<'_>,
         outgoing: &mut OutgoingRequest<'_>,
-    ) -> ControlFlow<EarlyEnd, Update> {
+    ) -> ControlFlow<ProxyResult, Update> {
         let snapshot = context.snapshot.load();
         let whole = snapshot.route(&client.host.name).filter(|route| route.resource == self.whole.resource);
         let Some(whole) = whole else { return Break(Err(page::WITHDRAWN.into())) };
