@@ -255,7 +255,7 @@ impl PlannedBans {
 /// Returns whether a request passes an automatic ban: it comes from a signed-in person or a known device, or has other
 /// credentials that the resource accepts. A rule that allows it is not enough.
 ///
-/// The edge calls this in its `access/mod.rs`. It also accepts a visitor who has signed in only to pass the ban.
+/// The edge calls this in its `access/check.rs`. It also accepts a visitor who has signed in only to pass the ban.
 #[must_use]
 pub fn is_identified(policy: &AccessPolicy, request: &RequestFacts<'_>) -> bool {
     let is_open = |session| matches!(session, Some(Session::Open { until, .. }) if until > request.now);

@@ -80,7 +80,7 @@ impl ClusterRates {
                 (group.requests, group.changed) = (group.requests + 1, now)
             }
             latest => {
-                let id = super::now().0.max(latest.map_or(0, |group| group.id + 1));
+                let id = pangolin_host::clock::now().0.max(latest.map_or(0, |group| group.id + 1));
                 groups.push(Group { node: None, id, requests: 1, expires: now + MINUTE, changed: now });
             }
         }

@@ -4,12 +4,12 @@ use pangolin_core::{
     HostName,
     access::{Access, Reason, check_access},
 };
+use pangolin_host::clock::now;
 
 use super::{
     SignedIn,
     claims::{Claims, Proof},
     control::AccessControl,
-    now,
 };
 use crate::gate::Gate;
 

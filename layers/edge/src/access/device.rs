@@ -94,7 +94,8 @@ impl ClientChain {
         let (mut certificate, _) = read_client_certificate(chain.first()?).ok()?;
         let issuers = chain.iter().skip(1).filter_map(|der| read_client_certificate(der).ok());
         // Clients also send expired certificates that the path does not need.
-        let ends = issuers.map(|(issuer, _)| issuer.until).filter(|until| *until > super::now());
+        let ends =
+            issuers.map(|(issuer, _)| issuer.until).filter(|until| *until > pangolin_host::clock::now());
         certificate.until = ends.fold(certificate.until, Timestamp::min);
         Some(Self { chain, certificate, verified: Mutex::default(), has_waited: AtomicBool::new(false) })
     }

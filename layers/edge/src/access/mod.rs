@@ -4,6 +4,7 @@
 
 mod answer;
 mod banned;
+mod check;
 pub(crate) mod claims;
 pub(crate) mod client;
 pub(crate) mod cluster_rate;
@@ -17,32 +18,17 @@ pub(crate) mod rate;
 mod target_watch;
 mod user_fields;
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use answer::Refused;
 use bytes::Bytes;
-use claims::{Claims, Proof};
+use check::{Check, Decision};
+use claims::Claims;
 use client::{BasicCredentials, ClientKind};
 use control::AccessControl;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header, request::Parts};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, header, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
-use pangolin_core::{
-    HostName,
-    access::{
-        Access, Basic, FAILURES_MAX, Reason, RequestFacts,
-        bans::{self, Ban},
-        check_access, is_for_everyone,
-        vpn::{LOCKED_PROFILE, NO_PROFILE, Sender},
-    },
-    model::{request_log::LoggedCredentials, rules::merge_first_slashes},
-};
-use pangolin_host::{
-    clock::now,
-    refusals::{Limit, LimitRefusal},
-};
+use pangolin_core::{HostName, access::Reason, model::rules::merge_first_slashes};
 use personal_token::PersonalToken;
 use tokio::time::timeout;
 
@@ -56,7 +42,7 @@ pub(crate) use self::{
 use crate::{
     body::EdgeBody,
     context::EdgeContext,
-    gate::{BasicEntry, Gate, OWN_PATHS, PasswordCheck, SessionGuard, SignedInUser, Visit, Visitor},
+    gate::{Gate, OWN_PATHS, SignedInUser, Visit, Visitor},
     log_rate::log_limited,
     page,
     request::{Refusal, path_of},
@@ -85,31 +71,6 @@ pub(crate) struct SignedIn {
     pub(crate) user: Arc<SignedInUser>,
     /// The same as a signed statement.
     pub(crate) assertion: Option<HeaderValue>,
-}
-
-enum Decision {
-    Forward {
-        user: Option<SignedIn>,
-        /// The user of correct Basic credentials.
-        basic_user: Option<String>,
-        /// The cookies for a browser to which only these credentials have given access.
-        new_cookies: Vec<HeaderValue>,
-        session: Option<SessionGuard>,
-        /// See [`Claims::is_identified`].
-        is_identified: bool,
-        /// See [`Claims::is_private`].
-        is_private: bool,
-        reader: page::PageReader,
-    },
-    /// An automatic ban refuses it. Contains what it would get otherwise.
-    Banned(Ban, Access),
-    /// The request is for the edge itself. Contains what the visit cookie proves.
-    Own(Option<Visit>),
-    /// The gate responds instead of the application.
-    Respond(Response<EdgeBody>),
-    Preflight,
-    Refused(Refused),
-    TooLong,
 }
 
 /// Checks whether a request has access to the resource. `control` is none if it has no access settings.
@@ -152,7 +113,9 @@ pub(crate) async fn admit(
     let visitor = Visitor { languages: info.languages, ..visitor };
     let is_own = is_own_path(claims.path.path());
     let client = if is_own { ClientKind::Page } else { claims.kind };
-    let (decision, reason) = check(context, info, control, &visitor, &claims, &mut head, basic).await;
+    let (decision, reason) = Check { context, info, control, visitor: &visitor, claims: &claims }
+        .run(&mut head.headers, basic)
+        .await;
     if matches!(decision, Decision::Refused(_) | Decision::TooLong) {
         info.trace.refused(&reason.to_string(), rule_of(reason));
     }
@@ -282,186 +245,6 @@ async fn read_claims(
     claims.personal_token = PersonalToken::known(personal, gate, info.resource).await;
     claims.token = in_basic.or(in_field).or(in_bearer).or(in_address);
     (claims, basic)
-}
-
-async fn check(
-    context: &EdgeContext,
-    info @ RequestInfo { trace, ban_status, .. }: RequestInfo<'_>,
-    control: &AccessControl,
-    visitor: &Visitor<'_>,
-    claims: &Claims,
-    head: &mut Parts,
-    basic: Option<BasicCredentials>,
-) -> (Decision, Reason) {
-    let is_own = is_own_path(claims.path.path());
-    let refuse = |refused, why| (Decision::Refused(refused), Reason::Because(why));
-    let gate = &*context.gate;
-    let settings = &control.planned.settings;
-    if let Some(most) = settings.requests_per_minute
-        && let Some(wait) = context.rates.count(Instant::now(), visitor.resource, visitor.source, most)
-    {
-        return refuse(Refused::too_many(wait), "too many requests");
-    }
-    if let Some(most) = control.planned.cluster_requests_per_minute
-        && let Some(wait) = context.cluster_rates.count(Instant::now, visitor.resource, visitor.source, most)
-    {
-        return refuse(Refused::too_many(wait), "too many requests in the cluster");
-    }
-    let Some(policy) = &control.policy else { return refuse(Refused::DENIED, "invalid rule") };
-    if let Err(why) = claims.method_override {
-        return refuse(Refused::INVALID, why);
-    }
-    let now = now();
-    let proof = Proof::latest(gate, claims, control, claims.visit(gate, visitor, now)).await;
-    if let Some(user) = proof.logged_user(control) {
-        trace.set_user(&user.email);
-    }
-    let place = claims.place(gate, control);
-    let sites = control.at_sites(gate, claims.resource, claims.client);
-    let mut facts = claims.facts(gate, control, visitor.host, &proof, place.location(&sites), now);
-    if is_own {
-        // People can sign in even if a rule denies methods other than GET.
-        (facts.method, facts.method_override, facts.kind) =
-            (Method::GET.as_str(), None, ClientKind::Page.kind());
-        // They can sign out even if the device belongs to another person.
-        (facts.session, facts.mail) = (None, None);
-    }
-    let denied = |facts: &RequestFacts<'_>, reason| {
-        policy.denied_device(facts, reason).map_or(Refused::DENIED, Refused::device)
-    };
-    let mut result = check_access(policy, &facts);
-    let lacks_address =
-        info.sender == Sender::BehindProxy && !policy.is_before_eighth && policy.uses_address();
-    if lacks_address && !matches!(result.access, Access::Allow(_)) {
-        LimitRefusal::at(Limit::UntrustedProxy).client(info.client).record();
-    }
-    if result.access == Access::TooLong {
-        return (Decision::TooLong, result.reason);
-    }
-    if is_own {
-        // Anyone can sign in, unless a rule denies it.
-        let decision = match (&result.access, result.reason) {
-            (Access::Refuse, _) => Decision::Refused(Refused::INVALID),
-            (Access::Deny, Reason::Rule { .. } | Reason::RuleLimit { .. } | Reason::OrgRule { .. }) => {
-                Decision::Refused(denied(&facts, result.reason))
-            }
-            _ => Decision::Own(proof.visit),
-        };
-        return (decision, result.reason);
-    }
-    let mut wait = answer::RETRY_LATER;
-    let has_basic = basic.is_some();
-    let mut basic_user = None;
-    let is_allowed = matches!(result.access, Access::Allow(_));
-    let can_sign_in = matches!(result.access, Access::Login | Access::Challenge);
-    let is_open = |basic: &BasicCredentials| match is_allowed {
-        // Clients that already have access can send credentials for the service. Those for the edge must not reach
-        // it.
-        true => settings.basic.contains_key(&basic.user),
-        false => can_sign_in,
-    };
-    if let Some(basic) = basic.filter(|basic| !settings.basic.is_empty() && is_open(basic)) {
-        let checked = gate.check_basic(visitor, &basic.user, &basic.password).await;
-        if checked != PasswordCheck::Wrong {
-            head.headers.remove(header::AUTHORIZATION);
-        }
-        match checked {
-            PasswordCheck::Correct => (facts.basic, basic_user) = (Some(Basic::Correct), Some(basic.user)),
-            PasswordCheck::Wrong => facts.basic = Some(Basic::Wrong),
-            PasswordCheck::Wait(time) => {
-                (facts.basic, facts.failures, wait) = (Some(Basic::Wrong), FAILURES_MAX, time);
-            }
-            PasswordCheck::Busy if is_allowed => {}
-            PasswordCheck::Busy => return refuse(Refused::unavailable(), "too many passwords to check"),
-        }
-        if !is_allowed {
-            result = check_access(policy, &facts);
-        }
-    }
-    let user_of_cookie = match &proof.visit {
-        Some(Visit::Basic { user, .. }) if facts.basic == Some(Basic::Correct) => Some(user.as_str()),
-        _ => None,
-    };
-    if let Some(name) = facts
-        .mail
-        .or(basic_user.as_deref())
-        .or(user_of_cookie)
-        .filter(|_| proof.logged_user(control).is_none())
-    {
-        trace.set_user(name);
-    }
-    let credentials = LoggedCredentials::of(policy, &facts, has_basic && facts.basic.is_none());
-    info.log_credentials(claims.mark_vpn(&proof, credentials), claims.access_key(&proof));
-    let is_identified = (ban_status.is_scanner || ban_status.ban.is_some())
-        && (proof.has_ban_pass() || bans::is_identified(policy, &facts));
-    // A node that can't check the credentials says so, because the client should try again.
-    if let Some(ban) = ban_status.ban.as_ref().filter(|_| !is_identified && result.access != Access::Unsure) {
-        return (Decision::Banned(ban.clone(), result.access), result.reason);
-    }
-    let decision = match Refused::of(&result.access, wait) {
-        Some(_) if result.reason == Reason::Because(NO_PROFILE) => Decision::Refused(Refused::NO_PROFILE),
-        Some(_) if result.reason == Reason::Because(LOCKED_PROFILE) => {
-            Decision::Refused(Refused::LOCKED_PROFILE)
-        }
-        Some(Refused::DENIED) => {
-            gate.record_refusal(
-                visitor,
-                claims.client,
-                proof.logged_user(control),
-                &result.reason.to_string(),
-            );
-            Decision::Refused(denied(&facts, result.reason))
-        }
-        Some(refused) => Decision::Refused(refused),
-        None if result.access == Access::Preflight => Decision::Preflight,
-        None => {
-            let cookie_user = user_of_cookie.map(str::to_owned);
-            let has_other_basic_cookie = |name: &str| cookie_user.as_deref().is_some_and(|user| user != name);
-            let by_token = policy.accepts_personal_token(&facts);
-            let by_profile = policy.accepts_profile(&facts);
-            // An application that learns the user's name can adapt its response.
-            let is_private =
-                matches!(result.access, Access::Allow(Some(_))) || !is_for_everyone(policy, &facts);
-            let user = match result.access {
-                Access::Allow(Some(email)) => Some(proof.into_user(email, by_token, by_profile)),
-                _ => None,
-            };
-            let session = user.as_ref().and_then(|(session, _)| session.as_ref());
-            let guard = session.map(|session| gate.record_use(visitor, claims.client, session));
-            let user = user.map(|(session, user)| {
-                let assertion = gate.assertion(visitor, session.as_ref(), &user);
-                SignedIn { user, assertion }
-            });
-            let new_visit = basic_user.as_deref().filter(|name| {
-                claims.kind == ClientKind::Page && (!is_allowed || has_other_basic_cookie(name))
-            });
-            let entry = new_visit
-                .and_then(|name| control.basic_visit(name))
-                .map(|visit| gate.enter_with_basic(visitor, &visit, &head.headers));
-            let new_cookies = match entry {
-                Some(BasicEntry::Redirect(response)) => return (Decision::Respond(response), result.reason),
-                Some(BasicEntry::Cookies(cookies)) => cookies,
-                None => Vec::new(),
-            };
-            // A rule admits strangers, too. It passes a user on only if that user would have access without it.
-            let has_credential = user.is_some() || matches!(result.reason, Reason::Because(_));
-            let reader = if has_credential && !policy.public {
-                page::PageReader::Authorised
-            } else {
-                page::PageReader::Stranger
-            };
-            Decision::Forward {
-                user,
-                basic_user,
-                new_cookies,
-                session: guard,
-                is_identified,
-                is_private,
-                reader,
-            }
-        }
-    };
-    (decision, result.reason)
 }
 
 /// Reads the whole request and passes it to the gate.

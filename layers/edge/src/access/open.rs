@@ -20,6 +20,7 @@ use pangolin_core::{
     access::{Access, Pass, Reason, bans::is_identified, check_access, device::ClientDevice, sites::AtSites},
 };
 use pangolin_host::{
+    clock::now,
     stalls::{StallAccount, StallLimiter, StallPermit},
     stream::End,
 };
@@ -32,7 +33,7 @@ use super::{
     claims::{Claims, Proof},
     control::AccessControl,
     current_user::current_user,
-    now, rule_of,
+    rule_of,
     target_watch::TargetWatch,
 };
 use crate::{
