@@ -222,7 +222,7 @@ fn send_error(error: &h2::Error, unsent: Option<UpstreamBody>) -> SendError {
     }
 }
 
-/// Sends what has arrived of a body. Only one that has to wait gets a task, so a unary gRPC call needs none.
+/// Sends what has arrived of a body. Only one that has to wait gets a task, so most unary gRPC calls need none.
 fn begin_upload(body: UpstreamBody, stream: SendStream<Bytes>) -> Option<AbortOnDropHandle<Option<()>>> {
     if body.is_end_stream() {
         return None;

@@ -13,8 +13,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A batch with this many bytes is sent before it gets more.
 const BATCH_MAX: usize = 48 * 1024;
-/// Sizes of the buffer for a few small frames, and for a full batch, in bytes. An idle connection has none.
-const SMALL_BUFFER: usize = 12 * 1024;
+/// Initial size of a batch, in bytes. An idle connection has none.
+const BATCH_MIN: usize = 12 * 1024;
+/// The size after a full batch, with room for its last frame. Growing in steps would copy the frames of a download again.
 const LARGE_BUFFER: usize = 64 * 1024;
 
 /// A stream that ignores flushes. Its task must call [`Self::poll_send`] on a copy before it waits.
@@ -47,12 +48,6 @@ impl<T: AsyncWrite + Unpin> WriteBatch<T> {
 }
 
 impl<T: AsyncWrite + Unpin> Batch<T> {
-    /// Grows in one step, because each step copies the frames of a download again.
-    fn make_room(&mut self, added: usize) {
-        let size = if self.bytes.len() + added <= SMALL_BUFFER { SMALL_BUFFER } else { LARGE_BUFFER };
-        self.bytes.reserve(size - self.bytes.len());
-    }
-
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.needs_flush {
             return Poll::Ready(Ok(()));
@@ -89,10 +84,13 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for WriteBatch<T> {
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut batch = self.0.lock();
-        if batch.is_waiting || batch.bytes.len() >= BATCH_MAX {
+        let is_full = !batch.is_waiting && batch.bytes.len() >= BATCH_MAX;
+        if batch.is_waiting || is_full {
             ready!(batch.poll_send(cx))?;
         }
-        batch.make_room(pieces.iter().map(|piece| piece.len()).sum());
+        if batch.bytes.is_empty() {
+            batch.bytes.reserve(if is_full { LARGE_BUFFER } else { BATCH_MIN });
+        }
         let mut written = 0;
         for piece in pieces {
             // A client can allow frames of 16 MiB.
