@@ -47,6 +47,19 @@ async fn active_requests_move_to_another_relay_if_theirs_fails() {
 }
 
 #[tokio::test]
+async fn only_a_request_that_reads_is_sent_before_its_connection_is_accepted() {
+    let target = Target::start("a", TargetProtocol::Http1).await;
+    for (method, early_dials) in [("GET", 1), ("HEAD", 1), ("POST", 0), ("PUT", 0), ("DELETE", 0)] {
+        let mut lab = Lab::start();
+        lab.publish_local(HOST, Method::Http, 1, &target);
+        let mut client = lab.http1(HOST).await;
+        let request = client.request(method, "/", empty());
+        assert_eq!(client.ask(request).await.status, 200);
+        assert_eq!(lab.dialer.early_dials.load(Relaxed), early_dials, "{method}");
+    }
+}
+
+#[tokio::test]
 async fn requests_waiting_on_a_suspect_node_move_immediately() {
     let one = Target::start("a", TargetProtocol::Http1).await;
     let two = Target::start("b", TargetProtocol::Http1).await;

@@ -256,6 +256,8 @@ pub(crate) struct Path {
 pub(crate) struct TestDialer {
     paths: std::sync::Mutex<BTreeMap<u16, Vec<Path>>>,
     pub(crate) dials: AtomicU64,
+    /// How many of them could carry a request before the site has accepted them.
+    pub(crate) early_dials: AtomicU64,
 }
 
 impl TestDialer {
@@ -317,6 +319,15 @@ impl Dialer for TestDialer {
             });
             Ok(Dialed { io: Box::new(near), via })
         })
+    }
+
+    fn dial_early(
+        &self,
+        target: &RouteTarget,
+        exclude: &[NodeId],
+    ) -> BoxFuture<'_, Result<Dialed, DialError>> {
+        self.early_dials.fetch_add(1, Relaxed);
+        self.dial(target, exclude)
     }
 
     fn dial_datagrams(
