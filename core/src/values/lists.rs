@@ -1,7 +1,15 @@
-//! Lists in messages for people.
+//! Lists and counts in messages for people.
+
+use std::fmt::Display;
 
 /// Most names in one text, and most warnings in one response. More are only counted.
 const LISTED_MAX: usize = 20;
+
+/// Returns `1 site` or `2 sites`, for a noun whose plural ends with an added `s`.
+pub fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
 
 /// Joins names with commas.
 pub(crate) fn join(names: &[impl ToString]) -> String {

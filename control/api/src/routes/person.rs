@@ -13,7 +13,7 @@ use pangolin_core::{
         },
         record,
     },
-    values::{ClientId, shell_word},
+    values::{ClientId, counted, shell_word},
 };
 use pangolin_wire::{
     AccountLinkInfo, AccountLinkList, Code, CreatePersonalToken, CreatedPersonalToken, LastSignIn,
@@ -74,9 +74,10 @@ async fn suspend(call: CallTo<PostUserSuspend>) -> Reply<PostUserSuspend> {
             created.count(),
         ]
     });
-    let nouns = ["session", "personal token", "VPN profile", "API key", "other link or key"];
+    let nouns = ["session", "personal token", "VPN profile", "API key", "other credential"];
     let ended = (0..nouns.len()).map(|at| (was[at].saturating_sub(is[at]), nouns[at]));
-    let ended: Vec<String> = ended.filter(|(count, _)| *count > 0).map(counted).collect();
+    let ended: Vec<String> =
+        ended.filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun)).collect();
     let ended = if ended.is_empty() { String::new() } else { format!(". Ended: {}", ended.join(", ")) };
     let user = user::render(after, call.view_of(&changed).user(id)?);
     let response = ApiResponse::new(changed.revision, format!("{email} is suspended{ended}"), user);
@@ -84,13 +85,6 @@ async fn suspend(call: CallTo<PostUserSuspend>) -> Reply<PostUserSuspend> {
     Ok(response.with_warnings(
         remaining.into_iter().chain(warning::plain(ended_tokens_of_others(before, after, id))),
     ))
-}
-
-fn counted((count, noun): (usize, &str)) -> String {
-    match count {
-        1 => format!("1 {noun}"),
-        _ => format!("{count} {}s", noun.replace("link", "links")),
-    }
 }
 
 async fn resume(call: CallTo<PostUserResume>) -> Reply<PostUserResume> {

@@ -10,6 +10,7 @@ use pangolin_core::{
         preview::{AccessChange, Affected, Tally},
     },
     model::{AccessSpec, record::Resource, request_log::Visitor, traffic::PortKind},
+    values::counted,
 };
 use pangolin_wire::{AccessPreview, PreviewExample, seconds_text};
 
@@ -117,10 +118,6 @@ fn render(
     }
 }
 
-fn counted(count: u64) -> String {
-    format!("{count} request{}", if count == 1 { "" } else { "s" })
-}
-
 fn summary(host: &str, tally: &Tally) -> String {
     let effect = match (tally.refused.requests, tally.admitted.requests) {
         _ if tally.requests == 0 => {
@@ -132,7 +129,7 @@ fn summary(host: &str, tally: &Tally) -> String {
         (0, admitted) => format!("would have admitted {admitted} more"),
         (refused, admitted) => format!("would have refused {refused} more, and admitted {admitted} more"),
     };
-    format!("Of {} to {host} in the last day, this change {effect}.", counted(tally.requests))
+    format!("Of {} to {host} in the last day, this change {effect}.", counted(tally.requests, "request"))
 }
 
 fn examples(call: &Call, Affected { mut examples, .. }: Affected, admitted: bool) -> Vec<PreviewExample> {
@@ -175,6 +172,8 @@ fn limits(states: [&ClusterState; 2], resource: &Resource, tally: &Tally) -> Vec
 fn unknown_effects(tally: &Tally) -> Vec<String> {
     let facts = tally.unknown.iter();
     facts
-        .map(|(fact, count)| format!("The effect on {} is unknown: the log lacks {fact}.", counted(*count)))
+        .map(|(fact, count)| {
+            format!("The effect on {} is unknown: the log lacks {fact}.", counted(count, "request"))
+        })
         .collect()
 }

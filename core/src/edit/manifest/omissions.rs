@@ -12,7 +12,7 @@ use crate::{
     access::principal::Principal,
     model::{Key, Kind, OfKind as _, ResourceSpec, Spec, certificates::Source},
     state::{ClusterState, legacy::apply::ADMINISTRATORS},
-    values::{CollectMap, Slug},
+    values::{CollectMap, Slug, counted},
 };
 
 /// Fields that no operator has set, so none needs to set them again.
@@ -101,10 +101,6 @@ pub fn omissions(
     });
     let texts = [own.text(&format!("org {org}")), of_cluster.text("the cluster"), secrets, headers, clients];
     texts.into_iter().flatten().collect()
-}
-
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// What is left out of one owner.

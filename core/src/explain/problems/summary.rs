@@ -14,7 +14,7 @@ use crate::{
         problems::{ClusterProblem, Severity},
         record::Resource,
     },
-    values::{ResourceId, list_in_words, sort},
+    values::{ResourceId, counted, list_in_words, sort},
 };
 
 /// What the leader reports about the cluster.
@@ -106,10 +106,6 @@ impl Overview {
             .as_ref()
             .is_none_or(|nodes| nodes.up == nodes.count && nodes.states.iter().all(NodeEntry::is_well))
     }
-}
-
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Whether visitors can use an application.
