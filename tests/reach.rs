@@ -326,9 +326,13 @@ async fn nodes_that_admit_only_a_cdn_stay_in_dns() {
     let Some(bed) = start(RoutedOptions::new(Layout::Three)).await else { return };
     let addresses = node_addresses();
     let visited = Visited::new(bed, &addresses);
-    for node in 0..addresses.len() {
-        visited.bed.network.inject(NetworkFault::OnlyVisitorAdmitted(node)).expect("a firewall");
-    }
+    // A check between two firewalls would rightly find one node blocked while another is reached.
+    let network = &visited.bed.network;
+    std::thread::scope(|scope| {
+        for node in 0..addresses.len() {
+            scope.spawn(move || network.inject(NetworkFault::OnlyVisitorAdmitted(node)).expect("a firewall"));
+        }
+    });
     let warning = "the nodes seem to admit only some clients at port 443";
     visited.expect_warning("web", warning, "such as a CDN");
     until("a new connection of the CDN", || visited.bed.visit(addresses[0]).ok());
