@@ -39,6 +39,8 @@ const STREAMS_MIN: f64 = 0.9;
 /// Minimum ratio of a signed-in visitor to the best of [`WITH_SIGN_IN`]. It applies only to small responses, because the
 /// tunnel limits the rate of large ones.
 const SIGNED_IN_MIN: f64 = 2.5;
+/// Maximum ratio of the median time of a keystroke to that with WireGuard: no slower, with a tolerance of 5 %.
+const KEYSTROKE_MAX: f64 = 1.05;
 
 /// Returns the maximum ratio of a public resource with default settings to its peer: of the time of a page, and otherwise of
 /// the CPU time.
@@ -114,7 +116,7 @@ pub(super) fn compare(case: Case, figure: &'static str, values: &BTreeMap<System
             with_best(System::Connector, &[System::Ssh], None),
         ],
         P50 | P99 if matches!(case.work(), Work::Keystrokes(_)) => vec![
-            with_best(System::Public, &[System::Wireguard], None),
+            with_best(System::Public, &[System::Wireguard], (figure == P50).then_some(KEYSTROKE_MAX)),
             with_best(System::Public, &[System::Ssh], None),
         ],
         _ => Vec::new(),
