@@ -231,8 +231,7 @@ fn start_log(config: &Config) -> anyhow::Result<()> {
 }
 
 #[cfg(test)]
-#[path = "../tests/manual.rs"]
-mod manual;
+use pangolin_test_manual as manual;
 
 #[test]
 fn the_commands_in_the_manual_are_accepted() {

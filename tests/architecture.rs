@@ -84,9 +84,26 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "pangolin-chaos",
         ],
     ),
+    // The tests of all crates wait for this one, so code that needs the product goes into the crates after it.
     ("pangolin-test-support", &[]),
+    ("pangolin-test-manual", &[]),
+    ("pangolin-test-s3-rules", &[]),
+    ("pangolin-test-states", &["pangolin-core"]),
+    ("pangolin-test-dns", &["pangolin-test-support", "pangolin-core", "pangolin-dns"]),
+    (
+        "pangolin-test-api",
+        &[
+            "pangolin-test-support",
+            "pangolin-core",
+            "pangolin-wire",
+            "pangolin-peer",
+            "pangolin-raft",
+            "pangolin-identity",
+            "pangolin-api",
+        ],
+    ),
     ("pangolin-test-runner", &[]),
-    ("pangolin-s3-store", &[]),
+    ("pangolin-s3-store", &["pangolin-test-s3-rules"]),
 ];
 
 /// The crate that connects all parts.
@@ -108,10 +125,13 @@ const WRAPPED_LIBRARIES: &[(&str, &str)] = &[
     ("h3", "pangolin-benches"),
     ("yamux", "pangolin-peer"),
     ("rcgen", "pangolin-peer"),
-    // It stands in for another service.
+    // The TLS servers of tests create their own certificates.
     ("rcgen", "pangolin-s3-store"),
+    ("rcgen", "pangolin-test-api"),
     ("x509-parser", "pangolin-peer"),
     ("domain", "pangolin-dns"),
+    // It sends the queries of tests.
+    ("domain", "pangolin-test-dns"),
     ("maxminddb", "pangolin-dns"),
     ("prometheus", "pangolin-node"),
     ("gotatun", "pangolin-tunnel"),
@@ -244,8 +264,7 @@ fn one_program_contains_all_integration_tests_of_a_crate() {
             let name = path.file_stem().expect("a name");
             let is_module = path.extension() == Some("rs")
                 || ["mod.rs", "main.rs"].iter().any(|file| path.join(file).exists());
-            // Each program includes `manual.rs` in its unit tests.
-            if is_module && !["main", "manual"].contains(&name) && !main.contains(&format!("\nmod {name};")) {
+            if is_module && name != "main" && !main.contains(&format!("\nmod {name};")) {
                 wrong.push(format!("{path} is not in main.rs"));
             }
         }

@@ -1,8 +1,6 @@
 //! Copies of backups in S3 buckets, over TLS, and a cluster that is restored from them.
 
 mod provider;
-#[path = "s3-store/src/rules.rs"]
-mod rules;
 mod seaweedfs;
 mod setting;
 

@@ -60,8 +60,4 @@ mod vpn;
 mod webdav;
 mod wrong_date;
 
-#[path = "../layers/dns/tests/engine/mod.rs"]
-#[allow(dead_code, reason = "the tests of the DNS server use the rest")]
-mod engine;
-#[path = "../layers/dns/tests/mmdb/mod.rs"]
-mod mmdb;
+use pangolin_test_dns::{engine, mmdb};

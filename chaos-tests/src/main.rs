@@ -120,8 +120,7 @@ fn print_error(message: &str) {
 }
 
 #[cfg(test)]
-#[path = "../../tests/manual.rs"]
-mod manual;
+use pangolin_test_manual as manual;
 
 #[test]
 fn the_commands_in_the_manual_are_accepted() {

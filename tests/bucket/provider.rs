@@ -1,6 +1,6 @@
 //! An S3 server with features of large providers: Object Lock, versions, archives, and their own XML namespace.
 //!
-//! It enforces the rules in `tests/s3-store/src/rules.rs`, and these:
+//! It enforces the rules in `tests/support/s3-rules`, and these:
 //!
 //! | Rule | Source |
 //! |---|---|
@@ -20,13 +20,11 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use pangolin_storage::backup::{BucketConfig, BucketPlace};
+use pangolin_test_s3_rules::{Query, Refusal, Rules};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use super::{
-    KEY_ID, SECRET, plain_config,
-    rules::{Query, Refusal, Rules},
-};
+use super::{KEY_ID, SECRET, plain_config};
 
 const BUCKET: &str = "versioned";
 /// Starts tokens and IDs of versions, so that they need encoding.

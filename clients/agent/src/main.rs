@@ -159,8 +159,7 @@ async fn run(config: Config) -> anyhow::Result<()> {
 }
 
 #[cfg(test)]
-#[path = "../../../tests/manual.rs"]
-mod manual;
+use pangolin_test_manual as manual;
 
 #[test]
 fn the_commands_in_the_manual_are_accepted() {

@@ -209,8 +209,7 @@ fn init_logging(level: &str, format: LogFormat) -> anyhow::Result<()> {
 }
 
 #[cfg(test)]
-#[path = "../../../tests/manual.rs"]
-mod manual;
+use pangolin_test_manual as manual;
 
 #[test]
 fn the_commands_in_the_manual_are_accepted() {

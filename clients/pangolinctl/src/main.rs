@@ -208,8 +208,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
 }
 
 #[cfg(test)]
-#[path = "../../../tests/manual.rs"]
-mod manual;
+use pangolin_test_manual as manual;
 
 #[test]
 fn the_commands_in_the_manual_are_accepted() {

@@ -6,11 +6,9 @@ mod check;
 mod databases;
 mod differential;
 mod dnsviz;
-mod engine;
 mod external;
 mod hostile;
 mod idle;
-mod mmdb;
 mod regions;
 mod resolver;
 mod secondary;
@@ -18,3 +16,5 @@ mod server;
 mod signed;
 mod update;
 mod zone;
+
+use pangolin_test_dns::{engine, mmdb};

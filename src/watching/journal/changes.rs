@@ -62,9 +62,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     use pangolin_core::{Body, model::record::NodeHealth};
+    use pangolin_test_states::{applied, beginning, command};
 
     use super::*;
-    use crate::watching::journal::facts::{applied, beginning, command};
 
     fn texts(entries: &[JournalEntry]) -> Vec<String> {
         let why = |event: &JournalEvent| event.why().map(|why| format!(" ({why})")).unwrap_or_default();

@@ -381,12 +381,10 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use pangolin_core::{Body, Command, Timestamp, model::observation::Reachability};
+    use pangolin_test_states::{applied, command, created, spec};
     use pangolin_test_support::HANG_LIMIT;
 
-    use super::{
-        facts::{applied, command, created, spec},
-        *,
-    };
+    use super::*;
 
     /// A journal with a running task.
     struct Running {
@@ -549,8 +547,3 @@ mod tests {
         running.end().await;
     }
 }
-
-#[cfg(test)]
-#[path = "../../../core/tests/facts/mod.rs"]
-#[allow(dead_code, reason = "the tests of `core` use the rest")]
-pub(super) mod facts;

@@ -455,8 +455,9 @@ impl TargetChecks {
 
 #[cfg(test)]
 mod tests {
+    use pangolin_test_states::{applied, beginning};
+
     use super::*;
-    use crate::watching::journal::facts::{applied, beginning};
 
     #[tokio::test]
     async fn a_requested_target_is_probed_even_if_the_table_did_not_have_it_yet() {

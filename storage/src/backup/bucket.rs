@@ -1,7 +1,7 @@
 //! Copies of backups in a bucket of an S3-compatible store.
 //!
 //! Requests are signed with AWS Signature Version 4 in the query. Every compatible store supports this. Backups are
-//! already encrypted; TLS protects the signatures. `tests/s3-store/src/rules.rs` lists what the stores require.
+//! already encrypted; TLS protects the signatures. `tests/support/s3-rules` lists what the stores require.
 
 mod deletion;
 mod error;

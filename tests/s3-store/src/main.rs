@@ -1,6 +1,6 @@
 //! An S3-compatible store with TLS on a loopback address, for `tests/bucket.rs`.
 //!
-//! It enforces the rules in `rules.rs`, and these:
+//! It enforces the rules in `tests/support/s3-rules`, and these:
 //!
 //! | Rule | Source |
 //! |---|---|
@@ -11,8 +11,6 @@
 //!
 //! It is a separate program, so that only `scripts/test.sh --all` has to compile the large crate `s3s`.
 
-mod rules;
-
 use std::{path::PathBuf, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow};
@@ -22,6 +20,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use pangolin_test_s3_rules::{KEYS, Refusal, Rules};
 use rustls::pki_types::PrivateKeyDer;
 use s3s::{
     Body,
@@ -30,8 +29,6 @@ use s3s::{
 };
 use tokio::{net::TcpListener, sync::Mutex};
 use tokio_rustls::TlsAcceptor;
-
-use self::rules::{KEYS, Refusal, Rules};
 
 /// Most keys in a page of a list.
 const PAGE_MAX: usize = 2;

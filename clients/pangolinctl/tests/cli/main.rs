@@ -1,33 +1,14 @@
 //! `pangolinctl` as a process, against the API of a real one-node cluster.
 
 mod access;
-#[path = "../../../../control/api/tests/rest/automatic_bans.rs"]
-#[allow(dead_code, reason = "the tests of the API use the rest")]
-mod automatic_bans;
-#[path = "../../../../control/api/tests/rest/backups.rs"]
-#[allow(dead_code, reason = "the tests of the API use the rest")]
-mod backups;
 mod bans;
 mod confirmations;
 mod networks;
-#[path = "../../../../control/api/tests/rest/no_dns.rs"]
-mod no_dns;
-#[path = "../../../../control/api/tests/rest/no_keyring.rs"]
-mod no_keyring;
-#[path = "../../../../control/api/tests/rest/one_node.rs"]
-mod one_node;
 mod pages;
 mod publishing;
 mod rights;
-#[path = "../../../../control/api/tests/rest/server.rs"]
-#[allow(dead_code, reason = "the tests of the API use the rest")]
-mod server;
 mod temporary;
 mod terminal;
-#[path = "../../../../control/api/tests/rest/unchecked_certificates.rs"]
-mod unchecked_certificates;
-#[path = "../../../../control/api/tests/rest/unchecked_identity.rs"]
-mod unchecked_identity;
 mod values;
 mod warnings;
 mod what_if;
@@ -38,9 +19,9 @@ use std::{
 };
 
 use pangolin_core::{InvitationText, NodeId};
+use pangolin_test_api::server::{self, Server};
 use pangolin_test_support::HANG_LIMIT;
 use pangolin_wire::*;
-use server::Server;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader, Lines},
     process::{Child, ChildStdout, Command},

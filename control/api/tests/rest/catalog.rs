@@ -5,29 +5,7 @@ use pangolin_core::model::record::{KeyScope, Method as TargetMethod};
 use pangolin_wire::*;
 use serde_json::{Value, json};
 
-use crate::{Server, server::TestResponse};
-
-impl TestResponse {
-    /// The data of a successful response.
-    fn data(self) -> Value {
-        assert!(self.status.is_success(), "{}: {}", self.status, self.body);
-        assert_eq!((&self.body["success"], &self.body["error"]), (&json!(true), &json!(false)));
-        assert_eq!(self.body["status"], self.status.as_u16());
-        self.body["data"].clone()
-    }
-
-    /// Checks that the response is an error with this code, and that its message contains this text.
-    #[track_caller]
-    pub(crate) fn assert_error(&self, code: Code, text: &str) {
-        let message = self.body["message"].as_str().unwrap_or_default();
-        assert_eq!(self.body["code"], json!(code), "{}: {message}", self.status);
-        assert_eq!((&self.body["success"], &self.body["error"]), (&json!(false), &json!(true)));
-        assert_eq!(self.body["data"], Value::Null);
-        assert_eq!(self.status.as_u16(), code.status());
-        assert!(message.contains(text), "{message:?} does not contain {text:?}");
-        assert_eq!(self.body["requestId"], self.headers[REQUEST_ID_HEADER].to_str().expect("a UUID"));
-    }
-}
+use crate::Server;
 
 /// An organisation with a domain, a site, a resource and a target.
 pub(crate) struct TestObjects {

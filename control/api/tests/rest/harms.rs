@@ -10,15 +10,6 @@ use crate::{
     server::TestResponse,
 };
 
-impl TestResponse {
-    /// Returns the reason of a failure, and the codes of the harms.
-    pub(crate) fn harms(&self) -> (&str, Vec<&str>) {
-        let harms = self.body["harms"].as_array().into_iter().flatten();
-        let reason = self.body["reason"].as_str().unwrap_or_default();
-        (reason, harms.filter_map(|harm| harm["code"].as_str()).collect())
-    }
-}
-
 struct Lab {
     server: Server,
     objects: TestObjects,

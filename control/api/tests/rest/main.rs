@@ -2,10 +2,7 @@
 
 mod access;
 mod alerts;
-mod automatic_bans;
-mod backups;
 mod bans;
-mod callers;
 mod catalog;
 mod certificates;
 mod cluster;
@@ -20,10 +17,7 @@ mod limits;
 mod manifests;
 mod members;
 mod networks;
-mod no_dns;
-mod no_keyring;
 mod oidc;
-mod one_node;
 mod openapi;
 mod openings;
 mod org_rules;
@@ -34,7 +28,6 @@ mod protocol;
 mod resources;
 mod rights;
 mod routing;
-mod server;
 mod settings;
 mod sign_out;
 mod site_rules;
@@ -42,12 +35,13 @@ mod site_status;
 mod summaries;
 mod traffic;
 mod tunnels;
-mod unchecked_certificates;
-mod unchecked_identity;
 mod visitors;
 mod who_gets_in;
 mod why;
 mod widening;
 mod withdrawn;
 
-use server::Server;
+use pangolin_test_api::{
+    automatic_bans, callers, one_node,
+    server::{self, Server},
+};

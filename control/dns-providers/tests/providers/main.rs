@@ -18,9 +18,5 @@ mod stand_in;
 mod trial;
 mod webhook;
 
-#[path = "../../../../layers/dns/tests/engine/mod.rs"]
-#[allow(dead_code, reason = "the tests of the DNS server use the rest")]
-mod engine;
-#[path = "../../../../core/tests/facts/mod.rs"]
-#[allow(dead_code, reason = "the tests of `core` use the rest")]
-mod facts;
+use pangolin_test_dns::engine;
+use pangolin_test_states as facts;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{applied, beginning, command, host, sealed, slug, upgrade};
 
 /// Proposes a batch as an operator.
-pub(crate) fn commit(state: &mut ClusterState, batch: Batch) -> Result<Option<Object>, Refusal> {
+pub fn commit(state: &mut ClusterState, batch: Batch) -> Result<Option<Object>, Refusal> {
     let bodies = batch.into_bodies().expect("a batch of limited length");
     let mut outcomes = bodies.into_iter().map(|body| {
         let index = state.revision().index + 1;
@@ -21,14 +21,14 @@ pub(crate) fn commit(state: &mut ClusterState, batch: Batch) -> Result<Option<Ob
 }
 
 /// Adds an object to a batch, as the API does.
-pub(crate) fn put(batch: &mut Batch, state: &ClusterState, key: &Key, json: &Value) {
+pub fn put(batch: &mut Batch, state: &ClusterState, key: &Key, json: &Value) {
     let mut spec = Spec::from_json(key.kind(), json).unwrap_or_else(|error| panic!("{key}: {error:?}"));
     spec.prepare(key, state.spec(key)).unwrap_or_else(|error| panic!("{key}: {error:?}"));
     batch.put(state, key.clone(), &spec);
 }
 
 /// Returns the cluster of [`beginning`] at the newest feature level, with a key for zone transfers.
-pub(crate) fn small_cluster() -> ClusterState {
+pub fn small_cluster() -> ClusterState {
     let mut state = applied(&beginning());
     upgrade(&mut state, feature::NEWEST);
     let key = DnsChange::TransferKeySet { name: host("transfer"), secret: Some(sealed()) };
@@ -37,7 +37,7 @@ pub(crate) fn small_cluster() -> ClusterState {
 }
 
 /// Returns objects for [`small_cluster`], with the temporary IDs of `batch`. They belong to the organisation `full`.
-pub(crate) fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
+pub fn objects(batch: &mut Batch) -> Vec<(Key, Value)> {
     let [role, user, site, domain, resource, open, target, leaver, port_target] =
         [(); 9].map(|()| batch.new_id());
     let key = |kind: Kind, id| kind.key(id).expect("a kind with IDs");
@@ -281,7 +281,7 @@ fn set_named_options(shape: &Shape, value: &mut Value) {
 }
 
 /// Returns [`small_cluster`] with all [`objects`].
-pub(crate) fn full_cluster() -> ClusterState {
+pub fn full_cluster() -> ClusterState {
     let mut state = small_cluster();
     let mut batch = Batch::default();
     let mut all = objects(&mut batch);
@@ -314,7 +314,7 @@ pub(crate) fn full_cluster() -> ClusterState {
 }
 
 /// Adds the network `lan` to a [`full_cluster`], whose own site is local. It is at the site `left`, and `right` is unused.
-pub(crate) fn with_network(mut state: ClusterState) -> ClusterState {
+pub fn with_network(mut state: ClusterState) -> ClusterState {
     let mut batch = Batch::default();
     let [left, right, resource] = [(); 3].map(|()| batch.new_id());
     for (id, name) in [(left, "left"), (right, "right")] {
@@ -333,13 +333,13 @@ pub(crate) fn with_network(mut state: ClusterState) -> ClusterState {
 }
 
 /// Returns the key of the object of a kind with this name.
-pub(crate) fn find(state: &ClusterState, kind: Kind, name: &str) -> Key {
+pub fn find(state: &ClusterState, kind: Kind, name: &str) -> Key {
     let has_name = |key: &&Key| key.kind() == kind && state.name_of(key).as_deref() == Some(name);
     state.specs().keys().rev().find(has_name).unwrap_or_else(|| panic!("no {kind:?} {name}")).clone()
 }
 
 /// Creates an API key with these settings.
-pub(crate) fn add_key(state: &mut ClusterState, id: &str, settings: &Value) -> Actor {
+pub fn add_key(state: &mut ClusterState, id: &str, settings: &Value) -> Actor {
     let mut batch = Batch::default();
     let mut json = settings.clone();
     (json["name"], json["secret"]) = (id.into(), vec![1; 32].into());

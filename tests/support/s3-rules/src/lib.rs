@@ -35,7 +35,7 @@ const BUSY_EVERY: usize = 10;
 
 /// What an access key can do.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Right {
+pub enum Right {
     List,
     Read,
     Write,
@@ -44,7 +44,7 @@ pub(crate) enum Right {
 }
 
 /// What follows the ID of the access key, and the rights that such a key lacks. All have the same secret.
-pub(crate) const KEYS: [(&str, &[Right]); 6] = [
+pub const KEYS: [(&str, &[Right]); 6] = [
     ("", &[]),
     ("-read-only", &[Right::Write, Right::Delete, Right::DeleteVersions]),
     ("-no-list", &[Right::List]),
@@ -54,13 +54,13 @@ pub(crate) const KEYS: [(&str, &[Right]); 6] = [
 ];
 
 /// The decoded parameters of a request.
-pub(crate) type Query = BTreeMap<String, String>;
+pub type Query = BTreeMap<String, String>;
 
 /// The status and the code of an error response.
-pub(crate) struct Refusal(pub(crate) StatusCode, pub(crate) &'static str);
+pub struct Refusal(pub StatusCode, pub &'static str);
 
 impl Refusal {
-    pub(crate) fn response<B: From<Bytes>>(&self) -> Response<B> {
+    pub fn response<B: From<Bytes>>(&self) -> Response<B> {
         let body = match self.1 {
             "" => "<html><body>Too many requests</body></html>".to_owned(),
             code => {
@@ -83,7 +83,7 @@ impl Refusal {
 }
 
 /// Checks the requests to one store.
-pub(crate) struct Rules {
+pub struct Rules {
     key_id: String,
     secret: String,
     requests: usize,
@@ -108,12 +108,12 @@ fn encode(text: &str) -> String {
 }
 
 impl Rules {
-    pub(crate) fn new(key_id: &str, secret: &str) -> Self {
+    pub fn new(key_id: &str, secret: &str) -> Self {
         Self { key_id: key_id.to_owned(), secret: secret.to_owned(), requests: 0, uploads: BTreeMap::new() }
     }
 
     /// Returns the parameters of a request that all services accept.
-    pub(crate) fn check(&mut self, head: &Parts, body: &[u8]) -> Result<Query, Refusal> {
+    pub fn check(&mut self, head: &Parts, body: &[u8]) -> Result<Query, Refusal> {
         self.requests += 1;
         if self.requests.is_multiple_of(BUSY_EVERY) {
             return Err(match self.requests / BUSY_EVERY % 3 {

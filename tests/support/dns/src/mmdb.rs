@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use serde_json::Value;
 
 /// Creates a database in MaxMind's format, version 2.0, from IPv4 networks and their records.
-pub(crate) fn database(networks: &[(&str, Value)]) -> Vec<u8> {
+pub fn database(networks: &[(&str, Value)]) -> Vec<u8> {
     const DATA: u32 = 1 << 31;
     // A binary tree. An entry is the index of a node, or an offset in the data with the highest bit set.
     let mut tree: Vec<[Option<u32>; 2]> = vec![[None; 2]];

@@ -21,8 +21,8 @@ use pangolin_core::{
 };
 use pangolin_raft::{Cluster, Proposal};
 use pangolin_test_support::HANG_LIMIT;
-use pangolin_wire::{ApiWrite, CONFIRM_HEADER, Client, REQUEST_ID_HEADER};
-use serde_json::Value;
+use pangolin_wire::{ApiWrite, CONFIRM_HEADER, Client, Code, REQUEST_ID_HEADER};
+use serde_json::{Value, json};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, UnixListener},
@@ -35,53 +35,82 @@ use crate::{automatic_bans::AutomaticBans, backups::RecordedStates, one_node::On
 const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A running API. It stops when this is dropped.
-pub(crate) struct Server {
-    pub(crate) api: Api,
-    pub(crate) cluster: Cluster,
-    pub(crate) backups: RecordedStates,
+pub struct Server {
+    pub api: Api,
+    pub cluster: Cluster,
+    pub backups: RecordedStates,
     /// What an edge would know about scanners and CrowdSec.
-    pub(crate) automatic_bans: AutomaticBans,
+    pub automatic_bans: AutomaticBans,
     /// The write requests that were recorded.
-    pub(crate) writes: Writes,
+    pub writes: Writes,
     /// The local socket: anyone who can open it is an operator. It is in the directory of the server.
-    pub(crate) socket: PathBuf,
+    pub socket: PathBuf,
     /// Address for TLS connections, which need an API key. The certificate is valid for `localhost`.
-    pub(crate) tls: SocketAddr,
+    pub tls: SocketAddr,
     /// Certificate authority of this certificate, PEM.
-    pub(crate) ca: String,
+    pub ca: String,
     bearer: PathBuf,
     _tasks: JoinSet<()>,
     _dir: tempfile::TempDir,
 }
 
 /// Write requests that the API has reported to its node.
-pub(crate) type Writes = Arc<Mutex<Vec<ApiWrite>>>;
+pub type Writes = Arc<Mutex<Vec<ApiWrite>>>;
 
 /// Returns the value of the header that confirms all harms.
-pub(crate) fn all_harms() -> String {
+pub fn all_harms() -> String {
     Vec::from_iter(HarmCode::ALL.iter().map(|code| code.as_str())).join(",")
 }
 
 /// A response.
-pub(crate) struct TestResponse {
-    pub(crate) status: StatusCode,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Value,
+pub struct TestResponse {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+    pub body: Value,
+}
+
+impl TestResponse {
+    /// The data of a successful response.
+    pub fn data(self) -> Value {
+        assert!(self.status.is_success(), "{}: {}", self.status, self.body);
+        assert_eq!((&self.body["success"], &self.body["error"]), (&json!(true), &json!(false)));
+        assert_eq!(self.body["status"], self.status.as_u16());
+        self.body["data"].clone()
+    }
+
+    /// Checks that the response is an error with this code, and that its message contains this text.
+    #[track_caller]
+    pub fn assert_error(&self, code: Code, text: &str) {
+        let message = self.body["message"].as_str().unwrap_or_default();
+        assert_eq!(self.body["code"], json!(code), "{}: {message}", self.status);
+        assert_eq!((&self.body["success"], &self.body["error"]), (&json!(false), &json!(true)));
+        assert_eq!(self.body["data"], Value::Null);
+        assert_eq!(self.status.as_u16(), code.status());
+        assert!(message.contains(text), "{message:?} does not contain {text:?}");
+        assert_eq!(self.body["requestId"], self.headers[REQUEST_ID_HEADER].to_str().expect("a UUID"));
+    }
+
+    /// Returns the reason of a failure, and the codes of the harms.
+    pub fn harms(&self) -> (&str, Vec<&str>) {
+        let harms = self.body["harms"].as_array().into_iter().flatten();
+        let reason = self.body["reason"].as_str().unwrap_or_default();
+        (reason, harms.filter_map(|harm| harm["code"].as_str()).collect())
+    }
 }
 
 impl Server {
     /// Starts a one-node cluster with its API on loopback.
-    pub(crate) async fn start() -> Self {
+    pub async fn start() -> Self {
         Self::at_level(feature::NEWEST).await
     }
 
     /// Like [`Self::start`], for a cluster that an earlier version has created.
-    pub(crate) async fn at_level(level: FeatureLevel) -> Self {
+    pub async fn at_level(level: FeatureLevel) -> Self {
         Self::with_cluster(Some(level)).await
     }
 
     /// Without a level, the node has not created its cluster yet.
-    pub(crate) async fn with_cluster(level: Option<FeatureLevel>) -> Self {
+    pub async fn with_cluster(level: Option<FeatureLevel>) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let mut tasks = JoinSet::new();
         let cluster = crate::one_node::cluster(&dir.path().join("node"), level, &mut tasks).await;
@@ -143,34 +172,29 @@ impl Server {
     }
 
     /// A client with the rights of an operator.
-    pub(crate) fn operator(&self) -> Client {
+    pub fn operator(&self) -> Client {
         with_patience(Client::unix(&self.socket))
     }
 
     /// A client with an API key, over TLS.
-    pub(crate) fn client_with_key(&self, key: &str) -> Client {
+    pub fn client_with_key(&self, key: &str) -> Client {
         let endpoint = format!("https://localhost:{}", self.tls.port());
         let client = Client::https(&endpoint, key, Some(self.ca.as_bytes())).expect("a client");
         with_patience(client.at(self.tls))
     }
 
     /// Sends a request as an operator, and returns any response except 503 and 504.
-    pub(crate) async fn send(&self, method: Method, path: &str, body: impl Into<Vec<u8>>) -> TestResponse {
+    pub async fn send(&self, method: Method, path: &str, body: impl Into<Vec<u8>>) -> TestResponse {
         send_request(&self.socket, method, path, &[], body.into()).await
     }
 
     /// Like [`Self::send`], but accepts every harm that can be accepted.
-    pub(crate) async fn send_confirmed(
-        &self,
-        method: Method,
-        path: &str,
-        body: impl Into<Vec<u8>>,
-    ) -> TestResponse {
+    pub async fn send_confirmed(&self, method: Method, path: &str, body: impl Into<Vec<u8>>) -> TestResponse {
         self.send_with(&[(CONFIRM_HEADER, &all_harms())], method, path, body).await
     }
 
     /// Like [`Self::send_with`], but also returns the responses 503 and 504.
-    pub(crate) async fn send_without_repeats(
+    pub async fn send_without_repeats(
         &self,
         headers: &[(&str, &str)],
         method: Method,
@@ -181,7 +205,7 @@ impl Server {
     }
 
     /// Sends a request with these headers, and no other credentials.
-    pub(crate) async fn send_as_client(
+    pub async fn send_as_client(
         &self,
         headers: &[(&str, &str)],
         method: Method,
@@ -192,7 +216,7 @@ impl Server {
     }
 
     /// Sends a request as an operator, with these headers.
-    pub(crate) async fn send_with(
+    pub async fn send_with(
         &self,
         headers: &[(&str, &str)],
         method: Method,
@@ -210,7 +234,7 @@ fn with_patience(client: Client) -> Client {
 
 /// Repeats a request after the responses 503 and 504, which a busy host can cause at any time. For a repetition, `send` gets the
 /// ID of the first request.
-pub(crate) async fn repeat_while_unavailable<F: Future<Output = TestResponse>>(
+pub async fn repeat_while_unavailable<F: Future<Output = TestResponse>>(
     send: impl Fn(Option<String>) -> F,
 ) -> TestResponse {
     let end = Instant::now() + HANG_LIMIT;
@@ -298,14 +322,14 @@ fn acceptor() -> (tokio_rustls::TlsAcceptor, String) {
 }
 
 /// The command that `init` commits.
-pub(crate) fn cluster_created(feature_level: FeatureLevel) -> Body {
+pub fn cluster_created(feature_level: FeatureLevel) -> Body {
     let sample = samples::cluster_created("lab.example.com");
     let spec = NodeSpec { https_port: 8443, feature_level, ..sample.spec };
     Body::ClusterCreated(Box::new(ClusterCreated { spec, ..sample }))
 }
 
 /// A proposal of an operator.
-pub(crate) fn proposal(body: Body) -> Proposal {
+pub fn proposal(body: Body) -> Proposal {
     let cause = Cause::new(Actor::Operator("tester".into()), "test");
     Proposal { request: None, cause, fence: Fence::None, body }
 }

@@ -16,7 +16,7 @@ const LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct AutomaticBans(Arc<Mutex<Known>>);
+pub struct AutomaticBans(Arc<Mutex<Known>>);
 
 #[derive(Default)]
 struct Known {
@@ -25,7 +25,7 @@ struct Known {
     is_down: bool,
 }
 
-pub(crate) fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     Timestamp(0) + SystemTime::UNIX_EPOCH.elapsed().expect("a clock")
 }
 
@@ -35,7 +35,7 @@ impl AutomaticBans {
     }
 
     /// Bans a scanner in an organisation. Returns the end of its ban.
-    pub(crate) fn add_scanner(&self, org: &str, network: &str, probe: &str) -> Moment {
+    pub fn add_scanner(&self, org: &str, network: &str, probe: &str) -> Moment {
         let until = Moment(now() + LIFETIME);
         self.lock().scanners.push(ScannerInfo {
             network: network.parse().expect("a network"),
@@ -51,21 +51,17 @@ impl AutomaticBans {
     }
 
     /// Replaces the decisions of CrowdSec with one.
-    pub(crate) fn set_decision(&self, network: &str) {
+    pub fn set_decision(&self, network: &str) {
         let ban = ListedBan { until: now() + LIFETIME, reason: "ssh-bf".into() };
         self.lock().list = [(network.parse().expect("a network"), ban)].into_iter().collect();
     }
 
     /// Lets all further queries fail.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.lock().is_down = true;
     }
 
-    pub(crate) fn reply(
-        &self,
-        state: &ClusterState,
-        query: &TrafficQuery,
-    ) -> Result<TrafficReply, TrafficError> {
+    pub fn reply(&self, state: &ClusterState, query: &TrafficQuery) -> Result<TrafficReply, TrafficError> {
         let known = self.lock();
         let settings = PlannedBans::of(state);
         let scanners = known.scanners.iter();

@@ -16,21 +16,21 @@ use pangolin_wire::{
 };
 
 #[derive(Clone)]
-pub(crate) struct RecordedStates {
+pub struct RecordedStates {
     cluster: Cluster,
     states: Arc<Mutex<Vec<Arc<ClusterState>>>>,
 }
 
 impl RecordedStates {
-    pub(crate) fn new(cluster: Cluster) -> Self {
+    pub fn new(cluster: Cluster) -> Self {
         Self { cluster, states: Arc::default() }
     }
 
-    pub(crate) fn record(&self) {
+    pub fn record(&self) {
         self.states.lock().expect("no panic").push(self.cluster.state());
     }
 
-    pub(crate) fn revisions(&self) -> Vec<Revision> {
+    pub fn revisions(&self) -> Vec<Revision> {
         self.states.lock().expect("no panic").iter().map(|state| state.revision()).collect()
     }
 

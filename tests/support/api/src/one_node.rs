@@ -98,7 +98,7 @@ pub(crate) async fn cluster(dir: &Path, level: Option<FeatureLevel>, tasks: &mut
 }
 
 /// Proposes a change until it is committed. A request ID prevents a second execution.
-pub(crate) async fn commit(cluster: &Cluster, mut proposal: Proposal) -> Committed {
+pub async fn commit(cluster: &Cluster, mut proposal: Proposal) -> Committed {
     proposal.request.get_or_insert(RequestId { client: ClientId(pangolin_wire::random_bytes()), serial: 1 });
     let end = Instant::now() + HANG_LIMIT;
     loop {

@@ -7,16 +7,16 @@ use domain::base::Rtype;
 use super::{DnsProcess, free_port};
 
 /// The secret of the key `edge`.
-pub(crate) const SECRET: &str = "b25seSBmb3IgdGVzdHMgb2YgZHluYW1pYyB1cGRhdGVz";
+pub const SECRET: &str = "b25seSBmb3IgdGVzdHMgb2YgZHluYW1pYyB1cGRhdGVz";
 
 /// Returns the key that can change the zone.
-pub(crate) fn key() -> String {
+pub fn key() -> String {
     format!("hmac-sha256:edge:{SECRET}")
 }
 
 impl DnsProcess {
     /// Starts Knot with these lines of a zone file. `limits` are further lines for the permission of the key.
-    pub(crate) fn knot(records: &str, limits: &str) -> Self {
+    pub fn knot(records: &str, limits: &str) -> Self {
         let zone =
             format!("$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns\nns A 127.0.0.1\n{records}\n");
         let conf = format!(
@@ -31,7 +31,7 @@ impl DnsProcess {
         knot
     }
 
-    pub(crate) fn powerdns() -> Self {
+    pub fn powerdns() -> Self {
         let conf = "launch=gsqlite3\ngsqlite3-database=$DIR/data\ngsqlite3-dnssec=yes\nlocal-address=127.0.0.1\nlocal-port=$PORT\n\
                     socket-dir=$DIR\ndnsupdate=yes\nsecurity-poll-suffix=\n";
         let script = format!(
@@ -57,7 +57,7 @@ impl DnsProcess {
     }
 
     /// Changes records with commands of `knsupdate`.
-    pub(crate) fn update(&self, commands: &str) {
+    pub fn update(&self, commands: &str) {
         let script =
             format!("server 127.0.0.1 {}\nzone test.\norigin test.\n{commands}\nsend\n", self.address.port());
         std::fs::write(self.folder.path().join("update"), script).expect("written");
@@ -65,7 +65,7 @@ impl DnsProcess {
     }
 
     /// Returns the records that contain a text, in the form `a.test. 60 IN A 192.0.2.1`.
-    pub(crate) fn records(&self, text: &str) -> BTreeSet<String> {
+    pub fn records(&self, text: &str) -> BTreeSet<String> {
         let zone = self.tool("kdig", &["@127.0.0.1", "test", "AXFR", "+noall", "+answer"]);
         let lines = zone.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
         lines.filter(|line| line.contains(" IN ") && line.contains(text)).collect()

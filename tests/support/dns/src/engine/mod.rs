@@ -1,7 +1,7 @@
 //! Runs our server and other DNS servers, and sends queries to them.
 #![allow(clippy::print_stdout, reason = "reports skipped tests")]
 
-pub(crate) mod primary;
+pub mod primary;
 
 use std::{
     net::{Ipv4Addr, SocketAddr, UdpSocket},
@@ -19,10 +19,10 @@ use tokio::{runtime::Runtime, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 /// Timeout for a query that is then repeated.
-pub(crate) const ANSWER: Duration = Duration::from_secs(5);
+pub const ANSWER: Duration = Duration::from_secs(5);
 
 /// Whether a program is installed. If not, prints that the test is skipped.
-pub(crate) fn is_installed(program: &str) -> bool {
+pub fn is_installed(program: &str) -> bool {
     let found = ["/usr/sbin", "/usr/bin", "/usr/local/sbin", "/usr/local/bin"]
         .iter()
         .any(|folder| Path::new(folder).join(program).exists());
@@ -34,7 +34,7 @@ pub(crate) fn is_installed(program: &str) -> bool {
 
 /// Returns a port that is free for UDP and TCP. The system never assigns ports of this range, which matters because DNS
 /// servers share a port instead of reporting a conflict.
-pub(crate) fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let first = 21_000 + (std::process::id() % 100) as u16 * 100;
     for _ in 0..50 {
@@ -55,15 +55,15 @@ fn reserve(port: u16) -> bool {
 }
 
 /// Another DNS server with its folder. Dropping it stops the process.
-pub(crate) struct DnsProcess {
+pub struct DnsProcess {
     child: Child,
-    pub(crate) address: SocketAddr,
+    pub address: SocketAddr,
     folder: tempfile::TempDir,
 }
 
 impl DnsProcess {
     /// Starts a program with files in a temporary folder. Replaces `$DIR` and `$PORT` in files and arguments.
-    pub(crate) fn start(program: &str, port: u16, arguments: &[&str], files: &[(&str, &str)]) -> Self {
+    pub fn start(program: &str, port: u16, arguments: &[&str], files: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let fill = |text: &str| {
             let folder = folder.path().to_str().expect("a plain path");
@@ -85,7 +85,7 @@ impl DnsProcess {
     }
 
     /// Starts NSD. `rest` is appended to its configuration.
-    pub(crate) fn nsd(port: u16, rest: &str, files: &[(&str, &str)]) -> Self {
+    pub fn nsd(port: u16, rest: &str, files: &[(&str, &str)]) -> Self {
         let conf = format!(
             "server:\n  ip-address: 127.0.0.1@$PORT\n  server-count: 1\n  username: \"\"\n  chroot: \"\"\n  \
              zonesdir: \"$DIR\"\n  database: \"\"\n  pidfile: \"$DIR/pid\"\n  xfrdfile: \"$DIR/xfrd\"\n  \
@@ -99,7 +99,7 @@ impl DnsProcess {
     }
 
     /// Starts unbound, which sends queries for `z.test` to `server`. `lines` are added to the `server:` section.
-    pub(crate) fn unbound(server: SocketAddr, lines: &str) -> Self {
+    pub fn unbound(server: SocketAddr, lines: &str) -> Self {
         let conf = format!(
             "server:\n  interface: 127.0.0.1\n  port: $PORT\n  username: \"\"\n  chroot: \"\"\n  directory: \"$DIR\"\n  \
              pidfile: \"$DIR/pid\"\n  use-syslog: no\n  num-threads: 1\n  do-not-query-localhost: no\n  \
@@ -113,7 +113,7 @@ impl DnsProcess {
     }
 
     /// Waits until the server answers a query with NOERROR.
-    pub(crate) fn wait(&mut self, name: &str, kind: Rtype) {
+    pub fn wait(&mut self, name: &str, kind: Rtype) {
         let start = Instant::now();
         loop {
             if let Some(reply) =
@@ -127,7 +127,7 @@ impl DnsProcess {
         }
     }
 
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
 }
@@ -149,15 +149,15 @@ impl Drop for DnsProcess {
 }
 
 /// Our server on a loopback address.
-pub(crate) struct OurServer {
-    pub(crate) server: DnsServer,
+pub struct OurServer {
+    pub server: DnsServer,
     shutdown: CancellationToken,
     task: Option<JoinHandle<Result<(), pangolin_dns::DnsError>>>,
     runtime: Runtime,
 }
 
 impl OurServer {
-    pub(crate) fn start(plan: &DnsPlan) -> Self {
+    pub fn start(plan: &DnsPlan) -> Self {
         let listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
         let config = DnsConfig { listen, udp_threads: 1, rate_limit: None, ..DnsConfig::default() };
         let runtime = Runtime::new().expect("a runtime");
@@ -169,12 +169,12 @@ impl OurServer {
         ours
     }
 
-    pub(crate) fn serve(&self, index: u64, plan: &DnsPlan) {
+    pub fn serve(&self, index: u64, plan: &DnsPlan) {
         let revision = pangolin_core::Revision { lineage: 1, index };
         self.server.apply(revision, plan, &unsealed).expect("a plan");
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         self.server.local_addrs()[0]
     }
 }
@@ -189,14 +189,14 @@ impl Drop for OurServer {
 }
 
 /// Opens secrets, which these tests do not encrypt.
-pub(crate) fn unsealed(secret: Secret<'_>) -> Result<Vec<u8>, BoxError> {
+pub fn unsealed(secret: Secret<'_>) -> Result<Vec<u8>, BoxError> {
     match secret {
         Secret::ZoneKey(_, sealed) | Secret::TransferKey(_, sealed) => Ok(sealed.content.clone()),
     }
 }
 
 /// Creates a query with EDNS.
-pub(crate) fn query(name: &str, kind: Rtype, dnssec_ok: bool, id: u16) -> Vec<u8> {
+pub fn query(name: &str, kind: Rtype, dnssec_ok: bool, id: u16) -> Vec<u8> {
     let mut builder = MessageBuilder::new_vec();
     builder.header_mut().set_id(id);
     builder.header_mut().set_rd(true);
@@ -214,7 +214,7 @@ pub(crate) fn query(name: &str, kind: Rtype, dnssec_ok: bool, id: u16) -> Vec<u8
 }
 
 /// Sends a query over UDP, and over TCP if the reply is truncated. Retries until there is a reply.
-pub(crate) fn ask(server: SocketAddr, query: &[u8]) -> Message<Vec<u8>> {
+pub fn ask(server: SocketAddr, query: &[u8]) -> Message<Vec<u8>> {
     let start = Instant::now();
     loop {
         if let Some(reply) = ask_once(server, query, ANSWER) {
@@ -227,12 +227,12 @@ pub(crate) fn ask(server: SocketAddr, query: &[u8]) -> Message<Vec<u8>> {
 }
 
 /// Like [`ask`], but returns `None` without a reply in time.
-pub(crate) fn ask_once(server: SocketAddr, query: &[u8], timeout: Duration) -> Option<Message<Vec<u8>>> {
+pub fn ask_once(server: SocketAddr, query: &[u8], timeout: Duration) -> Option<Message<Vec<u8>>> {
     let reply = by_udp_within(server, query, timeout)?;
     if reply.header().tc() { by_tcp(server, query) } else { Some(reply) }
 }
 
-pub(crate) fn by_udp(server: SocketAddr, query: &[u8]) -> Option<Message<Vec<u8>>> {
+pub fn by_udp(server: SocketAddr, query: &[u8]) -> Option<Message<Vec<u8>>> {
     by_udp_within(server, query, HANG_LIMIT)
 }
 
@@ -247,7 +247,7 @@ fn by_udp_within(server: SocketAddr, query: &[u8], timeout: Duration) -> Option<
     Message::from_octets(reply).ok()
 }
 
-pub(crate) fn by_tcp(server: SocketAddr, query: &[u8]) -> Option<Message<Vec<u8>>> {
+pub fn by_tcp(server: SocketAddr, query: &[u8]) -> Option<Message<Vec<u8>>> {
     use std::io::{Read as _, Write as _};
     let mut stream = std::net::TcpStream::connect(server).ok()?;
     stream.set_read_timeout(Some(HANG_LIMIT)).ok()?;

@@ -1,6 +1,6 @@
 //! Checks that the programs accept every command in README.md and docs/, and every example in their help. No command is executed.
 //!
-//! The parser of a program is private to it, so the unit tests of each program include this file.
+//! The parser of a program is private to it, so a unit test of each program passes it to [`check_commands`].
 
 use std::{fs, mem, path::Path};
 
@@ -38,7 +38,7 @@ struct Snippet {
 }
 
 /// Panics if the parser rejects one of its commands in the manual or in its help.
-pub(crate) fn check_commands(parser: &Command) {
+pub fn check_commands(parser: &Command) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().find(|dir| dir.join("Cargo.lock").exists());
     let root = root.expect("the workspace");
     let mut paths = vec![root.join("README.md"), root.join("docs")];
@@ -57,7 +57,7 @@ pub(crate) fn check_commands(parser: &Command) {
     assert!(checked > 5, "the manual has only {checked} commands of {}", parser.get_name());
     assert!(
         wrong.is_empty(),
-        "correct these commands, or add their placeholders to tests/manual.rs:\n\n{}",
+        "correct these commands, or add their placeholders to tests/support/manual:\n\n{}",
         wrong.join("\n")
     );
     let rejected = rejected_examples(parser, parser);
@@ -65,7 +65,7 @@ pub(crate) fn check_commands(parser: &Command) {
 }
 
 /// Returns the examples in the help of a command: indented calls of a program, each up to two spaces before its description.
-pub(crate) fn examples(command: &Command) -> Vec<String> {
+pub fn examples(command: &Command) -> Vec<String> {
     let help = command.get_after_long_help().or_else(|| command.get_after_help());
     let help = help.map(ToString::to_string).unwrap_or_default();
     // A backslash continues a line, as in a shell.
@@ -82,7 +82,7 @@ fn rejected_examples(parser: &Command, command: &Command) -> Vec<String> {
 }
 
 /// Returns one result for each command of this parser on the page.
-pub(crate) fn check_page(parser: &Command, page: &str) -> Vec<Result<(), String>> {
+pub fn check_page(parser: &Command, page: &str) -> Vec<Result<(), String>> {
     let mut results = Vec::new();
     for Snippet { line, code, is_inline } in snippets(page) {
         for words in shell_commands(&code) {

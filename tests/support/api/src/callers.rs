@@ -20,42 +20,39 @@ use pangolin_test_support::HANG_LIMIT;
 use pangolin_wire::{CONFIRM_HEADER, REQUEST_ID_HEADER};
 use serde_json::{Value, json};
 
-use crate::{
-    Server,
-    server::{TestResponse, all_harms, proposal, repeat_while_unavailable},
-};
+use crate::server::{Server, TestResponse, all_harms, proposal, repeat_while_unavailable};
 
 /// How a caller authenticates, and the header fields that it sends.
 #[derive(Clone, Debug)]
-pub(crate) struct TestCaller {
-    pub(crate) credentials: Credentials,
-    pub(crate) fields: Vec<(&'static str, String)>,
+pub struct TestCaller {
+    pub credentials: Credentials,
+    pub fields: Vec<(&'static str, String)>,
 }
 
 impl TestCaller {
-    pub(crate) fn operator() -> Self {
+    pub fn operator() -> Self {
         Self { credentials: Credentials::LocalOperator("tester".to_owned()), fields: Vec::new() }
     }
 
     /// Returns a caller who accepts these harms, with commas between them.
-    pub(crate) fn confirming(&self, harms: &str) -> Self {
+    pub fn confirming(&self, harms: &str) -> Self {
         let mut caller = self.clone();
         caller.fields.push((CONFIRM_HEADER, harms.to_owned()));
         caller
     }
 
     /// Returns a caller who accepts every harm that can be accepted.
-    pub(crate) fn confirming_all(&self) -> Self {
+    pub fn confirming_all(&self) -> Self {
         self.confirming(&all_harms())
     }
 
-    pub(crate) fn with_key(created: &Value) -> Self {
+    pub fn with_key(created: &Value) -> Self {
         let bearer = format!("Bearer {}", created["key"].as_str().expect("a key"));
         Self { credentials: Credentials::Bearer, fields: vec![("authorization", bearer)] }
     }
 
     /// Sends a request such as `GET /orgs`. Null is an empty body. The request is repeated after the responses 503 and 504.
-    pub(crate) async fn call(&self, server: &Server, line: &str, body: Value) -> TestResponse {
+    pub async fn call(&self, server: &Server, line: &str, body: Value) -> TestResponse {
         repeat_while_unavailable(|id| {
             let mut caller = self.clone();
             if let Some(id) = id {
@@ -69,12 +66,7 @@ impl TestCaller {
     }
 
     /// Like [`Self::call`], but also returns the responses 503 and 504.
-    pub(crate) async fn call_without_repeats(
-        &self,
-        server: &Server,
-        line: &str,
-        body: Value,
-    ) -> TestResponse {
+    pub async fn call_without_repeats(&self, server: &Server, line: &str, body: Value) -> TestResponse {
         let (method, path) = line.split_once(' ').expect("a method and a path");
         let prefix = if path.starts_with("/v1/") { "" } else { "/api/v1" };
         let request = Request::builder().method(method).uri(format!("{prefix}{path}"));
@@ -90,7 +82,7 @@ impl TestCaller {
     }
 
     /// Sends a request that succeeds, and returns its data.
-    pub(crate) async fn ok(&self, server: &Server, line: &str, body: Value) -> Value {
+    pub async fn ok(&self, server: &Server, line: &str, body: Value) -> Value {
         let mut response = self.call(server, line, body).await;
         assert!(response.status.is_success(), "{line}: {}", response.body);
         response.body["data"].take()
@@ -99,23 +91,23 @@ impl TestCaller {
 
 impl Server {
     /// Sends a request of an operator that succeeds, and returns its data.
-    pub(crate) async fn ok(&self, line: &str, body: Value) -> Value {
+    pub async fn ok(&self, line: &str, body: Value) -> Value {
         TestCaller::operator().ok(self, line, body).await
     }
 
     /// Like [`Self::ok`], for a change with a harm.
-    pub(crate) async fn confirmed(&self, line: &str, body: Value) -> Value {
+    pub async fn confirmed(&self, line: &str, body: Value) -> Value {
         TestCaller::operator().confirming_all().ok(self, line, body).await
     }
 
-    pub(crate) async fn commit(&self, body: Body) {
+    pub async fn commit(&self, body: Body) {
         let committed = crate::one_node::commit(&self.cluster, proposal(body)).await;
         committed.outcome.into_result().expect("accepted");
         self.cluster.wait_applied(committed.revision, HANG_LIMIT).await.expect("applied");
     }
 
     /// Creates a user with these settings.
-    pub(crate) async fn user(&self, name: &str, settings: Value) -> UserId {
+    pub async fn user(&self, name: &str, settings: Value) -> UserId {
         let user =
             self.ok("PUT /user", json!({ "email": format!("{name}@example.com"), "name": name })).await;
         let user = UserId(user["userId"].as_u64().expect("an ID"));
@@ -125,7 +117,7 @@ impl Server {
         user
     }
 
-    pub(crate) async fn change_user(&self, user: UserId, settings: Value) {
+    pub async fn change_user(&self, user: UserId, settings: Value) {
         let state = self.cluster.state();
         let key = Key::User(user);
         let mut batch = Batch::default();
@@ -134,12 +126,12 @@ impl Server {
     }
 
     /// Returns the ID of the role for the administrators of an organisation.
-    pub(crate) async fn administrators_of(&self, org: &str) -> Value {
+    pub async fn administrators_of(&self, org: &str) -> Value {
         self.ok(&format!("GET /org/{org}/roles"), Value::Null).await["roles"][0]["roleId"].take()
     }
 
     /// Opens a session with this number of factors, which began some minutes ago. Other sessions of the user end.
-    pub(crate) async fn sign_in(&self, user: UserId, factors: u8, minutes: u64) -> TestCaller {
+    pub async fn sign_in(&self, user: UserId, factors: u8, minutes: u64) -> TestCaller {
         let now = self.cluster.state().time();
         let id = SessionId(pangolin_wire::random_bytes());
         let session = Session {
@@ -161,7 +153,7 @@ impl Server {
     }
 
     /// Creates an API key with these settings.
-    pub(crate) async fn key(&self, mut settings: Value) -> TestCaller {
+    pub async fn key(&self, mut settings: Value) -> TestCaller {
         settings["name"] = "key".into();
         TestCaller::with_key(&self.ok("PUT /api-key", settings).await)
     }
