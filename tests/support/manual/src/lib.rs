@@ -4,7 +4,7 @@
 
 use std::{fs, mem, path::Path};
 
-use clap::{Arg, Command, error::ErrorKind};
+use clap::{Command, error::ErrorKind};
 
 /// Commands that `pangolinctl` passes to another program, which parses their arguments.
 const FORWARDED: [(&str, &str); 6] = [
@@ -188,7 +188,7 @@ fn call(words: &[String]) -> Vec<&str> {
 
 #[test]
 fn wrong_commands_in_a_page_are_found() {
-    let init = Command::new("init").arg(Arg::new("zone").long("zone").required(true));
+    let init = Command::new("init").arg(clap::Arg::new("zone").long("zone").required(true));
     let parser = Command::new("pangolind").subcommand_required(true).subcommand(init);
     let cases: &[(&str, &[bool])] = &[
         ("```sh\nsudo pangolind init --zone 'a b'  # or --other\n```", &[true]),
@@ -212,7 +212,7 @@ fn wrong_commands_in_a_page_are_found() {
 #[test]
 fn wrong_examples_in_the_help_are_found() {
     let help = "Examples:\n  pangolind init \\\n    --zone a    a description\n  pangolind init --other\n\npangolind is a word.";
-    let init = Command::new("init").arg(Arg::new("zone").long("zone")).after_help(help);
+    let init = Command::new("init").arg(clap::Arg::new("zone").long("zone")).after_help(help);
     assert_eq!(examples(&init), ["pangolind init --zone a", "pangolind init --other"]);
     let parser = Command::new("pangolind").subcommand(init);
     let rejected = rejected_examples(&parser, &parser);
