@@ -42,6 +42,7 @@ mod rights;
 mod routing;
 mod served;
 mod status;
+mod stopped_targets;
 pub(crate) mod tenants;
 mod used_ports;
 mod vpn_moves;

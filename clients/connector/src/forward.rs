@@ -16,6 +16,7 @@ use pangolin_tunnel::{
     TunnelDatagrams, TunnelStream,
     connect::{self, TargetDatagrams},
     network::NETWORK_PORT,
+    reached,
     reason::{REASON_PORT, Reasons, describe},
     site::{FlowKind, SiteFlow, SiteTunnels},
 };
@@ -103,7 +104,7 @@ impl Flows {
 
     /// Forwards a flow to the target of its port. The flow continues even if the target is removed later.
     pub(crate) fn forward(&self, flow: SiteFlow, desired: &DesiredState) {
-        let SiteFlow { from, port, kind } = flow;
+        let SiteFlow { from, port, kind, needs_report } = flow;
         let reasons = Arc::clone(&self.reasons);
         let stop = self.stop_by_node().entry(from.ip()).or_insert_with(|| self.stop.child_token()).clone();
         let kind = match kind {
@@ -139,7 +140,7 @@ impl Flows {
             let _permit = permit;
             let forwarded = match kind {
                 FlowKind::Tcp(stream) => {
-                    Box::pin(forward_stream(stream, port, &target, &reasons, &stop)).await
+                    Box::pin(forward_stream(stream, port, needs_report, &target, &reasons, &stop)).await
                 }
                 FlowKind::Udp(flow) => {
                     let forwarded = stop.run_until_cancelled(Box::pin(forward_datagrams(&flow, &target)));
@@ -187,6 +188,7 @@ impl Flows {
 async fn forward_stream(
     mut stream: TunnelStream,
     port: u16,
+    needs_report: bool,
     target: &Target,
     reasons: &Reasons,
     stop: &CancellationToken,
@@ -211,6 +213,9 @@ async fn forward_stream(
         && error.kind() == io::ErrorKind::ConnectionReset
     {
         return Err(error);
+    }
+    if needs_report {
+        reached::report(&mut stream).await?;
     }
     let carried = stop.run_until_cancelled(carry(&mut stream, &mut connection, CarryLimits::default())).await;
     match carried.ok_or_else(stopped)?.end {

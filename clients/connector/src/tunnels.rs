@@ -17,6 +17,7 @@ use pangolin_core::{
 use pangolin_tunnel::{
     SecretKey, TunnelError,
     network::NETWORK_PORT,
+    reached::REACHED_PORT,
     reason::REASON_PORT,
     site::{SiteBackend, SiteNode, SiteTunnels},
 };
@@ -177,7 +178,7 @@ impl Tunnels {
                     return;
                 }
                 let (mut tcp, udp) = desired.ports();
-                tcp.extend([REASON_PORT, NETWORK_PORT]);
+                tcp.extend([REASON_PORT, NETWORK_PORT, REACHED_PORT]);
                 self.networks.configure(&desired.networks);
                 tunnels.listen(tcp, udp);
                 if current.is_empty() {

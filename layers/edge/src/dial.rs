@@ -195,6 +195,17 @@ pub trait Dialer: Send + Sync + 'static {
         self.dial(target, exclude)
     }
 
+    /// Connects as [`Dialer::dial`] or [`Dialer::dial_session`] does, for bytes that can't be sent twice. These return when the site has
+    /// accepted the connection. This also waits until the site has reached the target, if it can report that.
+    fn dial_until_reached(
+        &self,
+        target: &RouteTarget,
+        exclude: &[NodeId],
+        is_session: bool,
+    ) -> BoxFuture<'_, Result<Dialed, DialError>> {
+        if is_session { self.dial_session(target, exclude) } else { self.dial(target, exclude) }
+    }
+
     /// Opens a datagram session to `target` and returns it with its path. Each client gets its own session.
     fn dial_datagrams(
         &self,

@@ -145,6 +145,11 @@ impl Connection {
         matches!(polled, Poll::Ready(Err(_))) || self.cancelled.load(Relaxed) >= RETIRE_AFTER_CANCELLED
     }
 
+    /// Returns whether the target has sent settings that allow requests. Before that, the site might still be connecting to it.
+    pub(crate) fn has_settings(&self) -> bool {
+        self.sender.current_max_send_streams() > 0
+    }
+
     /// Returns how many requests can be open without waiting for each other, or exceeding the budget of their windows.
     pub(crate) fn streams_max(&self) -> usize {
         let of_target = Some(self.sender.current_max_send_streams()).filter(|limit| *limit > 0);

@@ -94,6 +94,17 @@ pub(crate) enum Reuse {
     Session,
 }
 
+/// What a request needs of its connection.
+#[derive(Clone, Copy)]
+pub(crate) struct Needs<'a> {
+    pub(crate) protocol: Protocol,
+    /// The nodes that it must not pass.
+    pub(crate) exclude: &'a [NodeId],
+    pub(crate) reuse: Reuse,
+    /// Whether it must have reached the target, so that the request is still unsent if the target refuses.
+    pub(crate) is_reached: bool,
+}
+
 struct IdleConnection {
     sender: Sender1,
     upstream: Arc<UpstreamConnection>,
@@ -446,12 +457,11 @@ impl TargetPool {
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         connector: &Connector,
-        protocol: Protocol,
-        exclude: &[NodeId],
-        reuse: Reuse,
+        needs: Needs<'_>,
         claim: Option<&Claim>,
         active_request: &ActiveRequest,
     ) -> Result<Lease, AcquireError> {
+        let Needs { protocol, exclude, reuse, .. } = needs;
         let request = self.count_request()?;
         let is_usual = claim.is_none() && protocol == Protocol::Http1;
         let idle = is_usual.then(|| self.take_idle(exclude, connector.own_node(), reuse)).flatten();
@@ -460,7 +470,7 @@ impl TargetPool {
                 self.lease(Sender::Http1(idle.sender), idle.upstream, true)
             }
             // Boxed, so that the future of each request does not grow for these cases.
-            idle => Box::pin(self.wait_for_lease(connector, protocol, exclude, reuse, claim, idle)).await?,
+            idle => Box::pin(self.wait_for_lease(connector, needs, claim, idle)).await?,
         };
         lease.request = Some(request);
         if protocol == Protocol::Http1 {
@@ -473,44 +483,32 @@ impl TargetPool {
     async fn wait_for_lease(
         self: &Arc<Self>,
         connector: &Connector,
-        protocol: Protocol,
-        exclude: &[NodeId],
-        reuse: Reuse,
+        needs: Needs<'_>,
         claim: Option<&Claim>,
         idle: Option<IdleConnection>,
     ) -> Result<Lease, AcquireError> {
         if let Some(claim) = claim
-            && let Some(lease) = self.acquire_private(connector, protocol, exclude, claim).await?
+            && let Some(lease) = self.acquire_private(connector, needs, claim).await?
         {
             return Ok(lease);
         }
-        if protocol == Protocol::Http2 {
-            return self.acquire_shared(connector, exclude, reuse == Reuse::None).await;
+        if needs.protocol == Protocol::Http2 {
+            return self.acquire_shared(connector, needs).await;
         }
-        if let Some(mut idle) = idle.or_else(|| self.take_idle(exclude, connector.own_node(), reuse))
+        if let Some(mut idle) =
+            idle.or_else(|| self.take_idle(needs.exclude, connector.own_node(), needs.reuse))
             && timeout(READY_TIMEOUT, poll_fn(|cx| idle.sender.poll_ready(cx))).await == Ok(true)
         {
             return Ok(self.lease(Sender::Http1(idle.sender), idle.upstream, true));
         }
-        let (io, upstream) = self.connect_for(connector, protocol, exclude, reuse).await?;
+        let (io, upstream) = self.connect(connector, needs).await?;
         Ok(self.lease(Sender::Http1(upstream.start_http1(io)), upstream, false))
     }
 
     async fn connect(
         &self,
         connector: &Connector,
-        protocol: Protocol,
-        exclude: &[NodeId],
-    ) -> Result<(crate::dial::BoxedIo, Arc<UpstreamConnection>), AcquireError> {
-        self.connect_for(connector, protocol, exclude, Reuse::None).await
-    }
-
-    async fn connect_for(
-        &self,
-        connector: &Connector,
-        protocol: Protocol,
-        exclude: &[NodeId],
-        reuse: Reuse,
+        Needs { protocol, exclude, reuse, is_reached }: Needs<'_>,
     ) -> Result<(crate::dial::BoxedIo, Arc<UpstreamConnection>), AcquireError> {
         let is_session = reuse == Reuse::Session;
         self.make_room(is_session)?;
@@ -529,6 +527,7 @@ impl TargetPool {
                         Reuse::Session => connector.open_session(&self.target, &exclude).await,
                         // The request could also use an idle connection, which is just as uncertain.
                         Reuse::All => connector.open_early(&self.target, &exclude).await,
+                        _ if is_reached => connector.open_until_reached(&self.target, protocol, &exclude).await,
                         Reuse::Safe | Reuse::None => connector.open(&self.target, protocol, &exclude).await,
                     }
                 } => break dialed,
@@ -592,11 +591,11 @@ impl TargetPool {
     async fn acquire_shared(
         self: &Arc<Self>,
         connector: &Connector,
-        exclude: &[NodeId],
-        new_only: bool,
+        needs: Needs<'_>,
     ) -> Result<Lease, AcquireError> {
         let own = connector.own_node();
-        if !new_only && let Some(lease) = self.reuse_shared(exclude, own) {
+        let new_only = needs.reuse == Reuse::None;
+        if !new_only && let Some(lease) = self.reuse_shared(needs, own) {
             return Ok(lease);
         }
         let wait = if self.is_moving() { Duration::ZERO } else { OPENING_WAIT };
@@ -604,11 +603,11 @@ impl TargetPool {
         // Another request might have opened a connection in the meantime.
         let many = self.connections().shared.lock().len() >= SHARED_MAX;
         if (!new_only || many)
-            && let Some(lease) = self.reuse_shared(exclude, own)
+            && let Some(lease) = self.reuse_shared(needs, own)
         {
             return Ok(lease);
         }
-        let (io, upstream) = self.connect(connector, Protocol::Http2, exclude).await?;
+        let (io, upstream) = self.connect(connector, Needs { reuse: Reuse::None, ..needs }).await?;
         let sender = connector.http2(io, Arc::clone(&upstream)).await.map_err(|e| failed(&upstream, &e))?;
         let shared = Arc::new(SharedConnection {
             sender: sender.clone(),
@@ -622,13 +621,14 @@ impl TargetPool {
         Ok(self.lease(Sender::Http2(sender, Some(StreamGuard(shared))), upstream, false))
     }
 
-    fn reuse_shared(self: &Arc<Self>, exclude: &[NodeId], own: Option<NodeId>) -> Option<Lease> {
+    fn reuse_shared(self: &Arc<Self>, needs: Needs<'_>, own: Option<NodeId>) -> Option<Lease> {
         let now = Instant::now();
         let mut all = self.connections().shared.lock();
         all.retain(|shared| !shared.sender.is_closed() && shared.upstream.accepts_requests(now));
         let best = all
             .iter()
-            .filter(|shared| !is_excluded(shared.upstream.via, exclude, own))
+            .filter(|shared| !is_excluded(shared.upstream.via, needs.exclude, own))
+            .filter(|shared| !needs.is_reached || shared.sender.has_settings())
             .find(|shared| shared.running.load(Relaxed) < shared.sender.streams_max())?;
         best.running.fetch_add(1, Relaxed);
         let sender = Sender::Http2(best.sender.clone(), Some(StreamGuard(Arc::clone(best))));

@@ -30,6 +30,8 @@ use crate::{
 
 /// Timeout of the dialer: enough for one lost packet, and short enough to try another path. A slow line extends it.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of the dialer if it also waits for the target: the usual one, and the 5 seconds for which a connector tries to connect.
+const REACH_TIMEOUT: Duration = Duration::from_secs(7);
 /// Timeout of the TLS handshake with a target.
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The round trips of a slow line by which it is extended: two for TLS 1.2, and one for a lost packet.
@@ -93,7 +95,7 @@ impl Connector {
         protocol: Protocol,
         exclude: &[NodeId],
     ) -> Result<Dialed, DialError> {
-        self.finish_dial(self.dialer.dial(target, exclude), target, protocol).await
+        self.finish_dial(self.dialer.dial(target, exclude), DIAL_TIMEOUT, target, protocol).await
     }
 
     /// Opens a stream to the target for a port or a WebSocket.
@@ -102,7 +104,8 @@ impl Connector {
         target: &RouteTarget,
         exclude: &[NodeId],
     ) -> Result<Dialed, DialError> {
-        self.finish_dial(self.dialer.dial_session(target, exclude), target, Protocol::Http1).await
+        self.finish_dial(self.dialer.dial_session(target, exclude), DIAL_TIMEOUT, target, Protocol::Http1)
+            .await
     }
 
     /// Opens a stream to the target for a request with HTTP/1.1 that can be sent twice.
@@ -115,17 +118,33 @@ impl Connector {
         if target.method == Method::Https {
             return self.open(target, Protocol::Http1, exclude).await;
         }
-        self.finish_dial(self.dialer.dial_early(target, exclude), target, Protocol::Http1).await
+        self.finish_dial(self.dialer.dial_early(target, exclude), DIAL_TIMEOUT, target, Protocol::Http1).await
+    }
+
+    /// Opens a stream as [`Self::open`] does, but fails if the site reports that it can't reach the target.
+    pub(crate) async fn open_until_reached(
+        &self,
+        target: &RouteTarget,
+        protocol: Protocol,
+        exclude: &[NodeId],
+    ) -> Result<Dialed, DialError> {
+        // The TLS handshake already shows that.
+        if target.method == Method::Https {
+            return self.open(target, protocol, exclude).await;
+        }
+        let dial = self.dialer.dial_until_reached(target, exclude, target.method == Method::Tcp);
+        self.finish_dial(dial, REACH_TIMEOUT, target, protocol).await
     }
 
     async fn finish_dial(
         &self,
         dial: BoxFuture<'_, Result<Dialed, DialError>>,
+        limit: Duration,
         target: &RouteTarget,
         protocol: Protocol,
     ) -> Result<Dialed, DialError> {
         let extra_time = self.dialer.extra_time(target);
-        let limit = DIAL_TIMEOUT + extra_time;
+        let limit = limit + extra_time;
         let began = Instant::now();
         let dialed = timeout(limit, dial).await.unwrap_or_else(|_| {
             Err(DialError::timed_out(format!("no connection within {} s", limit.as_secs())))

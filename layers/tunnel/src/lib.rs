@@ -26,6 +26,7 @@ pub mod network;
 mod node;
 mod packet;
 mod probe;
+pub mod reached;
 pub mod reason;
 pub mod site;
 mod site_udp_limit;

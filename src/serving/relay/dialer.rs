@@ -11,7 +11,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use pangolin_core::{
-    NodeId, SiteId, Timestamp,
+    FeatureLevel, NodeId, SiteId, Timestamp,
     plan::{EdgePlan, RouteTarget},
     values::feature,
 };
@@ -22,6 +22,7 @@ use pangolin_edge::{
 use pangolin_host::refusals::{Limit, LimitRefusal};
 use pangolin_peer::{PeerError, PeerStream, Service};
 use pangolin_tunnel::{
+    reached,
     reason::{self, REASON_PORT},
     slow_line,
     streams::FlowClass,
@@ -31,7 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     changed_ports::ChangedPorts,
     datagrams::RelayedDatagrams,
-    direct::DirectDialer,
+    direct::{DirectDialer, Flow},
     networks::{self, FramedDatagrams},
     protocol::{RELAY_TIMEOUT, RelayHeader, RelayResponse, read_response, write_header},
     session::{Path, Session},
@@ -94,6 +95,17 @@ impl Dialer for NodeDialer {
         exclude: &[NodeId],
     ) -> BoxFuture<'_, Result<Dialed, DialError>> {
         Box::pin(self.connect(target.site, target.port, FlowClass::EarlyRequests, exclude.to_vec()))
+    }
+
+    fn dial_until_reached(
+        &self,
+        target: &RouteTarget,
+        exclude: &[NodeId],
+        is_session: bool,
+    ) -> BoxFuture<'_, Result<Dialed, DialError>> {
+        let header = RelayHeader { site: target.site, port: target.port, is_session, needs_report: true };
+        let class = if is_session { FlowClass::Session } else { FlowClass::Requests };
+        Box::pin(self.connect_to(header, class, exclude.to_vec()))
     }
 
     fn dial_datagrams(
@@ -188,24 +200,37 @@ impl Dialer for NodeDialer {
 
 impl NodeDialer {
     /// Connects to a port of the site's tunnel address, without the nodes in `exclude`.
-    pub(super) async fn connect(
+    pub(super) fn connect(
         &self,
         site: SiteId,
         port: u16,
         class: FlowClass,
         exclude: Vec<NodeId>,
+    ) -> impl Future<Output = Result<Dialed, DialError>> {
+        let header = RelayHeader { is_session: class == FlowClass::Session, ..RelayHeader::new(site, port) };
+        self.connect_to(header, class, exclude)
+    }
+
+    async fn connect_to(
+        &self,
+        header: RelayHeader,
+        class: FlowClass,
+        exclude: Vec<NodeId>,
     ) -> Result<Dialed, DialError> {
+        let RelayHeader { site, port, .. } = header;
         if self.stops.is_held(site) {
             return Err(DialError::connector_stops(site));
         }
         self.check_confirmed(site, port).await?;
+        let header = &header;
         let dial = |node| async move {
             if node == self.ctx.node {
-                self.direct.connect(site, port, class).await.map(|io| Dialed { io, via: Via::Local })
+                self.direct.open(header, class).await.map(|flow| (flow, Via::Local))
             } else {
-                let header = RelayHeader { site, port, is_session: class == FlowClass::Session };
+                let has_report = header.needs_report && self.level() >= feature::EIGHTH;
+                let header = RelayHeader { needs_report: has_report, ..*header };
                 let stream = self.open(node, Service::Relay, &header).await;
-                stream.map(|stream| Dialed { io: Box::new(stream), via: Via::Relay(node) })
+                stream.map(|stream| (Flow { io: Box::new(stream), has_report }, Via::Relay(node)))
             }
         };
         let excluded = exclude.len();
@@ -232,7 +257,20 @@ impl NodeDialer {
         if connected.is_err() {
             self.note_interruption(site);
         }
-        connected.map_err(|failure| failure.unwrap_or_else(|| no_tunnel(site)))
+        let (Flow { mut io, has_report }, via) =
+            connected.map_err(|failure| failure.unwrap_or_else(|| no_tunnel(site)))?;
+        // This follows the selection of the path, because another path would not make a slow target faster.
+        if has_report && let Err(error) = reached::wait(&mut io).await {
+            return Err(DialError::refused(
+                via,
+                format!("the connector has not reached the target: {error}"),
+            ));
+        }
+        Ok(Dialed { io, via })
+    }
+
+    fn level(&self) -> FeatureLevel {
+        self.ctx.cluster.effective_state().feature_level()
     }
 
     /// Extends a time limit for the line of a site. Without its own tunnel, this node leaves the limit to the relaying one.
@@ -325,7 +363,7 @@ impl NodeDialer {
         header: &RelayHeader,
     ) -> Result<PeerStream, DialError> {
         let via = Via::Relay(node);
-        let level = self.ctx.cluster.effective_state().feature_level();
+        let level = self.level();
         let limit = if level >= feature::EIGHTH { RELAYED_MAX } else { RELAYED_MAX_BEFORE_EIGHTH };
         let open = async {
             let opened = self.ctx.peers.open_within(node, service, limit).await;

@@ -6,10 +6,17 @@ use pangolin_core::{NodeId, SiteId};
 use pangolin_edge::{BoxedIo, DialError, Via};
 use pangolin_tunnel::{DialError as TunnelDialError, TunnelLayer, streams::FlowClass};
 
-use super::{local_sites::LocalSites, session::Path};
+use super::{local_sites::LocalSites, protocol::RelayHeader, session::Path};
 
 /// How long a connection through a tunnel can take. A working one needs a round trip.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A connection to the site of a target.
+pub(super) struct Flow {
+    pub(super) io: BoxedIo,
+    /// Whether it begins with a [report](pangolin_tunnel::reached).
+    pub(super) has_report: bool,
+}
 
 /// Connects without another node.
 #[derive(Clone)]
@@ -42,13 +49,23 @@ impl DirectDialer {
         if self.local_sites.is_here(site) {
             return Ok(Box::new(self.local_sites.connect(site, port).await?));
         }
-        match self.tunnel.dial_flow(site, port, class, DIAL_TIMEOUT).await {
-            Ok(io) => Ok(Box::new(io)),
-            Err(error @ TunnelDialError::Refused { .. }) => {
-                Err(DialError::refused(Via::Local, error.to_string()))
+        let dialed = self.tunnel.dial_flow(site, port, class, DIAL_TIMEOUT).await;
+        Ok(Box::new(dialed.map_err(|error| dial_error(&error))?))
+    }
+
+    /// Connects as [`Self::connect`] does, and asks for a [report](pangolin_tunnel::reached) if the header says so.
+    ///
+    /// # Errors
+    /// This node can't reach the site, or the target refuses.
+    pub(super) async fn open(&self, header: &RelayHeader, class: FlowClass) -> Result<Flow, DialError> {
+        let RelayHeader { site, port, needs_report, .. } = *header;
+        if needs_report && !self.local_sites.is_here(site) {
+            let dialed = Box::pin(self.tunnel.dial_with_report(site, port, class, DIAL_TIMEOUT)).await;
+            if let Some(io) = dialed.map_err(|error| dial_error(&error))? {
+                return Ok(Flow { io: Box::new(io), has_report: true });
             }
-            Err(error) => Err(DialError::at(Via::Local, error.to_string())),
         }
+        Ok(Flow { io: self.connect(site, port, class).await?, has_report: false })
     }
 
     /// Connects as [`Self::connect`] does, to check a target.
@@ -72,5 +89,12 @@ impl DirectDialer {
         }
         let datagrams = self.tunnel.dial_udp(site, port).await;
         datagrams.map(Path::Tunnel).map_err(|error| DialError::at(Via::Local, error.to_string()))
+    }
+}
+
+fn dial_error(error: &TunnelDialError) -> DialError {
+    match error {
+        TunnelDialError::Refused { .. } => DialError::refused(Via::Local, error.to_string()),
+        _ => DialError::at(Via::Local, error.to_string()),
     }
 }

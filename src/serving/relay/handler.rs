@@ -7,12 +7,12 @@ use pangolin_edge::{DialError, Via};
 use pangolin_host::stream::{CarryLimits, End, carry, carry_requests};
 use pangolin_peer::{Handler, PeerStream, Refusal};
 use pangolin_raft::EffectiveCluster;
-use pangolin_tunnel::{network::NETWORK_PORT, reason::REASON_PORT, streams::FlowClass};
+use pangolin_tunnel::{network::NETWORK_PORT, reached, reason::REASON_PORT, streams::FlowClass};
 use tracing::debug;
 
 use super::{
     datagrams,
-    direct::DirectDialer,
+    direct::{DirectDialer, Flow},
     protocol::{RelayHeader, accept, read_header, refuse},
     session::Session,
 };
@@ -56,13 +56,17 @@ impl RelayHandler {
                 }
             }
             let class = self.class_of(&header);
-            Ok((self.direct.connect(header.site, header.port, class).await?, class))
+            Ok((self.direct.open(&header, class).await?, class))
         };
-        let (mut target, class) = match connect.await {
+        let (Flow { io: mut target, has_report }, class) = match connect.await {
             Ok(connected) => connected,
             Err(error) => return refuse(&mut stream, &error).await,
         };
         accept(&mut stream).await?;
+        // Either the target is reached already, or its connector can't report that.
+        if header.needs_report && !has_report {
+            reached::report(&mut stream).await?;
+        }
         let carried = match class {
             FlowClass::Requests | FlowClass::EarlyRequests => carry_requests(&mut stream, &mut target).await,
             FlowClass::Session => carry(&mut stream, &mut target, CarryLimits::default()).await,

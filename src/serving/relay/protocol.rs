@@ -35,11 +35,13 @@ pub(super) struct RelayHeader {
     pub(super) port: u16,
     /// Whether it carries a port or a WebSocket. It is sent from feature level 8 on.
     pub(super) is_session: bool,
+    /// Whether a [report](pangolin_tunnel::reached) must follow the acceptance. It is sent from feature level 8 on.
+    pub(super) needs_report: bool,
 }
 
 impl RelayHeader {
     pub(super) fn new(site: SiteId, port: u16) -> Self {
-        Self { site, port, is_session: false }
+        Self { site, port, is_session: false, needs_report: false }
     }
 }
 

@@ -10,12 +10,11 @@ use std::{
     time::Duration,
 };
 
-use pangolin_core::NodeId;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{
-    AcquireError, Lease, TargetPool, end_request, failed,
+    AcquireError, Lease, Needs, Reuse, TargetPool, end_request, failed,
     lease::{AfterResponse, Sender},
 };
 use crate::{
@@ -149,17 +148,17 @@ impl TargetPool {
     pub(super) async fn acquire_private(
         self: &Arc<Self>,
         connector: &Connector,
-        protocol: Protocol,
-        exclude: &[NodeId],
+        needs: Needs<'_>,
         claim: &Claim,
     ) -> Result<Option<Lease>, AcquireError> {
+        let Needs { protocol, exclude, .. } = needs;
         let allows = |via| !is_excluded(via, exclude, connector.own_node());
         let mut lease = if let Some(mut idle) = self.connections().private.take(claim, protocol, allows)
             && is_ready(&mut idle.sender).await
         {
             self.lease(idle.sender, idle.upstream, true)
         } else if claim.has_credentials {
-            let (io, upstream) = self.connect(connector, protocol, exclude).await?;
+            let (io, upstream) = self.connect(connector, Needs { reuse: Reuse::None, ..needs }).await?;
             let sender = match protocol {
                 Protocol::Http1 => Sender::Http1(upstream.start_http1(io)),
                 Protocol::Http2 => {

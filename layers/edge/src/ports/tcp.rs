@@ -19,10 +19,11 @@ use crate::{
     request_log::{CountedStream, Trace},
     snapshot::Port,
     transport::Transport,
+    upstream::Protocol,
 };
 
-/// A connector accepts a connection before it has reached the target, and closes it if the target refuses. If there
-/// are other targets, the edge waits this long before it sends data of the client, because it can't use another
+/// Newt, and a port forwarder such as that of Docker, accept a connection before they have reached the target, and close it if the
+/// target refuses. If there are other targets, the edge waits this long before it sends data of the client, because it can't use another
 /// target after that. It does not wait if the target has responded recently.
 const REFUSAL_WAIT: Duration = Duration::from_millis(100);
 /// Maximum size of data that the target can send in this time, in bytes.
@@ -118,7 +119,11 @@ async fn connect_target(
     let mut search = TargetSearch::new(context, &port.route, peer.ip(), trace);
     loop {
         let (index, pool) = search.next()?;
-        let opened = context.connector.open_session(&pool.target, search.exclude()).await;
+        let opened = if search.has_alternatives() {
+            context.connector.open_until_reached(&pool.target, Protocol::Http1, search.exclude()).await
+        } else {
+            context.connector.open_session(&pool.target, search.exclude()).await
+        };
         let refusal_wait = (search.has_alternatives() && !pool.answered_recently()).then_some(REFUSAL_WAIT);
         let error = match opened {
             Ok(dialed) => {

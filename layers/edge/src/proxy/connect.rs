@@ -13,7 +13,7 @@ use crate::{
     dial::{Cause, DialError, Via},
     outgoing::OutgoingRequest,
     page::{self, FailedRequest},
-    pool::{AcquireError, Claim, Lease, Reuse, TargetPool},
+    pool::{AcquireError, Claim, Lease, Needs, Reuse, TargetPool},
     retry::{PathFailure, RetryAction, RetryState},
     snapshot::Route,
     sticky,
@@ -35,11 +35,16 @@ impl Forwarding<'_> {
             None if self.retries.new_only => Reuse::None,
             None => self.outgoing.reuse(),
         };
+        let needs = Needs {
+            protocol: destination.protocol,
+            exclude: &self.retries.exclude,
+            reuse,
+            // The wait is useless for a request that can be sent again, or has no other target.
+            is_reached: destination.route.targets.len() > 1 && !self.outgoing.is_safe(),
+        };
         let acquiring = destination.pool().acquire(
             &self.context.connector,
-            destination.protocol,
-            &self.retries.exclude,
-            reuse,
+            needs,
             self.claim.as_ref(),
             &self.active_request,
         );

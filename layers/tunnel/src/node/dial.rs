@@ -15,6 +15,7 @@ use pangolin_host::{
 };
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{
+    io::AsyncWriteExt as _,
     net::{TcpSocket, UdpSocket},
     sync::Notify,
 };
@@ -23,6 +24,7 @@ use super::TunnelLayer;
 use crate::{
     error::DialError,
     liveness::{FlowGuard, Pace},
+    reached::REACHED_PORT,
     slow_line,
     stack::Stack,
     stream::{TunnelDatagrams, TunnelStream, prefer_bbr, with_timers},
@@ -81,12 +83,46 @@ impl TunnelLayer {
         class: FlowClass,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
+        self.dial_and_send(site, port, &[], class, timeout).await
+    }
+
+    /// Connects as [`Self::dial_flow`] does, for a flow that begins with a [report](crate::reached). Returns none if the
+    /// connector sends no reports.
+    ///
+    /// # Errors
+    /// The same as there.
+    pub async fn dial_with_report(
+        &self,
+        site: SiteId,
+        port: u16,
+        class: FlowClass,
+        timeout: Duration,
+    ) -> Result<Option<TunnelStream>, DialError> {
+        // Newt sends no probes. Its refusal would only cost a round trip.
+        if !self.0.state.lock().liveness.has_probed(site) {
+            return Ok(None);
+        }
+        match self.dial_and_send(site, REACHED_PORT, &port.to_be_bytes(), class, timeout).await {
+            Err(DialError::Refused { .. }) => Ok(None),
+            dialed => dialed.map(Some),
+        }
+    }
+
+    /// Connects, and sends the `first` bytes as early as the path allows.
+    async fn dial_and_send(
+        &self,
+        site: SiteId,
+        port: u16,
+        first: &[u8],
+        class: FlowClass,
+        timeout: Duration,
+    ) -> Result<TunnelStream, DialError> {
         let NewFlow { address, guard, was_idle, round_trip } = self.begin_flow(site, Some(class))?;
         // The first response after a pause shows whether the tunnel still works. Until then, another node can take the flow.
         let class = if was_idle && class == FlowClass::EarlyRequests { FlowClass::Requests } else { class };
         let timeout = slow_line::extend(timeout, round_trip);
         let result = tokio::select! {
-            result = self.connect_flow(site, address, port, class, timeout) => result,
+            result = self.connect_flow(site, address, port, first, class, timeout) => result,
             () = self.wait_until_dead(site), if was_idle || !round_trip.is_zero() => Err(DialError::NotConnected(site)),
         };
         match &result {
@@ -95,7 +131,11 @@ impl TunnelLayer {
             Err(DialError::TimedOut { .. }) => self.0.state.lock().liveness.record_timeout(site),
             Ok(_) | Err(_) => {}
         }
-        result.map(|stream| stream.with_guard(guard))
+        let mut stream = result?.with_guard(guard);
+        if stream.uses_wireguard() {
+            stream.write_all(first).await.map_err(|error| dial_error(site, port, error))?;
+        }
+        Ok(stream)
     }
 
     /// Returns the round trip to a site with a slow line, otherwise zero. None if it has no live tunnel to this node.
@@ -113,11 +153,13 @@ impl TunnelLayer {
     }
 
     /// Connects on the path that [`super::path::select`] returns. If the response is late, it also tries the other one.
+    /// Only a stream contains the `first` bytes afterwards.
     async fn connect_flow(
         &self,
         site: SiteId,
         address: Ipv4Addr,
         port: u16,
+        first: &[u8],
         class: FlowClass,
         timeout: Duration,
     ) -> Result<TunnelStream, DialError> {
@@ -125,13 +167,13 @@ impl TunnelLayer {
             return tokio::select! {
                 biased;
                 result = self.connect_tcp(site, address, port, timeout) => result,
-                Some(stream) = Box::pin(self.open_late_stream(site, port, class)) => Ok(stream),
+                Some(stream) = Box::pin(self.open_late_stream(site, port, first, class)) => Ok(stream),
             };
         };
         let started = Instant::now();
         let unusable = Notify::new();
         let as_stream = async {
-            let opened = connection.open(port, class).await;
+            let opened = connection.open(port, class, first).await;
             if opened.is_none() {
                 unusable.notify_one();
             }
@@ -151,10 +193,16 @@ impl TunnelLayer {
     }
 
     /// Opens a stream after WireGuard has had the time to respond.
-    async fn open_late_stream(&self, site: SiteId, port: u16, class: FlowClass) -> Option<TunnelStream> {
+    async fn open_late_stream(
+        &self,
+        site: SiteId,
+        port: u16,
+        first: &[u8],
+        class: FlowClass,
+    ) -> Option<TunnelStream> {
         tokio::time::sleep(LATE_AFTER).await;
         let connection = self.spare_connection(site, class)?;
-        connection.open(port, class).await?.ok().map(TunnelStream::stream)
+        connection.open(port, class, first).await?.ok().map(TunnelStream::stream)
     }
 
     /// Connects to the address of a site, even if its tunnel counts as dead.

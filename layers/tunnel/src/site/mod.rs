@@ -37,6 +37,7 @@ use pangolin_core::{
         record::TunnelKey,
     },
 };
+use pangolin_host::task;
 use tokio::sync::{Mutex, mpsc, watch};
 
 pub(crate) use self::interface::PortDatagrams;
@@ -56,6 +57,7 @@ use crate::{
     error::TunnelError,
     key::SecretKey,
     node::Backend,
+    reached::REACHED_PORT,
     stream::{TunnelDatagrams, TunnelStream},
     wireguard,
 };
@@ -94,6 +96,14 @@ pub struct SiteFlow {
     pub port: u16,
     /// The connection or session.
     pub kind: FlowKind,
+    /// Whether the node waits for a [report](crate::reached::report) that the target was reached.
+    pub needs_report: bool,
+}
+
+impl SiteFlow {
+    fn new(from: SocketAddr, port: u16, kind: FlowKind) -> Self {
+        Self { from, port, kind, needs_report: false }
+    }
 }
 
 /// The types of flows.
@@ -238,16 +248,23 @@ impl SiteTunnels {
         self.network.wait_for_ports().await;
     }
 
-    /// Waits for the next flow; none after the task has ended.
+    /// Waits for the next flow; none after the task has ended. A flow to [`REACHED_PORT`] is returned with the port that it names.
     pub async fn accept(&self) -> Option<SiteFlow> {
-        let flow = tokio::select! {
-            flow = async { self.accepted.lock().await.next().await } => flow?,
-            flow = self.streams.next() => flow?,
-            () = self.network.closed() => return None,
-        };
-        // The node's own request to end the pause might be lost.
-        let _ = self.wakes.try_send(Wake::Flow(flow.from.ip()));
-        Some(flow)
+        loop {
+            let flow = tokio::select! {
+                flow = async { self.accepted.lock().await.next().await } => flow?,
+                flow = self.streams.next() => flow?,
+                () = self.network.closed() => return None,
+            };
+            // The node's own request to end the pause might be lost.
+            let _ = self.wakes.try_send(Wake::Flow(flow.from.ip()));
+            match flow.kind {
+                FlowKind::Tcp(stream) if flow.port == REACHED_PORT => {
+                    task::spawn(Arc::clone(&self.streams).offer_at_named_port(flow.from, stream));
+                }
+                _ => return Some(flow),
+            }
+        }
     }
 
     /// Which nodes have a live tunnel to this site, according to their responses to probes.

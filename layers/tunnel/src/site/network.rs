@@ -157,7 +157,7 @@ impl Flows {
                     Accepted::Tcp(key, stream) => (key, FlowKind::Tcp(TunnelStream::stack(stream))),
                     Accepted::Udp(key, flow) => (key, FlowKind::Udp(TunnelDatagrams::stack(flow))),
                 };
-                Some(SiteFlow { from: key.remote.into(), port: key.local.port(), kind })
+                Some(SiteFlow::new(key.remote.into(), key.local.port(), kind))
             }
         }
     }

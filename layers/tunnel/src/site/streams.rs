@@ -11,12 +11,13 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{NodeId, model::observation::Reachability};
-use pangolin_host::task;
+use pangolin_host::{stream::ByteStream as _, task};
 use pangolin_http::Backoff;
 use parking_lot::Mutex;
 use tokio::{
+    io::AsyncReadExt as _,
     sync::{mpsc, watch},
-    time::sleep,
+    time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
@@ -34,6 +35,8 @@ use crate::{
 const RESUME_RETRY: Backoff = Backoff { first: Duration::from_millis(200), max: Duration::from_secs(2) };
 /// Most streams that wait for [`SiteTunnels::accept`], like the backlog of a listener. Further ones are refused.
 const BACKLOG: usize = 4096;
+/// How long the port at the beginning of a flow can take. The node sends it at once, but a slow line might lose it.
+const NAMED_PORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The counters of each node. They show that a node is alive while its responses to probes are late.
 pub(super) type CountersByNode = Arc<Mutex<BTreeMap<NodeId, Arc<StreamCounters>>>>;
@@ -91,7 +94,19 @@ impl StreamListener {
         let is_open = self.ports.lock().contains(&port);
         if is_open && let Ok(place) = self.sender.try_reserve() {
             stream.accept();
-            place.send(SiteFlow { from, port, kind: FlowKind::Tcp(TunnelStream::stream(stream)) });
+            place.send(SiteFlow::new(from, port, FlowKind::Tcp(TunnelStream::stream(stream))));
+        }
+    }
+
+    /// Reads the port with which a flow to [`crate::reached::REACHED_PORT`] begins, and queues the flow again if that port is open.
+    pub(super) async fn offer_at_named_port(self: Arc<Self>, from: SocketAddr, mut stream: TunnelStream) {
+        if let Ok(Ok(port)) = timeout(NAMED_PORT_TIMEOUT, stream.read_u16()).await
+            && self.ports.lock().contains(&port)
+            && let Ok(place) = self.sender.try_reserve()
+        {
+            place.send(SiteFlow { from, port, kind: FlowKind::Tcp(stream), needs_report: true });
+        } else {
+            stream.reset();
         }
     }
 }

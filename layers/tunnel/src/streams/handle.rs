@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use pangolin_host::stream::ByteStream;
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf},
     sync::watch,
     time::Instant,
 };
@@ -166,11 +166,14 @@ impl Connection {
     }
 
     /// Opens a stream to a tunnel port, and usually waits until the connector accepts it. Returns none if the connection can't carry it.
-    pub(crate) async fn open(&self, port: u16, class: FlowClass) -> Option<io::Result<Stream>> {
+    /// Its `first` bytes are sent without waiting.
+    pub(crate) async fn open(&self, port: u16, class: FlowClass, first: &[u8]) -> Option<io::Result<Stream>> {
         let is_early = class == FlowClass::EarlyRequests && self.waited() <= EARLY_WAIT_MAX;
         let accept_by = is_early.then(|| Instant::now() + self.late_after());
         let id = self.change(|table| table.open(port, class == FlowClass::Session, accept_by))?;
-        let stream = Stream { connection: self.clone(), id };
+        let mut stream = Stream { connection: self.clone(), id };
+        // This fails only after a reset, which the wait below or the first read also detects.
+        let _ = stream.write_all(first).await;
         let is_accepted = poll_fn(|cx| {
             let mut table = self.table.lock();
             match table.streams.get_mut(&id) {

@@ -472,7 +472,7 @@ impl Table {
         if self.streams.len() >= 2 * STREAMS_MAX {
             self.send(Kind::Reset, id, 0);
         } else {
-            let compressor = (value & ACCEPTS_BLOCKS != 0).then(Box::default);
+            let compressor = (value & ACCEPTS_BLOCKS != 0).then(|| Box::new(Compressor::for_port(port)));
             self.streams.insert(id, Entry { compressor, ..Entry::new() });
             effects.opened.push(Opened { id, port });
         }

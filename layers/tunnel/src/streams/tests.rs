@@ -103,7 +103,7 @@ impl Pair {
     }
 
     async fn open(&mut self) -> Ends {
-        let near = self.node.open(PORT, Requests).await.unwrap().unwrap();
+        let near = self.node.open(PORT, Requests, &[]).await.unwrap().unwrap();
         Ends { near, far: self.accepted.recv().await.unwrap() }
     }
 }
@@ -159,7 +159,7 @@ async fn a_reset_follows_the_delivered_bytes() {
 #[tokio::test(start_paused = true)]
 async fn closed_ports_and_closed_streams_refuse() {
     let mut pair = Pair::start();
-    let refused = pair.node.open(PORT + 1, Requests).await.unwrap().err().unwrap();
+    let refused = pair.node.open(PORT + 1, Requests, &[]).await.unwrap().err().unwrap();
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
     let Ends { mut near, far } = pair.open().await;
     drop(far);
@@ -210,7 +210,7 @@ async fn the_end_of_the_connection_resets_its_streams() {
     for stream in [&mut ends.near, &mut ends.far] {
         assert_eq!(stream.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
     }
-    assert!(pair.node.open(PORT, Requests).await.is_none());
+    assert!(pair.node.open(PORT, Requests, &[]).await.is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,7 +219,7 @@ async fn a_connection_without_responses_is_avoided_and_fails() {
     let node = Connection::new(Role::Node, Arc::default());
     let task = tokio::spawn(drive(BufReader::new(near), node.clone(), mpsc::channel(1).1, |_, _| {}));
     assert!(node.load().is_some());
-    assert!(timeout(2 * SECOND, node.open(PORT, Requests)).await.is_err());
+    assert!(timeout(2 * SECOND, node.open(PORT, Requests, &[])).await.is_err());
     assert!(node.load().is_none());
     assert!(matches!(timeout(100 * SECOND, task).await, Ok(Ok(Err(StreamError::TimedOut)))));
 }
@@ -231,13 +231,13 @@ async fn a_full_or_retired_connection_keeps_its_streams() {
     for _ in 0..STREAMS_MAX {
         all.push(pair.open().await);
     }
-    assert!(pair.node.open(PORT, Requests).await.is_none());
+    assert!(pair.node.open(PORT, Requests, &[]).await.is_none());
     all.truncate(1);
     sleep(SECOND).await;
     assert!(pair.node.load().is_some());
     pair.connector.retire();
     sleep(60 * SECOND).await;
-    assert!(pair.node.open(PORT, Requests).await.is_none());
+    assert!(pair.node.open(PORT, Requests, &[]).await.is_none());
     let Ends { mut near, mut far } = all.remove(0);
     near.write_all(b"last").await.unwrap();
     drop(near);
@@ -293,13 +293,13 @@ async fn the_connector_notices_a_broken_transport_while_its_streams_are_idle() {
 #[tokio::test(start_paused = true)]
 async fn an_early_request_does_not_wait_for_the_connector() {
     let mut pair = Pair::start();
-    let mut near = pair.node.open(PORT, EarlyRequests).now_or_never().unwrap().unwrap().unwrap();
+    let mut near = pair.node.open(PORT, EarlyRequests, &[]).now_or_never().unwrap().unwrap().unwrap();
     near.write_all(b"GET").now_or_never().unwrap().unwrap();
     let mut received = [0; 3];
     pair.accepted.recv().await.unwrap().read_exact(&mut received).await.unwrap();
     assert_eq!(&received, b"GET");
 
-    let mut refused = pair.node.open(PORT + 1, EarlyRequests).await.unwrap().unwrap();
+    let mut refused = pair.node.open(PORT + 1, EarlyRequests, &[]).await.unwrap().unwrap();
     refused.write_all(b"GET").await.unwrap();
     assert_eq!(refused.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::NotConnected);
 }
@@ -309,10 +309,10 @@ async fn on_a_dead_line_an_early_request_fails_soon_and_later_ones_wait() {
     let pair = Pair::start();
     pair.line.is_cut.cancel();
     sleep(SECOND).await;
-    let mut first = pair.node.open(PORT, EarlyRequests).await.unwrap().unwrap();
+    let mut first = pair.node.open(PORT, EarlyRequests, &[]).await.unwrap().unwrap();
     first.write_all(b"GET").await.unwrap();
     sleep(SECOND / 10).await;
-    assert!(pair.node.open(PORT, EarlyRequests).now_or_never().is_none());
+    assert!(pair.node.open(PORT, EarlyRequests, &[]).now_or_never().is_none());
     let read = timeout(2 * SECOND, first.read(&mut [0])).await.unwrap();
     assert_eq!(read.unwrap_err().kind(), ErrorKind::NotConnected);
 }
@@ -376,7 +376,7 @@ async fn the_last_bytes_of_a_node_that_has_ended_during_an_outage_are_never_read
         let _ = sender.send(stream);
     }));
     let mut request = tokio::select! {
-        opened = node.open(PORT, Requests) => opened.unwrap().unwrap(),
+        opened = node.open(PORT, Requests, &[]) => opened.unwrap().unwrap(),
         _ = copy_bidirectional(&mut from_node, &mut from_connector) => unreachable!("the line stays open"),
     };
     request.write_all(b"DELETE").await.unwrap();

@@ -180,7 +180,7 @@ impl Interface {
             match listener.accept().await {
                 Ok((stream, from)) => {
                     let kind = FlowKind::Tcp(TunnelStream::kernel(with_timers(stream)));
-                    if self.0.accepted.send(SiteFlow { from, port, kind }).await.is_err() {
+                    if self.0.accepted.send(SiteFlow::new(from, port, kind)).await.is_err() {
                         return;
                     }
                 }
@@ -202,7 +202,7 @@ impl Interface {
                     };
                     let kind = FlowKind::Udp(TunnelDatagrams::port(session));
                     // If the queue is full, the datagram is lost, as on any network.
-                    let _ = self.0.accepted.try_send(SiteFlow { from, port, kind });
+                    let _ = self.0.accepted.try_send(SiteFlow::new(from, port, kind));
                 }
                 Err(error) => pause("datagrams", &error).await,
             }

@@ -44,13 +44,12 @@ pub(super) struct Exchanges {
     response: Option<Vec<u8>>,
 }
 
-impl Default for Exchanges {
-    fn default() -> Self {
-        Self { request: RequestPart::Head(Vec::new()), response: None }
-    }
-}
-
 impl Exchanges {
+    /// Returns the start of a stream in which this many bytes precede the first request.
+    pub(super) fn after_prefix(length: usize) -> Self {
+        Self { request: RequestPart::Body(length as u64), response: None }
+    }
+
     /// Records bytes from the node.
     pub(super) fn record_request(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
@@ -188,8 +187,9 @@ fn only_a_static_response_to_a_get_is_text() {
         ("an error", GET.to_owned(), STYLE.replace("200", "404"), false),
     ] {
         let response = format!("{head}body");
-        for size in [1, 10, 1000] {
-            let mut exchanges = Exchanges::default();
+        for (size, prefix) in [(1, &b""[..]), (10, b""), (1000, b""), (1000, b"\x9c\x41")] {
+            let mut exchanges = Exchanges::after_prefix(prefix.len());
+            exchanges.record_request(prefix);
             requests.as_bytes().chunks(size).for_each(|piece| exchanges.record_request(piece));
             let pieces = response.as_bytes().chunks(size).enumerate();
             let starts =

@@ -21,6 +21,7 @@ use flate2::{
 use self::exchanges::Exchanges;
 pub(super) use self::line::LineLimit;
 use super::{StreamError, queue::ByteQueue};
+use crate::reached::REACHED_PORT;
 
 /// Most original bytes of a block. DEFLATE looks back only half as far.
 const BLOCK_MAX: usize = 64 << 10;
@@ -32,7 +33,6 @@ const LEVEL: u32 = 4;
 const SAVED_PARTS: usize = 10;
 
 /// The state of a stream at the connector.
-#[derive(Default)]
 pub(super) struct Compressor {
     exchanges: Exchanges,
     /// During a response with static text: the number of unsent bytes before it. They are its header section, or were already tried.
@@ -40,6 +40,12 @@ pub(super) struct Compressor {
 }
 
 impl Compressor {
+    /// Returns the state of a new stream to this tunnel port.
+    pub(super) fn for_port(port: u16) -> Self {
+        let prefix = if port == REACHED_PORT { size_of::<u16>() } else { 0 };
+        Self { exchanges: Exchanges::after_prefix(prefix), text_at: None }
+    }
+
     /// Records bytes from the node. They end the previous response.
     pub(super) fn record_received(&mut self, bytes: &[u8]) {
         self.text_at = None;
@@ -125,7 +131,7 @@ impl Block {
 #[cfg(any(test, fuzzing))]
 pub(super) fn fuzz(bytes: &[u8]) {
     for request in [bytes, b"GET / HTTP/1.1\r\n\r\n"] {
-        let mut compressor = Compressor::default();
+        let mut compressor = Compressor::for_port(40_000);
         request.chunks(7).for_each(|piece| compressor.record_received(piece));
         bytes.chunks(7).for_each(|piece| compressor.record_written(piece, 0));
     }

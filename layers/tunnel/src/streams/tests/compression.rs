@@ -102,7 +102,7 @@ async fn nothing_is_compressed_on_a_fast_line_in_a_session_or_for_an_older_node(
         if is_allowed {
             pair.node.allow_compression();
         }
-        let near = pair.node.open(PORT, class).await.unwrap().unwrap();
+        let near = pair.node.open(PORT, class, &[]).await.unwrap().unwrap();
         let mut ends = Ends { near, far: pair.accepted.recv().await.unwrap() };
         let percent =
             percent_on_line(&pair, &mut ends, &response("Content-Type: text/css", LENGTH, true)).await;
