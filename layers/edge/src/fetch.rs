@@ -227,7 +227,8 @@ async fn send_http1(
     Some(response.map(|()| body))
 }
 
-async fn send_http2(
+/// Sends one request, and reads the body of its response until that has `body_max` bytes.
+pub(crate) async fn send_http2(
     io: BoxedIo,
     request: http::Request<()>,
     form: Option<Bytes>,

@@ -22,6 +22,7 @@ use tokio::{
 use crate::{
     balance::TargetCondition,
     dial::{Cause, Dialed, TargetError},
+    fetch::send_http2,
     http1,
     pool::TargetPool,
     upstream::{Connector, Protocol},
@@ -240,13 +241,7 @@ async fn judge_page(
         .body(())
         .ok()?;
     let Dialed { io, .. } = connector.open(target, Protocol::Http2, &[]).await.ok()?;
-    let (mut sender, connection) = h2::client::handshake(io).await.ok()?;
-    let (response, _) = sender.send_request(request, true).ok()?;
-    tokio::select! {
-        biased;
-        response = response => gateway_error(response.ok()?.status().as_u16()),
-        _ = connection => None,
-    }
+    gateway_error(send_http2(io, request, None, 0).await?.status().as_u16())
 }
 
 /// A proxy in front of the application responds like this if the application is down.
