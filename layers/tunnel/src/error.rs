@@ -114,7 +114,7 @@ pub enum DialError {
     #[error("site {0} is unknown or disabled")]
     UnknownSite(SiteId),
     /// The site has no live tunnel to this node.
-    #[error("site {0} has no live tunnel to this node")]
+    #[error("the site's connector is not connected to this node")]
     NotConnected(SiteId),
     /// The connector does not listen on this port, or has reset the connection immediately.
     #[error("the target refuses connections, or its connector does not know it yet")]

@@ -135,7 +135,7 @@ impl Dialer for NodeDialer {
                     Err(error) => failure = Some(error),
                 }
             }
-            Err(failure.unwrap_or_else(|| no_tunnel(site)))
+            Err(failure.unwrap_or_else(no_tunnel))
         })
     }
 
@@ -258,7 +258,7 @@ impl NodeDialer {
             self.note_interruption(site);
         }
         let (Flow { mut io, has_report }, via) =
-            connected.map_err(|failure| failure.unwrap_or_else(|| no_tunnel(site)))?;
+            connected.map_err(|failure| failure.unwrap_or_else(no_tunnel))?;
         // This follows the selection of the path, because another path would not make a slow target faster.
         if has_report && let Err(error) = reached::wait(&mut io).await {
             return Err(DialError::refused(
@@ -294,7 +294,7 @@ impl NodeDialer {
         }
         if self.dial_order(site, &[]).is_empty() {
             self.note_interruption(site);
-            return Err(no_tunnel(site));
+            return Err(no_tunnel());
         }
         Err(DialError::no_path(format!(
             "the connector of site {site} has not received the new address of the target"
@@ -425,8 +425,8 @@ async fn connect_first<T, F: Future<Output = Result<T, DialError>>>(
     }
 }
 
-fn no_tunnel(site: SiteId) -> DialError {
-    DialError::no_path(format!("no node has a live tunnel to site {site}"))
+fn no_tunnel() -> DialError {
+    DialError::no_path("the site's connector is not connected")
 }
 
 /// The nodes through which a target can be reached, in order: this one if possible, then the home, the standbys, and others
