@@ -160,6 +160,7 @@ impl Lab {
             has_leader: true,
             clocks: Default::default(),
         });
+        crate::problems::readers::assert_no_nodes(&self.state, &all);
         let kinds = [
             pangolin_core::model::problems::ProblemKind::Delegation,
             pangolin_core::model::problems::ProblemKind::Certificate,

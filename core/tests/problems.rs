@@ -14,6 +14,7 @@ mod oidc;
 mod outages;
 mod path;
 mod reach;
+pub(crate) mod readers;
 mod spares;
 mod state_directory;
 mod versions;
@@ -153,7 +154,9 @@ impl Lab {
     }
 
     fn problems(&self) -> Vec<ClusterProblem> {
-        problems(&self.situation())
+        let found = problems(&self.situation());
+        readers::assert_no_nodes(&self.state, &found);
+        found
     }
 
     fn situation(&self) -> Situation {

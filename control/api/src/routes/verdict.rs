@@ -1,4 +1,7 @@
 //! Whether the subject of an explanation works now, and for an application, at which step a request fails.
+//!
+//! A caller who can read only organisations must not learn about nodes. So each problem gets its texts for this caller first, and all
+//! sentences about it are written from those.
 
 use pangolin_core::{
     ClusterState, HostName, Object,
@@ -63,21 +66,24 @@ pub(super) async fn verdict(call: &Call, about: &About) -> Verdict {
     let (targets, dns, page, ()) =
         tokio::join!(targets, look_up(call, about, resource), first_page(call, resource), ports);
     let (overview, partial) = call.app.node.problems().await;
-    let effects = Effects::of(&overview.problems);
+    let for_caller =
+        |problem: ClusterProblem| if call.principal.can_read_cluster() { problem } else { problem.for_org() };
+    let all: Vec<ClusterProblem> = overview.problems.iter().cloned().map(for_caller).collect();
+    let effects = Effects::of(&all);
     let (mut found, mut problems) = match resource {
         Some(resource) if resource.enabled && is_network => {
             (of_network(call, resource), effects.on(resource).1)
         }
         Some(resource) => (of_application(resource, &targets), effects.on(resource).1),
-        None => of_other(&call.state, about, &overview.problems, &effects),
+        None => of_other(&call.state, about, &all, &effects),
     };
     if let Some((name, resource)) = application {
         problems.retain(|problem| !concerns_other_name(problem, resource, name));
     }
     // The test that has just run is newer than the reports of other nodes.
     let tested = page.as_ref().and_then(|page| page_problem(&call.state, page)).map(|problem| {
-        let listed = overview.problems.iter().find(|listed| listed.id == problem.id);
-        ClusterProblem { since: listed.and_then(|listed| listed.since), ..problem }
+        let listed = all.iter().find(|listed| listed.id == problem.id);
+        ClusterProblem { since: listed.and_then(|listed| listed.since), ..for_caller(problem) }
     });
     if let Some((page, resource)) = page.as_ref().zip(resource) {
         problems.retain(|problem| problem.id != refusal_id(resource.id));
@@ -97,7 +103,7 @@ pub(super) async fn verdict(call: &Call, about: &About) -> Verdict {
     }
     // Without a leader, failed nodes stay in DNS answers, and sites keep their home nodes.
     if found.state == Finding::WORKS {
-        problems.extend(overview.problems.iter().filter(|problem| problem.kind == ProblemKind::Quorum));
+        problems.extend(all.iter().filter(|problem| problem.kind == ProblemKind::Quorum));
     }
     let path = application
         .map(|(name, resource)| path(call, name, resource, &problems, targets.clone(), dns.as_ref()));

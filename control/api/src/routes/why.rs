@@ -1,7 +1,5 @@
 //! Decisions and their reasons. This also works without contact to other nodes.
 
-mod mask;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -13,7 +11,7 @@ use pangolin_core::{
     ClusterState, NodeId, Revision, SiteId,
     explain::{
         connectors::describe_connected,
-        why::{self, About, Fact, FindError, Kind, NodeMask},
+        why::{self, About, Fact, FindError, Kind},
     },
     values::sort,
 };
@@ -98,11 +96,7 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     if let Some(client) = from {
         let visit = Box::pin(visitor::explain_for_why(&call, &about, client)).await?;
         visitor::add_refusal(&mut verdict, client, &visit);
-        of_visitor = Some(Fact::new(visit.text));
-    }
-    let node_mask = NodeMask::new(&call.state, &call.principal, &about);
-    if let Some(node_mask) = &node_mask {
-        mask::mask_verdict(node_mask, &mut verdict);
+        of_visitor = Some(Fact::new(visit.text).also_for_org());
     }
     let Verdict { text, finding, path, problems, partial } = verdict;
     if partial.is_some() {
@@ -124,8 +118,8 @@ async fn explain(call: CallTo<GetWhy>) -> Reply<GetWhy> {
     .await;
     let first = of_visitor.into_iter().chain(duplicates).chain(over_tls.into_iter().flatten());
     explanation.facts.splice(0..0, first);
-    if let Some(node_mask) = &node_mask {
-        explanation = explanation.masked(&call.principal, node_mask);
+    if !call.principal.can_read_cluster() {
+        explanation = explanation.for_org(&call.state, &call.principal);
     }
     let explanation = Explanation::new(&explanation);
     let explanation = Explanation {
@@ -237,7 +231,8 @@ fn duplicate_connectors(call: &Call, site: SiteId) -> Option<Fact> {
         true => format!("site {name} has {count} connectors"),
         false => format!("{count} connectors use the credentials of site {name}"),
     };
-    Some(Fact::new(format!("{summary}: {}", descriptions.join(", "))))
+    // A connector can run on the host of a node, and then has its name and address.
+    Some(Fact::new(format!("{summary}: {}", descriptions.join(", "))).with_org_text(summary))
 }
 
 fn kind_of(text: &str) -> Result<Kind, ApiFailure> {

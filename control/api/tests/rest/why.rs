@@ -3,7 +3,14 @@
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use pangolin_core::{Actor, Body, Cause, NodeId, model::record::AdminState};
+use pangolin_core::{
+    Actor, Body, Cause, NodeId,
+    model::{
+        decision::Subject,
+        problems::{ClusterProblem, ProblemKind, ProblemsChange},
+        record::AdminState,
+    },
+};
 use pangolin_wire::*;
 use serde_json::{Value, json};
 
@@ -244,7 +251,15 @@ async fn org_keys_see_no_nodes_in_explanations() {
     };
     let placed = Body::SitePlaced { site: objects.site.site.site_id, home: NodeId(1), standbys: Vec::new() };
     let up = Body::NodeVerdict { node: NodeId(1), verdict: pangolin_core::model::record::NodeHealth::Up };
-    for body in [up, placed, Body::CertificateIssued(Box::new(issued))] {
+    let site = Subject {
+        object: pangolin_core::Object::Site(objects.site.site.site_id),
+        name: "lab/home".to_owned(),
+        org: Some("lab".parse().expect("a name")),
+    };
+    let texts = ("n1 has lost it".to_owned(), "192.0.2.1 is refused".to_owned(), "Start n1.".to_owned());
+    let started = vec![ClusterProblem::warning(ProblemKind::Site, "any", site, texts)];
+    let problem = Body::AdvisedProblems(Box::new(ProblemsChange { started, ended: Vec::new() }.into()));
+    for body in [up, placed, problem, Body::CertificateIssued(Box::new(issued))] {
         let cause = Cause::new(Actor::Leader(NodeId(1)), "n1 at 192.0.2.1 has reported it");
         let committed = commit(&server.cluster, pangolin_raft::Proposal { cause, ..proposal(body) }).await;
         committed.outcome.into_result().expect("accepted");
@@ -252,15 +267,17 @@ async fn org_keys_see_no_nodes_in_explanations() {
     server.ok("POST /node/1", json!({"admin": "drained"})).await;
     let key = server.ok("PUT /api-key", json!({"name": "lab", "scope": {"org": "lab"}})).await;
     let of_org = TestCaller::with_key(&key);
-    for query in ["app.lab.example.org", "app.lab.example.org&kind=certificate", "lab/home", "lab/here"] {
+    for (query, own) in [
+        ("app.lab.example.org", "requests go to target http://10.0.0.5:80"),
+        ("app.lab.example.org&kind=certificate", "automatic: the cluster"),
+        ("lab/home", "problem: site lab/home (details omitted)"),
+        ("lab/here", "local: the cluster reaches its targets"),
+    ] {
         let line = format!("GET /why?name={query}");
         let complete = server.ok(&line, Value::Null).await.to_string();
         assert!(complete.contains("n1"), "{complete}");
         let seen = of_org.ok(&server, &line, Value::Null).await;
-        // A fact that needs the mask lacks a text for organisations.
-        for fact in seen["facts"].as_array().expect("facts") {
-            assert!(!fact["text"].to_string().contains("[node"), "{fact}");
-        }
+        assert!(seen["text"].to_string().contains(own), "{query} lacks {own:?}: {seen}");
         let seen = seen.to_string().replace("DNS answers 192.0.2.1 (TTL", "");
         for secret in ["n1", "192.0.2.1", "nodeId", "drained", "is in service", "is up", "is placed"] {
             assert!(!seen.contains(secret), "{query} has {secret:?}: {seen}");

@@ -57,6 +57,13 @@ pub(super) fn add_new_addresses(
                         && !problem.id.ends_with(super::delegation::LOST)
                 };
                 for problem in problems.iter_mut().filter(is_about_records) {
+                    if let Some(texts) = &mut problem.org_texts {
+                        let remedy = texts.remedy.get_or_insert_with(|| problem.remedy.clone());
+                        remedy.insert_str(
+                            0,
+                            "Ask an administrator of the cluster whether a node has a new address. If not: ",
+                        );
+                    }
                     problem.remedy = format!("{advice} {}", problem.remedy);
                     problem.advice = Some(Advice::new(&problem.remedy, action.clone()));
                 }

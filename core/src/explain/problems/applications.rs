@@ -15,7 +15,7 @@ use crate::{
         check_failure::{CheckFailure, CheckFault},
         legacy::texts::target_fault,
         observation::{LastSuccess, TargetFailure, TargetFault, TargetHealth},
-        problems::{Advice, ClusterProblem, ProblemKind, RemedyAction, TargetCorrection},
+        problems::{Advice, ClusterProblem, OrgTexts, ProblemKind, RemedyAction, TargetCorrection},
         record::{Method, Node, NodeRole, Resource, Site, Target},
         routing::PathRule,
     },
@@ -46,6 +46,7 @@ struct Failure {
     fault: TargetFault,
     /// Why its health check fails, if this is the fault and a node reports it.
     check: Option<CheckFailure>,
+    /// The reported text, which can contain anything.
     reason: String,
     since: Option<Timestamp>,
 }
@@ -218,14 +219,14 @@ fn application(
     let state = &situation.state;
     let (first, failure) = failing.first()?;
     let site = state.sites().get(&first.site)?;
-    let mut reasons: Vec<String> = failing
-        .iter()
-        .take(TARGETS_SHOWN)
-        .map(|(target, failure)| with_address(target, &failure.reason))
-        .collect();
-    if failing.len() > TARGETS_SHOWN {
-        reasons.push(format!("{} more targets fail", failing.len() - TARGETS_SHOWN));
-    }
+    let cause = |describe: &dyn Fn(&Target, &Failure) -> String| {
+        let mut reasons: Vec<String> =
+            failing.iter().take(TARGETS_SHOWN).map(|(target, failure)| describe(target, failure)).collect();
+        if failing.len() > TARGETS_SHOWN {
+            reasons.push(format!("{} more targets fail", failing.len() - TARGETS_SHOWN));
+        }
+        reasons.join("; ")
+    };
     let (remedy, advice) = match super::capacity::remedy_for_target(situation, site.id) {
         Some(remedy) => (remedy, None),
         None => match &failure.check {
@@ -241,12 +242,37 @@ fn application(
         }
         None => (remedy, advice),
     };
-    let texts = (format!("{} {effect}", resource.host), reasons.join("; "), remedy);
+    let reported = cause(&|target, failure| with_address(target, &failure.reason));
+    let for_org = cause(&|target, failure| cause_for_org(state, target, failure));
+    let texts = (format!("{} {effect}", resource.host), reported, remedy);
     let mut problem =
-        ClusterProblem::warning(ProblemKind::Application, resource.id, resource.subject(state), texts);
+        ClusterProblem::warning(ProblemKind::Application, resource.id, resource.subject(state), texts)
+            .with_org_texts(OrgTexts::with_cause(for_org));
     problem.since = failing.iter().filter_map(|(_, failure)| failure.since).min();
     if fails { &mut problem.fails } else { &mut problem.degrades }.push(resource.id);
     Some(problem.with_advice(advice.map(|advice| for_owner(state, resource, advice))).critical_if(fails))
+}
+
+/// Describes a failure without its reported text.
+fn cause_for_org(state: &ClusterState, target: &Target, failure: &Failure) -> String {
+    let what = match failure.fault {
+        TargetFault::HealthCheck => {
+            return health_checks::cause_for_org(state, target, failure.check.as_ref());
+        }
+        TargetFault::Other => "can't be reached",
+        TargetFault::NeedsHttps => "expects TLS",
+        TargetFault::NeedsHttp => "expects HTTP/1 without TLS",
+        TargetFault::NeedsH2c => "expects HTTP/2 without TLS",
+        TargetFault::ServerName => "refuses the TLS server name",
+        TargetFault::Certificate => "has a certificate that fails the verification",
+        TargetFault::Unanswered => "closes the connection without a response",
+        TargetFault::Lookup => "has a name without an address",
+        TargetFault::Broken => "responds with the error of a gateway",
+        TargetFault::HttpVersion => "refuses the version of HTTP",
+        TargetFault::Closed => "closes the connection without data",
+        TargetFault::Timeout => "does not respond in time",
+    };
+    format!("{} {what}", url(target))
 }
 
 /// Returns the remedy for a target that a connector with the address of a node can't reach. The line for a connector is printed on a
@@ -272,7 +298,7 @@ fn connector_on_node(
     };
     situation.state.nodes().values().find(has_address)?;
     Some(format!(
-        "The connector comes from {address}, the address of a node. If the application is in another network, run \
+        "The connector comes from the address of a node. If the application is in another network, run \
          `pangolinctl site invite {}/{}`, and paste its line on a host there.",
         site.org, site.nice_id
     ))
@@ -415,7 +441,8 @@ fn without_target(state: &ClusterState, resource: &Resource) -> Option<ClusterPr
         format!("Run `{}`, or disable the application.", action.command()),
     );
     let problem =
-        ClusterProblem::warning(ProblemKind::MissingTarget, resource.id, resource.subject(state), texts);
+        ClusterProblem::warning(ProblemKind::MissingTarget, resource.id, resource.subject(state), texts)
+            .with_org_texts(OrgTexts::SAME);
     let advice = for_owner(state, resource, Advice::new(advice, action));
     Some(ClusterProblem { fails: vec![resource.id], ..problem }.with_advice(advice))
 }
@@ -437,7 +464,8 @@ pub(super) fn unused_ports(situation: &Situation) -> Vec<ClusterProblem> {
         );
         let key = format!("{}:{kind}", resource.id);
         let problem =
-            ClusterProblem::warning(ProblemKind::MissingTarget, key, resource.subject(state), texts);
+            ClusterProblem::warning(ProblemKind::MissingTarget, key, resource.subject(state), texts)
+                .with_org_texts(OrgTexts::SAME);
         let text = format!("Add a target whose address begins with {scheme}://, or close the port.");
         let advice = Advice { text, actions: Vec::new() };
         Some(ClusterProblem { degrades: vec![resource.id], ..problem }.with_advice(advice))
@@ -500,9 +528,12 @@ fn offline_sites(situation: &Situation) -> BTreeMap<SiteId, ClusterProblem> {
     let problem = |site: &Site| {
         let name = format!("{}/{}", site.org, site.nice_id);
         let mut advice = None;
+        let mut org_texts = OrgTexts::SAME;
         let (cause, remedy) = match state.local_nodes(site.id) {
             Some(nodes) if nodes.is_empty() || !nodes.is_disjoint(&running) => return None,
             Some(nodes) => {
+                org_texts.cause = Some("no node that can reach its targets responds".to_owned());
+                org_texts.remedy = Some("Ask an administrator of the cluster to start these nodes.".to_owned());
                 let names = situation.names_of(nodes.iter().copied());
                 (format!("only {names} can reach its targets, and none of these nodes responds"), format!("Start {names}."))
             }
@@ -536,7 +567,8 @@ fn offline_sites(situation: &Situation) -> BTreeMap<SiteId, ClusterProblem> {
         };
         let texts = (format!("site {name} is offline"), cause, remedy);
         let problem = ClusterProblem::warning(ProblemKind::Site, site.id, site.subject(state), texts)
-            .with_advice(advice);
+            .with_advice(advice)
+            .with_org_texts(org_texts);
         let is_known =
             !state.registrations().contains_key(&site.id) || state.problems().open.contains_key(&problem.id);
         (is_certain || is_known).then_some((site.id, problem))

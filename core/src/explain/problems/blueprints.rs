@@ -3,7 +3,7 @@
 use super::Situation;
 use crate::{
     edit::blueprint,
-    model::problems::{ClusterProblem, Page, ProblemKind, Remedy},
+    model::problems::{ClusterProblem, OrgTexts, Page, ProblemKind, Remedy},
     state::changes::Record as _,
 };
 
@@ -28,6 +28,7 @@ pub(super) fn refusals(situation: &Situation) -> Vec<ClusterProblem> {
             );
             let page = Page::Site { org: site.org.clone(), site: site.nice_id.clone() };
             ClusterProblem::warning(ProblemKind::Blueprint, site.id, site.subject(state), texts)
+                .with_org_texts(OrgTexts::with_cause("the cluster refuses some of its declarations"))
                 .with_remedies([Remedy::new("list all reasons", format!("site show {name}"), page)])
         })
     });

@@ -7,7 +7,7 @@ use crate::{
     model::{
         capacity::{Limit, LimitDescription, LimitScope, RAISE_FILE_LIMIT, ReachedLimit},
         observation::Shortage,
-        problems::{ClusterProblem, ProblemKind},
+        problems::{ClusterProblem, OrgTexts, ProblemKind},
     },
     state::{ClusterState, changes::Record as _},
     values::{CollectMap, NodeId, SiteId},
@@ -49,8 +49,10 @@ fn at_node(state: &ClusterState, id: NodeId, reached: &ReachedLimit) -> Option<C
         Some(value) => format!("it has reached its limit of {value} {unit}"),
         None => format!("it has reached the limit of {unit}"),
     };
+    let mut org_cause = cause.clone();
     if let Some(client) = reached.client {
         cause += &format!("; the last refused client is {client}");
+        org_cause += &format!("; the last refused client is {}", super::address_for_org(state, client));
     }
     let (key, subject) = match resource {
         Some(resource) => {
@@ -65,6 +67,10 @@ fn at_node(state: &ClusterState, id: NodeId, reached: &ReachedLimit) -> Option<C
     Some(ClusterProblem {
         severity,
         degrades: resource.iter().map(|resource| resource.id).collect(),
+        org_texts: resource.map(|resource| OrgTexts {
+            summary: Some(format!("a node refuses {refused} for {}", resource.host)),
+            ..OrgTexts::with_cause(org_cause)
+        }),
         ..problem
     })
 }
@@ -83,10 +89,13 @@ fn at_connectors(situation: &Situation) -> Vec<ClusterProblem> {
                 "Move some targets to another site, with its own connector.",
             ),
         };
-        let summary =
-            format!("the connector of site {}/{}{host} refuses connections", site.org, site.nice_id);
-        let texts = (summary, cause.to_owned(), remedy.to_owned());
-        Some(ClusterProblem::warning(ProblemKind::Capacity, format!("site:{id}"), site.subject(state), texts))
+        let summary = |host: &str| {
+            format!("the connector of site {}/{}{host} refuses connections", site.org, site.nice_id)
+        };
+        let texts = (summary(&host), cause.to_owned(), remedy.to_owned());
+        let problem =
+            ClusterProblem::warning(ProblemKind::Capacity, format!("site:{id}"), site.subject(state), texts);
+        Some(problem.with_org_texts(OrgTexts { summary: Some(summary("")), ..OrgTexts::SAME }))
     });
     sites.map(|problem| problem.critical_if(true)).collect()
 }

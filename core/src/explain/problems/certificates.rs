@@ -9,17 +9,21 @@ use super::{Situation, delegation::quoted};
 use crate::{
     decide::{
         certificates::{
-            CoveredNames, ends_soon, is_fallback, must_wait, published_names, status_of, uses_certificate,
+            CertificateStatus, CoveredNames, ends_soon, is_fallback, must_wait, published_names, status_of,
+            uses_certificate,
         },
         delegation::{DelegationState, Delegations, Validation, WAITING_MAX},
     },
     model::{
         Object,
-        certificates::{Issuer, RenewalState, Source},
+        certificates::{Issuer, ProblemKind as OrderFault, RenewalState, Source},
         decision::Subject,
-        problems::{Advice, ClusterProblem, Page, ProblemKind, Remedy, RemedyAction, Severity, Texts},
+        problems::{
+            Advice, ClusterProblem, OrgTexts, Page, ProblemKind, Remedy, RemedyAction, Severity, Texts,
+        },
         record::Certificate,
     },
+    plan::challenge_obstacle,
     state::{ClusterState, changes::Record as _, is_direct, validated_name, zones::CHALLENGE_LABEL},
     values::{HostName, Timestamp, sort},
 };
@@ -161,19 +165,20 @@ fn problem(
         let name = validated_name(name);
         // The status of certificates finds the problem by this key.
         let key = format!("{CHALLENGE_LABEL}.{name}");
-        let texts = match can_be_direct {
+        let (texts, org_texts) = match can_be_direct {
             true if delegations.leads_elsewhere(&name) => without_address(delegations, &name, summary),
             true => return None,
             false => without_challenge(delegations, &name, zone, summary),
         };
-        return Some(ClusterProblem::warning(ProblemKind::Delegation, key, subject(), texts));
+        return Some(
+            ClusterProblem::warning(ProblemKind::Delegation, key, subject(), texts).with_org_texts(org_texts),
+        );
     }
     if !is_certain && !must_wait(state, renewal, certificate, now) {
         return None;
     }
     let last_problem = renewal.and_then(|renewal| renewal.problem.as_ref());
-    let has_failed_validation =
-        last_problem.is_some_and(|problem| problem.kind == crate::model::certificates::ProblemKind::Unproved);
+    let has_failed_validation = last_problem.is_some_and(|problem| problem.kind == OrderFault::Unproved);
     let query_error = delegations
         .query_error(name)
         .filter(|_| has_failed_validation && !is_direct(state, &certificate.names));
@@ -182,6 +187,7 @@ fn problem(
             "the leader can't query the DNS records ({reason}), so it uses DNS-01, which needs a delegation; "
         )
     });
+    let mut org_texts = OrgTexts::SAME;
     let (cause, remedy, advice) = match concern {
         Concern::ImportedEndsSoon => (
             format!(
@@ -209,17 +215,65 @@ fn problem(
                 false => "Correct the cause.",
             };
             let action = RemedyAction::RenewCertificate { certificate: id };
+            let status = status_of(state, &certificate.names, renewal, Some(certificate), now);
+            org_texts.cause = Some(status_for_org(state, &certificate.names, renewal, status.kind, now));
             (
-                query_error + &status_of(state, &certificate.names, renewal, Some(certificate), now).reason,
+                query_error + &status.reason,
                 format!("{check} `{}` then orders the certificate immediately.", action.command()),
                 Some(Advice::new(format!("{check} Then renew the certificate."), action)),
             )
         }
     };
     let problem = ClusterProblem::warning(ProblemKind::Certificate, id, subject(), (summary, cause, remedy))
-        .with_advice(advice);
+        .with_advice(advice)
+        .with_org_texts(org_texts);
     let since = (concern == Concern::Expired).then_some(certificate.not_after);
     Some(ClusterProblem { since, ..problem }.critical_if(concern == Concern::Expired))
+}
+
+/// Describes the status of a certificate without the texts of its issuer, which contain the addresses that it has tried.
+pub(crate) fn status_for_org(
+    state: &ClusterState,
+    names: &[HostName],
+    renewal: Option<&RenewalState>,
+    status: CertificateStatus,
+    now: Timestamp,
+) -> String {
+    let status = match status {
+        CertificateStatus::Valid if is_fallback(state, names) => {
+            return "only a fallback: its domain is not delegated, so each name gets its own certificate"
+                .to_owned();
+        }
+        CertificateStatus::Valid => return "it is valid".to_owned(),
+        CertificateStatus::Renewing | CertificateStatus::Pending | CertificateStatus::Waiting => {
+            "a new certificate is due"
+        }
+        CertificateStatus::Overdue => "it expires soon",
+        CertificateStatus::Expired => "it has expired",
+        CertificateStatus::Parked => "the cluster has stopped ordering it",
+    };
+    let failure = renewal.and_then(|renewal| renewal.problem.as_ref()).map(|problem| {
+        let reason = match problem.kind {
+            OrderFault::Unreachable => "the issuer can't be reached, or has an error",
+            OrderFault::RateLimited => "a rate limit of the issuer is exceeded",
+            OrderFault::Unproved => "the issuer could not validate a name",
+            OrderFault::Refused => "the issuer has rejected the request",
+            OrderFault::Forgotten => "the issuer no longer knows the account or the order",
+            OrderFault::NotPublished => "not every node served the proof in time",
+            OrderFault::Unusable => "the certificate from the issuer does not match the order",
+            OrderFault::Other => "an administrator of the cluster can see the reason",
+        };
+        format!("the last attempt failed: {reason}")
+    });
+    let obstacle = challenge_obstacle(state, names).filter(|_| !is_direct(state, names));
+    let pauses = state.issuance().held.values().map(|hold| hold.until);
+    let pause =
+        pauses.filter(|until| *until > now).min().map(|until| format!("an issuer is not used until {until}"));
+    let next = renewal.filter(|renewal| !renewal.parked && renewal.not_before > now);
+    let next = next.map(|renewal| format!("the next attempt is at {}", renewal.not_before));
+    let parts: Vec<String> =
+        [Some(status.to_owned()), failure, obstacle, pause, next].into_iter().flatten().collect();
+    parts.join("; ")
 }
 
 /// Returns the problems of names that get only the fallback certificate of their domain: wildcards, and names whose records
@@ -257,7 +311,7 @@ fn names_without_proof(
     });
     let problem = |name: &HostName| {
         let summary = format!("{name} has no public certificate yet");
-        let texts = match name.is_wildcard() {
+        let (texts, org_texts) = match name.is_wildcard() {
             true => {
                 without_challenge(delegations, &validated_name(name), delegations.zone_of(name)?, summary)
             }
@@ -270,7 +324,8 @@ fn names_without_proof(
             format!("{name}{WITHOUT_PROOF}"),
             subject,
             texts,
-        );
+        )
+        .with_org_texts(org_texts);
         let fails = resource.iter().map(|resource| resource.id).collect();
         Some(ClusterProblem { fails, ..problem }.critical_if(resource.is_some()))
     };
@@ -278,22 +333,20 @@ fn names_without_proof(
 }
 
 /// Returns the texts for a name that needs address records.
-fn without_address(delegations: &Delegations<'_>, name: &HostName, summary: String) -> Texts {
+fn without_address(delegations: &Delegations<'_>, name: &HostName, summary: String) -> (Texts, OrgTexts) {
     let remedy = format!(
         "At your DNS provider, add {}, and remove other records of this name. A wildcard record also works.",
         quoted(&delegations.records_for(name))
     );
     let cause = format!("the DNS records of {name} don't lead to a node");
-    match delegations.token_error(name) {
-        None => (summary, cause, remedy),
-        Some(reason) => (
-            summary,
-            format!("{cause}, and the test token did not arrive through them: {reason}"),
-            format!(
-                "{remedy} A CDN or load balancer must forward http://{name}/.well-known/acme-challenge/ to the nodes."
-            ),
-        ),
-    }
+    let Some(reason) = delegations.token_error(name) else {
+        return ((summary, cause, remedy), OrgTexts::SAME);
+    };
+    let cause = format!("{cause}, and the test token did not arrive through them");
+    let remedy = format!(
+        "{remedy} A CDN or load balancer must forward http://{name}/.well-known/acme-challenge/ to the nodes."
+    );
+    ((summary, format!("{cause}: {reason}"), remedy), OrgTexts::with_cause(cause))
 }
 
 /// Returns the texts for a name that resolvers find, but whose challenge they don't, because `zone` is not delegated.
@@ -302,7 +355,7 @@ fn without_challenge(
     name: &HostName,
     zone: &HostName,
     summary: String,
-) -> Texts {
+) -> (Texts, OrgTexts) {
     let records = quoted(&delegations.required_records(zone));
     let remedy = match delegations.challenge_record(name).filter(|_| name.is_within(zone)) {
         Some(alias) => {
@@ -314,7 +367,7 @@ fn without_challenge(
     };
     let cause =
         format!("{zone} is not delegated, so authorities can't find the records at {CHALLENGE_LABEL}.{name}");
-    (summary, cause, remedy)
+    ((summary, cause, remedy), OrgTexts::SAME)
 }
 
 /// Adds the resources that use each certificate. A problem is critical if visitors of one get a warning.

@@ -8,7 +8,7 @@ use crate::{
     model::{
         Object,
         deadline::{Deadline, DeadlineConflict, EndedDeadline},
-        problems::{Advice, ClusterProblem, ProblemKind, RemedyAction},
+        problems::{Advice, ClusterProblem, OrgTexts, ProblemKind, RemedyAction},
     },
     state::ClusterState,
 };
@@ -44,7 +44,8 @@ fn not_reverted(situation: &Situation, deadline: &Deadline) -> ClusterProblem {
         remedy,
     );
     let subject = situation.state.subject_of_deadline(deadline);
-    let problem = ClusterProblem::warning(ProblemKind::Deadline, format!("{id}/overdue"), subject, texts);
+    let problem = ClusterProblem::warning(ProblemKind::Deadline, format!("{id}/overdue"), subject, texts)
+        .with_org_texts(OrgTexts::SAME);
     let advice = Advice::new("Revert it now. If that fails, the response shows the reason.", action);
     ClusterProblem { since: Some(until), ..problem }.with_advice(situation.has_leader.then_some(advice))
 }
@@ -82,7 +83,8 @@ fn incomplete(state: &ClusterState, ended: &EndedDeadline) -> Option<ClusterProb
         format!("List them with `{}`, and check the settings. {end}", action.command()),
     );
     let subject = state.subject_of_deadline(&ended.deadline);
-    let problem = ClusterProblem::warning(ProblemKind::Deadline, format!("{id}/conflicts"), subject, texts);
+    let problem = ClusterProblem::warning(ProblemKind::Deadline, format!("{id}/conflicts"), subject, texts)
+        .with_org_texts(OrgTexts::with_cause("its settings were changed again before the deadline"));
     let advice = Advice::new(format!("Check the settings that the conflicts name. {end}"), action);
     Some(ClusterProblem { since: Some(ended.at), ..problem }.with_advice(advice))
 }

@@ -11,7 +11,7 @@ use crate::{
     model::{
         decision::Subject,
         delegation::ParentAnswer,
-        problems::{ClusterProblem, ProblemKind, Severity},
+        problems::{ClusterProblem, OrgTexts, ProblemKind, Severity},
     },
     state::{Connection, changes::Record as _},
     values::{CollectMap, HostName, NodeId, list_in_words},
@@ -23,6 +23,8 @@ const ZONES_NAMED: usize = 5;
 const RECORDS_NAMED: usize = 12;
 /// Ends the ID of the problem of a zone whose records lead to nodes that are down.
 pub(super) const LOST: &str = ":lost";
+/// What an organisation can do about nodes that don't respond.
+const START_FOR_ORG: &str = "Ask an administrator of the cluster to start them.";
 
 pub(super) fn zones(situation: &Situation) -> Vec<ClusterProblem> {
     let state = &situation.state;
@@ -125,15 +127,25 @@ fn problem(situation: &Situation, delegations: &Delegations<'_>, zone: &HostName
         );
     }
     let lost = only_lost_servers(situation, zone).filter(|_| !is_missing);
-    let texts = match &lost {
-        Some(names) => (
-            format!("resolvers don't find {zone}"),
-            format!("your DNS provider points only to nodes that don't respond: {names}"),
-            situation.unless_cut_off(format!("Start {names}. {remedy}")),
+    let (texts, org_texts) = match &lost {
+        Some(names) => {
+            let cause = "your DNS provider points only to nodes that don't respond";
+            let org_remedy = situation.unless_cut_off_for_org(format!("{START_FOR_ORG} {remedy}"));
+            let remedy = situation.unless_cut_off(format!("Start {names}. {remedy}"));
+            (
+                (format!("resolvers don't find {zone}"), format!("{cause}: {names}"), remedy),
+                OrgTexts { remedy: Some(org_remedy), ..OrgTexts::with_cause(cause) },
+            )
+        }
+        // The owner of a domain can't correct its records without their values, so the remedy is the same.
+        None if is_missing => (
+            (summary, cause, remedy),
+            OrgTexts::with_cause("no record at your DNS provider leads to the nodes"),
         ),
-        None => (summary, cause, remedy),
+        None => ((summary, cause, remedy), OrgTexts::with_cause("they differ from the current nodes")),
     };
-    let problem = ClusterProblem::warning(ProblemKind::Delegation, key, Subject::cluster(), texts);
+    let problem = ClusterProblem::warning(ProblemKind::Delegation, key, Subject::cluster(), texts)
+        .with_org_texts(org_texts);
     Some(problem.critical_if(is_missing || lost.is_some()))
 }
 
@@ -170,6 +182,12 @@ fn lost_addresses(
     };
     remove.truncate(RECORDS_NAMED);
     let add = if is_unreachable { ", and add the addresses of the other nodes" } else { "" };
+    let removal = format!("Or, at your DNS provider, remove {}{more}{add}.", quoted(&remove));
+    let org_texts = OrgTexts {
+        summary: Some(format!("DNS still sends visitors of {zone} to nodes that don't respond")),
+        cause: None,
+        remedy: Some(situation.unless_cut_off_for_org(format!("{START_FOR_ORG} {removal}"))),
+    };
     let texts = (
         format!("DNS still sends visitors of {zone} to {names}"),
         match situation.state.provider_above(zone) {
@@ -181,14 +199,11 @@ fn lost_addresses(
                 "{zone} is not delegated, so the cluster can't remove nodes that don't respond from its records"
             ),
         },
-        situation.unless_cut_off(format!(
-            "Start {names}. Or, at your DNS provider, remove {}{more}{add}.",
-            quoted(&remove)
-        )),
+        situation.unless_cut_off(format!("Start {names}. {removal}")),
     );
     let problem =
         ClusterProblem::warning(ProblemKind::Delegation, format!("{zone}{LOST}"), Subject::cluster(), texts);
-    Some(problem.critical_if(is_unreachable))
+    Some(problem.with_org_texts(org_texts).critical_if(is_unreachable))
 }
 
 /// Returns what failover loses in the zones that use address records. One node has no failover.

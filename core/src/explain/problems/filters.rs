@@ -8,7 +8,7 @@ use crate::{
     explain::networks::site_name,
     model::{
         decision::Subject,
-        problems::{ClusterProblem, ProblemKind},
+        problems::{ClusterProblem, OrgTexts, ProblemKind},
         reach::{PortUse, PublicPort},
         traffic::PortKind,
     },
@@ -100,9 +100,10 @@ fn of_site(situation: &Situation, id: SiteId, ports: &[FilteredPort<'_>]) -> Opt
     let families: BTreeSet<String> = ports.iter().map(|one| one.port.family().to_string()).collect();
     let families = list_in_words(&Vec::from_iter(families));
     let numbers = numbers(ports);
+    let check =
+        format!("Check whether the site's network blocks outgoing {families} connections to {numbers}.");
     let mut remedy = format!(
-        "Check whether the site's network blocks outgoing {families} connections to {numbers}. If not, check the firewalls in front \
-         of {nodes}: they might ban the site's address, or block all new visitors."
+        "{check} If not, check the firewalls in front of {nodes}: they might ban the site's address, or block all new visitors."
     );
     let withdrawn: BTreeSet<NodeId> =
         ports.iter().filter(|one| one.is_withdrawn(situation)).map(|one| one.node).collect();
@@ -112,12 +113,23 @@ fn of_site(situation: &Situation, id: SiteId, ports: &[FilteredPort<'_>]) -> Opt
             situation.names_of(withdrawn)
         );
     }
+    let summary = |nodes: &str| {
+        format!("site {} can't connect to {numbers} of {nodes} over {families}", site_name(state, id))
+    };
+    let org_texts = OrgTexts {
+        summary: Some(summary("a node")),
+        cause: Some("its test connections fail, but nothing shows that visitors fail too".to_owned()),
+        remedy: Some(format!("{check} If not, ask an administrator of the cluster.")),
+    };
     let texts = (
-        format!("site {} can't connect to {numbers} of {nodes} over {families}", site_name(state, id)),
+        summary(&nodes),
         format!("{}, but nothing shows that visitors fail too", first_failure(situation, ports)?),
         remedy,
     );
-    Some(ClusterProblem::warning(ProblemKind::BlockedPort, format!("site:{id}"), site.subject(state), texts))
+    Some(
+        ClusterProblem::warning(ProblemKind::BlockedPort, format!("site:{id}"), site.subject(state), texts)
+            .with_org_texts(org_texts),
+    )
 }
 
 fn of_nodes(situation: &Situation, ports: &[FilteredPort<'_>]) -> Option<ClusterProblem> {

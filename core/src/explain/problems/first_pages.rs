@@ -7,7 +7,7 @@ use crate::{
     edit::harms::redirect_loops,
     model::{
         first_page::{FirstPage, PageFault},
-        problems::{ClusterProblem, Page, ProblemKind, Remedy},
+        problems::{ClusterProblem, OrgTexts, Page, ProblemKind, Remedy},
         record::Resource,
     },
     state::{ClusterState, changes::Record as _, url},
@@ -55,7 +55,7 @@ pub fn page_problem(state: &ClusterState, page: &FirstPage) -> Option<ClusterPro
     let problem =
         ClusterProblem::warning(ProblemKind::Application, resource.id, resource.subject(state), texts);
     let problem = ClusterProblem { id: refusal_id(resource.id), degrades: vec![resource.id], ..problem };
-    Some(problem.with_remedies(remedy))
+    Some(problem.with_remedies(remedy).with_org_texts(OrgTexts::SAME))
 }
 
 /// Returns what to change in the application.

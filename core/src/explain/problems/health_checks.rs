@@ -57,6 +57,25 @@ pub(super) fn cause(state: &ClusterState, target: &Target, failure: Option<&Chec
     }
 }
 
+/// The same without the reported text.
+pub(super) fn cause_for_org(state: &ClusterState, target: &Target, failure: Option<&CheckFailure>) -> String {
+    let own_text = |failure: &CheckFailure| {
+        let text = match (failure.fault, failure.status) {
+            (CheckFault::Status, Some(status)) => &format!("status {status}"),
+            (CheckFault::Status, None) => "unexpected status",
+            (CheckFault::Redirect, _) => "a redirect that the check does not follow",
+            (CheckFault::Timeout, _) => "no response in time",
+            (CheckFault::Connection, _) => "no connection",
+            (CheckFault::Lookup, _) => "the name has no address",
+            (CheckFault::LookupOrRedirect, _) => "the name, or that in a redirect, has no address",
+            (CheckFault::Certificate, _) => "the certificate fails the verification",
+            (CheckFault::Other, _) => return None,
+        };
+        Some(CheckFailure::new(failure.fault, text).with_status(failure.status))
+    };
+    cause(state, target, failure.and_then(own_text).as_ref())
+}
+
 /// Returns the remedy with its command, and the advice without it.
 pub(super) fn remedy(
     state: &ClusterState,

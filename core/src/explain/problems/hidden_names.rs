@@ -10,7 +10,7 @@ use crate::{
     },
     model::{
         decision::Subject,
-        problems::{ClusterProblem, ProblemKind, Texts},
+        problems::{ClusterProblem, OrgTexts, ProblemKind, Texts},
         record::{RecordData, RecordKind, Resource},
     },
     state::{ClusterState, changes::Record as _, zones::served_below},
@@ -125,7 +125,7 @@ pub(super) fn records(situation: &Situation) -> Vec<ClusterProblem> {
             format!("the cluster answers with {records} instead of the addresses of the nodes"),
             format!("To send visitors to the nodes, run {commands}."),
         );
-        Some(problem(state, name, resource, texts))
+        Some(problem(state, name, resource, texts).with_org_texts(OrgTexts::SAME))
     });
     problems.collect()
 }
@@ -151,16 +151,22 @@ pub(super) fn at_providers(situation: &Situation) -> Vec<ClusterProblem> {
         let is_current = seen.at >= changed_at
             || situation.clock.since(changed_at) > ROUND_MAX
             || state.monitoring.problems.open.contains_key(&hidden_name_id(name));
-        let answer = listed(seen.addresses()).unwrap_or_else(|| "no address".to_owned());
+        let cause = |answer: Option<String>| {
+            let answer = answer.unwrap_or_else(|| "no address".to_owned());
+            format!("your DNS provider answers with {answer} instead of the addresses of {wildcard}")
+        };
+        let for_org = seen.addresses().iter().map(|address| super::address_for_org(state, *address));
+        let org_texts = OrgTexts::with_cause(cause(listed(for_org)));
         let texts = (
             format!("a DNS record hides {name}"),
-            format!("your DNS provider answers with {answer} instead of the addresses of {wildcard}"),
+            cause(listed(seen.addresses())),
             format!(
                 "At the provider, delete the records at or below {name}, or between it and {}.",
                 connection.zone
             ),
         );
-        (is_current && delegations.leads_elsewhere(name)).then(|| problem(state, name, resource, texts))
+        (is_current && delegations.leads_elsewhere(name))
+            .then(|| problem(state, name, resource, texts).with_org_texts(org_texts))
     });
     problems.collect()
 }

@@ -2,6 +2,8 @@
 //!
 //! [`problems`] returns the one list that `status`, `why`, the API, metrics and alerts show. A new check is one more case
 //! of this function. The leader records the start and the end of each problem in the log (`recorded`).
+//!
+//! A problem of an organisation needs [`OrgTexts`](crate::model::problems::OrgTexts), or `why` shows that organisation no details.
 
 mod addresses;
 pub mod alerts;
@@ -44,10 +46,11 @@ pub mod what_if;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
 };
 
 pub use applications::complete_failure;
-pub(crate) use certificates::prevents_certificate;
+pub(crate) use certificates::{prevents_certificate, status_for_org};
 pub use clocks::CLOCK_DIFFERENCE_MAX;
 pub use delegation::failover_note;
 pub use dns_providers::provider_notes;
@@ -135,7 +138,7 @@ impl Situation {
 
     /// Returns at which of these sites of an organisation a client is.
     #[must_use]
-    pub fn at_sites(&self, org: &Slug, sites: &[SiteId], client: std::net::IpAddr) -> AtSites {
+    pub fn at_sites(&self, org: &Slug, sites: &[SiteId], client: IpAddr) -> AtSites {
         let reports: Vec<&Report> = self.reports().map(|(_, report)| report).collect();
         at_sites(&self.state, org, sites, client, &reports)
     }
@@ -159,6 +162,14 @@ impl ClusterProblem {
     pub fn is_visible_to(&self, principal: &Principal) -> bool {
         principal.can_read_cluster() || self.subject.org.as_ref().is_some_and(|org| principal.can_read(org))
     }
+}
+
+/// Returns an address from outside, such as that of a client or in a DNS answer, for a reader who must not learn those of nodes.
+pub(crate) fn address_for_org(state: &ClusterState, address: IpAddr) -> String {
+    if state.topology.all_public_addresses().any(|own| own == address.to_canonical()) {
+        return "an address of the cluster".to_owned();
+    }
+    address.to_string()
 }
 
 /// Returns all problems, the most urgent first.

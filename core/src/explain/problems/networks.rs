@@ -6,7 +6,7 @@ use crate::{
     model::{
         NetworkSpec,
         observation::NetworkState,
-        problems::{Advice, ClusterProblem, ProblemKind, RemedyAction},
+        problems::{Advice, ClusterProblem, OrgTexts, ProblemKind, RemedyAction},
     },
     state::changes::Record as _,
     values::ResourceId,
@@ -42,12 +42,14 @@ fn problem(situation: &Situation, id: ResourceId, network: &NetworkSpec) -> Opti
             let summary = format!("the network {} would close if a spare connector took over", resource.host);
             let texts = (summary, risk.reason, risk.remedy);
             let key = format!("network:{id}");
-            return Some(ClusterProblem::warning(ProblemKind::Spare, key, site.subject(state), texts));
+            let org_cause = format!("in site {name}, a spare connector does not allow {}", network.addresses);
+            let problem = ClusterProblem::warning(ProblemKind::Spare, key, site.subject(state), texts);
+            return Some(problem.with_org_texts(OrgTexts::with_cause(org_cause)));
         }
         NetworkState::Offline => return None,
     };
     let texts = (format!("the network {} is closed", resource.host), cause, remedy);
     let problem =
         ClusterProblem::warning(ProblemKind::Vpn, format!("network:{id}"), resource.subject(state), texts);
-    Some(ClusterProblem { fails: vec![id], ..problem }.with_advice(advice))
+    Some(ClusterProblem { fails: vec![id], ..problem }.with_advice(advice).with_org_texts(OrgTexts::SAME))
 }

@@ -50,6 +50,15 @@ impl Situation {
             self.names_of(others)
         )
     }
+
+    /// The same for an organisation, which can't check that condition.
+    pub(super) fn unless_cut_off_for_org(&self, remedy: String) -> String {
+        if self.unreached_majority().is_none() {
+            return remedy;
+        }
+        "Change nothing yet, because this node might be cut off. Ask an administrator of the cluster."
+            .to_owned()
+    }
 }
 
 /// The remedy for a node that reaches the others, but not the reverse.

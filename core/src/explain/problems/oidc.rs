@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Situation;
 use crate::{
     access::ways_in::people_with_logouts,
-    model::problems::{Advice, ClusterProblem, ProblemKind, RemedyAction},
+    model::problems::{Advice, ClusterProblem, OrgTexts, ProblemKind, RemedyAction},
     state::changes::Record as _,
     values::ResourceId,
 };
@@ -29,6 +29,7 @@ pub(super) fn missing_secrets(situation: &Situation) -> Vec<ClusterProblem> {
         );
         let key = format!("{}/secret", resource.id);
         ClusterProblem::warning(ProblemKind::Oidc, key, resource.subject(state), texts)
+            .with_org_texts(OrgTexts::SAME)
             .with_advice(Advice::new("Create a secret, and enter it in the application.", action))
     });
     problems.collect()
@@ -70,6 +71,7 @@ fn waiting_logouts_of(situation: &Situation, id: ResourceId) -> Option<ClusterPr
     );
     let advice = Advice::new(format!("{check} If its address for logouts is wrong, correct it."), action);
     let problem =
-        ClusterProblem::warning(ProblemKind::Oidc, format!("{id}/logouts"), resource.subject(state), texts);
+        ClusterProblem::warning(ProblemKind::Oidc, format!("{id}/logouts"), resource.subject(state), texts)
+            .with_org_texts(OrgTexts::SAME);
     Some(ClusterProblem { since: Some(since), ..problem }.with_advice(has_client.then_some(advice)))
 }

@@ -8,7 +8,7 @@ use super::Situation;
 use crate::{
     model::{
         Object,
-        problems::{ClusterProblem, ProblemKind, Severity},
+        problems::{ClusterProblem, OrgTexts, ProblemKind, Severity},
         record::Resource,
         uptime::{Outage, Recording, outages, timelines},
     },
@@ -114,14 +114,15 @@ pub(super) fn between_outages(
         Object::Resource(id) => format!("{} keeps failing", state.resources().get(id)?.host),
         _ => return None,
     };
+    let outages = format!("it works now, but has had {} outages in a row", series.len());
     Some(ClusterProblem {
         severity: Severity::Warning,
         summary,
-        cause: format!(
-            "it works now, but has had {} outages in a row. One cause was: {}",
-            series.len(),
-            recorded.cause
-        ),
+        cause: format!("{outages}. One cause was: {}", recorded.cause),
+        org_texts: Some(OrgTexts {
+            remedy: Some("Check its host, and the network there.".to_owned()),
+            ..OrgTexts::with_cause(outages)
+        }),
         fails: Vec::new(),
         degrades: recorded.fails.clone(),
         ..recorded.clone()

@@ -19,7 +19,7 @@ use crate::{
         AccessSpec, Key, Spec,
         decision::Subject,
         observation::LocationDatabases,
-        problems::{ClusterProblem, ProblemKind},
+        problems::{ClusterProblem, OrgTexts, ProblemKind},
         record::NodeRole,
         rules::{ParsedRule, is_denial},
         traffic::PortKind,
@@ -75,7 +75,8 @@ pub(super) fn without_database(situation: &Situation) -> Vec<ClusterProblem> {
         let is_critical = !fails.is_empty();
         let texts = texts(format!("the rules of org {} refuse visitors from the internet", org.id), cause);
         let problem =
-            ClusterProblem::warning(ProblemKind::Rule, format!("org/{}", org.id), org.subject(state), texts);
+            ClusterProblem::warning(ProblemKind::Rule, format!("org/{}", org.id), org.subject(state), texts)
+                .with_org_texts(OrgTexts::SAME);
         Some(ClusterProblem { fails, ..problem }.critical_if(is_critical))
     });
     let resources = state.resource_specs().filter(|(id, spec)| {
@@ -91,7 +92,8 @@ pub(super) fn without_database(situation: &Situation) -> Vec<ClusterProblem> {
             [rules.collect()].into_iter().chain(limits).find_map(|list| blocking_rule(list, &unknown))?,
         );
         let subject = state.resources().get(&id)?.subject(state);
-        let problem = ClusterProblem::warning(ProblemKind::Rule, id, subject, texts);
+        let problem =
+            ClusterProblem::warning(ProblemKind::Rule, id, subject, texts).with_org_texts(OrgTexts::SAME);
         Some(ClusterProblem { fails: vec![id], ..problem }.critical_if(true))
     });
     of_orgs.chain(problems).collect()
@@ -108,7 +110,10 @@ pub(super) fn sites_without_address(situation: &Situation) -> Vec<ClusterProblem
             Key::Resource(id) => (id.to_string(), state.resources().get(id)?.subject(state)),
             _ => (format!("org/{org}"), state.orgs().get(org)?.subject(state)),
         };
-        Some(ClusterProblem::warning(ProblemKind::Rule, format!("{id}/site"), subject, texts))
+        Some(
+            ClusterProblem::warning(ProblemKind::Rule, format!("{id}/site"), subject, texts)
+                .with_org_texts(OrgTexts::SAME),
+        )
     });
     problems.collect()
 }
@@ -170,7 +175,10 @@ pub(super) fn dead_denials(situation: &Situation) -> Vec<ClusterProblem> {
         let dead = dead.as_ref()?;
         let texts = (dead.statement(spec.full_domain.as_str()), dead.cause(), format!("{}.", dead.remedy()));
         let subject = state.resources().get(&id)?.subject(state);
-        Some(ClusterProblem::warning(ProblemKind::Rule, format!("{id}/dead"), subject, texts))
+        Some(
+            ClusterProblem::warning(ProblemKind::Rule, format!("{id}/dead"), subject, texts)
+                .with_org_texts(OrgTexts::SAME),
+        )
     });
     let orgs = state.orgs().values().filter(|org| might_hide_denial(state.org_rules(&org.id)));
     let of_orgs = orgs.filter_map(|org| {
@@ -178,7 +186,10 @@ pub(super) fn dead_denials(situation: &Situation) -> Vec<ClusterProblem> {
         let dead =
             dead_org_rules(state, id, &mut Work::for_list()).into_iter().find(DeadRule::fails_to_deny)?;
         let texts = (dead.statement(&format!("org {id}")), dead.cause(), format!("{}.", dead.remedy()));
-        Some(ClusterProblem::warning(ProblemKind::Rule, format!("org/{id}/dead"), org.subject(state), texts))
+        Some(
+            ClusterProblem::warning(ProblemKind::Rule, format!("org/{id}/dead"), org.subject(state), texts)
+                .with_org_texts(OrgTexts::SAME),
+        )
     });
     of_orgs.chain(problems).collect()
 }

@@ -6,7 +6,7 @@ use crate::{
     model::{
         cluster::tunnels::secret_id,
         observation::ConnectorSeen,
-        problems::{Advice, ClusterProblem, Page, ProblemKind, Remedy, RemedyAction, Texts},
+        problems::{Advice, ClusterProblem, OrgTexts, Page, ProblemKind, Remedy, RemedyAction, Texts},
         record::{Digest, Site},
     },
     state::changes::Record as _,
@@ -22,7 +22,8 @@ pub(super) fn lost(situation: &Situation) -> Vec<ClusterProblem> {
         let texts = texts(situation, site, &last);
         Some(
             ClusterProblem::warning(ProblemKind::Spare, site.id, site.subject(state), texts)
-                .with_advice(advice(site)),
+                .with_advice(advice(site))
+                .with_org_texts(OrgTexts::with_cause("only one of its connectors is connected")),
         )
     });
     problems.collect()

@@ -5,7 +5,7 @@ use crate::{
     decide::certificates::{served_certificate, uses_certificate},
     model::{
         ResourceSpec,
-        problems::{ClusterProblem, ProblemKind},
+        problems::{ClusterProblem, OrgTexts, ProblemKind},
         reach::{Family, PortUse, TraefikOutage},
         record::{AdminState, Node},
     },
@@ -65,7 +65,8 @@ pub(super) fn nodes(situation: &Situation) -> Vec<ClusterProblem> {
             "Remove the middlewares, or stop requiring a device.".to_owned(),
         );
         let key = format!("device:{}", resource.id);
-        let problem = ClusterProblem::warning(ProblemKind::Traefik, key, resource.subject(state), texts);
+        let problem = ClusterProblem::warning(ProblemKind::Traefik, key, resource.subject(state), texts)
+            .with_org_texts(OrgTexts::SAME);
         ClusterProblem { fails: vec![resource.id], ..problem }.critical_if(true)
     }));
     problems
@@ -130,7 +131,7 @@ pub(super) fn overlaps(situation: &Situation) -> Vec<ClusterProblem> {
             "this application has only an internal certificate, which Traefik uses for all such names without one of their own".to_owned(),
             format!("Get a certificate for {host} with `pangolinctl dns provider connect` or `cert import`."),
         );
-        Some(ClusterProblem::warning(ProblemKind::Traefik, host, resource.subject(state), texts))
+        Some(ClusterProblem::warning(ProblemKind::Traefik, host, resource.subject(state), texts).with_org_texts(OrgTexts::SAME))
     });
     problems.collect()
 }

@@ -7,7 +7,7 @@ use crate::{
     model::{
         database::Kind,
         decision::Subject,
-        problems::{ClusterProblem, ProblemKind},
+        problems::{ClusterProblem, OrgTexts, ProblemKind},
     },
     state::changes::Record as _,
     values::feature,
@@ -35,7 +35,10 @@ fn connectors(situation: &Situation) -> impl Iterator<Item = ClusterProblem> {
             ),
             format!("Run `pangolinctl site invite {name} --upgrade`, and paste its line on that host."),
         );
-        Some(ClusterProblem::warning(ProblemKind::Version, id, site.subject(state), texts))
+        Some(
+            ClusterProblem::warning(ProblemKind::Version, id, site.subject(state), texts)
+                .with_org_texts(OrgTexts::SAME),
+        )
     })
 }
 

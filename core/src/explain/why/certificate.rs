@@ -5,6 +5,7 @@ use crate::{
     decide::certificates::{
         CertificateStatus, certificate_status, certificates_wanted, is_due, is_fallback, served_certificate,
     },
+    explain::problems::status_for_org,
     model::{
         Object,
         certificates::{RenewalState, Source},
@@ -51,7 +52,8 @@ fn under_way(history: &History<'_>, names: &[HostName]) -> Option<Fact> {
     {
         return None;
     }
-    let object = state.issuance().renewal_of(names).map(|renewal| Object::Certificate(renewal.id));
+    let renewal = state.issuance().renewal_of(names);
+    let object = renewal.map(|renewal| Object::Certificate(renewal.id));
     let step = |fields: &[&str]| object.as_ref().and_then(|object| history.edit(object, fields));
     let order = step(&["order"]);
     let problem = step(&["problem", "parked", "a new one is wanted now"]);
@@ -60,7 +62,8 @@ fn under_way(history: &History<'_>, names: &[HostName]) -> Option<Fact> {
     } else {
         [order, problem]
     };
-    Some(history.fact(how.reason, steps))
+    let for_org = status_for_org(state, names, renewal, how.kind, state.time());
+    Some(history.fact(how.reason, steps).with_org_text(for_org))
 }
 
 /// Explains the state of the certificate of a name.
@@ -68,11 +71,11 @@ pub(super) fn facts(history: &History<'_>, name: &HostName) -> Vec<Fact> {
     let Some(certificate) = served_certificate(history.state, name) else {
         let Some(names) = wanted(history, name) else {
             let text = "no certificate, and none is needed: the name is not published here";
-            return vec![history.fact(text.to_owned(), [])];
+            return vec![history.org_fact(text.to_owned(), [])];
         };
         let texts: Vec<String> = names.iter().map(ToString::to_string).collect();
         let text = format!("no certificate yet: the leader will request one for {}", texts.join(", "));
-        let mut facts = vec![history.fact(text, [])];
+        let mut facts = vec![history.org_fact(text, [])];
         facts.extend(under_way(history, &names));
         return facts;
     };
@@ -87,10 +90,10 @@ pub(super) fn facts(history: &History<'_>, name: &HostName) -> Vec<Fact> {
         certificate.not_after,
     );
     let issued = history.last(&Object::Certificate(certificate.id), Aspect::Issuance);
-    let mut facts = vec![history.fact(text, [issued])];
+    let mut facts = vec![history.org_fact(text, [issued])];
     facts.extend(under_way(history, &certificate.names));
     if history.state.issuance().issuers.is_empty() && is_due(certificate, history.state.time()) {
-        facts.push(history.fact("its renewal is due: less than a third of its lifetime is left", []));
+        facts.push(history.org_fact("its renewal is due: less than a third of its lifetime is left", []));
     }
     facts
 }

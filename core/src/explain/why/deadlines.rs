@@ -24,5 +24,5 @@ pub(super) fn describe(deadline: &Deadline) -> String {
 
 pub(super) fn facts(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
     let pending = of_resource(history.state, resource).into_iter();
-    pending.map(|deadline| history.fact(describe(deadline), [history.get(deadline.revision)])).collect()
+    pending.map(|deadline| history.org_fact(describe(deadline), [history.get(deadline.revision)])).collect()
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use super::StageVerdict;
 use crate::{
     decide::delegation::{DelegationState, Delegations},
-    explain::problems::Situation,
+    explain::problems::{Situation, address_for_org},
     model::{
         access::VpnAccess,
         delegation::{DelegationSeen, ParentAnswer, ParentAnswers},
@@ -112,7 +112,7 @@ impl Records<'_> {
             return (StageVerdict::Fails, format!("public DNS has no address for {name}: {}", self.remedy()));
         }
         if foreign.len() == self.addresses.len() {
-            return self.judge_other_host(&join(&foreign));
+            return self.judge_other_host(&self.list(&foreign));
         }
         let nodes = self.situation.state.nodes().values();
         let down = nodes.filter(|node| !self.situation.responds(node.id));
@@ -132,10 +132,19 @@ impl Records<'_> {
         if !foreign.is_empty() {
             return (
                 verdict,
-                format!("public DNS also points {name} to {}, which no node uses", join(&foreign)),
+                format!("public DNS also points {name} to {}, which no node uses", self.list(&foreign)),
             );
         }
         (StageVerdict::Works, "the records at your DNS provider point to the nodes".to_owned())
+    }
+
+    /// An address that serves no visitors can still be that of a node, such as a witness.
+    fn list(&self, addresses: &[IpAddr]) -> String {
+        if self.names_nodes {
+            return join(addresses);
+        }
+        let for_org = addresses.iter().map(|address| address_for_org(&self.situation.state, *address));
+        for_org.collect::<Vec<_>>().join(", ")
     }
 
     fn judge_other_host(&self, addresses: &str) -> (StageVerdict, String) {

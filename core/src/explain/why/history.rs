@@ -154,7 +154,7 @@ impl<'a> History<'a> {
         changes.find(|change| change.subject.object == *object).map(|change| change.subject.name.clone())
     }
 
-    /// Creates a fact with the decisions that led to it, and their causes.
+    /// Creates a fact with the decisions that led to it, and their causes. Only readers of the cluster get it.
     pub(super) fn fact(
         &self,
         text: impl Into<String>,
@@ -166,6 +166,15 @@ impl<'a> History<'a> {
             self.add_step(decision, 0, &mut shown, &mut steps);
         }
         Fact { steps, ..Fact::new(text.into()) }
+    }
+
+    /// The same for a fact that organisations get too. It must not name a node, or quote an error.
+    pub(super) fn org_fact(
+        &self,
+        text: impl Into<String>,
+        decided: impl IntoIterator<Item = Option<&'a Arc<Decision>>>,
+    ) -> Fact {
+        self.fact(text, decided).also_for_org()
     }
 
     /// Creates a fact whose record contains the cause, in case the decision is no longer in the log.

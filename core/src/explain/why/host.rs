@@ -31,7 +31,7 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
     let owner = state.name_service.owner_of(name).cloned();
     let Some(apex) = served_below(state, name) else {
         let text = "not in a zone of this cluster: DNS answers REFUSED, and the edge does not serve it";
-        return Explanation { about, owner, facts: vec![history.fact(text, [])] };
+        return Explanation { about, owner, facts: vec![history.org_fact(text, [])] };
     };
     let control = state.settings().is_some_and(|settings| settings.control_host == *name)
         || state.control_aliases().any(|alias| alias == name);
@@ -44,7 +44,7 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
     let owner = resource.map(|resource| resource.org.clone()).or(owner);
     let mut facts = Vec::new();
     if control {
-        facts.push(history.fact(
+        facts.push(history.org_fact(
             "the cluster's control host, for the API and the connectors",
             [history.edit(&Object::Cluster, &["control host"]), history.creation(&Object::Cluster)],
         ));
@@ -74,7 +74,7 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
                     let text = format!(
                         "DNS leads to another host with {records}. Unless that is your proxy, run {commands}"
                     );
-                    facts.push(history.fact(text, []));
+                    facts.push(history.org_fact(text, []));
                     // An address record leaves the other address family to the nodes.
                     if kinds.iter().any(|kind| matches!(kind, RecordKind::A | RecordKind::Aaaa)) {
                         facts.extend(addresses(history, resource, &kinds));
@@ -96,7 +96,7 @@ pub(super) fn why(history: &History<'_>, name: &HostName) -> Explanation {
     }
     if facts.is_empty() {
         let text = format!("nothing is published under this name in the zone {apex}: DNS answers NXDOMAIN");
-        facts.push(history.fact(text, [removal(history, name)]));
+        facts.push(history.org_fact(text, [removal(history, name)]));
     }
     if control || enabled {
         facts.extend(certificate::facts(history, name));
@@ -116,7 +116,7 @@ fn published(history: &History<'_>, resource: &Resource, name: &HostName) -> Fac
     let state = if resource.enabled { "enabled" } else { "disabled: neither in DNS nor routed" };
     let text =
         format!("resource {} of org {} (id {}){by}, {state}", resource.nice_id, resource.org, resource.id);
-    history.fact(text, [history.edit(&object, &fields), history.creation(&object)])
+    history.org_fact(text, [history.edit(&object, &fields), history.creation(&object)])
 }
 
 /// A wildcard matches all names below it in DNS (RFC 4592), but only one label at the edge, as in certificates.
@@ -131,7 +131,7 @@ fn wildcard_above(history: &History<'_>, name: &HostName) -> Option<Fact> {
     let text = format!(
         "DNS answers as for {wildcard}, but the edge does not serve the name: there, a wildcard covers one label only"
     );
-    Some(history.fact(text, [history.creation(&Object::Resource(resource.id))]))
+    Some(history.org_fact(text, [history.creation(&Object::Resource(resource.id))]))
 }
 
 /// Returns the decision that removed the resource of a name.
@@ -149,7 +149,7 @@ fn own_records(history: &History<'_>, name: &HostName) -> Vec<(RecordKind, Fact)
         let data: Vec<String> = data.iter().map(ToString::to_string).collect();
         let text = format!("{word} {} (TTL {ttl}): a record set of the operator's own", data.join(", "));
         let decision = history.edit(&Object::RecordSet(name.clone().into()), &[word.as_str()]);
-        (*kind, history.fact(text, [decision]))
+        (*kind, history.org_fact(text, [decision]))
     })
     .collect()
 }
@@ -165,7 +165,7 @@ fn provider(history: &History<'_>, name: &HostName) -> Option<Fact> {
         "the DNS provider of {domain} answers, not the cluster: `pangolinctl dns check` compares its records with the nodes"
     );
     (state.provider_above(name).is_some() || state.direct_names().contains(&domain.wildcard().ok()?))
-        .then(|| history.fact(text, []))
+        .then(|| history.org_fact(text, []))
 }
 
 /// Explains which nodes are in the answer, and which are not. Skips address families for which an operator has created
@@ -180,7 +180,7 @@ fn addresses(history: &History<'_>, resource: Option<&Resource>, own: &[RecordKi
             "DNS answers {}: addresses inside the VPN, at its gateways",
             crate::values::join(&addresses)
         );
-        return vec![history.fact(text, [])];
+        return vec![history.org_fact(text, [])];
     }
     let serving = Serving::of(state);
     let answered = nodes_in_order(state, resource.map(|resource| resource.id), &serving);
@@ -196,7 +196,7 @@ fn addresses(history: &History<'_>, resource: Option<&Resource>, own: &[RecordKi
     let holder = |address: &IpAddr| {
         let name = state.node_name(state.topology.floating_address(*address)?.holder?);
         let decision = history.edit(&Object::Cluster, &[&format!("floating address {address}")]);
-        Some(history.fact(format!("{name} holds the floating address {address}"), [decision]).about_nodes())
+        Some(history.fact(format!("{name} holds the floating address {address}"), [decision]))
     };
     let holders: Vec<Fact> = addresses.iter().filter_map(holder).collect();
     let is_all_floating = !holders.is_empty() && holders.len() == addresses.len();
@@ -248,7 +248,7 @@ fn policy(history: &History<'_>, resource: &Resource) -> Option<Fact> {
         AnswerPolicy::Nearest => "only the nodes in the client's region, if any are in service",
     };
     let decision = history.edit(&Object::Resource(resource.id), &["answers"]);
-    Some(history.fact(format!("answer policy: {how}"), [decision]))
+    Some(history.org_fact(format!("answer policy: {how}"), [decision]))
 }
 
 /// `answered` are the addresses of nodes in the answer.
@@ -280,7 +280,7 @@ fn node_fact(history: &History<'_>, node: &Node, included: &str, answered: &[IpA
         admin.text,
         withdrawn.concat()
     );
-    Fact { steps, ..Fact::new(text) }.about_nodes()
+    Fact { steps, ..Fact::new(text) }
 }
 
 /// Explains the targets, and the tunnels to them.
@@ -299,7 +299,7 @@ fn route(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
     facts.extend(maintenance(history, resource));
     facts.extend(targets.iter().map(|target| target_fact(history, target)));
     if targets.is_empty() && redirects.is_empty() {
-        facts.push(history.fact("requests fail: the application has no target", []));
+        facts.push(history.org_fact("requests fail: the application has no target", []));
     }
     facts.extend(redirects);
     facts.extend(headers(history, resource));
@@ -309,7 +309,10 @@ fn route(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
         let text = format!(
             "port {kind} is private: only people with an account and access reach it, through the VPN"
         );
-        history.fact(text, [history.edit(&Object::Resource(resource.id), &[&format!("privatePorts.{kind}")])])
+        history.org_fact(
+            text,
+            [history.edit(&Object::Resource(resource.id), &[&format!("privatePorts.{kind}")])],
+        )
     }));
     let mut sites: Vec<_> = targets.iter().filter_map(|target| state.sites().get(&target.site)).collect();
     sort::by_key(&mut sites, |site| site.id);
@@ -382,7 +385,7 @@ fn access(history: &History<'_>, resource: &Resource) -> Fact {
     let fields = ["access", "public", "users", "guests", "PIN", "password", "Basic users", "device", "rules"];
     let of_org =
         history.edit(&Object::Org(resource.org.clone()), &["rules"]).filter(|_| !org_rules.is_empty());
-    history.fact(text, [history.edit(&Object::Resource(resource.id), &fields), of_org])
+    history.org_fact(text, [history.edit(&Object::Resource(resource.id), &fields), of_org])
 }
 
 /// Lists the middlewares. Only Traefik knows whether they exist.
@@ -394,7 +397,7 @@ fn middlewares(history: &History<'_>, resource: &Resource) -> Option<Fact> {
         names.join(", ")
     );
     let decision = history.edit(&Object::Resource(resource.id), &["middlewares"]);
-    (!names.is_empty()).then(|| history.fact(text, [decision]))
+    (!names.is_empty()).then(|| history.org_fact(text, [decision]))
 }
 
 /// Explains when visitors get the maintenance page.
@@ -405,7 +408,7 @@ fn maintenance(history: &History<'_>, resource: &Resource) -> Option<Fact> {
     let parts: Vec<String> = [spec.period(), schedule, automatic].into_iter().flatten().collect();
     let when = Some(parts.join(", and ")).filter(|when| !when.is_empty())?;
     let decision = history.edit(&Object::Resource(resource.id), &["maintenance"]);
-    Some(history.fact(format!("visitors get the maintenance page {when}"), [decision]))
+    Some(history.org_fact(format!("visitors get the maintenance page {when}"), [decision]))
 }
 
 /// Lists the redirects.
@@ -417,7 +420,7 @@ fn redirects(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
         let kept = if *keep_path { ", with the path and query" } else { "" };
         let text = format!("requests for {path} are redirected to {to} ({status}){kept}");
         let field = format!("redirect of {path}");
-        history.fact(text, [history.edit(&Object::Resource(resource.id), &["redirects", field.as_str()])])
+        history.org_fact(text, [history.edit(&Object::Resource(resource.id), &["redirects", field.as_str()])])
     });
     redirects.collect()
 }
@@ -429,7 +432,7 @@ fn headers(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
         let names: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
         let text = format!("{messages} get the header fields {}", names.join(", "));
         let decision = history.edit(&Object::Resource(resource.id), &labels);
-        (!names.is_empty()).then(|| history.fact(text, [decision]))
+        (!names.is_empty()).then(|| history.org_fact(text, [decision]))
     };
     [
         ("requests", ["requestHeaders", "request headers"], &spec.request_headers),
@@ -449,7 +452,7 @@ fn balancing(history: &History<'_>, resource: &Resource) -> Option<Fact> {
         Balancing::Address => "the same one for each client address",
     };
     let decision = history.edit(&Object::Resource(resource.id), &["balancing"]);
-    Some(history.fact(format!("if several targets are healthy, requests go to {how}"), [decision]))
+    Some(history.org_fact(format!("if several targets are healthy, requests go to {how}"), [decision]))
 }
 
 /// Lists the open ports.
@@ -476,7 +479,7 @@ fn ports(history: &History<'_>, resource: &Resource) -> Vec<Fact> {
             }
             let field = format!("ports.{kind}");
             let label = format!("port {kind}");
-            history.fact(text, [history.edit(&Object::Resource(resource.id), &[&field, &label])])
+            history.org_fact(text, [history.edit(&Object::Resource(resource.id), &[&field, &label])])
         })
         .collect()
 }
@@ -554,7 +557,7 @@ fn target_fact(history: &History<'_>, target: &Target) -> Fact {
     };
     let edited = history.edit(&object, TARGET_FIELDS);
     let site_edited = off.and_then(|site| history.edit(&Object::Site(site.id), &["enabled"]));
-    history.fact(text, [site_edited, edited, history.creation(&object)])
+    history.org_fact(text, [site_edited, edited, history.creation(&object)])
 }
 
 /// Explains a node's own name in the cluster's zone, which does not depend on health.

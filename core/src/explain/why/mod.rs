@@ -5,7 +5,7 @@
 //!
 //! `about` finds the object of a question, one file for each kind of object lists its facts, and `history` adds the decisions
 //! to them. [`request_path`] is independent of these: it sorts the current problems of an application by the steps of a
-//! request, and `dns` judges a lookup of its name. The API combines them with the verdict. `reader` removes the nodes for organisations.
+//! request, and `dns` judges a lookup of its name. The API combines them with the verdict. `reader` selects what organisations see.
 
 mod about;
 mod certificate;
@@ -28,7 +28,6 @@ pub use database::database;
 pub use dns::{DnsFinding, NameLookup, needs_public_dns};
 use history::History;
 pub use path::{PathEvidence, PathStep, Stage, StageVerdict, TargetEvidence, request_path};
-pub use reader::{NodeMask, OrgView};
 
 use crate::{
     model::{Cause, decision::Decision},
@@ -59,19 +58,19 @@ pub struct Fact {
     pub steps: Vec<Step>,
     /// Whether it states nothing, and only lists further decisions.
     pub is_history: bool,
-    /// How it appears to a reader who can read only organisations.
-    pub org_view: OrgView,
+    /// The text for a reader who can read only organisations. `None`: this reader does not get the fact.
+    pub org_text: Option<String>,
 }
 
 impl Fact {
     /// Returns a fact without decisions.
     #[must_use]
     pub fn new(text: String) -> Self {
-        Self { text, steps: Vec::new(), is_history: false, org_view: OrgView::Masked }
+        Self { text, steps: Vec::new(), is_history: false, org_text: None }
     }
 
     fn history(steps: Vec<Step>) -> Self {
-        Self { steps, is_history: true, ..Self::new(EARLIER.to_owned()) }
+        Self { steps, is_history: true, ..Self::new(EARLIER.to_owned()).also_for_org() }
     }
 }
 

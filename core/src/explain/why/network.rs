@@ -20,25 +20,25 @@ pub(super) fn facts(history: &History<'_>, resource: &Resource, network: &Networ
     let text =
         format!("connections through the VPN go to {ports} of the network {}", describe(state, network));
     let fields = ["network", "network.siteId", "network.addresses", "network.ports"];
-    let mut facts = vec![history.fact(text, [history.edit(&object, &fields)])];
+    let mut facts = vec![history.org_fact(text, [history.edit(&object, &fields)])];
     let example = network.addresses.hosts().next().unwrap_or(network.addresses.addr());
     let text = format!(
         "the gateways answer for a name of each address, such as {}. Names fail over to another gateway, and literal addresses \
          don't",
         name_of(&resource.host, example)
     );
-    facts.push(history.fact(text, []));
+    facts.push(history.org_fact(text, []));
     facts.extend(listed(state.excluded_targets(network).map(url)).map(|targets| {
-        history.fact(
+        history.org_fact(
             format!("the connector refuses these published targets, if they are in the network: {targets}"),
             [],
         )
     }));
     facts.extend(listed(&network.included_targets).map(|targets| {
         let text = format!("included, without the access settings of any application there: {targets}");
-        history.fact(text, [history.edit(&object, &["network.includedTargets"])])
+        history.org_fact(text, [history.edit(&object, &["network.includedTargets"])])
     }));
-    facts.extend(warnings(state, resource.id).into_iter().map(Fact::new));
+    facts.extend(warnings(state, resource.id).into_iter().map(|warning| history.org_fact(warning, [])));
     if let Some(site) = state.sites().get(&network.site_id) {
         facts.push(
             site::placement(history, site).with_prefix(&format!("site {}: ", site_name(state, site.id))),
@@ -61,6 +61,6 @@ pub(super) fn address_name(history: &History<'_>, name: &HostName) -> Option<Exp
         describe(state, network),
         resource.host
     );
-    let facts = vec![history.fact(text, [history.creation(&Object::Resource(resource.id))])];
+    let facts = vec![history.org_fact(text, [history.creation(&Object::Resource(resource.id))])];
     Some(Explanation { about: format!("host {name}"), owner: Some(resource.org.clone()), facts })
 }

@@ -1,6 +1,6 @@
 //! Explains the placement and connector of a site.
 
-use super::{Explanation, Fact, history::History, reader::LOCAL_FIELDS};
+use super::{Explanation, Fact, history::History};
 use crate::{
     model::{
         Object,
@@ -9,6 +9,9 @@ use crate::{
     },
     values::SiteId,
 };
+
+/// The fields of a site that list nodes.
+const LOCAL_FIELDS: &[&str] = &["local", "reached by"];
 
 pub(super) fn why(history: &History<'_>, id: SiteId) -> Option<Explanation> {
     let object = Object::Site(id);
@@ -26,7 +29,7 @@ pub(super) fn why(history: &History<'_>, id: SiteId) -> Option<Explanation> {
 fn removed_site(history: &History<'_>, object: &Object) -> Option<Explanation> {
     let (last, about) = history.last_mention(object)?;
     let owner = last.changes.iter().find(|change| change.subject.object == *object)?.subject.org.clone();
-    let mut facts = vec![history.fact("the site was deleted", [Some(last)])];
+    let mut facts = vec![history.org_fact("the site was deleted", [Some(last)])];
     facts.extend(history.earlier(object, &facts));
     Some(Explanation { about, owner, facts })
 }
@@ -53,31 +56,29 @@ pub(super) fn placement(history: &History<'_>, site: &Site) -> Fact {
         } else {
             "no home node: the site is disabled"
         };
-        return history.fact(text, []).about_nodes();
+        return history.fact(text, []);
     };
     let standbys: Vec<NodeName> = placement.standbys.iter().map(|id| history.node(*id)).collect();
     let home = in_order(&history.node(placement.home), &standbys);
     let text = format!("home: {home} (epoch {}) since {}", placement.epoch, placement.since);
-    history
-        .recorded(text, history.last(&object, Aspect::Placement), placement.since, &placement.cause)
-        .about_nodes()
+    history.recorded(text, history.last(&object, Aspect::Placement), placement.since, &placement.cause)
 }
 
 fn connector(history: &History<'_>, site: &Site) -> Fact {
     let Some(connector) = history.state.registrations().get(&site.id) else {
-        return history.fact("no connector has registered yet", []);
+        return history.org_fact("no connector has registered yet", []);
     };
     let tunnels = if connector.multi_homed { "tunnels to several nodes" } else { "one tunnel" };
     let text =
         format!("connector: version {}, {tunnels}, this key since {}", connector.version, connector.since);
-    history.fact(text, [history.last(&Object::Site(site.id), Aspect::Connector)])
+    history.org_fact(text, [history.last(&Object::Site(site.id), Aspect::Connector)])
 }
 
 /// Returns the region of the site, if it is set.
 fn region(history: &History<'_>, site: &Site) -> Option<Fact> {
     let region = history.state.site_spec(site.id)?.region.as_ref()?;
     let text = format!("in region {region}: nodes in that region are preferred");
-    Some(history.fact(text, [history.edit(&Object::Site(site.id), &["region"])]))
+    Some(history.org_fact(text, [history.edit(&Object::Site(site.id), &["region"])]))
 }
 
 /// Explains whether a site is enabled.
@@ -85,5 +86,5 @@ pub(super) fn existence(history: &History<'_>, site: &Site) -> Fact {
     let object = Object::Site(site.id);
     let state = if site.enabled { "enabled" } else { "disabled" };
     let text = format!("{state}, created {}", site.created_at);
-    history.fact(text, [history.edit(&object, &["enabled"]), history.creation(&object)])
+    history.org_fact(text, [history.edit(&object, &["enabled"]), history.creation(&object)])
 }

@@ -50,5 +50,6 @@ impl fmt::Display for Step {
 /// Returns user and reason. Shows whether the decision was automatic.
 fn by(cause: &Cause, actor: &str, term: &str) -> String {
     let kind = if cause.actor.is_operator() { "operator" } else { "automatic" };
-    format!("{kind}: {actor}{term}: {}", cause.reason)
+    let separator = if cause.reason.is_empty() { "" } else { ": " };
+    format!("{kind}: {actor}{term}{separator}{}", cause.reason)
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     model::{problems::Remedy, record::Method},
@@ -148,17 +148,4 @@ impl TargetCorrection {
         };
         fixed.to_owned()
     }
-}
-
-/// Writes the advice of a problem in JSON between nodes. In the log and the state, the released encoding has no room for it.
-pub(super) fn serialize<S: Serializer>(advice: &Option<Advice>, serializer: S) -> Result<S::Ok, S::Error> {
-    if serializer.is_human_readable() { advice.serialize(serializer) } else { serializer.serialize_unit() }
-}
-
-/// Reads what [`serialize`] has written. Advice with an action of a later version counts as none.
-pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Advice>, D::Error> {
-    if !deserializer.is_human_readable() {
-        return <()>::deserialize(deserializer).map(|()| None);
-    }
-    Ok(serde_json::from_value(serde_json::Value::deserialize(deserializer)?).ok())
 }

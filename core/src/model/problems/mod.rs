@@ -1,6 +1,8 @@
 //! A problem, with its kind and severity.
 
 mod actions;
+mod json_only;
+mod org_texts;
 mod recorded;
 mod remedy;
 
@@ -11,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     actions::{Advice, RemedyAction, TargetCorrection},
+    org_texts::OrgTexts,
     recorded::*,
     remedy::{Page, PageScope, Remedy},
 };
@@ -178,8 +181,11 @@ pub struct ClusterProblem {
     /// Resources that still work, but are at risk or have lost a reserve.
     pub degrades: Vec<ResourceId>,
     /// The remedy with its actions, if it has any. The state keeps it apart from the recorded problem.
-    #[serde(default, with = "actions")]
+    #[serde(default, with = "json_only")]
     pub advice: Option<Advice>,
+    /// What its organisation reads in an explanation. `None`: no details, as for recorded problems and those from a leader of 0.7.
+    #[serde(default, with = "json_only")]
+    pub org_texts: Option<OrgTexts>,
 }
 
 /// The texts of a problem: what is wrong, why, and what to do.
@@ -202,6 +208,7 @@ impl ClusterProblem {
             fails: Vec::new(),
             degrades: Vec::new(),
             advice: None,
+            org_texts: None,
         }
     }
 

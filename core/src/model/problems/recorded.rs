@@ -98,6 +98,7 @@ impl ClusterProblem {
             fails: first(&self.fails),
             degrades: first(&self.degrades),
             advice: self.advice.as_ref().map(Advice::shortened),
+            org_texts: None,
             ..*self
         }
     }

@@ -27,6 +27,14 @@ fn refusal(client: IpAddr, ban: &Ban) -> AccessExplanation {
     AccessExplanation { result: AccessDecision::Deny, reason: ban.to_string(), rule: None, text }
 }
 
+/// Returns the refusal by an operator's ban. The reason for a ban of the whole cluster can name nodes.
+fn operator_refusal(call: &Call, client: IpAddr, mut ban: Ban) -> AccessExplanation {
+    if ban.org.is_none() && !call.principal.can_read_cluster() {
+        ban.reason = "".into();
+    }
+    refusal(client, &ban)
+}
+
 /// Adds the effect of bans to the explanation of a request, or of a connection to `port`. The edge checks them first.
 pub(in crate::routes) async fn add_ban(
     call: &Call,
@@ -42,7 +50,7 @@ pub(in crate::routes) async fn add_ban(
         return;
     }
     if let Some(ban) = PlannedBans::of(&call.state).by_operator(Some(&resource.org), client, request.now) {
-        *explanation = refusal(client, &ban);
+        *explanation = operator_refusal(call, client, ban);
         return;
     }
     let is_admitted = port.is_some() && request.network.admitted_until > Some(request.now);
@@ -60,6 +68,7 @@ pub(in crate::routes) async fn add_ban(
             *explanation = refusal(client, &ban);
             explanation.text += "; anyone who signs in passes this ban";
         }
+        Err(_) if !call.principal.can_read_cluster() => explanation.text += "; automatic bans are unknown",
         Err(error) => explanation.text += &format!("; automatic bans are unknown, because {error}"),
     }
 }
@@ -85,7 +94,7 @@ pub(in crate::routes) async fn explain_for_why(
         let text = format!("{client} reaches the control host: {reason}");
         let allowed = AccessExplanation { result: AccessDecision::Allow, reason, rule: None, text };
         let ban = PlannedBans::of(state).by_operator(None, client, now());
-        return Ok(ban.map_or(allowed, |ban| refusal(client, &ban)));
+        return Ok(ban.map_or(allowed, |ban| operator_refusal(call, client, ban)));
     }
     let resource = state.resource_for(name).filter(|resource| call.principal.can_read(&resource.org));
     let id = resource.ok_or_else(has_no_visitors)?.id;
