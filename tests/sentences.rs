@@ -127,6 +127,33 @@ fn only_legacy_code_searches_own_sentences() {
     assert!(unused.is_empty(), "remove these from ALLOWED: {unused:#?}");
 }
 
+/// Returns whether code splits a variable or a field with the name of a sentence into words.
+fn splits_sentence(code: &str) -> bool {
+    let code: String = code.split_whitespace().collect();
+    let names = ["message", "reason", "summary", "cause", "remedy", "hint", "warning"];
+    let calls = ["split('')", "split_once('')", "split_whitespace()", "splitn(2,'')", "splitn(3,'')"];
+    names.iter().any(|name| calls.iter().any(|call| code.contains(&format!("{name}.{call}"))))
+}
+
+#[test]
+fn only_legacy_code_splits_sentences_into_words() {
+    assert!(splits_sentence("failure.message\n    .split(' ')") && !splits_sentence("rule.split(' ')"));
+    let allowed = [
+        "clients/pangolinctl/src/session.rs",
+        // The messages of certificate authorities.
+        "src/cluster/leader/issuance/failure.rs",
+    ];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut files = product_files(FOLDERS.map(|dir| root.join(dir)).to_vec());
+    files.retain(|(path, file)| {
+        let is_allowed =
+            path.iter().any(|part| part == "legacy") || allowed.iter().any(|end| path.ends_with(end));
+        !is_allowed && splits_sentence(&product_code(file))
+    });
+    let found: Vec<_> = files.iter().map(|(path, _)| path).collect();
+    assert!(found.is_empty(), "write the sentence from its values instead of changing its words: {found:#?}");
+}
+
 #[test]
 fn no_public_function_has_a_text_as_its_error() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -216,7 +216,7 @@ async fn every_node_forwards_ports_to_backends_and_reports_conflicts() {
     let other = create_resource(&cluster, "other").await;
     let ports = cluster.options.ports;
     for (port, reason) in [
-        (format!("{number}/tcp"), format!("taken by resource {}", game.resource_id)),
+        (format!("{number}/tcp"), format!("taken by resource {}", game.full_domain)),
         (format!("{}/tcp", ports.https), "use it for HTTPS".to_owned()),
         (format!("{}/tcp", ports.peers), "connections between nodes".to_owned()),
         (format!("{}/udp", ports.tunnel), "tunnels".to_owned()),

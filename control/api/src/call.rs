@@ -179,6 +179,11 @@ impl Call {
         View { state: &changed.state, principal: &self.principal }
     }
 
+    /// Returns the text for an object in a message, such as `site home`, with its name from before the request.
+    pub(crate) fn name(&self, key: &Key) -> String {
+        self.view().name(key)
+    }
+
     /// Rejects callers without rights for the whole cluster.
     pub(crate) fn require_cluster(&self) -> Result<(), ApiFailure> {
         self.principal.can_read_cluster().then_some(()).ok_or_else(needs_cluster)

@@ -2,20 +2,18 @@
 
 use std::sync::Arc;
 
-use pangolin_core::{Actor, Revision, access::principal::Principal, decide::floor, model::Spec};
+use pangolin_core::{Revision, decide::floor, model::Spec};
 use pangolin_raft::Cluster;
 use pangolin_wire::Code;
 use tokio::time::timeout;
 
 use crate::{
     call::{APPLY_TIMEOUT, ApiRequest, App, Audit, Call},
-    caller::Credentials,
     failure::{ApiFailure, UPGRADE_UNFINISHED},
     permission,
     route_table::{CallHandler, Encoded, Handler, Matched, RouteTable},
     routes::pangolin,
     served, suggestions,
-    view::View,
     write::postgres::wait_for_postgres,
 };
 
@@ -37,15 +35,6 @@ pub(crate) async fn dispatch(table: &RouteTable, matched: &Matched, request: Api
         && has_newer_state(&app.cluster, seen, failure).await
     {
         result = call_handler(app, handler, matched, &request, &mut audit).await;
-    }
-    // Pages show no IDs. An object that was not found has no name for this caller.
-    if let (Err(failure), Credentials::Session(user, _) | Credentials::ConfirmedSession(user, _)) =
-        (&mut result, &request.caller.credentials)
-        && matches!(failure.code, Code::Conflict | Code::Invalid | Code::Forbidden)
-    {
-        let state = app.cluster.effective_state();
-        let principal = Principal::of(&state, Actor::User(*user));
-        failure.message = View { state: &state, principal: &principal }.with_names(&failure.message);
     }
     if result.is_ok() && !request.method.is_safe() {
         app.unshown.forget(request.id);

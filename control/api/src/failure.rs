@@ -182,12 +182,14 @@ impl ApiFailure {
 }
 
 /// Returns the text for an object of a refusal. If it has taken a name, the message already contains that name.
-fn object_text(problem: &BatchRefusal, key: &Key) -> String {
+fn object_text(problem: &BatchRefusal, key: &Key, name: impl Fn(&Key) -> String) -> String {
     match (&problem.fault, key) {
         (Fault::Taken(..), Key::Node(_)) => "a node".to_owned(),
         (Fault::Taken(..), Key::Domain(_)) => "an existing domain".to_owned(),
         (Fault::Taken(..), Key::Site(_)) => "another site".to_owned(),
-        _ => key.to_string(),
+        // It might exist in another organisation.
+        (Fault::Missing(_), _) => key.to_string(),
+        _ => name(key),
     }
 }
 
@@ -198,10 +200,20 @@ impl From<InvalidSetting> for ApiFailure {
     }
 }
 
+/// The message contains IDs. With a caller, `View::refused` returns one with names.
 impl From<Refusal> for ApiFailure {
     fn from(refusal: Refusal) -> Self {
-        let code = match &refusal {
-            Refusal::Batch(problem) => return Self::of_problem(problem, |key| object_text(problem, key)),
+        Self::of_refusal(&refusal, ToString::to_string)
+    }
+}
+
+impl ApiFailure {
+    /// A command was refused. `name` returns the text for an object.
+    pub(crate) fn of_refusal(refusal: &Refusal, name: impl Fn(&Key) -> String) -> Self {
+        let code = match refusal {
+            Refusal::Batch(problem) => {
+                return Self::of_problem(problem, |key| object_text(problem, key, &name));
+            }
             Refusal::NotFound(_) | Refusal::Account(AccountRefusal::NoCredential) => Code::NotFound,
             Refusal::Invalid(_) => Code::Invalid,
             Refusal::NoCluster => Code::Behind,
@@ -221,14 +233,16 @@ impl From<Refusal> for ApiFailure {
             | Refusal::Account(_)
             | Refusal::Changed(_) => Code::Conflict,
         };
-        let reason = match &refusal {
+        let reason = match refusal {
             Refusal::NameTaken { .. } | Refusal::Exists(_) => Some("exists"),
             Refusal::InUse(..) => Some("in_use"),
             Refusal::Limit { .. } => Some("limit"),
             Refusal::Changed(_) => Some(CHANGED),
             _ => None,
         };
-        Self { reason, ..Self::new(code, refusal.to_string()) }
+        let message =
+            refusal.text(|object| Key::of(object).map_or_else(|| object.to_string(), |key| name(&key)));
+        Self { reason, ..Self::new(code, message) }
     }
 }
 

@@ -2,7 +2,7 @@
 //! not exist.
 
 use pangolin_core::{
-    ClusterState, DomainId, NodeId, Object, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
+    ClusterState, DomainId, Object, Refusal, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
     access::principal::Principal,
     model::{
         Key, ZoneSpec,
@@ -54,40 +54,37 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Replaces the IDs in a message, as in `site 28`, with the names of the objects to which the caller has access.
-    pub(crate) fn with_names(&self, message: &str) -> String {
-        let words: Vec<&str> = message.split(' ').collect();
-        let named = words.iter().enumerate().map(|(position, word)| {
-            let number = word.trim_end_matches([':', ',', ';', '.']);
-            let name =
-                position.checked_sub(1).and_then(|before| self.name_of(words[before], number.parse().ok()?));
-            name.map_or_else(|| (*word).to_owned(), |name| word.replacen(number, &name, 1))
-        });
-        named.collect::<Vec<_>>().join(" ")
+    /// Returns the text for an object in a message, such as `site home`. It has an ID instead of the name if the object does not
+    /// exist, or if the caller has no access to it.
+    pub(crate) fn name(&self, key: &Key) -> String {
+        self.name_of(key).map_or_else(|| key.to_string(), |name| format!("{} {name}", key.kind().as_str()))
     }
 
-    fn name_of(&self, kind: &str, id: u64) -> Option<String> {
+    fn name_of(&self, key: &Key) -> Option<String> {
         let host = |id| Some(self.resource(id).ok()?.host.to_string());
-        let key = match kind {
-            "resource" if self.state.resources().contains_key(&ResourceId(id)) => {
-                return host(ResourceId(id)).or_else(|| Some("of another organisation".to_owned()));
+        let has_access = match *key {
+            Key::Resource(id) => return host(id),
+            Key::Target(id) => {
+                let host = host(self.target(id).ok()?.resource)?;
+                return Some(format!("{} of {host}", self.state.name_of(key)?));
             }
-            "target" => {
-                let target = self.target(TargetId(id)).ok()?;
-                return Some(format!(
-                    "{} of {}",
-                    self.state.name_of(&Key::Target(target.id))?,
-                    host(target.resource)?
-                ));
-            }
-            "site" => Key::Site(self.site(SiteId(id)).ok()?.id),
-            "domain" => Key::Domain(self.domain(DomainId(id)).ok()?.id),
-            "role" => Key::Role(self.role(RoleId(id)).ok()?.id),
-            "user" => Key::User(self.user(UserId(id)).ok()?.id),
-            "node" if self.principal.can_read_cluster() => Key::Node(NodeId(id)),
-            _ => return None,
+            Key::Site(id) => self.site(id).is_ok(),
+            Key::Domain(id) => self.domain(id).is_ok(),
+            Key::Role(id) => self.role(id).is_ok(),
+            Key::User(_) | Key::Node(_) => self.principal.can_read_cluster(),
+            _ => false,
         };
-        self.state.name_of(&key)
+        self.state.name_of(key).filter(|_| has_access)
+    }
+
+    /// Returns the error for a refusal, with the names of its objects.
+    pub(crate) fn refused(&self, refusal: &Refusal) -> ApiFailure {
+        ApiFailure::of_refusal(refusal, |key| match key {
+            Key::Resource(id) if self.state.resources().contains_key(id) && self.resource(*id).is_err() => {
+                "a resource of another organisation".to_owned()
+            }
+            _ => self.name(key),
+        })
     }
 
     fn check_access<T>(

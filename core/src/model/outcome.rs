@@ -66,7 +66,7 @@ pub enum Refusal {
     #[error("there is no {0}")]
     NotFound(Object),
     /// The name is in use.
-    #[error("the name {name:?} is taken by {by}")]
+    #[error("{}", self.text(ToString::to_string))]
     NameTaken {
         /// The name.
         name: String,
@@ -77,7 +77,7 @@ pub enum Refusal {
     #[error("{0} exists already")]
     Exists(Object),
     /// Other objects depend on it.
-    #[error("{0} is still used by {1}")]
+    #[error("{}", self.text(ToString::to_string))]
     InUse(Object, Object),
     /// The leader that made the decision is no longer the leader.
     #[error("the change was decided in term {decided}, but the cluster is now in term {current}")]
@@ -135,7 +135,7 @@ pub enum Refusal {
     #[error("the cluster has not been initialised")]
     NoCluster,
     /// The object has changed since the version on which the command is based.
-    #[error("{0} was changed at the same time: check it, and repeat the change if you still need it")]
+    #[error("{}", self.text(ToString::to_string))]
     Changed(Object),
     /// A provisioning key has expired, or is used up.
     #[error("provisioning key {key} {why}")]
@@ -154,6 +154,21 @@ pub enum Refusal {
     /// A sign-in or a change of an account is not possible.
     #[error(transparent)]
     Account(#[from] AccountRefusal),
+}
+
+impl Refusal {
+    /// Returns the text for users. `name` returns the text for an existing object, for example `site 5` or `site home`.
+    pub fn text(&self, name: impl Fn(&Object) -> String) -> String {
+        match self {
+            Self::NameTaken { name: taken, by } => format!("the name {taken:?} is taken by {}", name(by)),
+            Self::InUse(object, by) => format!("{} is still used by {}", name(object), name(by)),
+            Self::Changed(object) => format!(
+                "{} was changed at the same time: check it, and repeat the change if you still need it",
+                name(object)
+            ),
+            _ => self.to_string(),
+        }
+    }
 }
 
 impl From<MembershipRefusal> for Refusal {

@@ -182,10 +182,7 @@ async fn services_can_be_published_by_name() {
     ok(&server, &["resource", "delete", "wiki.apps.example.org"]).await;
     ok(&server, &["site", "update", "home-lab", "--name", "Shed"]).await;
     assert!(ok(&server, &["site", "secret", "home-lab", "--yes"]).await.contains("shown only once"));
-    assert_eq!(
-        ok(&server, &["site", "delete", "home-lab", "--yes"]).await,
-        format!("site {} deleted\n", made.site_id)
-    );
+    assert_eq!(ok(&server, &["site", "delete", "home-lab", "--yes"]).await, "site home-lab deleted\n");
     ok(&server, &["domain", "delete", "apps.example.org"]).await;
     ok(&server, &["org", "delete", "lab", "--yes"]).await;
     assert_eq!(ok(&server, &["org", "list"]).await, "ORG  NAME  CREATED\n");

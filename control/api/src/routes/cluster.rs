@@ -107,7 +107,7 @@ async fn leave(call: CallTo<PostLeave>) -> Reply<PostLeave> {
     let warning =
         call.state.gateway_removal_warning(&[leaving], super::now()).filter(|_| call.state.nodes().len() > 1);
     call.app.node.leave(node_id, call.cause(), call.request_id()).await?;
-    let who = node_id.map_or_else(|| "this node".to_owned(), |id| format!("node {id}"));
+    let who = node_id.map_or_else(|| "this node".to_owned(), |id| call.name(&Key::Node(id)));
     let message = format!("{who} has left the cluster");
     Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message).with_warnings(warning))
 }
@@ -145,12 +145,14 @@ async fn upgrade(call: CallTo<PostUpgrade>) -> Reply<PostUpgrade> {
     let (change, message) = match call.body()? {
         UpgradeAction::Start => (UpgradeChange::Started { rollback: false }, "upgrade started".to_owned()),
         UpgradeAction::Rollback => (UpgradeChange::Started { rollback: true }, "rollback started".to_owned()),
-        UpgradeAction::Begin { node_id } => {
-            (UpgradeChange::NodeBegun(node_id), format!("upgrade of node {node_id} started"))
-        }
-        UpgradeAction::Done { node_id } => {
-            (UpgradeChange::NodeDone(node_id), format!("upgrade of node {node_id} finished"))
-        }
+        UpgradeAction::Begin { node_id } => (
+            UpgradeChange::NodeBegun(node_id),
+            format!("upgrade of {} started", call.name(&Key::Node(node_id))),
+        ),
+        UpgradeAction::Done { node_id } => (
+            UpgradeChange::NodeDone(node_id),
+            format!("upgrade of {} finished", call.name(&Key::Node(node_id))),
+        ),
         UpgradeAction::EndRollback => {
             if call.state.upgrade().is_some_and(|upgrade| !upgrade.rollback) {
                 return Err(ApiFailure::new(Code::Conflict, "an upgrade is under way, not a rollback"));
@@ -179,6 +181,6 @@ async fn transfer(call: CallTo<PostLeaderTransfer>) -> Reply<PostLeaderTransfer>
         return Err(ApiFailure::not_found(&Object::Node(id)));
     }
     let node_id = call.app.node.transfer_leader(to, call.cause(), call.request_id()).await?;
-    let message = format!("node {node_id} leads");
+    let message = format!("{} leads", call.name(&Key::Node(node_id)));
     Ok(ApiResponse::new(call.app.cluster.state().revision(), message, TransferredLeader { node_id }))
 }

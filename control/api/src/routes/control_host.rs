@@ -81,7 +81,7 @@ async fn set(call: CallTo<PostControlHost>) -> Reply<PostControlHost> {
     let preparation = command(ControlHostChange::Prepared(name.clone()));
     state
         .after(preparation.clone(), call.actor())
-        .map_err(|refusal| ApiFailure::from(refusal).field("name"))?;
+        .map_err(|refusal| call.view().refused(&refusal).field("name"))?;
     if !skip_dns_check {
         let state = call.app.node.dns().for_advice(&state);
         check_records(&call, &state, &host).await?;

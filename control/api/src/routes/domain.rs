@@ -102,7 +102,8 @@ async fn remove(call: CallTo<DeleteDomain>) -> Reply<DeleteDomain> {
     let DeleteDomain(id) = call.path();
     let changed = call.delete(Key::Domain(id)).await?;
     let warning = deleted_with_it(&call.state, &changed);
-    Ok(ApiResponse::without_data(changed.revision, format!("domain {id} deleted")).with_warnings(warning))
+    Ok(ApiResponse::without_data(changed.revision, format!("{} deleted", call.name(&Key::Domain(id))))
+        .with_warnings(warning))
 }
 
 fn render(domain: &record::Domain) -> Domain {

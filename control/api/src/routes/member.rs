@@ -229,7 +229,7 @@ async fn remove(call: CallTo<DeleteMember>) -> Reply<DeleteMember> {
         let changed = change(&call, &org, id, MembershipChange::Cancelled).await?;
         return Ok(ApiResponse::without_data(
             changed.revision,
-            format!("invitation of user {id} to org {org} withdrawn"),
+            format!("invitation of {} to org {org} withdrawn", call.name(&Key::User(id))),
         ));
     }
     let member = call.state.user_spec(id).filter(|user| user.memberships.contains_key(&org));
@@ -239,6 +239,9 @@ async fn remove(call: CallTo<DeleteMember>) -> Reply<DeleteMember> {
         false => call.set(Key::User(id), |user: &mut UserSpec| drop(user.memberships.remove(&org))).await?,
     };
     let warning = after_departure(&call.state, &changed.state, id, Some(&org));
-    Ok(ApiResponse::without_data(changed.revision, format!("user {id} removed from org {org}"))
-        .with_warnings(warning))
+    Ok(ApiResponse::without_data(
+        changed.revision,
+        format!("{} removed from org {org}", call.name(&Key::User(id))),
+    )
+    .with_warnings(warning))
 }

@@ -4,7 +4,10 @@ use std::net::SocketAddr;
 
 use pangolin_core::{
     Body, ClusterState, NodeId, Object,
-    model::record::{self, AdminState},
+    model::{
+        Key,
+        record::{self, AdminState},
+    },
 };
 use pangolin_wire::{
     Node, NodeList, PublishService, PublishedService, ReplaceNode, UpdateNode,
@@ -72,7 +75,11 @@ async fn publish_service(call: CallTo<PutNodeService>) -> Reply<PutNodeService> 
     call.view().site(site)?;
     let address = SocketAddr::new(ip, port);
     let node_id = call.app.node.publish_service(site, address).await?;
-    let message = format!("site {site} can lead to {address} of node {node_id}");
+    let message = format!(
+        "{} can lead to {address} of {}",
+        call.name(&Key::Site(site)),
+        call.name(&Key::Node(node_id))
+    );
     Ok(ApiResponse::new(call.state.revision(), message, PublishedService { node_id }))
 }
 
@@ -85,9 +92,10 @@ async fn update(call: CallTo<PostNode>) -> Reply<PostNode> {
             .hint("Use `pangolinctl node remove NODE`, or DELETE on this path."));
     }
     let changed = call.write_command(Body::NodeAdmin { node, admin }).await?;
+    let name = call.name(&Key::Node(node));
     let message = match admin {
-        AdminState::Active => format!("node {node} is in service"),
-        AdminState::Drained | AdminState::Leaving => format!("node {node} is draining"),
+        AdminState::Active => format!("{name} is in service"),
+        AdminState::Drained | AdminState::Leaving => format!("{name} is draining"),
     };
     Ok(ApiResponse::new(changed.revision, message, render(&changed.state, find(&changed.state, node)?)))
 }
@@ -98,7 +106,7 @@ async fn remove(call: CallTo<DeleteNode>) -> Reply<DeleteNode> {
     find_or_removed(&call, node)?;
     let warning = call.state.gateway_removal_warning(&[node], super::now());
     call.app.node.leave(Some(node), call.cause(), call.request_id()).await?;
-    let message = format!("node {node} has left the cluster");
+    let message = format!("{} has left the cluster", call.name(&Key::Node(node)));
     Ok(ApiResponse::without_data(call.app.cluster.state().revision(), message).with_warnings(warning))
 }
 
@@ -106,7 +114,10 @@ async fn promote(call: CallTo<PostNodePromote>) -> Reply<PostNodePromote> {
     let PostNodePromote(node) = call.path();
     find(&call.state, node)?;
     call.app.node.promote(node, call.cause(), call.request_id()).await?;
-    Ok(ApiResponse::without_data(call.app.cluster.state().revision(), format!("node {node} is a voter")))
+    Ok(ApiResponse::without_data(
+        call.app.cluster.state().revision(),
+        format!("{} is a voter", call.name(&Key::Node(node))),
+    ))
 }
 
 /// Creates a join token for a host that replaces this node. The node leaves when the new one votes.

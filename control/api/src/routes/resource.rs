@@ -176,7 +176,7 @@ async fn update(call: CallTo<PostResource>) -> Reply<PostResource> {
     call.warn_about(&changed, &key, &patch);
     Ok(ApiResponse::new(
         changed.revision,
-        format!("resource {id} updated"),
+        format!("{} updated", call.view_of(&changed).name(&key)),
         detailed(call.view_of(&changed), id)?,
     ))
 }
@@ -188,7 +188,7 @@ fn detailed(view: View<'_>, id: ResourceId) -> Result<Resource, ApiFailure> {
 async fn remove(call: CallTo<DeleteResource>) -> Reply<DeleteResource> {
     let DeleteResource(id) = call.path();
     let changed = call.delete(Key::Resource(id)).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("resource {id} deleted")))
+    Ok(ApiResponse::without_data(changed.revision, format!("{} deleted", call.name(&Key::Resource(id)))))
 }
 
 /// Viewers don't get the values of header fields, which often are credentials for the target.

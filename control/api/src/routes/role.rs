@@ -99,7 +99,7 @@ async fn update(call: CallTo<PostRole>) -> Reply<PostRole> {
     let message = if patch["viewers"].is_boolean() {
         format!("role {} {can} the right to read org {}", role.name, role.org_id)
     } else {
-        format!("role {id} updated")
+        format!("role {} updated", role.name)
     };
     Ok(ApiResponse::new(changed.revision, message, role))
 }
@@ -107,7 +107,7 @@ async fn update(call: CallTo<PostRole>) -> Reply<PostRole> {
 async fn remove(call: CallTo<DeleteRole>) -> Reply<DeleteRole> {
     let DeleteRole(id) = call.path();
     let changed = call.delete(Key::Role(id)).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("role {id} deleted")))
+    Ok(ApiResponse::without_data(changed.revision, format!("{} deleted", call.name(&Key::Role(id)))))
 }
 
 fn detailed(view: View<'_>, id: RoleId) -> Result<Role, ApiFailure> {

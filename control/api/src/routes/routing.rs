@@ -71,7 +71,8 @@ async fn remove_redirect(call: CallTo<PostRedirectRemove>) -> Reply<PostRedirect
     let message = format!("redirect from {path} deleted");
     let change = |resource: &mut ResourceSpec| {
         let position = resource.redirects.iter().position(|known| known.rule() == path);
-        let missing = || ApiFailure::invalid(format!("resource {id} has no redirect of {path}"));
+        let missing =
+            || ApiFailure::invalid(format!("{} has no redirect of {path}", call.name(&Key::Resource(id))));
         resource.redirects.remove(position.ok_or_else(missing)?);
         Ok(())
     };

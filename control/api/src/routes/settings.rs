@@ -41,7 +41,7 @@ async fn change_any(call: CallTo<PostObjectSettings>) -> Reply<PostObjectSetting
     let PostObjectSettings(ObjectName(key)) = call.path();
     let changed = call.patch(&key, &not_empty(call.body()?.0.into())?).await?;
     let settings = AnySettings(call.view_of(&changed).settings::<()>(&key)?.fields);
-    Ok(ApiResponse::new(changed.revision, format!("{key} updated"), settings))
+    Ok(ApiResponse::new(changed.revision, format!("{} updated", call.view_of(&changed).name(&key)), settings))
 }
 
 async fn show_site(call: CallTo<GetSiteSettings>) -> Reply<GetSiteSettings> {

@@ -97,7 +97,11 @@ async fn update(call: CallTo<PostSite>) -> Reply<PostSite> {
     };
     let changed = call.update(Key::Site(id), change).await?;
     let site = detailed(call.view_of(&changed), id)?;
-    Ok(ApiResponse::new(changed.revision, format!("site {id} updated"), site))
+    Ok(ApiResponse::new(
+        changed.revision,
+        format!("{} updated", call.view_of(&changed).name(&Key::Site(id))),
+        site,
+    ))
 }
 
 async fn remove(call: CallTo<DeleteSite>) -> Reply<DeleteSite> {
@@ -117,13 +121,19 @@ async fn change_secret(call: CallTo<PostSiteSecret>) -> Reply<PostSiteSecret> {
             endpoint: endpoint(&call.state),
             internal_certificate: has_internal_certificate(&call.state),
         };
-        let message = format!("the new secret of site {id} is not active yet: send it without inactive");
+        let message = format!(
+            "the new secret of {} is not active yet: send it without inactive",
+            call.name(&Key::Site(id))
+        );
         return Ok(ApiResponse::new(call.state.revision(), message, site));
     }
     let change = |site: &mut SiteSpec| site.connector_secret = Some(model::Secret(secret.digest()));
     let changed = call.set(Key::Site(id), change).await?;
     let site = with_secret(&call, &changed, id, secret)?;
-    let message = credentials::message(&format!("site {id} has a new secret"), site.secret.as_ref());
+    let message = credentials::message(
+        &format!("{} has a new secret", call.name(&Key::Site(id))),
+        site.secret.as_ref(),
+    );
     Ok(ApiResponse::new(changed.revision, message, site))
 }
 

@@ -52,8 +52,8 @@ async fn create(call: CallTo<PutTarget>) -> Reply<PutTarget> {
         _ => None,
     })?;
     let target = render(&call, &changed.state, call.view_of(&changed).target(id)?);
-    Ok(ApiResponse::new(changed.revision, format!("target {id} of resource {resource} created"), target)
-        .with_warnings(check_warning(&changed.state, id)))
+    let message = format!("{} created with id {id}", call.view_of(&changed).name(&Key::Target(id)));
+    Ok(ApiResponse::new(changed.revision, message, target).with_warnings(check_warning(&changed.state, id)))
 }
 
 async fn list(call: CallTo<GetTargets>) -> Reply<GetTargets> {
@@ -81,7 +81,7 @@ async fn update(call: CallTo<PostTarget>) -> Reply<PostTarget> {
     call.warn_about(&changed, &key, &patch);
     Ok(ApiResponse::new(
         changed.revision,
-        format!("target {id} updated"),
+        format!("{} updated", call.view_of(&changed).name(&key)),
         detailed(&call, call.view_of(&changed), id)?,
     ))
 }
@@ -107,7 +107,8 @@ async fn test_certificate(call: CallTo<PostTargetCertificateTest>) -> Reply<Post
     let PostTargetCertificateTest(id) = call.path();
     if call.view().target(id)?.method != record::Method::Https {
         return Err(ApiFailure::invalid(format!(
-            "target {id} has no certificate: its address does not begin with https://"
+            "{} has no certificate: its address does not begin with https://",
+            call.name(&Key::Target(id))
         )));
     }
     let test = call.app.node.test_certificate(id).await;
@@ -117,7 +118,7 @@ async fn test_certificate(call: CallTo<PostTargetCertificateTest>) -> Reply<Post
 async fn remove(call: CallTo<DeleteTarget>) -> Reply<DeleteTarget> {
     let DeleteTarget(id) = call.path();
     let changed = call.delete(Key::Target(id)).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("target {id} deleted")))
+    Ok(ApiResponse::without_data(changed.revision, format!("{} deleted", call.name(&Key::Target(id)))))
 }
 
 /// Returns a new target with the fields of a request, and the defaults of writers.

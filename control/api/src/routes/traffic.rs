@@ -52,7 +52,8 @@ async fn set_share(call: CallTo<PostTargetShare>) -> Reply<PostTargetShare> {
     let PostTargetShare(id) = call.path();
     let changed = call.patch_with(&Key::Target(id), call.body()?).await?;
     let target = target::render(&call, &changed.state, call.view_of(&changed).target(id)?);
-    let message = format!("target {id} updated: weight {}, priority {}", target.weight, target.priority);
+    let name = call.name(&Key::Target(id));
+    let message = format!("{name} updated: weight {}, priority {}", target.weight, target.priority);
     Ok(ApiResponse::new(changed.revision, message, target))
 }
 
@@ -136,7 +137,7 @@ async fn change_port(
         let is_private = is_private.unwrap_or_else(|| resource.private_ports.contains_key(&PortName(kind)));
         let ports = if is_private { &mut resource.private_ports } else { &mut resource.ports };
         let before = ports.remove(&PortName(kind));
-        let Some(after) = change(before.clone().ok_or_else(|| not_open(id, kind)))? else { return Ok(()) };
+        let Some(after) = change(before.clone().ok_or_else(|| not_open(kind)))? else { return Ok(()) };
         if is_private && is_for_everyone {
             let reason = format!("{kind} is only in the VPN: close it before you open it to everyone");
             return Err(ApiFailure::invalid(reason).field(PortSpec::PUBLIC));
@@ -158,11 +159,11 @@ async fn change_port(
 }
 
 fn open_port(state: &ClusterState, id: ResourceId, kind: PortKind) -> Result<&PortSpec, ApiFailure> {
-    state.resource_spec(id).and_then(|spec| spec.any_port(kind)).ok_or_else(|| not_open(id, kind))
+    state.resource_spec(id).and_then(|spec| spec.any_port(kind)).ok_or_else(|| not_open(kind))
 }
 
-fn not_open(id: ResourceId, kind: PortKind) -> ApiFailure {
-    ApiFailure::invalid(format!("{kind} is not open for resource {id}")).field("port")
+fn not_open(kind: PortKind) -> ApiFailure {
+    ApiFailure::invalid(format!("{kind} is not open for this resource")).field("port")
 }
 
 fn render(state: &ClusterState, resource: &record::Resource, kind: PortKind, rules: &PortSpec) -> Port {
@@ -222,7 +223,10 @@ async fn close(call: CallTo<PostPortClose>) -> Reply<PostPortClose> {
     let ClosePort { port } = call.body()?;
     let kind = kind(&port)?;
     let changed = change_port(&call, id, kind, None, false, |before| before.map(|_| None)).await?;
-    Ok(ApiResponse::without_data(changed.revision, format!("port {kind} of resource {id} closed")))
+    Ok(ApiResponse::without_data(
+        changed.revision,
+        format!("port {kind} of {} closed", call.name(&Key::Resource(id))),
+    ))
 }
 
 /// Targets of such a site can be on any host that the nodes can reach, including their own loopback. So this requires
@@ -230,10 +234,11 @@ async fn close(call: CallTo<PostPortClose>) -> Reply<PostPortClose> {
 async fn set_local(call: CallTo<PostSiteLocal>) -> Reply<PostSiteLocal> {
     let PostSiteLocal(id) = call.path();
     let SetLocal { nodes } = call.body()?;
+    let name = call.name(&Key::Site(id));
     let message = match &nodes {
-        None => format!("nodes reach the targets of site {id} through its connector"),
-        Some(nodes) if nodes.is_empty() => format!("all nodes reach the targets of site {id} directly"),
-        Some(_) => format!("these nodes reach the targets of site {id} directly"),
+        None => format!("nodes reach the targets of {name} through its connector"),
+        Some(nodes) if nodes.is_empty() => format!("all nodes reach the targets of {name} directly"),
+        Some(_) => format!("these nodes reach the targets of {name} directly"),
     };
     let change =
         |site: &mut SiteSpec| site.local = nodes.as_ref().map(|nodes| nodes.iter().copied().collect());

@@ -75,7 +75,8 @@ async fn set_capacity(call: CallTo<PostNodeCapacity>) -> Reply<PostNodeCapacity>
     let capacity = changed.state.capacity(id);
     let most = capacity.sites;
     let most = most.map_or_else(|| "any number of sites".to_owned(), |most| format!("at most {most} sites"));
-    let message = format!("node {id} has weight {} and is home to {most}", capacity.weight);
+    let name = call.name(&Key::Node(id));
+    let message = format!("{name} has weight {} and is home to {most}", capacity.weight);
     let node = node::render(&changed.state, node::find(&changed.state, id)?);
     Ok(ApiResponse::new(changed.revision, message, node))
 }
@@ -83,9 +84,10 @@ async fn set_capacity(call: CallTo<PostNodeCapacity>) -> Reply<PostNodeCapacity>
 async fn set_region(call: CallTo<PostSiteRegion>) -> Reply<PostSiteRegion> {
     let PostSiteRegion(id) = call.path();
     let SetSiteRegion { region } = call.body()?;
+    let name = call.name(&Key::Site(id));
     let message = match &region {
-        Some(region) => format!("site {id} is in region {region}"),
-        None => format!("site {id} is in no region"),
+        Some(region) => format!("{name} is in region {region}"),
+        None => format!("{name} is in no region"),
     };
     let changed = call.set(Key::Site(id), |site: &mut SiteSpec| site.region.clone_from(&region)).await?;
     let site = site::render(&changed.state, call.view_of(&changed).site(id)?);
@@ -137,7 +139,11 @@ async fn invite(call: CallTo<PutInvitation>) -> Reply<PutInvitation> {
         networks,
         expires_at: known.expires_at.into(),
     };
-    Ok(ApiResponse::new(changed.revision, format!("invitation for site {site} created"), response))
+    Ok(ApiResponse::new(
+        changed.revision,
+        format!("invitation for {} created", call.name(&Key::Site(site))),
+        response,
+    ))
 }
 
 /// Returns the harm of an invitation whose use would end a connector that works.

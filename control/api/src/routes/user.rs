@@ -184,7 +184,7 @@ async fn remove(call: CallTo<DeleteUser>) -> Reply<DeleteUser> {
     });
     let remaining = after_departure(&call.state, &changed.state, id, None);
     let ended = person::ended_tokens_of_others(&call.state, &changed.state, id);
-    Ok(ApiResponse::without_data(changed.revision, format!("user {id} deleted"))
+    Ok(ApiResponse::without_data(changed.revision, format!("{} deleted", call.name(&Key::User(id))))
         .with_warnings(warning.into_iter().chain(remaining).chain(warning::plain(ended))))
 }
 
@@ -218,7 +218,7 @@ pub(super) fn after_departure(
 async fn remove_member(call: CallTo<DeleteOrgUser>) -> Reply<DeleteOrgUser> {
     let DeleteOrgUser(org, user) = call.path();
     call.check_removal(|view| view.org(&org).map(drop))?;
-    let message = format!("user {user} removed from org {org}");
+    let message = format!("{} removed from org {org}", call.name(&Key::User(user)));
     let key = Key::User(user);
     let edit = |state: &ClusterState| {
         let mut spec = state.user_spec(user).cloned().ok_or_else(|| ApiFailure::missing(&key))?;
@@ -243,7 +243,7 @@ fn respond(
 ) -> Result<ApiResponse<User>, ApiFailure> {
     let view = call.view_of(changed);
     let user = User { settings: view.settings(&Key::User(id)).ok(), ..render(view.state, view.user(id)?) };
-    Ok(ApiResponse::new(changed.revision, format!("user {id} {done}"), user))
+    Ok(ApiResponse::new(changed.revision, format!("user {} {done}", user.email), user))
 }
 
 pub(super) fn render(state: &ClusterState, user: &record::User) -> User {

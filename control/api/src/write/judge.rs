@@ -39,6 +39,7 @@ use crate::{
     failure::ApiFailure,
     permission,
     settings::{in_place, require_floor},
+    view::View,
     warning,
 };
 
@@ -128,8 +129,9 @@ impl Judge<'_> {
             let changed = batch.changes().map(|operation| operation.key.clone()).collect();
             // A batch also states the restrictions that its changes put on sites.
             let mut notes = record_changes(&before, &mut batch)?;
-            let mut after =
-                before.preview_settings(&batch, call.actor()).map_err(|refusal| refused(&before, refusal))?;
+            let mut after = before
+                .preview_settings(&batch, call.actor())
+                .map_err(|refusal| refused(View { state: &before, ..call.view() }, &refusal))?;
             if call.request.revert_after.is_none() {
                 let stated = after.clone();
                 after.end_credentials_of_public_resources(&before);
@@ -195,7 +197,9 @@ impl Judge<'_> {
         // Accounts record the revision at which their sessions have ended.
         before.advance(before.revision().index + 1);
         // After a refusal, `dispatch` tries again if there is a newer state.
-        let after = before.after(body.clone(), self.call.actor())?;
+        let after = before
+            .after(body.clone(), self.call.actor())
+            .map_err(|refusal| self.call.view().refused(&refusal))?;
         let Comparison { judgement, harms } = self.compare(&before, &after, Some(&BTreeSet::new()));
         let questions = consequence.questions(&harms)?;
         self.check_sign_in(&judgement.openings, "this change gives access, so it")?;
@@ -356,8 +360,9 @@ fn findings(openings: Vec<Opening>, harms: &[Harm], notes: Vec<String>) -> Findi
     Findings { openings, notes: warning::plain(harms.into_iter().chain(notes)).collect() }
 }
 
-/// Returns the refusal to delete a site or a domain that an application of the same organisation uses, with their names.
-fn still_used(state: &ClusterState, refusal: &BatchRefusal) -> Option<ApiFailure> {
+/// Returns the refusal to delete a site or a domain that an application of the same organisation uses, with a remedy.
+fn still_used(view: View<'_>, refusal: &BatchRefusal) -> Option<ApiFailure> {
+    let state = view.state;
     let (Key::Site(_) | Key::Domain(_), Fault::InUse(user)) = (&refusal.key, &refusal.fault) else {
         return None;
     };
@@ -369,11 +374,9 @@ fn still_used(state: &ClusterState, refusal: &BatchRefusal) -> Option<ApiFailure
     let resource =
         state.resources().get(&resource).filter(|known| state.owner(&refusal.key) == Some(&known.org))?;
     let host = &resource.host;
-    let name = |key: &Key| match (key, state.name_of(key)) {
-        (Key::Target(_), Some(address)) => format!("target {address} of {host}"),
-        (Key::Resource(_), _) => format!("the application {host}"),
-        (_, Some(name)) => format!("{} {name}", key.kind().as_str()),
-        (_, None) => key.to_string(),
+    let name = |key: &Key| match key {
+        Key::Resource(_) => format!("the application {host}"),
+        _ => view.name(key),
     };
     let page = Page::RemoveResource { resource: resource.id };
     let remedy = Remedy::new("remove that application", format!("unpublish {}", shell_word(host)), page);
@@ -381,17 +384,17 @@ fn still_used(state: &ClusterState, refusal: &BatchRefusal) -> Option<ApiFailure
 }
 
 /// Adds what the state knows about a refusal. An organisation at its limit gets its number of objects, which can be above the limit.
-fn refused(state: &ClusterState, refusal: Refusal) -> ApiFailure {
-    if let Refusal::Batch(problem) = &refusal
-        && let Some(failure) = still_used(state, problem)
+fn refused(view: View<'_>, refusal: &Refusal) -> ApiFailure {
+    if let Refusal::Batch(problem) = refusal
+        && let Some(failure) = still_used(view, problem)
     {
         return failure;
     }
-    let mut failure = ApiFailure::from(refusal.clone());
+    let mut failure = view.refused(refusal);
     if let Refusal::Batch(problem) = refusal
         && let (Fault::Quota(org, _), "objects") = (&problem.fault, problem.field.as_str())
     {
-        failure.message += &format!(", and it has {}", usage(state, org).objects);
+        failure.message += &format!(", and it has {}", usage(view.state, org).objects);
     }
     failure
 }

@@ -79,7 +79,8 @@ pub(super) fn apply_to_copy(
     in_place(|| {
         let mut created = None;
         for body in bodies {
-            created = state.try_command(body, call.actor())?;
+            created =
+                state.try_command(body, call.actor()).map_err(|refusal| call.view().refused(&refusal))?;
         }
         Ok((state, created))
     })

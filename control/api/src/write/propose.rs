@@ -99,7 +99,7 @@ async fn append(call: &Call, id: RequestId, body: Body) -> Result<(Revision, Out
         return Err(Refusal::NoCluster.into());
     }
     if let [org] = call.principal.rights.orgs.keys().collect::<Vec<_>>()[..] {
-        tenancy::check_claims(&call.state, org, &body)?;
+        tenancy::check_claims(&call.state, org, &body).map_err(|refusal| call.view().refused(&refusal))?;
     }
     // The session must not end before the change is applied.
     let session = call.request.caller.credentials.session_key();
@@ -116,7 +116,7 @@ pub(super) async fn applied(
     revision: Revision,
     outcome: Outcome,
 ) -> Result<AppliedChange, ApiFailure> {
-    let created = outcome.into_result()?;
+    let created = outcome.into_result().map_err(|refusal| call.view().refused(&refusal))?;
     call.request.first_proposal.get_or_init(|| revision);
     if call.app.cluster.wait_applied(revision, APPLY_TIMEOUT).await.is_err() {
         return Err(ApiFailure::new(

@@ -125,7 +125,7 @@ async fn the_export_of_one_object_can_be_applied_without_deleting_others() {
 }
 
 #[tokio::test]
-async fn errors_for_pages_name_the_objects_that_the_user_can_read() {
+async fn errors_name_the_objects_that_the_caller_can_read() {
     let server = Server::start().await;
     let site = create_objects(&server, "lab").await.site.site.site_id;
     let role = server.administrators_of("lab").await;
@@ -136,6 +136,23 @@ async fn errors_for_pages_name_the_objects_that_the_user_can_read() {
     ada.call(&server, &removal, Value::Null).await.assert_error(Code::Conflict, named);
     let refused = TestCaller::operator().call(&server, &removal, Value::Null).await;
     refused.assert_error(Code::Conflict, named);
+}
+
+#[tokio::test]
+async fn errors_do_not_name_the_objects_of_other_organisations() {
+    let server = Server::start().await;
+    let own = create_objects(&server, "lab").await.resource.resource_id;
+    let other = create_objects(&server, "other").await.resource.resource_id;
+    let port = json!({ "port": "25565/tcp", "public": true });
+    server.ok(&format!("PUT /resource/{other}/port"), port.clone()).await;
+    let key = server.ok("PUT /api-key", json!({ "name": "lab", "scope": { "org": "lab" } })).await;
+    for (caller, owner) in [
+        (TestCaller::operator(), "taken by resource app.other.example.org"),
+        (TestCaller::with_key(&key), "taken by a resource of another organisation"),
+    ] {
+        let refused = caller.call(&server, &format!("PUT /resource/{own}/port"), port.clone()).await;
+        refused.assert_error(Code::Conflict, owner);
+    }
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::{call::Call, failure::ApiFailure, response::ApiResponse, routes::doma
 
 /// Deletes an organisation or a site.
 pub(crate) async fn delete(call: &Call, key: Key) -> Result<ApiResponse<()>, ApiFailure> {
-    let message = format!("{} deleted", key.object());
+    let message = format!("{} deleted", call.name(&key));
     if !call.request.is_pangolin {
         return Ok(ApiResponse::without_data(call.delete(key).await?.revision, message));
     }

@@ -213,7 +213,8 @@ fn check_role(call: &Call, resource: ResourceId, id: RoleId) -> Result<(), ApiFa
     }
     match role.administrators {
         true => Err(ApiFailure::invalid(format!(
-            "role {id} is that of the administrators, who always have access"
+            "role {} is that of the administrators, who always have access",
+            role.name
         ))),
         false => Ok(()),
     }

@@ -31,7 +31,7 @@ pub(super) fn of(
     );
     all.extend(plan.new_aliases(wanted).map(|alias| format!("alias {alias} added")));
     for step in &plan.steps {
-        if let Some((id, known)) = step.existing.filter(|_| plan.target(wanted, step).is_some()) {
+        if let Some((_, known)) = step.existing.filter(|_| plan.target(wanted, step).is_some()) {
             all.push(
                 match wanted.target_settings.get("hostHeader").filter(|_| address_of(known) == step.to) {
                     Some(host) => {
@@ -41,11 +41,12 @@ pub(super) fn of(
                             host.as_str().unwrap_or("of the visitor")
                         )
                     }
-                    None => format!("target {id} now points to {}", step.to),
+                    None => format!("target {} now points to {}", address_of(known), step.to),
                 },
             );
         }
-        all.extend(step.obsolete.iter().map(|id| format!("target {id} deleted")));
+        let obsolete = step.obsolete.iter().filter_map(|id| before.target_spec(*id));
+        all.extend(obsolete.map(|target| format!("target {} deleted", address_of(target))));
     }
     all.extend(access(wanted, request));
     all.extend(plan.new_domain.as_ref().and_then(|domain| records_elsewhere(before, wanted.host, domain)));
