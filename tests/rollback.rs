@@ -210,29 +210,29 @@ async fn a_node_that_is_cut_off_from_the_leader_does_not_count_in_the_failure_to
     let other = (first + 1) % 3;
     let behind = (first + 2) % 3;
     let nft = |line: &str| assert!(Command::new("nft").arg(line).status().expect("nft runs").success());
-    let wait_for_tolerance = async |expected: usize| {
+    let wait_for_tolerance = async |expected: usize, words: &str| {
         for node in [first, other] {
             wait_for(&format!("failure tolerance {expected}"), || async {
                 let status: ClusterStatus =
                     cluster.nodes[node].client_without_repeats().get("/cluster/status").await.ok()?;
                 let printed = pangolinctl(&cluster, node, &["status"]).stdout;
-                let is_shown = printed.contains(&format!("3 of 3 nodes up, failure tolerance {expected}"));
+                let is_shown = printed.contains(&format!("3 of 3 nodes up, tolerates {words}"));
                 (is_shown && status.quorum.failure_tolerance == expected).then_some(())
             })
             .await;
         }
     };
-    wait_for_tolerance(1).await;
+    wait_for_tolerance(1, "1 node failure").await;
     let [a, b] = [first, behind].map(|node| cluster.nodes[node].https().ip());
     nft(&format!(
         "add table ip cut; add chain ip cut in {{ type filter hook input priority 0; }}; \
          add rule ip cut in ip saddr {a} ip daddr {b} drop; add rule ip cut in ip saddr {b} ip daddr {a} drop"
     ));
     create_org(&cluster.nodes[first].client(), "later").await;
-    wait_for_tolerance(0).await;
+    wait_for_tolerance(0, "no node failure").await;
     let forecast = pangolinctl(&cluster, first, &["what-if", &format!("n{}", other + 1)]).stdout;
     assert!(forecast.lines().any(|line| line.trim_start().starts_with("changes")), "{forecast}");
     nft("delete table ip cut");
     wait_for_org(&cluster, behind, "later").await;
-    wait_for_tolerance(1).await;
+    wait_for_tolerance(1, "1 node failure").await;
 }

@@ -182,7 +182,7 @@ async fn every_remaining_node_explains_the_move_of_a_site_in_the_same_way() {
             .iter()
             .map(|node| pangolinctl_output(&cluster, *node, &["why", "demo/lab", "--history"]));
         let outputs: Vec<String> = outputs.collect();
-        let section = outputs[0].split("\n\n").find(|section| section.starts_with("home: "))?;
+        let section = outputs[0].split("\n\n").find(|section| section.starts_with("main tunnel at "))?;
         let in_order =
             section.contains(&moves) && section.contains(&down) && section.find(&moves) < section.find(&down);
         (outputs[0] == outputs[1] && in_order && section.contains("because ")).then_some(())

@@ -500,9 +500,12 @@ fn names_need_a_path_to_a_working_target() {
 fn the_tolerance_names_its_limit() {
     let mut lab = Lab::new(3);
     let text = |lab: &Lab| Dependencies::of(&lab.situation()).tolerance().to_string();
-    assert_eq!(text(&lab), "failure tolerance 1 (changes need 2 of 3 voters)");
+    assert_eq!(text(&lab), "tolerates 1 node failure (changes need 2 of 3 voting nodes)");
     lab.delegate("demo.test", &[1]);
-    assert_eq!(text(&lab), "failure tolerance 0 (the delegation of demo.test leads only to n1)");
+    assert_eq!(text(&lab), "tolerates no node failure (the delegation of demo.test leads only to n1)");
     lab.parent("demo.test", ParentAnswer::Missing);
-    assert_eq!(text(&lab), "failure tolerance 1 (changes need 2 of 3 voters; not checked for every name)");
+    assert_eq!(
+        text(&lab),
+        "tolerates 1 node failure (changes need 2 of 3 voting nodes; not checked for every name)"
+    );
 }

@@ -28,7 +28,7 @@ async fn wait_for_status(cluster: &Cluster, text: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_headline_agrees_with_the_rows_while_a_node_is_replaced() {
     let mut cluster = start_cluster(3, 3).await;
-    wait_for_status(&cluster, "3 of 3 nodes up, failure tolerance 1").await;
+    wait_for_status(&cluster, "3 of 3 nodes up, tolerates 1 node failure").await;
     let old = id(&cluster, 2).await;
     cluster.nodes[2].terminate(TIMEOUT).expect("it stops");
     wait_for_status(&cluster, "  shut down").await;
@@ -38,5 +38,5 @@ async fn the_headline_agrees_with_the_rows_while_a_node_is_replaced() {
     let path = format!("/node/{old}/replacement");
     let created: CreatedToken = client.put(&path, &ReplaceNode::default()).await.expect("a token");
     cluster.join_with(2, &created.token.expect("it is shown")).await.expect("joined");
-    wait_for_status(&cluster, "3 of 3 nodes up, failure tolerance 1").await;
+    wait_for_status(&cluster, "3 of 3 nodes up, tolerates 1 node failure").await;
 }

@@ -402,11 +402,6 @@ impl fmt::Display for Edit {
     }
 }
 
-/// Formats home and standbys: `n3, then n1 n2`.
-pub(crate) fn in_order(home: &NodeName, standbys: &[NodeName]) -> String {
-    format!("{home}{}", then(standbys))
-}
-
 fn then(standbys: &[NodeName]) -> String {
     if standbys.is_empty() {
         return String::new();

@@ -36,7 +36,7 @@ type NodeCase = (&'static str, fn(&mut Lab), &'static str, &'static str, &'stati
 #[test]
 fn the_headline_counts_the_states_of_the_nodes() {
     let cases: [NodeCase; 13] = [
-        ("healthy", finish_join, "up", "All is well", "3 of 3 nodes up, failure tolerance"),
+        ("healthy", finish_join, "up", "All is well", "3 of 3 nodes up, tolerates"),
         ("just admitted", |_| {}, "joining", "No problems", "2 of 3 nodes up (n3 is joining), failure"),
         (
             "restarted",
@@ -99,9 +99,9 @@ fn the_headline_counts_the_states_of_the_nodes() {
             },
             "not responding",
             "1 warning",
-            "2 of 3 nodes up, failure tolerance 0",
+            "2 of 3 nodes up, tolerates no node failure",
         ),
-        ("just killed", lose, "not responding", "1 warning", "2 of 3 nodes up, failure tolerance 0"),
+        ("just killed", lose, "not responding", "1 warning", "2 of 3 nodes up, tolerates no node failure"),
         (
             "killed",
             |lab| {
@@ -110,7 +110,7 @@ fn the_headline_counts_the_states_of_the_nodes() {
             },
             "down",
             "1 warning",
-            "2 of 3 nodes up, failure tolerance 0",
+            "2 of 3 nodes up, tolerates no node failure",
         ),
         (
             "shut down",
@@ -120,7 +120,7 @@ fn the_headline_counts_the_states_of_the_nodes() {
             },
             "shut down",
             "1 warning",
-            "2 of 3 nodes up, failure tolerance 0",
+            "2 of 3 nodes up, tolerates no node failure",
         ),
         (
             "not reached by the leader",
@@ -130,7 +130,7 @@ fn the_headline_counts_the_states_of_the_nodes() {
             },
             "up, behind",
             "1 warning",
-            "3 of 3 nodes up, failure tolerance 0",
+            "3 of 3 nodes up, tolerates no node failure",
         ),
         (
             "an election",

@@ -30,7 +30,7 @@ retry() {
 }
 
 resolves_to_all_nodes() { [[ $(ip netns exec visitor dig +short "$HOST" | grep -c '^[0-9]') -eq 3 || -n $MOVING ]]; }
-tolerates_failure() { [[ $(pangolinctl status || true) == *"failure tolerance 1"* ]]; }
+tolerates_failure() { [[ $(pangolinctl status || true) == *"tolerates 1 node failure"* ]]; }
 
 print_parent_zone() {
     printf '%s\n' '@ 3600 SOA ns hostmaster 1 3600 600 86400 5' '@ 3600 NS ns' "ns 3600 A $PARENT_SERVER"

@@ -232,7 +232,7 @@ async fn why_explains_a_node_and_events_can_be_followed() {
     assert!(short.starts_with("works, but is drained\n\nnode n1 (id 1)\n  up since "), "{short}");
     assert!(!short.contains("operator: "), "{short}");
     let why = ok(&server, &["why", "n1", "--history"]).await;
-    assert!(why.contains("\ndrained\n  ") && why.contains("operator: tester: POST "), "{why}");
+    assert!(why.contains("node drain`\n  ") && why.contains("operator: tester: POST "), "{why}");
     assert_eq!(ok(&server, &["why", "node", "1"]).await, short);
     assert_eq!(
         ok(&server, &["why", "lab/home"]).await,

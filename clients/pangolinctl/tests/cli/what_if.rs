@@ -23,7 +23,7 @@ async fn what_if_explains_a_loss_and_never_hides_what_it_has_not_checked() {
     .await;
     let all = ok(&server, &["what-if"]).await;
     for part in [
-        "The failure tolerance is 0: changes need the only voter. Use at least three nodes.",
+        "The failure tolerance is 0: there is only one node. Use at least three nodes.",
         "Without node n1: 1 name goes down, and changes are not possible.",
         "Without the connector of site lab/home: ",
         "Fails already: wiki.lab.example.com",

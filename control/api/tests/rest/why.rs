@@ -35,7 +35,10 @@ async fn hosts_sites_certificates_and_nodes_can_be_explained() {
         ("name=example.net", &["not in a zone of this cluster"]),
         ("name=lab%2Fhome", &["site lab/home", "no connector has registered yet", "operator: tester"]),
         ("name=home&kind=site", &["site lab/home"]),
-        ("name=n1", &["node n1 (id 1)", "drained", "operator: tester: POST /api/v1/node/1"]),
+        (
+            "name=n1",
+            &["node n1 (id 1)", "taken out of service with", "operator: tester: POST /api/v1/node/1"],
+        ),
         ("name=app.lab.example.org&kind=certificate", &["no certificate yet", "*.lab.example.org"]),
     ] {
         let explanation: Explanation = client.get(&format!("/why?{query}")).await.expect(query);

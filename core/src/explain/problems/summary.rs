@@ -22,7 +22,7 @@ use crate::{
 pub struct Overview {
     /// All problems, the most urgent first.
     pub problems: Vec<ClusterProblem>,
-    /// How many nodes work, and how many more can fail: `3 of 3 nodes up, failure tolerance 1 (changes need 2 of 3 voters)`.
+    /// How many nodes work, and how many more can fail: `3 of 3 nodes up, tolerates 1 node failure (changes need 2 of 3 voting nodes)`.
     pub nodes: String,
     /// The same as numbers. Leaders of earlier versions don't send them.
     #[serde(default)]

@@ -16,7 +16,7 @@ use crate::{
         dns::AnswerPolicy,
         floating::visitor_addresses,
         reach::Family,
-        record::{Method, Node, NodeRole, RecordKind, RecordSet, Resource, Target},
+        record::{AdminState, Method, Node, NodeRole, RecordKind, RecordSet, Resource, Target},
         routing::{HeaderField, PathMatch, PathRule},
         traffic::{Balancing, PortKind},
     },
@@ -273,11 +273,11 @@ fn node_fact(history: &History<'_>, node: &Node, included: &str, answered: &[IpA
     let withdrawn: Vec<String> =
         node.spec.public_addresses.iter().filter(is_withdrawn).map(describe).collect();
     let name = &node.spec.name;
+    let service = if node.admin == AdminState::Active { String::new() } else { format!(", {}", admin.text) };
     let text = format!(
-        "{name} ({}) {included}: {}, {}{}",
+        "{name} ({}) {included}: {}{service}{}",
         addresses.join(" "),
         verdict.text,
-        admin.text,
         withdrawn.concat()
     );
     Fact { steps, ..Fact::new(text) }

@@ -68,8 +68,8 @@ pub(super) fn verdict(history: &History<'_>, node: &Node) -> Fact {
 /// Explains the state that an operator has set.
 pub(super) fn admin(history: &History<'_>, node: &Node) -> Fact {
     let text = match node.admin {
-        AdminState::Active => "not drained",
-        AdminState::Drained => "drained",
+        AdminState::Active => "not taken out of service",
+        AdminState::Drained => "taken out of service with `pangolinctl node drain`",
         AdminState::Leaving => "leaving the cluster",
     };
     history.fact(text, [history.last(&Object::Node(node.id), Aspect::Admin)])
@@ -96,7 +96,7 @@ fn role(history: &History<'_>, node: &Node) -> Fact {
             "included in DNS answers although it is not in service, because too few other nodes are"
         }
         (false, NodeRole::Data) if node.verdict == NodeHealth::Down => "not in DNS answers: it is down",
-        (false, NodeRole::Data) => "not in DNS answers: it is drained or leaving",
+        (false, NodeRole::Data) => "not in DNS answers: it is taken out of service, or is leaving",
     };
     history.fact(text, [])
 }
@@ -114,7 +114,7 @@ fn capacity(history: &History<'_>, id: NodeId) -> Option<Fact> {
     let most = sites
         .map(|most| format!(", at most {most} while other nodes have free capacity"))
         .unwrap_or_default();
-    let text = format!("home node for sites with weight {weight}{most}");
+    let text = format!("gets the main tunnels of sites with weight {weight}{most}");
     Some(history.fact(text, [history.edit(&Object::Node(id), &["weight", "sites", "capacity"])]))
 }
 
@@ -131,9 +131,9 @@ fn sites(history: &History<'_>, id: NodeId) -> Fact {
         names.push(format!("and {more} more"));
     }
     let text = if names.is_empty() {
-        "home node for no sites".to_owned()
+        "has the main tunnel of no site".to_owned()
     } else {
-        format!("home node for {}", names.join(", "))
+        format!("has the main tunnel of {}", names.join(", "))
     };
     history.fact(text, [])
 }

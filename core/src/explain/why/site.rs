@@ -2,12 +2,8 @@
 
 use super::{Explanation, Fact, history::History};
 use crate::{
-    model::{
-        Object,
-        decision::{Aspect, NodeName, in_order},
-        record::Site,
-    },
-    values::SiteId,
+    model::{Object, decision::Aspect, record::Site},
+    values::{SiteId, list_in_words},
 };
 
 /// The fields of a site that list nodes.
@@ -52,15 +48,18 @@ pub(super) fn placement(history: &History<'_>, site: &Site) -> Fact {
     }
     let Some(placement) = history.state.placements().get(&site.id) else {
         let text = if site.enabled {
-            "no home node yet: the leader assigns one as soon as a node is in service"
+            "no node is chosen for its tunnel yet: the leader chooses one as soon as a node is in service"
         } else {
-            "no home node: the site is disabled"
+            "no tunnel: the site is disabled"
         };
         return history.fact(text, []);
     };
-    let standbys: Vec<NodeName> = placement.standbys.iter().map(|id| history.node(*id)).collect();
-    let home = in_order(&history.node(placement.home), &standbys);
-    let text = format!("home: {home} (epoch {}) since {}", placement.epoch, placement.since);
+    let home = history.node(placement.home);
+    let mut text = format!("main tunnel at {home} since {} (epoch {})", placement.since, placement.epoch);
+    let standbys: Vec<String> = placement.standbys.iter().map(|id| history.node(*id).to_string()).collect();
+    if !standbys.is_empty() {
+        text += &format!(", with {} in reserve", list_in_words(&standbys));
+    }
     history.recorded(text, history.last(&object, Aspect::Placement), placement.since, &placement.cause)
 }
 

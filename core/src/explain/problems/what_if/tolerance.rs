@@ -21,7 +21,12 @@ pub struct Tolerance {
 impl fmt::Display for Tolerance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let doubt = if self.is_uncertain && self.nodes > 0 { "; not checked for every name" } else { "" };
-        write!(f, "failure tolerance {} ({}{doubt})", self.nodes, self.limit.reason)
+        let failures = match self.nodes {
+            0 => "no node failure",
+            1 => "1 node failure",
+            nodes => &format!("{nodes} node failures"),
+        };
+        write!(f, "tolerates {failures} ({}{doubt})", self.limit.reason)
     }
 }
 
@@ -44,8 +49,9 @@ impl Dependencies<'_> {
             }
             _ => {
                 let reason = match voters.len() {
-                    1 => "changes need the only voter".to_owned(),
-                    all => format!("changes need {majority} of {all} voters"),
+                    1 if self.situation.state.nodes().len() == 1 => "there is only one node".to_owned(),
+                    1 => "changes need the only voting node".to_owned(),
+                    all => format!("changes need {majority} of {all} voting nodes"),
                 };
                 (until_changes_stop, Risk::new(reason, self.quorum_remedy(until_changes_stop)))
             }
