@@ -10,6 +10,7 @@ pub mod packages;
 pub mod reconcile;
 pub mod relay;
 pub mod served;
+mod shared_files;
 pub(crate) mod sockets;
 pub mod traefik;
 pub mod vpn;

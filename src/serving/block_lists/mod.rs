@@ -2,7 +2,7 @@
 //!
 //! The node that receives a new list keeps it in its `store`, and the API then names its source in the settings. On each data node,
 //! the `task` passes the lists to the edge, copies newer versions from the nodes that report them, and lets `download` refresh a
-//! URL when it is due. Only the source is in the log.
+//! URL when it is due. Only the source is in the log. `shared_files` explains the store.
 
 mod download;
 mod store;
@@ -29,6 +29,7 @@ use self::{
     download::DownloadError,
     store::{BlockListStore, StoredList},
 };
+use super::shared_files::Activation;
 use crate::node::{NodeContext, clock, keys::Keys};
 
 /// Identifies a list in the store, and in a request to another node.
@@ -39,8 +40,8 @@ struct ListId {
 }
 
 impl ListId {
-    fn of(name: &Slug, spec: &BlockListSpec) -> Self {
-        Self { name: name.clone(), source: spec.source() }
+    fn file_name(&self) -> String {
+        format!("{}.{}", self.name, hex::encode(self.source.0))
     }
 }
 
@@ -95,7 +96,7 @@ impl BlockListPort for BlockLists {
         let store = Arc::clone(&self.store);
         let list = StoredList::new(ListId { name, source }, 1, clock::now(), networks);
         Box::pin(async move {
-            let kept = spawn_blocking(move || store.add_unnamed(list)).await;
+            let kept = spawn_blocking(move || list.add_to(&store, Activation::WhenNamed)).await;
             kept.map_err(|error| ApiFailure::internal(error.to_string()))?.map_err(|error| {
                 ApiFailure::new(Code::Conflict, format!("the node can't store the list: {error}"))
                     .hint("Check the free space in the state directory of the node.")
@@ -108,7 +109,7 @@ impl Handler for BlockLists {
     fn request(&self, _: NodeId, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let id: ListId = codec::decode_grown(&body, MESSAGE_MAX).map_err(Refusal::undecodable)?;
-            let list = self.store.get(&id).ok_or("this node has no such list")?;
+            let list = self.store.get(&id.file_name()).ok_or("this node has no such list")?;
             let encoded = spawn_blocking(move || list.encode()).await.map_err(Refusal::because)?;
             encoded.map(Bytes::from).map_err(Refusal::because)
         })

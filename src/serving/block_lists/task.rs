@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 
 use anyhow::{anyhow, ensure};
 use pangolin_core::{
-    ClusterState, NodeId, Slug, Timestamp,
+    NodeId, Timestamp,
     access::bans::has_shrunk,
     model::{
         BlockListSpec,
@@ -27,9 +27,12 @@ use tracing::{info, warn};
 use super::{
     BlockLists, ListId,
     download::{DownloadError, download},
-    store::StoredList,
+    store::{StoredList, Wanted, lists_to_apply},
 };
-use crate::node::{clock, keys::Keys};
+use crate::{
+    node::{clock, keys::Keys},
+    serving::shared_files::{Activation, FileContent as _, run_until_changed},
+};
 
 /// How often a node checks its lists.
 const TICK: Duration = Duration::from_secs(1);
@@ -45,18 +48,6 @@ const ADOPTED_PAUSE_MAX: Duration = Duration::from_secs(8 * 86_400);
 const COPY_PAUSE: Duration = Duration::from_secs(5);
 /// Timeout for a copy: enough for the longest list at 1 Mbit/s.
 const COPY_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the leader can take to confirm that the settings of this node are current.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-
-type Wanted = BTreeMap<Slug, BlockListSpec>;
-
-fn wanted_in(state: &ClusterState) -> Wanted {
-    state.block_lists().map(|(name, spec)| (name.clone(), spec.clone())).collect_map()
-}
-
-fn ids(wanted: &Wanted) -> Vec<ListId> {
-    wanted.iter().map(|(name, spec)| ListId::of(name, spec)).collect()
-}
 
 /// This node's attempts to get a newer version of a list.
 struct Attempts {
@@ -112,7 +103,7 @@ pub(crate) struct BlockListTask {
 impl BlockListTask {
     /// Creates the task, and passes the stored lists to the edge.
     pub(crate) fn new(lists: BlockLists, keys: Keys, edge: Edge) -> Self {
-        let wanted = wanted_in(&lists.ctx.cluster.state());
+        let wanted = StoredList::wanted_in(&lists.ctx.cluster.state());
         let mut task = Self { lists, keys, edge, attempts: BTreeMap::new(), published: Vec::new() };
         task.publish(&wanted);
         task
@@ -120,50 +111,34 @@ impl BlockListTask {
 
     /// Runs until shutdown.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) -> Result<(), Infallible> {
-        shutdown.run_until_cancelled(Box::pin(self.follow_settings())).await;
+        let cluster = self.lists.ctx.cluster.clone();
+        let following = async {
+            loop {
+                let wanted = StoredList::wanted_in(&cluster.state());
+                run_until_changed::<StoredList>(&cluster, &wanted, Box::pin(self.follow(&wanted))).await;
+            }
+        };
+        shutdown.run_until_cancelled(Box::pin(following)).await;
         Ok(())
     }
 
-    async fn follow_settings(&mut self) {
-        let mut states = self.lists.ctx.cluster.watch();
-        loop {
-            let wanted = wanted_in(&self.lists.ctx.cluster.state());
-            let differs = |state: &Arc<ClusterState>| !state.block_lists().eq(wanted.iter());
-            let changed = async { states.wait_for(differs).await.is_ok() };
-            tokio::select! {
-                is_running = changed => {
-                    if !is_running {
-                        return std::future::pending().await;
-                    }
-                }
-                never = self.follow(&wanted) => match never {},
-            }
-        }
-    }
-
     async fn follow(&mut self, wanted: &Wanted) -> Infallible {
-        let ids = ids(wanted);
-        self.attempts.retain(|id, _| ids.contains(id));
+        self.attempts.retain(|id, _| wanted.contains_key(id));
         loop {
             self.publish(wanted);
-            for (name, spec) in wanted {
-                self.update(&ListId::of(name, spec), spec).await;
+            for (id, spec) in wanted {
+                self.update(id, spec).await;
                 self.publish(wanted);
             }
-            if !self.lists.store.unused(&ids).is_empty() {
-                self.delete_unused().await;
-            }
+            self.lists.store.delete_unused(&self.lists.ctx.cluster).await;
             self.lists.ctx.peers.beat(if wanted.is_empty() { IDLE_TICK } else { TICK }).await;
         }
     }
 
     /// Passes the lists to the edge, and their state to the report.
     fn publish(&mut self, wanted: &Wanted) {
-        let ids = ids(wanted);
-        let store = &self.lists.store;
-        let versions: Vec<_> =
-            ids.iter().map(|id| (id.clone(), store.get(id).map(|list| list.version))).collect();
-        let selected = store.select(&ids);
+        let versions: Vec<_> = wanted.keys().map(|id| (id.clone(), self.own_version(id))).collect();
+        let selected = lists_to_apply(&self.lists.store, wanted);
         // Each change wakes all connections to ports.
         if versions != self.published {
             self.edge.bans().set_block_lists(selected);
@@ -183,6 +158,10 @@ impl BlockListTask {
         self.published = versions;
     }
 
+    fn own_version(&self, id: &ListId) -> Option<BlockListVersion> {
+        self.lists.store.get(&id.file_name()).map(|list| list.version)
+    }
+
     /// Returns what the other data nodes report about a list.
     fn seen_by_others(&self, id: &ListId) -> BTreeMap<NodeId, BlockListSeen> {
         let ctx = &self.lists.ctx;
@@ -197,7 +176,7 @@ impl BlockListTask {
     /// Copies or downloads a newer version, if there is one and it is the turn of this node.
     async fn update(&mut self, id: &ListId, spec: &BlockListSpec) {
         let now = Instant::now();
-        let own = self.lists.store.get(id).map(|list| list.version);
+        let own = self.own_version(id);
         let others = self.seen_by_others(id);
         let number = |version: Option<BlockListVersion>| version.map(|version| version.number);
         let newest = others
@@ -290,16 +269,8 @@ impl BlockListTask {
         self.lists.ctx.cluster.directory().check()?;
         let version = list.version;
         let store = Arc::clone(&self.lists.store);
-        spawn_blocking(move || store.add(list)).await?.map_err(|error| anyhow!("can't store it: {error}"))?;
+        let added = spawn_blocking(move || list.add_to(&store, Activation::Immediate)).await?;
+        added.map_err(|error| anyhow!("can't store it: {error}"))?;
         Ok(version)
-    }
-
-    /// After a restart, the state of a node can be older than its files. So it asks the leader before it deletes one.
-    async fn delete_unused(&self) {
-        let cluster = self.lists.ctx.cluster.clone();
-        if cluster.read_barrier(CONFIRMATION_TIMEOUT).await.is_ok() {
-            let store = Arc::clone(&self.lists.store);
-            let _ = spawn_blocking(move || store.delete_unused(&ids(&wanted_in(&cluster.state())))).await;
-        }
     }
 }

@@ -1,61 +1,44 @@
 //! Follows the settings: copies missing files from other nodes, and deletes unused ones.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
-use anyhow::Context as _;
 use pangolin_core::{
-    ClusterState, NodeId,
+    NodeId,
     model::{LOCATION_FILE_MAX, LocationFile, LocationFiles},
     values::sort,
 };
 use pangolin_host::task;
-use pangolin_peer::{PeerStream, Service};
-use tokio::{
-    fs,
-    io::{self, AsyncReadExt as _, AsyncWriteExt as _},
-    time::{sleep, timeout},
-};
+use pangolin_peer::Service;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::{ClusterDatabases, Locations, store::Selection};
-use crate::node::clock;
+use super::{
+    ClusterDatabases, Locations,
+    store::{StoredDatabase, accept},
+};
+use crate::{
+    node::clock,
+    serving::shared_files::{Activation, COPY_TIMEOUT, FileContent as _, receive, run_until_changed},
+};
 
 /// Time between two checks of the files while none is missing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Time between two searches in the reports for a node that has a missing file.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for a copy, and the longest pause after failed ones. With a full disk, each attempt wastes traffic.
-const COPY_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long the leader can take to confirm that the settings of this node are current.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Returns the files that the settings name.
-pub(super) fn wanted_in(state: &ClusterState) -> LocationFiles {
-    state.cluster_spec().map(|spec| spec.location_databases.clone()).unwrap_or_default()
-}
 
 impl Locations {
     /// Keeps the files up to date until shutdown.
     pub(crate) async fn keep_copies(self, shutdown: CancellationToken) -> Result<(), Infallible> {
-        let mut states = self.ctx.cluster.watch();
-        loop {
-            let wanted = wanted_in(&self.ctx.cluster.state());
-            let differs = |state: &Arc<ClusterState>| {
-                state.cluster_spec().is_some_and(|spec| spec.location_databases != wanted)
-            };
-            let changed = async { states.wait_for(differs).await.is_ok() };
-            tokio::select! {
-                () = shutdown.cancelled() => return Ok(()),
-                is_running = changed => {
-                    if !is_running {
-                        shutdown.cancelled().await;
-                        return Ok(());
-                    }
-                }
-                never = Box::pin(self.follow(&wanted)) => match never {},
+        let cluster = &self.ctx.cluster;
+        let following = async {
+            loop {
+                let wanted = StoredDatabase::wanted_in(&cluster.state());
+                run_until_changed::<StoredDatabase>(cluster, &wanted, Box::pin(self.follow(&wanted))).await;
             }
-        }
+        };
+        shutdown.run_until_cancelled(Box::pin(following)).await;
+        Ok(())
     }
 
     async fn follow(&self, wanted: &LocationFiles) -> Infallible {
@@ -63,10 +46,8 @@ impl Locations {
         let mut failure_pause = SEARCH_INTERVAL;
         loop {
             self.uploads.end_idle();
-            let Selection { on_disk, has_unused, .. } = self.publish(wanted, problem.take());
-            if has_unused {
-                self.delete_unused().await;
-            }
+            let on_disk = self.publish(wanted, problem.take());
+            self.store.delete_unused(&self.ctx.cluster).await;
             let mut missing = LocationFile::grouped(wanted);
             missing.retain(|(file, _)| !on_disk.contains(&file.sha256));
             let mut pause = if missing.is_empty() { CHECK_INTERVAL } else { SEARCH_INTERVAL };
@@ -93,30 +74,21 @@ impl Locations {
         }
     }
 
-    /// Passes the databases to the DNS server, and their digests to the report.
-    pub(super) fn publish(&self, wanted: &LocationFiles, problem: Option<String>) -> Selection {
-        let selection = self.store.select(wanted);
+    /// Passes the databases to the DNS server. Reports and returns the digests of those that the node can send to others.
+    pub(super) fn publish(&self, wanted: &LocationFiles, problem: Option<String>) -> BTreeSet<String> {
+        let used = self.store.select(wanted);
+        let databases: Vec<_> = used.iter().map(|file| Arc::clone(&file.database)).collect();
         self.in_use.send_if_modified(|known| {
             let is_same = known.problem == problem
-                && known.databases.iter().map(Arc::as_ptr).eq(selection.databases.iter().map(Arc::as_ptr));
-            *known = ClusterDatabases { databases: selection.databases.clone(), problem };
+                && known.databases.iter().map(Arc::as_ptr).eq(databases.iter().map(Arc::as_ptr));
+            *known = ClusterDatabases { databases, problem };
             !is_same
         });
-        self.ctx.findings.location_files.send_if_modified(|known| {
-            let is_new = *known != selection.on_disk;
-            known.clone_from(&selection.on_disk);
-            is_new
-        });
-        selection
-    }
-
-    /// After a restart, the state of a node can be older than its files. So it asks the leader before it deletes one.
-    async fn delete_unused(&self) {
-        if self.ctx.cluster.read_barrier(CONFIRMATION_TIMEOUT).await.is_ok() {
-            let store = Arc::clone(&self.store);
-            let cluster = self.ctx.cluster.clone();
-            let _ = task::spawn_blocking(move || store.delete_unused(&wanted_in(&cluster.state()))).await;
-        }
+        let on_disk = used.into_iter().filter(|file| file.is_on_disk(&self.store));
+        let on_disk: BTreeSet<_> = on_disk.map(|file| file.sha256).collect();
+        let reported = &self.ctx.findings.location_files;
+        reported.send_if_modified(|known| std::mem::replace(known, on_disk.clone()) != on_disk);
+        on_disk
     }
 
     /// Returns false if no other node reports the file.
@@ -148,34 +120,11 @@ impl Locations {
     }
 
     async fn copy(&self, from: NodeId, wanted: &LocationFile) -> anyhow::Result<()> {
-        self.ctx.cluster.directory().check()?;
-        let partial = self.store.create()?;
-        let receiving = async {
-            let mut stream = self.ctx.peers.open(from, Service::Locations).await?;
-            stream.write_all(wanted.sha256.as_bytes()).await?;
-            stream.flush().await?;
-            let mut file = fs::File::create(partial.path()).await?;
-            io::copy(&mut stream.take(wanted.size.min(LOCATION_FILE_MAX)), &mut file).await?;
-            file.flush().await?;
-            anyhow::Ok(())
-        };
-        timeout(COPY_TIMEOUT, receiving).await.context("the copy has taken too long")??;
-        let store = Arc::clone(&self.store);
         let sha256 = wanted.sha256.clone();
-        task::spawn_blocking(move || store.accept(&partial, Some(&sha256))).await??;
+        let size_max = wanted.size.min(LOCATION_FILE_MAX);
+        let store = Arc::clone(&self.store);
+        let file = receive(&self.ctx, from, Service::Locations, &sha256, size_max, &store.directory).await?;
+        task::spawn_blocking(move || accept(&store, &file, &sha256, Activation::Immediate)).await??;
         Ok(())
-    }
-
-    /// Sends the file whose digest another node has written to the stream.
-    pub(super) async fn send_file(&self, mut stream: PeerStream) {
-        let sending = async move {
-            let mut sha256 = [0; 64];
-            stream.read_exact(&mut sha256).await?;
-            let path = self.store.path(&String::from_utf8_lossy(&sha256)).ok_or(io::ErrorKind::NotFound)?;
-            io::copy(&mut fs::File::open(path).await?, &mut stream).await?;
-            stream.shutdown().await
-        };
-        // The other node logs a failure.
-        let _ = timeout(COPY_TIMEOUT, sending).await;
     }
 }

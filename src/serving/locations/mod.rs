@@ -1,7 +1,7 @@
 //! Brings the location databases of the cluster to this node. See docs/development/decisions/0053-location-databases.md.
 //!
 //! `uploads` receives a file from the API, and `store` checks and keeps it. The API then names its digest in the settings.
-//! `copies` follows the settings on each node: it fetches missing files from nodes that report them, and deletes unused ones.
+//! `copies` follows the settings on each node: it fetches missing files from nodes that report them, and deletes unused ones (see `shared_files`).
 //! `selection` decides which files are used. `reconcile::regions` passes them to the DNS server, which also locates the
 //! visitors of the edge.
 
@@ -17,9 +17,13 @@ use pangolin_core::NodeId;
 use pangolin_dns::GeoDatabase;
 use pangolin_host::task;
 use pangolin_peer::{BoxFuture, Handler, PeerStream, Refusal};
-use tokio::sync::watch;
+use tokio::{fs::File, sync::watch};
 
-use self::{store::LocationStore, uploads::Uploads};
+use self::{
+    store::{LocationStore, StoredDatabase},
+    uploads::Uploads,
+};
+use super::shared_files::{self, FileContent as _};
 use crate::node::NodeContext;
 
 /// The databases of the cluster that this node uses.
@@ -51,7 +55,7 @@ impl Locations {
     pub(crate) async fn load(&self) -> anyhow::Result<watch::Receiver<ClusterDatabases>> {
         let store = Arc::clone(&self.store);
         task::spawn_blocking(move || store.load()).await?;
-        self.publish(&copies::wanted_in(&self.ctx.cluster.state()), None);
+        self.publish(&StoredDatabase::wanted_in(&self.ctx.cluster.state()), None);
         Ok(self.in_use.subscribe())
     }
 }
@@ -69,6 +73,7 @@ impl Handler for Locations {
     }
 
     fn stream(&self, _: NodeId, stream: PeerStream) -> BoxFuture<'_, ()> {
-        Box::pin(self.send_file(stream))
+        let open = move |sha256: String| async move { File::open(self.store.path(&sha256)?).await.ok() };
+        Box::pin(shared_files::send(stream, open))
     }
 }

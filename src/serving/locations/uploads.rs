@@ -23,8 +23,9 @@ use uuid::Uuid;
 
 use super::{
     Locations,
-    store::{LocationStore, PartialFile, StoreError},
+    store::{LocationStore, accept_upload},
 };
+use crate::serving::shared_files::{PartialFile, StoreError};
 
 /// Most uploads at a node. A further one ends the one that has waited longest, which its client has probably abandoned.
 const UPLOADS_MAX: usize = 4;
@@ -116,7 +117,7 @@ impl Uploads {
             open.remove(&id);
         }
         let id = format!("{}-{}", node.0, Uuid::new_v4().simple());
-        let file = self.store.create()?;
+        let file = PartialFile::create(&self.store.directory)?;
         open.insert(
             id.clone(),
             Upload { file, size, received: 0, last_request: Instant::now(), accepted: None },
@@ -173,7 +174,7 @@ impl Upload {
         if self.received < self.size {
             return Err(UploadError::Incomplete { received: self.received, size: self.size });
         }
-        let entries = store.accept(&self.file, None).map_err(|error| match error {
+        let entries = accept_upload(store, &self.file).map_err(|error| match error {
             StoreError::Disk(error) => UploadError::from(error),
             other => UploadError::Content(other.to_string()),
         })?;

@@ -2,27 +2,22 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use anyhow::ensure;
 use bytes::Bytes;
 use pangolin_core::{NodeId, model::record::NodeRole};
+use pangolin_host::task;
 use pangolin_peer::{BoxFuture, Handler, PeerStream, Refusal, Service};
 use pangolin_wire::Package;
-use tokio::{
-    fs,
-    io::{self, AsyncReadExt as _, AsyncWriteExt as _},
-    time::{sleep, timeout},
-};
+use tokio::{fs, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Packages,
-    files::{VERSION, entries, is_valid},
+    files::{VERSION, is_valid},
 };
+use crate::serving::shared_files::{COPY_TIMEOUT, delete_partial_files, paths_in, receive, send};
 
 /// Time between comparisons with the other nodes, and for the response of each.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Time for a copy, and the pause after a failed one. With a full disk, each attempt wastes traffic.
-const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 /// Largest package, in bytes.
 const SIZE_MAX: u64 = 512 << 20;
 /// Most packages that are copied from one node.
@@ -31,6 +26,7 @@ const PACKAGES_MAX: usize = 8;
 impl Packages {
     /// Keeps the copies up to date until shutdown.
     pub(crate) async fn keep_copies(self, shutdown: CancellationToken) -> Result<(), Infallible> {
+        delete_partial_files(&self.files.copies);
         let updating = async {
             let mut pause = INTERVAL;
             loop {
@@ -55,14 +51,13 @@ impl Packages {
                 Ok(()) => present.push(package.clone()),
                 Err(error) => {
                     tracing::warn!(%node, package.name, %error, "failed to copy a package for new hosts, trying again later");
-                    let _ = fs::remove_file(self.files.copies.join("partial")).await;
                     has_succeeded = false;
                 }
             }
         }
         // The copies matter most while their source is down.
         if is_complete {
-            for path in entries(&self.files.copies) {
+            for path in paths_in(&self.files.copies) {
                 if !offers.iter().any(|(_, package)| self.files.path(package) == path) {
                     let _ = fs::remove_file(path).await;
                 }
@@ -93,18 +88,10 @@ impl Packages {
     }
 
     async fn copy(&self, from: NodeId, package: &Package) -> anyhow::Result<()> {
-        self.ctx.cluster.directory().check()?;
-        let mut stream = self.ctx.peers.open(from, Service::Packages).await?;
-        stream.write_all(package.sha256.as_bytes()).await?;
-        stream.flush().await?;
-        fs::create_dir_all(&self.files.copies).await?;
-        let partial = self.files.copies.join("partial");
-        let mut file = fs::File::create(&partial).await?;
-        let size = timeout(COPY_TIMEOUT, io::copy(&mut stream.take(SIZE_MAX + 1), &mut file)).await??;
-        ensure!(size <= SIZE_MAX, "it is too large: the limit is {} MiB", SIZE_MAX >> 20);
-        fs::rename(partial, self.files.path(package)).await?;
-        ensure!(self.list().await.contains(package), "its checksum is wrong");
-        Ok(())
+        let copies = &self.files.copies;
+        let file = receive(&self.ctx, from, Service::Packages, &package.sha256, SIZE_MAX, copies).await?;
+        let path = self.files.path(package);
+        Ok(task::spawn_blocking(move || file.persist(&path)).await??)
     }
 }
 
@@ -116,16 +103,7 @@ impl Handler for Packages {
         })
     }
 
-    fn stream(&self, _: NodeId, mut stream: PeerStream) -> BoxFuture<'_, ()> {
-        let sending = async move {
-            let mut sha256 = [0; 64];
-            stream.read_exact(&mut sha256).await?;
-            let mut file =
-                self.open(&String::from_utf8_lossy(&sha256)).await.ok_or(io::ErrorKind::NotFound)?;
-            io::copy(&mut file, &mut stream).await?;
-            stream.shutdown().await
-        };
-        // The other node logs a failure.
-        Box::pin(async move { drop(timeout(COPY_TIMEOUT, sending).await) })
+    fn stream(&self, _: NodeId, stream: PeerStream) -> BoxFuture<'_, ()> {
+        Box::pin(send(stream, move |sha256| async move { self.open(&sha256).await }))
     }
 }

@@ -2,15 +2,16 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
-    io::{self, Read as _},
+    fs::File,
+    io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
-use aws_lc_rs::digest::{Context, SHA256};
 use pangolin_wire::Package;
 use parking_lot::Mutex;
+
+use crate::serving::shared_files::{paths_in, sha256_of};
 
 pub(super) const NODE: &str = "pangolin-cluster";
 pub(super) const CONNECTOR: &str = "pangolin-connector";
@@ -41,7 +42,7 @@ impl PackageFiles {
     pub(super) fn list(&self) -> Vec<Package> {
         [&self.own, &self.copies]
             .into_iter()
-            .flat_map(|directory| entries(directory))
+            .flat_map(|directory| paths_in(directory))
             .filter_map(|path| self.describe(&path))
             .collect()
     }
@@ -58,28 +59,16 @@ impl PackageFiles {
     }
 
     fn checksum(&self, path: &Path) -> io::Result<String> {
-        let mut file = File::open(path)?;
+        let file = File::open(path)?;
         let mut checksums = self.checksums.lock();
         let stamp = file.metadata().map(|data| (data.ino(), data.ctime(), data.ctime_nsec()))?;
         if let Some((_, checksum)) = checksums.get(path).filter(|(known, _)| *known == stamp) {
             return Ok(checksum.clone());
         }
-        let mut hash = Context::new(&SHA256);
-        let mut buffer = vec![0; 64 << 10];
-        while let length @ 1.. = file.read(&mut buffer)? {
-            hash.update(&buffer[..length]);
-        }
-        let checksum = hex::encode(hash.finish());
+        let checksum = sha256_of(file)?;
         checksums.insert(path.to_owned(), (stamp, checksum.clone()));
         Ok(checksum)
     }
-}
-
-pub(super) fn entries(directory: &Path) -> Vec<PathBuf> {
-    let mut paths: Vec<PathBuf> =
-        fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
-    paths.sort();
-    paths
 }
 
 /// Whether the fields are safe in a path and in a command.
@@ -102,7 +91,7 @@ fn only_complete_files_of_this_version_are_listed() {
         (&copies, format!("{CONNECTOR}_{VERSION}_arm64.{EMPTY}"), ""),
         (&copies, format!("{CONNECTOR}_{VERSION}_amd64.{EMPTY}"), "damaged"),
     ] {
-        fs::write(directory.path().join(name), content).expect("a file");
+        std::fs::write(directory.path().join(name), content).expect("a file");
     }
     let listed = PackageFiles::new(own.path().into(), copies.path().into()).list();
     let listed: Vec<_> =
