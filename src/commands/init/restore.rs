@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use pangolin_core::{model::record::NodeRole, state::PausedConnection};
+use pangolin_core::{model::record::NodeRole, state::PausedConnection, values::counted};
 use pangolin_node::{
     cluster::membership::{self, Restoration, RestoreOptions},
     node::config::Config,
@@ -97,14 +97,13 @@ fn summary(done: &Restoration, config: &Config, is_practice: bool) -> String {
     } else {
         "Later changes are lost, including revocations: check API keys and users."
     };
-    let resources = if done.resources == 1 { "resource" } else { "resources" };
     format!(
-        "Cluster {} is restored as of revision {} ({}), {} {resources}, from {}.\nThis host is its only node, {} (node \
+        "Cluster {} is restored as of revision {} ({}), {}, from {}.\nThis host is its only node, {} (node \
          {}). {remark}\n",
         done.cluster,
         done.from,
         Moment(done.time),
-        done.resources,
+        counted(done.resources, "resource"),
         done.files.join(", "),
         config.name,
         done.node,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    NodeId,
     model::cluster::agreement::{Agreement, compare},
+    values::listed,
 };
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -43,7 +43,7 @@ impl AgreementCheck {
                 Agreement::Agreed => {}
                 Agreement::Disputed { at, others } => {
                     if warned.replace(at) != Some(at) {
-                        let others = listed(&others);
+                        let others = listed(&others).unwrap_or_default();
                         warn!(
                             revision = %at,
                             others,
@@ -52,15 +52,11 @@ impl AgreementCheck {
                     }
                 }
                 Agreement::Alone { at, others } => {
-                    let others = listed(&others);
+                    let others = listed(&others).unwrap_or_default();
                     let found = format!("its state at revision {at} differs from that of nodes {others}");
                     return Err(self.state_dir.note_diverged(self.ctx.node, &found));
                 }
             }
         }
     }
-}
-
-fn listed(nodes: &[NodeId]) -> String {
-    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -11,6 +11,7 @@ use pangolin_core::{
         observation::LocationDatabases,
         record::{NodeRole, Resource},
     },
+    values::listed,
 };
 
 /// Most resources that one warning names.
@@ -83,8 +84,7 @@ fn warnings(nodes: &[NodeDatabases<'_>], resources: &[(impl Display, PlaceQuery)
             !select(PlaceQuery { country: databases.has_countries, asn: databases.has_asns })
         };
         let unable = nodes.iter().filter(|(_, databases)| databases.is_some_and(is_unable));
-        let names = unable.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
-        if !names.is_empty() {
+        if let Some(names) = listed(unable.map(|(name, _)| name)) {
             warnings.push(format!(
                 "{names} can't evaluate {rules}, so the strictest rule applies to all public addresses: add a \
                  database with {content} with `pangolinctl location-database add FILE`, or check the files in dns.regions"

@@ -1,6 +1,6 @@
 //! Notes about what prevents visitors from reaching the nearest node.
 
-use pangolin_core::{ClusterState, Observations, Slug, Timestamp, model::record::NodeRole};
+use pangolin_core::{ClusterState, Observations, Slug, Timestamp, model::record::NodeRole, values::listed};
 use pangolin_dns::has_position;
 
 /// A data node.
@@ -31,8 +31,7 @@ pub(crate) fn nearest_remarks(state: &ClusterState, seen: &Observations, now: Ti
 /// With rules for the regions of clients (`has_rules`), databases and known regions are optional.
 fn remarks(nodes: &[NodeLocation<'_>], has_rules: bool) -> Vec<String> {
     let names = |condition: &dyn Fn(&NodeLocation<'_>) -> bool| {
-        let names: Vec<&str> = nodes.iter().filter(|node| condition(node)).map(|node| node.name).collect();
-        (!names.is_empty()).then(|| names.join(", "))
+        listed(nodes.iter().filter(|node| condition(node)).map(|node| node.name))
     };
     let database = names(&|node| node.lacks_database && !has_rules).map(|names| {
         format!(
