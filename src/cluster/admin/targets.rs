@@ -32,16 +32,16 @@ impl TargetPort for ApiBackend {
         };
         // Another node might have got the visitor.
         let is_unaware = matches!(own.standing, TargetCondition::Unknown | TargetCondition::Healthy);
-        Some(match self.ctx.reports.failure_of(target.id).filter(|_| is_unaware) {
-            Some(reason) => TargetState {
+        if is_unaware && let Some(reason) = self.ctx.reports.failure_of(target.id) {
+            return Some(TargetState {
                 standing: TargetCondition::Unhealthy,
                 reason,
                 last_error: None,
                 checked_at: None,
                 slow_ms: None,
-            },
-            None => own,
-        })
+            });
+        }
+        Some(own)
     }
 
     fn last_check(&self, state: &ClusterState, resource: ResourceId) -> LastCheck {
