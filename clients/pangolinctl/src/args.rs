@@ -19,14 +19,38 @@ pub(crate) use pangolin_wire::duration;
 
 use self::guesses::NamedCommand;
 use crate::{
-    access, alert, autopilot, backup, branding, cert,
+    access, autopilot, backup, branding, cert,
     database::{PostgresVerb, ValkeyVerb},
     device, dns, domain, events,
     failure::Failure,
-    help, journal, key, keyring, leader, mail, manifest, node, org, package, port, provider,
-    provisioning_key, proxy, publish, resource, revert, role, service, settings, site, status, target, token,
-    upgrade, user, vpn, why,
+    help, journal, key, keyring, leader, mail, manifest, node,
+    operations::{Call, WithOperations as _},
+    org, package, port, provider, provisioning_key, proxy, publish, resource, revert, role, service,
+    settings, site, status, target, token, upgrade, user, vpn, why,
 };
+
+/// The commands whose changes never end the access of a person, a device, a program or a site.
+const KEEP_ACCESS: [&str; 19] = [
+    "alert",
+    "autopilot",
+    "branding",
+    "cert",
+    "control-host",
+    "disband",
+    "floating",
+    "heartbeat",
+    "keyring",
+    "leader",
+    "leave",
+    "location-database",
+    "mail",
+    "node",
+    "package",
+    "postgres",
+    "resume",
+    "time",
+    "valkey",
+];
 
 #[derive(Debug, Parser)]
 #[command(
@@ -36,6 +60,7 @@ use crate::{
     propagate_version = true,
     arg_required_else_help = true,
     max_term_width = crate::help::WIDTH_MAX,
+    with_operations(),
     mut_subcommands = crate::confirm::with_option
 )]
 pub(crate) struct Cli {
@@ -87,6 +112,9 @@ pub(crate) struct Global {
     /// Whether the command has `--yes`.
     #[arg(skip)]
     pub(crate) is_confirmed: bool,
+    /// Whether a change by the command can end the access of a person, a device, a program or a site.
+    #[arg(skip)]
+    pub(crate) can_withdraw_access: bool,
 }
 
 /// Output formats.
@@ -215,12 +243,6 @@ pub(crate) enum Command {
     /// Manage the name and the logo on the pages for visitors and accounts
     #[command(subcommand)]
     Branding(branding::Verb),
-    /// Manage the channels that get alerts about problems: mail and webhooks
-    #[command(subcommand)]
-    Alert(alert::Verb),
-    /// Manage the URL that the cluster calls regularly, so that a monitor notices when all nodes are down
-    #[command(subcommand)]
-    Heartbeat(crate::heartbeat::Verb),
     /// Connect the cluster to Postgres, which holds its durable data, and manage its failover
     #[command(subcommand)]
     Postgres(PostgresVerb),
@@ -294,86 +316,15 @@ pub(crate) enum Command {
     /// Write the manual pages into the current directory
     #[command(hide = true)]
     Man,
+    /// An operation that its endpoint declares.
+    #[command(skip)]
+    Declared(Call),
 }
 
 impl Command {
     /// The `ETag` on which the changes of this command depend.
     pub(crate) fn if_match(&self) -> Option<String> {
         if let Self::Apply(args) = self { args.if_match.clone() } else { None }
-    }
-
-    /// Whether a change by this command can end the access of a person, a device, a program or a site.
-    pub(crate) fn can_withdraw_access(&self) -> bool {
-        match self {
-            Self::Access(_)
-            | Self::Apply(_)
-            | Self::Backup(_)
-            | Self::Ban(_)
-            | Self::ControlAlias(_)
-            | Self::Device(_)
-            | Self::Dns(_)
-            | Self::Domain(_)
-            | Self::Import(_)
-            | Self::Key(_)
-            | Self::Manifest(_)
-            | Self::OidcKey(_)
-            | Self::Org(_)
-            | Self::Pending(_)
-            | Self::Port(_)
-            | Self::Provider(_)
-            | Self::ProvisioningKey(_)
-            | Self::Proxy(_)
-            | Self::Publish(_)
-            | Self::Resource(_)
-            | Self::Role(_)
-            | Self::Settings(_)
-            | Self::Site(_)
-            | Self::Target(_)
-            | Self::Token(_)
-            | Self::Undo(_)
-            | Self::Unpublish(_)
-            | Self::Upgrade(_)
-            | Self::User(_)
-            | Self::Vpn(_) => true,
-            Self::Alert(_)
-            | Self::Autopilot(_)
-            | Self::Branding(_)
-            | Self::Ca
-            | Self::Cert(_)
-            | Self::Chaos(_)
-            | Self::Completions { .. }
-            | Self::ControlHost(_)
-            | Self::Disband { .. }
-            | Self::Events(_)
-            | Self::Export(_)
-            | Self::Floating(_)
-            | Self::Heartbeat(_)
-            | Self::Init(_)
-            | Self::Join(_)
-            | Self::Journal(_)
-            | Self::Keyring(_)
-            | Self::Leader(_)
-            | Self::Leave(_)
-            | Self::LocationDatabase(_)
-            | Self::Mail(_)
-            | Self::Man
-            | Self::Node(_)
-            | Self::Package(_)
-            | Self::Postgres(_)
-            | Self::Problems(_)
-            | Self::Recover(_)
-            | Self::Requests(_)
-            | Self::Resume(_)
-            | Self::Status(_)
-            | Self::Time(_)
-            | Self::Uptime(_)
-            | Self::Usage(_)
-            | Self::Valkey(_)
-            | Self::Visits(_)
-            | Self::WhatIf(_)
-            | Self::Whoami
-            | Self::Why(_) => false,
-        }
     }
 
     /// How long a request of this command is repeated without `--timeout`.
@@ -403,8 +354,7 @@ pub(crate) struct Rest {
 pub(crate) fn parse() -> Result<Cli, Failure> {
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     let mut command = parser_for(&mut arguments);
-    let parsed =
-        read(&mut command, &arguments).and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
+    let parsed = read(&mut command, &arguments).and_then(|matches| Ok((chosen(&matches)?, matches)));
     let (mut cli, matches) = match parsed {
         Ok(parsed) => parsed,
         // Help and versions are not errors.
@@ -418,6 +368,8 @@ pub(crate) fn parse() -> Result<Cli, Failure> {
     cli.global.is_until_served_typed = is_typed("until_served");
     cli.global.is_org_typed = is_typed("org");
     cli.global.is_confirmed = crate::confirm::is_chosen(&matches);
+    cli.global.can_withdraw_access =
+        matches.subcommand_name().is_none_or(|name| !KEEP_ACCESS.contains(&name));
     cli.global.revert_after = crate::pending::chosen(&matches);
     if is_typed("socket") && is_typed("endpoint") {
         return Err(Failure::usage("--socket and --endpoint contradict each other: use one of them"));
@@ -451,6 +403,14 @@ pub(crate) fn parse() -> Result<Cli, Failure> {
         return Err(Failure::usage(message));
     }
     Ok(cli)
+}
+
+/// Returns the hand-written command, or else the declared one.
+fn chosen(matches: &ArgMatches) -> Result<Cli, clap::Error> {
+    Cli::from_arg_matches(matches).or_else(|error| {
+        let command = Command::Declared(Call::chosen(matches).ok_or(error)?);
+        Ok(Cli { global: Global::from_arg_matches(matches)?, command })
+    })
 }
 
 /// Returns the parser with the help that the arguments ask for. Turns `help all` into `help`.

@@ -22,8 +22,12 @@ pub(crate) fn with_option(command: Command) -> Command {
     if command.get_arguments().any(|argument| argument.get_id() == ID || argument.is_trailing_var_arg_set()) {
         return command;
     }
-    let option = Arg::new(ID).long(ID).short('y').action(ArgAction::SetTrue).help(HELP);
-    command.arg(option.help_heading("Connection and output").hide_short_help(true))
+    command.arg(option().help_heading("Connection and output").hide_short_help(true))
+}
+
+/// Returns the option `--yes`.
+pub(crate) fn option() -> Arg {
+    Arg::new(ID).long(ID).short('y').action(ArgAction::SetTrue).help(HELP)
 }
 
 /// Returns whether the chosen command has `--yes`.
@@ -63,12 +67,15 @@ impl Confirmation {
         session: &Session,
         endpoint: &E,
     ) {
+        self.explain_request(session, E::DECLARATION.method, &endpoint.uri(&E::Query::default())).await;
+    }
+
+    /// The same without the type of an endpoint.
+    pub(crate) async fn explain_request(&self, session: &Session, method: http::Method, path: &str) {
         if !self.yes && is_interactive() {
-            session
-                .preview(endpoint)
-                .await
-                .iter()
-                .for_each(|sentence| print::remark(&escape::line(sentence)));
+            for sentence in session.preview(method, path).await {
+                print::remark(&escape::line(&sentence));
+            }
         }
     }
 

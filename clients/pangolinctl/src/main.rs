@@ -4,7 +4,6 @@
 //! unknown outcome, or a change that is not served in time) · 4 `apply --exit-code` has found changes.
 
 mod access;
-mod alert;
 mod args;
 mod autopilot;
 mod backup;
@@ -24,7 +23,6 @@ mod escape;
 mod events;
 mod failure;
 mod floating;
-mod heartbeat;
 mod help;
 mod history;
 mod import;
@@ -41,9 +39,9 @@ mod manifest;
 mod names;
 mod node;
 mod oidc_key;
+mod operations;
 mod org;
 mod package;
-mod pagination;
 mod pending;
 mod port;
 mod print;
@@ -142,6 +140,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         | Command::Recover(_)
         | Command::Man
         | Command::Completions { .. } => Ok(()),
+        Command::Declared(call) => call.run(session).await,
         Command::Status(args) => status::run(session, &args).await,
         Command::Problems(args) => problems::run(session, &args).await,
         Command::Publish(args) => Box::pin(publish::run(session, &args)).await,
@@ -179,8 +178,6 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Floating(verb) => floating::run(session, verb).await,
         Command::Vpn(verb) => vpn::run(session, verb).await,
         Command::Provider(verb) => provider::run(session, verb).await,
-        Command::Alert(verb) => alert::run(session, verb).await,
-        Command::Heartbeat(verb) => heartbeat::run(session, verb).await,
         Command::Mail(verb) => mail::run(session, verb).await,
         Command::Settings(verb) => settings::run(session, verb).await,
         Command::Branding(verb) => branding::run(session, verb).await,

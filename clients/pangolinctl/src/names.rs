@@ -8,22 +8,24 @@ use std::collections::BTreeMap;
 
 use pangolin_core::{
     CertificateId, DomainId, HostName, NodeId, ResourceId, RoleId, SiteId, Slug, TargetId, UserId,
-    model::Kind,
+    model::{Kind, record::KeyScope},
     values::{
         similar::{similar_name, with_suggestion},
         typed::{short_name, visited_host},
     },
 };
 use pangolin_wire::{
-    AccessKey, Certificate, ClientResponse, Domain, Node, Org, ProvisioningKey, Resource, Role, Site, Target,
-    User,
+    AccessKey, ApiKey, Certificate, ClientResponse, Domain, Node, Org, ProvisioningKey, Resource, Role, Site,
+    Target, User,
     endpoints::{
-        Endpoint, GetAccessKey, GetCertificates, GetDomains, GetNodes, GetOrgs, GetProvisioningKeys,
-        GetResource, GetResourceByName, GetResources, GetRoles, GetSite, GetSites, GetTarget, GetUsers,
+        Endpoint, GetAccessKey, GetApiKey, GetCertificates, GetDomains, GetNodes, GetOrgs,
+        GetProvisioningKeys, GetResource, GetResourceByName, GetResources, GetRoles, GetSite, GetSites,
+        GetTarget, GetUsers,
     },
     read_json,
 };
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::{failure::Failure, session::Session};
 
@@ -270,6 +272,30 @@ pub(crate) async fn id(session: &Session, kind: Kind, text: &str) -> Result<Stri
         (Kind::Target, Ok(id)) => target(session, id).await.map(|()| id.to_string())?,
         _ => text.to_owned(),
     })
+}
+
+/// Returns the ID for the reference of an operation, as JSON. With `--org`, the object must belong to that organisation.
+pub(crate) async fn reference(session: &Session, kind: &str, text: &str) -> Result<Value, Failure> {
+    let checked = |result: Result<(), Failure>| result.map(|()| text.into());
+    match kind {
+        "certificate" => Ok(certificate(session, text).await?.0.into()),
+        "API key" => checked(api_key(session, text).await),
+        "provisioning key" => checked(provisioning_key(session, text).await),
+        "access key" => checked(access_key(session, text).await),
+        _ => {
+            let known = Kind::ALL.iter().find(|known| known.as_str() == kind);
+            let kind = known.ok_or_else(|| Failure::new(format!("can't look up a {kind}")))?;
+            let id = id(session, *kind, text).await?;
+            Ok(id.parse::<u64>().map_or_else(|_| id.into(), Value::from))
+        }
+    }
+}
+
+/// Checks that an API key belongs to the organisation of `--org`, if there is one.
+async fn api_key(session: &Session, id: &str) -> Result<(), Failure> {
+    let Some(org) = &session.org else { return Ok(()) };
+    let key: ApiKey = session.parse(&session.call(GetApiKey(id.to_owned())).await?)?;
+    if key.scope == KeyScope::Org(org.clone()) { Ok(()) } else { Err(not_in_org("API key", id, org)) }
 }
 
 /// Returns a function that names nodes in tables. Only those who can read the whole cluster get names, others get ids.

@@ -69,6 +69,11 @@ pub(crate) fn table<const N: usize>(
     headings: [&str; N],
     rows: impl IntoIterator<Item = [Cell; N]>,
 ) -> String {
+    table_of(headings.map(str::to_owned).into(), rows.into_iter().map(Vec::from).collect())
+}
+
+/// The same for any number of columns.
+pub(crate) fn table_of(headings: Vec<String>, rows: Vec<Vec<Cell>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     if on_terminal() {

@@ -38,7 +38,7 @@ impl ServedWait {
         let limit = if is_required { cli.global.timeout.unwrap_or(DEFAULT_WAIT) } else { TERMINAL_WAIT };
         let wait =
             Self { limit, is_required, includes_earlier: cli.global.is_until_served_typed, is_watched };
-        (is_required || is_watched && cli.command.can_withdraw_access()).then_some(wait)
+        (is_required || is_watched && cli.global.can_withdraw_access).then_some(wait)
     }
 
     /// Prints the result after the output of the command.

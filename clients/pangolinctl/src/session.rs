@@ -9,7 +9,7 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     ChangePreview, Client, ClientError, ClientResponse, NEEDS_CONFIRMATION, PREVIEW_PREFIX, ServedReport,
-    endpoints::Endpoint,
+    endpoints::Endpoint, pagination,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
@@ -48,7 +48,8 @@ pub(crate) struct Session {
     program: String,
     /// The changes of the command that an undo can revert, in their order.
     undoable: std::sync::Mutex<Vec<Revision>>,
-    confirmation: Confirmation,
+    /// The option `--yes`.
+    pub(crate) confirmation: Confirmation,
     /// The harms that the user has accepted, as entries of the header.
     accepted: std::sync::Mutex<Vec<String>>,
 }
@@ -206,11 +207,24 @@ impl Session {
         body: &E::Body,
         timeout: Option<Duration>,
     ) -> Result<ClientResponse, Failure> {
-        let method = E::DECLARATION.method;
-        let path = endpoint.uri(query);
+        self.request_to(E::DECLARATION.method, &endpoint.uri(query), body_of::<E>(body)?, timeout).await
+    }
+
+    /// The same without the types of an endpoint.
+    pub(crate) async fn request_to(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<serde_json::Value>,
+        timeout: Option<Duration>,
+    ) -> Result<ClientResponse, Failure> {
         let is_read = method == Method::GET;
-        let answer = self.exchange(method, &path, body_of::<E>(body)?, timeout).await?;
-        if is_read { self.complete(&path, answer).await } else { Ok(answer) }
+        let mut answer = self.exchange(method, path, body, timeout).await?;
+        if is_read {
+            let get = |path: String| async move { self.get_page(&path).await.map(|page| page.data) };
+            pagination::complete(&mut answer.data, path, get).await?;
+        }
+        Ok(answer)
     }
 
     /// Like [`Self::send`], for a separate step to which `--revert-after` does not apply. It must give no lasting access.
@@ -225,9 +239,9 @@ impl Session {
     }
 
     /// Returns the sentences about what a call would do to access. There are none if it would fail.
-    pub(crate) async fn preview<E: Endpoint<Body = (), Query: Default>>(&self, endpoint: &E) -> Vec<String> {
-        let path = format!("{PREVIEW_PREFIX}{}", endpoint.uri(&E::Query::default()));
-        let Ok(answer) = self.client.send(E::DECLARATION.method, &path, None, Uuid::new_v4()).await else {
+    pub(crate) async fn preview(&self, method: Method, path: &str) -> Vec<String> {
+        let path = format!("{PREVIEW_PREFIX}{path}");
+        let Ok(answer) = self.client.send(method, &path, None, Uuid::new_v4()).await else {
             return Vec::new();
         };
         let effects = self.parse::<ChangePreview>(&answer).map(|preview| preview.effects).unwrap_or_default();

@@ -9,9 +9,10 @@ use pangolin_core::Revision;
 use pangolin_host::refusals::{Limit, LimitRefusal};
 use pangolin_wire::{
     BASE_PATH, CONFIRM_HEADER, Code, DeadlineInfo, Envelope, Failure, MessageAdvice, REQUEST_ID_HEADER,
-    REVISION_HEADER, UNTIL_SERVED_HEADER, endpoints::Endpoint, read_json,
+    REVISION_HEADER, UNTIL_SERVED_HEADER, endpoints::Endpoint, pagination, read_json,
 };
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::{SessionKey, context::PageContext};
@@ -124,7 +125,7 @@ pub(super) fn invalid(field: &str, message: impl Into<String>) -> Failure {
     Failure { field: Some(field.to_owned()), ..failure(Code::Invalid, message) }
 }
 
-fn unreadable(error: impl std::fmt::Display) -> Failure {
+pub(super) fn unreadable(error: impl std::fmt::Display) -> Failure {
     failure(Code::Internal, format!("the call of the API failed: {error}"))
 }
 
@@ -142,6 +143,33 @@ impl PageContext {
     ) -> Result<E::Response, Failure> {
         let call = ApiCall::to(&endpoint, &query);
         self.call(call).await?.data_of::<E>()
+    }
+
+    /// Reads all pages of a list.
+    pub(super) async fn get_all<E: Endpoint<Query: Default>>(
+        &self,
+        endpoint: E,
+    ) -> Result<E::Response, Failure> {
+        let (data, _) = self.get_whole(&endpoint.uri(&Default::default())).await?;
+        E::read_response(&data).map_err(unreadable)
+    }
+
+    /// The same for any path, as JSON, and with its `ETag`.
+    pub(super) async fn get_whole(&self, uri: &str) -> Result<(Value, Option<String>), Failure> {
+        let get = |uri| {
+            self.call(ApiCall {
+                method: Method::GET,
+                uri,
+                body: Vec::new(),
+                id: None,
+                if_match: None,
+                confirmed: None,
+            })
+        };
+        let first = get(uri.to_owned()).await?;
+        let mut data = first.data()?;
+        pagination::complete(&mut data, uri, |uri| async { get(uri).await?.data() }).await?;
+        Ok((data, first.header(header::ETAG.as_str()).map(str::to_owned)))
     }
 
     /// Reads an object with its `ETag`, for [`super::form::ChangeForm::if_match`].

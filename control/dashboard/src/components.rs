@@ -5,6 +5,7 @@ use std::fmt::Display;
 use maud::{Html, ToHtml, html};
 use pangolin_web::templates::pictures::initial;
 use pangolin_wire::Moment;
+pub(super) use pangolin_wire::operations::Tone;
 
 pub(super) use super::table::table;
 use super::{context::PageContext, icons, legacy, local_time, text};
@@ -14,21 +15,6 @@ pub(super) const PAGE_SIZE: u64 = 50;
 
 /// The ID of the form of [`search`].
 pub(super) const FILTERS: &str = "filters";
-
-/// The shape and colour of a state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tone {
-    Good,
-    /// Works, but a part is down.
-    Partial,
-    /// Works now, but fails if nobody acts.
-    Warning,
-    Bad,
-    /// Pending, unused or not checked.
-    Waiting,
-    /// Turned off on purpose.
-    Off,
-}
 
 /// A state: a shape and a word. With `why`, it links to the explanation of this name.
 pub(super) fn state(tone: Tone, word: &str, why: Option<&str>) -> Html {

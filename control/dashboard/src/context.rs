@@ -6,7 +6,7 @@ use pangolin_core::{Revision, Slug, state::rights::Right};
 use pangolin_web::form::Form;
 use pangolin_wire::{
     CallerInfo, DeadlineInfo, Failure, Org, ProblemList,
-    endpoints::{GetCaller, GetDeadlines, GetOrgs, PageQuery},
+    endpoints::{GetCaller, GetDeadlines, GetOrgs},
 };
 use tokio::sync::OnceCell;
 
@@ -129,16 +129,7 @@ impl PageContext {
 
     /// Returns all organisations that the user can read.
     pub(super) async fn orgs(&self) -> Result<Vec<Org>, Failure> {
-        let mut orgs = Vec::new();
-        let mut cursor = None;
-        loop {
-            let page = self.get_with(GetOrgs, PageQuery { cursor, ..PageQuery::default() }).await?;
-            orgs.extend(page.orgs);
-            cursor = page.pagination.next;
-            if cursor.is_none() {
-                return Ok(orgs);
-            }
-        }
+        Ok(self.get_all(GetOrgs).await?.orgs)
     }
 
     /// Returns the temporary changes that still have an effect, the earliest deadline first. All parts of a page share one request,

@@ -21,6 +21,7 @@ mod local_time;
 mod manual;
 mod navigation;
 mod notice;
+mod operations;
 mod pages;
 mod routes;
 mod shared_problems;

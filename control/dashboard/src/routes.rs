@@ -42,7 +42,6 @@ impl Routes {
         self.0.push((path, Handler::Form(Arc::new(move |ctx| Box::pin(prepare(ctx))))));
     }
 
-    #[cfg(test)]
     pub(super) fn patterns(&self) -> impl Iterator<Item = &'static str> {
         self.0.iter().map(|(pattern, _)| *pattern)
     }
@@ -55,7 +54,7 @@ impl Routes {
 }
 
 /// Returns the parameters if a path matches a pattern.
-fn parameters(pattern: &'static str, path: &str) -> Option<Parameters> {
+pub(super) fn parameters(pattern: &'static str, path: &str) -> Option<Parameters> {
     let mut segments = path.split('/');
     let mut found = Vec::new();
     for expected in pattern.split('/') {

@@ -53,12 +53,13 @@ pub(super) fn table<const N: usize>(
     rows: impl IntoIterator<Item = [Html; N]>,
     empty: &str,
 ) -> Html {
-    render(
-        id,
-        &columns.map(Column::of),
-        rows.into_iter().map(|row| Row { group: None, cells: row.into() }).collect(),
-        empty,
-    )
+    table_of(id, &columns, rows.into_iter().map(Vec::from).collect(), empty)
+}
+
+/// The same for any number of columns.
+pub(super) fn table_of(id: &str, columns: &[impl AsRef<str>], rows: Vec<Vec<Html>>, empty: &str) -> Html {
+    let columns = Vec::from_iter(columns.iter().map(|text| Column::of(text.as_ref())));
+    render(id, &columns, rows.into_iter().map(|cells| Row { group: None, cells }).collect(), empty)
 }
 
 /// Like [`table`], with the key of each column for [`SORT`], or an empty one. The caller sorts the rows.

@@ -48,7 +48,8 @@ fn omittable(command: &Command) -> Option<Omittable> {
     let options = command.get_arguments().filter(|argument| !argument.is_positional());
     let candidates = command.get_positionals().take(1).chain(options);
     candidates.filter(|argument| argument.is_required_set()).find_map(|argument| {
-        let object = match argument.get_long().unwrap_or(argument.get_id().as_str()) {
+        let name = argument.get_long().or_else(|| Some(argument.get_value_names()?.first()?.as_str()))?;
+        let object = match name.to_lowercase().as_str() {
             "zone" => Object::Zone,
             "site" => Object::Site,
             _ => return None,

@@ -3,7 +3,7 @@
 mod options;
 
 use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand, error::ErrorKind};
-pub(crate) use options::{Options, Selection};
+pub(crate) use options::{Options, Selection, option};
 use pangolin_core::{model::Kind, values::cut};
 use pangolin_wire::{
     ObjectName, Setting, Writer,
@@ -111,12 +111,13 @@ fn row(setting: &'static Setting, settings: &Value) -> Option<(&'static str, Str
 
 /// Returns the output of `show`: the rows `facts`, with the main settings of the response before the last one. It omits those
 /// that `facts` has under their label, and the fields `covered`.
-pub(crate) fn show<const N: usize>(
+pub(crate) fn show<'a>(
     kind: Kind,
     response: &Value,
-    facts: [(&str, String); N],
+    facts: impl Into<Vec<(&'a str, String)>>,
     covered: &[&str],
 ) -> String {
+    let facts = facts.into();
     // The response contains the settings, or consists of them.
     let settings = response.get("settings").unwrap_or(response);
     let is_missing = |setting: &&Setting| {
@@ -126,6 +127,6 @@ pub(crate) fn show<const N: usize>(
             && facts.iter().all(|(label, _)| *label != setting.label)
     };
     let more = Setting::all(kind).iter().filter(is_missing).filter_map(|setting| row(setting, settings));
-    let (first, last) = facts.split_at(N.saturating_sub(1));
+    let (first, last) = facts.split_at(facts.len().saturating_sub(1));
     print::pairs([first, &Vec::from_iter(more), last].concat())
 }

@@ -62,7 +62,7 @@ impl<S: Selection> FromArgMatches for Options<S> {
 }
 
 /// Returns the option for a setting. Its ID is the path.
-pub(super) fn option(setting: &'static Setting) -> Arg {
+pub(crate) fn option(setting: &'static Setting) -> Arg {
     let empty = setting.is_nullable.then(|| PossibleValue::new("").hide(true));
     let one_of =
         |values: Vec<PossibleValue>| PossibleValuesParser::new(values.into_iter().chain(empty)).into();
@@ -108,7 +108,7 @@ fn help(setting: &Setting) -> String {
 }
 
 impl<S> Options<S> {
-    pub(super) fn read(kind: Kind, is_selected: fn(&Setting) -> bool, matches: &ArgMatches) -> Self {
+    pub(crate) fn read(kind: Kind, is_selected: impl Fn(&Setting) -> bool, matches: &ArgMatches) -> Self {
         let selected = Setting::all(kind).iter().filter(|setting| is_selected(setting));
         let given = selected
             .filter_map(|setting| Some((setting, matches.get_many(&setting.path)?.cloned().collect())));
@@ -120,7 +120,7 @@ impl<S> Options<S> {
     }
 
     /// Refuses a command without any of the options.
-    pub(crate) fn required(self) -> Result<Self, Failure> {
+    pub(crate) fn required(&self) -> Result<&Self, Failure> {
         if self.is_empty() {
             Err(Failure::usage("nothing to change: for the options, see --help"))
         } else {

@@ -7,6 +7,7 @@ use pangolin_core::values::{
     credentials::{Found, Service},
     duration,
 };
+pub(super) use pangolin_wire::operations::text_of;
 use pangolin_wire::{Setting, value_at};
 use serde::Serialize;
 use serde_json::Value;
@@ -87,16 +88,6 @@ fn choices(choices: impl IntoIterator<Item = (impl Serialize, impl Into<String>)
         .into_iter()
         .map(|(value, label)| (serde_json::to_value(value).unwrap_or_default(), label.into()))
         .collect()
-}
-
-/// Returns a value as the text of an input. Entries of a list are lines.
-pub(super) fn text_of(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => text.clone(),
-        Value::Array(entries) => entries.iter().map(text_of).collect::<Vec<_>>().join("\n"),
-        other => other.to_string(),
-    }
 }
 
 /// Returns the texts of a field without the differences that browsers cause.

@@ -26,6 +26,8 @@ use maud::{Html, html};
 use pangolin_wire::{
     AccessPreview, AddressTest, Failure,
     endpoints::{Declaration, Endpoint},
+    operations::Operation,
+    set_value,
 };
 pub(super) use sentences::{SENTENCES_METHOD, only_sentences};
 use serde::Serialize;
@@ -73,6 +75,8 @@ pub(super) struct ChangeForm {
     /// The endpoint, or the most restricted one if there are several.
     declaration: Declaration,
     uri: String,
+    /// Divides the values into path, query and body. None: they are the body.
+    operation: Option<&'static Operation>,
     /// Fields of the request that the user can't change.
     fixed: Value,
     tag: Option<String>,
@@ -95,6 +99,12 @@ impl ChangeForm {
         Self::for_route(title.into(), E::DECLARATION, endpoint.uri(&Default::default()))
     }
 
+    /// Returns a form whose values also contain the parameters of the operation. The user can't change those in `fixed`.
+    pub(super) fn for_operation(title: String, operation: &'static Operation, fixed: Value) -> Self {
+        let uri = operation.request(&fixed).uri;
+        Self { operation: Some(operation), fixed, ..Self::for_route(title, operation.endpoint.clone(), uri) }
+    }
+
     fn for_route(title: String, declaration: Declaration, uri: String) -> Self {
         Self {
             button: title.clone(),
@@ -110,6 +120,7 @@ impl ChangeForm {
             confirmation: None,
             declaration,
             uri,
+            operation: None,
             fixed: Value::Object(serde_json::Map::new()),
             tag: None,
             shown: Value::Null,
@@ -162,6 +173,15 @@ impl ChangeForm {
         self
     }
 
+    /// Replaces the field with the same name, for example by a menu of the objects that exist now.
+    pub(super) fn with_field(mut self, field: Field) -> Self {
+        match self.fields.iter_mut().find(|known| known.name == field.name) {
+            Some(known) => *known = field,
+            None => self.fields.push(field),
+        }
+        self
+    }
+
     /// Fills the fields that were added so far with the values at their paths in an object.
     pub(super) fn filled_from(mut self, object: &impl Serialize) -> Self {
         let object = serde_json::to_value(object).unwrap_or_default();
@@ -172,6 +192,17 @@ impl ChangeForm {
     /// Sets the JSON object to which the fields are added.
     pub(super) fn fixed(self, fixed: Value) -> Self {
         Self { fixed, ..self }
+    }
+
+    /// Returns that object.
+    pub(super) fn fixed_values(&self) -> &Value {
+        &self.fixed
+    }
+
+    /// Adds one value to that object.
+    pub(super) fn with_fixed(mut self, path: &str, value: impl Into<Value>) -> Self {
+        set_value(&mut self.fixed, path, value.into());
+        self
     }
 
     /// Says above the button what the change causes.

@@ -9,7 +9,9 @@ use pangolin_core::{Revision, values::shell_word};
 use pangolin_edge::RequestBody;
 use pangolin_web::gate::response::see_other;
 use pangolin_wire::{
-    AccessPreview, BASE_PATH, ChangePreview, Code, DeadlineInfo, Failure, MessageAdvice, endpoints::Endpoint,
+    AccessPreview, BASE_PATH, ChangePreview, Code, DeadlineInfo, Failure, MessageAdvice,
+    endpoints::Endpoint,
+    operations::{Operation, Request},
     revert_after_text, set_value, value_at, with_deadline_prefix,
 };
 use parking_lot::Mutex;
@@ -76,6 +78,7 @@ pub(crate) struct Submission {
     pub(crate) body: Value,
     id: Uuid,
     call: (Method, String, bool),
+    operation: Option<&'static Operation>,
     /// None: the change is permanent.
     revert_after: Option<Duration>,
     /// Whether it only asks what its first call would do.
@@ -101,6 +104,7 @@ impl Submission {
             body,
             id: Uuid::nil(),
             call: (form.declaration.method.clone(), form.uri.clone(), form.declaration.has_body),
+            operation: form.operation,
             revert_after,
             is_preview: true,
             confirmed: None,
@@ -134,7 +138,11 @@ impl Submission {
     /// Sends another body to the endpoint of the form.
     pub(crate) async fn send_body<T: DeserializeOwned>(&self, body: &Value) -> Result<T, Failure> {
         let (method, uri, has_body) = self.call.clone();
-        let body = if has_body { body.to_string().into_bytes() } else { Vec::new() };
+        let Request { uri, body } = match self.operation {
+            Some(operation) => operation.request(body),
+            None => Request { uri, body: has_body.then(|| body.clone()) },
+        };
+        let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
         self.change(ApiCall { method, uri, body, id: None, if_match: None, confirmed: None }).await
     }
 

@@ -42,5 +42,6 @@ pub(super) fn all() -> Routes {
     setup::routes(&mut routes);
     sites::routes(&mut routes);
     why::routes(&mut routes);
+    super::operations::add_other_forms(&mut routes);
     routes
 }

@@ -113,7 +113,7 @@ impl Declaration {
         self.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'))
     }
 
-    fn uri(&self, values: Vec<String>, query: &[(&str, String)]) -> String {
+    pub(crate) fn uri(&self, values: Vec<String>, query: &[(&str, String)]) -> String {
         let mut values = values.into_iter();
         let segment = |segment: &str| match segment.starts_with('{') {
             true => utf8_percent_encode(&values.next().unwrap_or_default(), IN_PATH).to_string(),
@@ -178,7 +178,16 @@ macro_rules! endpoints {
             response: $status:literal $response:ty
             $(, $option:ident: $value:expr)*
         }
-    )*) => {$(
+        $(=> $words:literal $(of $subject:ident)? $(.$step:ident($($argument:expr),* $(,)?))*;)*
+    )*) => {
+        // The parentheses are the type `()` if they are empty.
+        #[allow(unused_parens)]
+        pub(super) fn operations() -> Vec<$crate::operations::Operation> {
+            vec![$($(
+                $crate::operations::Declared::<$name, ($($subject)?)>::new($words)$(.$step($($argument),*))*.finish(),
+            )*)*]
+        }
+    $(
         $(#[doc = $doc])+
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct $name $(($(pub $type),+))?;

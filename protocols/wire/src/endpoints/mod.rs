@@ -12,6 +12,7 @@
 //!    PostZoneImport(zone: HostName) = POST "/dns/zone/{zone}/import"
 //!        { permission: Owner, body: ImportRecords, response: 200 ImportedRecords, body_max: 2 * ZONE_FILE_MAX }
 //!    ```
+//!    To give it a command, a table and forms, continue with `=>`: see [`crate::operations`].
 //! 2. Write its handler in `control/api/src/routes`, and add it with `routes.add(import)`:
 //!    `async fn import(call: CallTo<PostZoneImport>) -> Reply<PostZoneImport>`. It reads the request with `call.path()`,
 //!    `call.query()` and `call.body()`.
@@ -55,39 +56,53 @@ mod users;
 mod vpn;
 mod what_if;
 
-pub use access::*;
-pub use alerts::*;
-pub use bans::*;
-pub use block_lists::*;
-pub use catalog::*;
-pub use certificates::*;
-pub use cluster::*;
-pub use connectors::*;
-pub use crowdsec::*;
-pub use databases::*;
-pub use deadlines::*;
 pub use declaration::{Declaration, Endpoint, Options, Permission};
-pub use devices::*;
-pub use dns::*;
-pub use floating::*;
-pub use import::*;
-pub use known_applications::*;
-pub use locations::*;
-pub use manifests::*;
-pub use oidc::*;
-pub use org_rules::*;
-pub use pages::*;
-pub use pangolin::*;
 pub use parameter::{Parameter, ParameterError, ParameterInfo, Query};
-pub use people::*;
-pub use problems::*;
 pub use queries::*;
-pub use resources::*;
-pub use services::*;
-pub use settings::*;
-pub use site_status::*;
-pub use summaries::*;
-pub use usage::*;
-pub use users::*;
-pub use vpn::*;
-pub use what_if::*;
+
+/// Exports the endpoints of these modules, and collects their operations.
+macro_rules! subjects {
+    ($($module:ident,)*) => {
+        $(pub use $module::*;)*
+
+        pub(crate) fn all_operations() -> Vec<crate::operations::Operation> {
+            [$($module::operations),*].iter().flat_map(|operations| operations()).collect()
+        }
+    };
+}
+
+subjects! {
+    access,
+    alerts,
+    bans,
+    block_lists,
+    catalog,
+    certificates,
+    cluster,
+    connectors,
+    crowdsec,
+    databases,
+    deadlines,
+    devices,
+    dns,
+    floating,
+    import,
+    known_applications,
+    locations,
+    manifests,
+    oidc,
+    org_rules,
+    pages,
+    pangolin,
+    people,
+    problems,
+    resources,
+    services,
+    settings,
+    site_status,
+    summaries,
+    usage,
+    users,
+    vpn,
+    what_if,
+}

@@ -81,7 +81,7 @@ pub fn set_value(object: &mut Value, path: &str, value: Value) {
     *place = value;
 }
 
-fn with_hyphens(name: &str) -> String {
+pub(crate) fn with_hyphens(name: &str) -> String {
     let letters =
         name.chars().flat_map(|c| [c.is_ascii_uppercase().then_some('-'), Some(c.to_ascii_lowercase())]);
     letters.flatten().collect()

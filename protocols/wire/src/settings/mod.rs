@@ -12,6 +12,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+pub(crate) use self::description::with_hyphens;
 pub use self::{
     description::{Setting, Writer, set_value, value_at},
     input::{Input, InvalidInput, duration, require_unit, time_text},

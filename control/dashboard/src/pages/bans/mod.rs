@@ -1,6 +1,5 @@
 //! Bans, exemptions from automatic bans, and scanners.
 
-mod block_lists;
 mod crowdsec;
 mod forms;
 mod scanners;
@@ -11,7 +10,7 @@ pub(super) use forms::request_link;
 use maud::{Html, html};
 use pangolin_core::Slug;
 use pangolin_wire::{
-    BanInfo, BanOverview, Failure, Moment, ScannerInfo,
+    BanInfo, BanOverview, BlockListInfo, Failure, Moment, ScannerInfo,
     endpoints::{BanQuery, GetBans, GetOrgBans},
 };
 
@@ -20,7 +19,7 @@ use crate::{
     content::{Content, PageError, Shown},
     context::PageContext,
     layout::activity_tabs,
-    local_time,
+    local_time, operations,
     routes::Routes,
     text,
 };
@@ -32,7 +31,6 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/bans/exempt", forms::exempt);
     routes.form("/bans/remove-exemption", forms::remove_exemption);
     routes.form("/bans/scanners", scanners::change_mode);
-    block_lists::routes(routes);
     crowdsec::routes(routes);
 }
 
@@ -68,7 +66,7 @@ async fn show(ctx: PageContext) -> Shown {
         keep_matches(&mut overview, &part.to_lowercase());
     }
     let source = if ctx.sees_cluster() {
-        html! { (block_lists::section(&ctx).await?) (crowdsec::section(&ctx).await?) }
+        html! { (operations::section::<BlockListInfo>(&ctx).await?) (crowdsec::section(&ctx).await?) }
     } else {
         html! {}
     };

@@ -1,11 +1,9 @@
 //! Settings of the cluster and of organisations.
 
-mod alerts;
 mod branding;
 mod cluster;
 mod control_host;
 mod failover;
-mod heartbeat;
 mod oidc_keys;
 mod orgs;
 mod services;
@@ -13,13 +11,14 @@ mod status_pages;
 
 use maud::{Html, html};
 use pangolin_core::model::ServiceKind::{Postgres, Valkey};
+use pangolin_wire::{AlertChannel, HeartbeatStatus};
 
 use super::nodes::problems;
 use crate::{
     components::{action_link, title},
-    content::Content,
+    content::{Content, Shown},
     context::PageContext,
-    navigation,
+    navigation, operations,
     routes::Routes,
 };
 
@@ -31,13 +30,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/settings/orgs/{org}/rename", orgs::rename);
     routes.form("/settings/orgs/{org}/limits", orgs::limits);
     routes.form("/settings/orgs/{org}/remove", orgs::remove);
-    routes.page("/settings/alerts", alerts::list);
-    routes.form("/settings/alerts/new-mail", |_| std::future::ready(Ok(alerts::mail_form(None))));
-    routes.form("/settings/alerts/new-webhook", |_| std::future::ready(Ok(alerts::webhook_form(None))));
-    routes.form("/settings/alerts/{channel}/edit", alerts::edit);
-    routes.form("/settings/alerts/{channel}/test", alerts::test);
-    routes.form("/settings/alerts/{channel}/remove", alerts::remove);
-    heartbeat::routes(routes);
+    routes.page("/settings/alerts", alerts);
     status_pages::routes(routes);
     routes.page("/settings/postgres", |ctx| services::show(ctx, Postgres));
     routes.form("/settings/postgres/connect", |ctx| services::connect(ctx, Postgres));
@@ -58,6 +51,15 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/settings/cluster/remove-alias", cluster::remove_alias);
     routes.form("/settings/cluster/trust-proxy", |_| std::future::ready(Ok(cluster::trust_proxy())));
     routes.form("/settings/cluster/remove-proxy", cluster::remove_proxy);
+}
+
+async fn alerts(ctx: PageContext) -> Shown {
+    let content = html! {
+        .filters { p.soft { "A channel gets an alert when a problem starts, and when it ends." } }
+        (operations::whole_table::<AlertChannel>(&ctx).await?)
+        (operations::section::<HeartbeatStatus>(&ctx).await?)
+    };
+    Ok(tab(&ctx, "Alerts", &["alert"], operations::buttons::<AlertChannel>(&ctx), content).await)
 }
 
 /// Returns a tab with the problems of these kinds. Only administrators of the cluster see the buttons.

@@ -142,15 +142,15 @@ fn below_site(form: ChangeForm, site: &Site) -> ChangeForm {
 }
 
 /// The organisations in which the user can create something.
-pub(super) struct OrgChoice {
+pub(crate) struct OrgChoice {
     /// The one in the query, or the first one.
-    pub(super) default: Slug,
+    pub(crate) default: Slug,
     all: Vec<Org>,
 }
 
 impl OrgChoice {
     /// Viewers get all that they can read. Without any, the browser is sent to the first run.
-    pub(super) async fn load(ctx: &PageContext) -> Result<Self, PageError> {
+    pub(crate) async fn load(ctx: &PageContext) -> Result<Self, PageError> {
         let mut all = ctx.orgs().await?;
         all.retain(|org| ctx.can_change(Some(&org.org_id)) || !ctx.can_change_anything());
         let wanted = all.iter().find(|org| org.org_id.as_str() == ctx.query.get("org"));
@@ -160,10 +160,10 @@ impl OrgChoice {
     }
 
     /// Adds the field `orgId`, which is visible only if there is a choice.
-    fn add_to(&self, form: ChangeForm) -> ChangeForm {
+    pub(crate) fn add_to(&self, form: ChangeForm) -> ChangeForm {
         let choices = self.all.iter().map(|org| (&org.org_id, &org.name));
         let field = Field::select("orgId", "Organisation", choices).value(&self.default).required();
-        form.fixed(serde_json::json!({ "orgId": self.default })).fields((self.all.len() > 1).then_some(field))
+        form.with_fixed("orgId", self.default.as_str()).fields((self.all.len() > 1).then_some(field))
     }
 
     /// Returns the chosen organisation, and the other values.

@@ -1,28 +1,25 @@
-//! Lists that are longer than one answer.
+//! Joins the pages of a list that is longer than one response.
 
-use pangolin_wire::ClientResponse;
 use serde_json::{Value, json};
 
-use crate::{failure::Failure, session::Session};
-
-impl Session {
-    /// Adds the entries of a list that did not fit into its first answer.
-    pub(crate) async fn complete(
-        &self,
-        path: &str,
-        mut answer: ClientResponse,
-    ) -> Result<ClientResponse, Failure> {
-        let mut by_cursor = false;
-        while let Some(query) = rest(&answer.data, by_cursor) {
-            by_cursor |= query.starts_with("cursor");
-            let separator = if path.contains('?') { '&' } else { '?' };
-            let next = self.get_page(&format!("{path}{separator}{query}")).await?;
-            if !append(&mut answer.data, next.data) {
-                break;
-            }
+/// Requests the further pages of the list at `uri`, and adds their entries to the first one. Other data stays as it is.
+///
+/// # Errors
+/// `get` fails.
+pub async fn complete<E, F: Future<Output = Result<Value, E>>>(
+    list: &mut Value,
+    uri: &str,
+    get: impl Fn(String) -> F,
+) -> Result<(), E> {
+    let mut by_cursor = false;
+    while let Some(query) = rest(list, by_cursor) {
+        by_cursor |= query.starts_with("cursor");
+        let separator = if uri.contains('?') { '&' } else { '?' };
+        if !append(list, get(format!("{uri}{separator}{query}")).await?) {
+            break;
         }
-        Ok(answer)
     }
+    Ok(())
 }
 
 /// The entries of a list: the longest of its fields.
