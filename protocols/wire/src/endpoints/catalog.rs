@@ -1,35 +1,17 @@
-//! Organisations, and their sites, domains, resources, targets and ports.
+//! Sites, resources, targets and ports.
 
-use pangolin_core::{DomainId, ResourceId, SiteId, Slug, TargetId};
+use pangolin_core::{ResourceId, SiteId, Slug, TargetId};
 
 use super::{PageQuery, SiteSecretQuery, declaration::endpoints};
 use crate::{
-    AddressTest, CertificateTest, ChangeSiteSecret, ClosePort, CreateDomain, CreateInvitation, CreateOrg,
-    CreateProvisioningKey, CreateResource, CreateSite, CreateTarget, CreatedInvitation,
-    CreatedProvisioningKey, CreatedSite, Domain, DomainList, OpenPort, Org, OrgLimits, OrgList, Port,
-    PortList, ProvisioningKey, ProvisioningKeyList, RemoveRedirect, Resource, ResourceList, SetAnswers,
-    SetBalancing, SetHeaders, SetLocal, SetOrgLimits, SetRedirect, SetShare, SetSiteRegion, Site,
-    SiteContainers, SiteList, Target, TargetList, TestAddress, UpdateOrg, UpdatePort, UpdateResource,
-    UpdateSite, UpdateTarget,
+    AddressTest, CertificateTest, ChangeSiteSecret, ClosePort, CreateInvitation, CreateResource, CreateSite,
+    CreateTarget, CreatedInvitation, CreatedSite, OpenPort, Port, PortList, RemoveRedirect, Resource,
+    ResourceList, SetAnswers, SetBalancing, SetHeaders, SetLocal, SetRedirect, SetShare, SetSiteRegion, Site,
+    SiteContainers, SiteList, Target, TargetList, TestAddress, UpdatePort, UpdateResource, UpdateSite,
+    UpdateTarget,
 };
 
 endpoints! {
-    /// Create an organisation.
-    PutOrg = PUT "/org" { permission: Administrator, body: CreateOrg, response: 201 Org }
-    /// List the organisations.
-    GetOrgs = GET "/orgs" { permission: AnyKey, query: PageQuery, response: 200 OrgList }
-    /// Get an organisation.
-    GetOrg(org: Slug) = GET "/org/{orgId}" { permission: Owner, response: 200 Org }
-    /// Rename an organisation.
-    PostOrg(org: Slug) = POST "/org/{orgId}"
-        { permission: Administrator, body: UpdateOrg, response: 200 Org, has_deadline: true }
-    /// Delete an organisation.
-    DeleteOrg(org: Slug) = DELETE "/org/{orgId}" { permission: Administrator, response: 200 () }
-    /// Get the limits of an organisation, and its usage.
-    GetOrgLimits(org: Slug) = GET "/org/{orgId}/limits" { permission: Owner, response: 200 OrgLimits }
-    /// Change limits of an organisation.
-    PostOrgLimits(org: Slug) = POST "/org/{orgId}/limits"
-        { permission: Administrator, body: SetOrgLimits, response: 200 OrgLimits, has_deadline: true }
     /// Create a site.
     PutSite(org: Slug) = PUT "/org/{orgId}/site"
         { permission: Owner, body: CreateSite, response: 201 CreatedSite, recent_sign_in: true }
@@ -67,28 +49,6 @@ endpoints! {
     /// Test whether the connector of a site can open a TCP connection to an address.
     PostSiteTest(site: SiteId) = POST "/site/{siteId}/test"
         { permission: Owner, body: TestAddress, response: 200 AddressTest, waits_for_postgres: false }
-    /// Create a key with which connectors create their own sites.
-    PutProvisioningKey(org: Slug) = PUT "/org/{orgId}/provisioning-key"
-        { permission: Owner, body: CreateProvisioningKey, response: 201 CreatedProvisioningKey, recent_sign_in: true }
-    /// List the provisioning keys of an organisation.
-    GetProvisioningKeys(org: Slug) = GET "/org/{orgId}/provisioning-keys"
-        { permission: Owner, query: PageQuery, response: 200 ProvisioningKeyList }
-    /// Get a provisioning key.
-    GetProvisioningKey(key: String) = GET "/provisioning-key/{provisioningKeyId}"
-        { permission: Owner, response: 200 ProvisioningKey }
-    /// Delete a provisioning key.
-    /// Sites that were created with it remain.
-    DeleteProvisioningKey(key: String) = DELETE "/provisioning-key/{provisioningKeyId}"
-        { permission: Owner, response: 200 () }
-    /// Add a domain to an organisation.
-    PutDomain(org: Slug) = PUT "/org/{orgId}/domain" { permission: Owner, body: CreateDomain, response: 201 Domain }
-    /// List the domains of an organisation.
-    GetDomains(org: Slug) = GET "/org/{orgId}/domains"
-        { permission: Owner, query: PageQuery, response: 200 DomainList }
-    /// Get a domain.
-    GetDomain(domain: DomainId) = GET "/domain/{domainId}" { permission: Owner, response: 200 Domain }
-    /// Delete a domain.
-    DeleteDomain(domain: DomainId) = DELETE "/domain/{domainId}" { permission: Owner, response: 200 () }
     /// Create a resource.
     PutResource(org: Slug) = PUT "/org/{orgId}/resource"
         { permission: Owner, body: CreateResource, response: 201 Resource, has_deadline: true }

@@ -21,6 +21,8 @@
 
 mod access;
 mod alerts;
+mod api_keys;
+mod backups;
 mod bans;
 mod block_lists;
 mod catalog;
@@ -33,24 +35,33 @@ mod deadlines;
 mod declaration;
 mod devices;
 mod dns;
+mod domains;
 mod floating;
+mod identity;
 mod import;
+mod keyring;
 mod known_applications;
 mod locations;
 mod manifests;
+mod nodes;
 mod oidc;
 mod org_rules;
+mod orgs;
 mod pages;
 mod pangolin;
 mod parameter;
 mod people;
 mod problems;
+mod provisioning_keys;
+mod proxies;
 mod queries;
 mod resources;
+mod roles;
 mod services;
 mod settings;
 mod site_status;
 mod summaries;
+mod tokens;
 mod usage;
 mod users;
 mod vpn;
@@ -74,6 +85,8 @@ macro_rules! subjects {
 subjects! {
     access,
     alerts,
+    api_keys,
+    backups,
     bans,
     block_lists,
     catalog,
@@ -85,22 +98,31 @@ subjects! {
     deadlines,
     devices,
     dns,
+    domains,
     floating,
+    identity,
     import,
+    keyring,
     known_applications,
     locations,
     manifests,
+    nodes,
     oidc,
     org_rules,
+    orgs,
     pages,
     pangolin,
     people,
     problems,
+    provisioning_keys,
+    proxies,
     resources,
+    roles,
     services,
     settings,
     site_status,
     summaries,
+    tokens,
     usage,
     users,
     vpn,

@@ -1,13 +1,11 @@
 //! Users, roles, API keys, identity providers and the mail server.
 
-use pangolin_core::{RoleId, Slug, UserId};
+use pangolin_core::{Slug, UserId};
 
 use super::{PageQuery, SecondFactorQuery, declaration::endpoints};
 use crate::{
-    AddMember, AddedMember, ApiKey, ApiKeyList, CreateAccountLink, CreateApiKey, CreateRole, CreateUser,
-    CreatedAccountLink, CreatedApiKey, IdentityProviderInfo, IdentityProviderList, MailServerInfo, OrgSignIn,
-    PendingMemberList, Role, RoleList, SetIdentityProvider, SetMailServer, SetMembership, SetOrgSignIn,
-    SignOutEveryone, TestMail, UpdateUser, User, UserList, UserSessionList,
+    AddMember, AddedMember, CreateAccountLink, CreateUser, CreatedAccountLink, OrgSignIn, PendingMemberList,
+    SetMembership, SetOrgSignIn, SignOutEveryone, UpdateUser, User, UserList, UserSessionList,
 };
 
 endpoints! {
@@ -73,51 +71,4 @@ endpoints! {
     /// Change sign-in requirements of an organisation.
     PostOrgSignIn(org: Slug) = POST "/org/{orgId}/sign-in"
         { permission: Owner, body: SetOrgSignIn, response: 200 OrgSignIn, recent_sign_in: true, has_deadline: true }
-    /// Create a role.
-    PutRole(org: Slug) = PUT "/org/{orgId}/role"
-        { permission: Owner, body: CreateRole, response: 201 Role, recent_sign_in: true }
-    /// List the roles of an organisation.
-    GetRoles(org: Slug) = GET "/org/{orgId}/roles" { permission: Owner, query: PageQuery, response: 200 RoleList }
-    /// Get a role, with its users and applications.
-    GetRole(role: RoleId) = GET "/role/{roleId}" { permission: Owner, response: 200 crate::RoleDetails }
-    /// Change a role.
-    PostRole(role: RoleId) = POST "/role/{roleId}"
-        { permission: Owner, body: crate::UpdateRole, response: 200 Role, recent_sign_in: true, has_deadline: true }
-    /// Delete a role.
-    DeleteRole(role: RoleId) = DELETE "/role/{roleId}" { permission: Owner, response: 200 (), has_preview: true }
-    /// Create an API key.
-    /// Its scope must not be wider than that of the caller. If a user or a user's key creates it, it belongs to this user.
-    PutApiKey = PUT "/api-key"
-        { permission: AnyKey, body: CreateApiKey, response: 201 CreatedApiKey, recent_sign_in: true }
-    /// Get the identity and the rights of the caller.
-    GetCaller = GET "/whoami" { permission: Authenticated, response: 200 crate::CallerInfo }
-    /// List the API keys.
-    GetApiKeys = GET "/api-keys" { permission: AnyKey, query: PageQuery, response: 200 ApiKeyList }
-    /// Get an API key, without its secret.
-    GetApiKey(key: String) = GET "/api-key/{apiKeyId}" { permission: Owner, response: 200 ApiKey }
-    /// Delete an API key.
-    DeleteApiKey(key: String) = DELETE "/api-key/{apiKeyId}" { permission: Owner, response: 200 () }
-    /// List the identity providers.
-    GetIdentityProviders = GET "/identity-providers" { permission: Administrator, response: 200 IdentityProviderList }
-    /// Add an identity provider, or change the given settings of an existing one.
-    /// The node contacts the provider to check the settings.
-    PutIdentityProvider = PUT "/identity-provider" {
-        permission: Administrator, body: SetIdentityProvider, response: 201 IdentityProviderInfo,
-        recent_sign_in: true
-    }
-    /// Delete an identity provider.
-    DeleteIdentityProvider(provider: Slug) = DELETE "/identity-provider/{providerId}"
-        { permission: Administrator, response: 200 () }
-    /// Get the settings of the mail server.
-    GetMailServer = GET "/mail-server" { permission: Administrator, response: 200 MailServerInfo }
-    /// Set the mail server.
-    PutMailServer = PUT "/mail-server" {
-        permission: Administrator, body: SetMailServer, response: 200 MailServerInfo, secret_body: true,
-        recent_sign_in: true
-    }
-    /// Remove the mail server.
-    DeleteMailServer = DELETE "/mail-server" { permission: Administrator, response: 200 () }
-    /// Send a test mail.
-    PostMailTest = POST "/mail-server/test"
-        { permission: Administrator, body: TestMail, response: 200 (), waits_for_postgres: false }
 }

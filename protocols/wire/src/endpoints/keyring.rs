@@ -1,0 +1,19 @@
+//! The keyring.
+
+use super::declaration::endpoints;
+use crate::{KeyringEscrow, KeyringStatus};
+
+endpoints! {
+    /// Get the status of the encryption keys.
+    GetKeyring = GET "/cluster/keyring" { permission: Administrator, response: 200 KeyringStatus }
+    /// Start the rotation of the encryption key.
+    PostKeyringRotate = POST "/cluster/keyring/rotate" { permission: Administrator, response: 200 KeyringStatus }
+    /// Retire the old encryption keys now.
+    PostKeyringRetire = POST "/cluster/keyring/retire" { permission: Administrator, response: 200 KeyringStatus }
+    /// Get a copy of the keyring that is encrypted with the recovery key.
+    PostKeyringEscrow = POST "/cluster/keyring/escrow"
+        { permission: Administrator, response: 200 KeyringEscrow, waits_for_postgres: false, recent_sign_in: true }
+    /// Replace the certificate authority for connections between nodes.
+    PostReplaceAuthority = POST "/cluster/keyring/replace-authority"
+        { permission: Administrator, response: 200 KeyringStatus }
+}
