@@ -1,49 +1,22 @@
 //! `pangolinctl org`.
 
 use clap::Subcommand;
-use pangolin_core::{Slug, model::Kind, values::typed::short_name};
+use pangolin_core::{Slug, values::typed::short_name};
 use pangolin_wire::{
-    CreateOrg, Org, OrgLimits, OrgList, OrgSignIn, SetOrgLimits, SetOrgSignIn, Update as _, UpdateOrg,
-    endpoints::{
-        DeleteOrg, GetOrg, GetOrgLimits, GetOrgSignIn, GetOrgs, PostOrg, PostOrgLimits, PostOrgSignIn, PutOrg,
-    },
+    OrgLimits, OrgSignIn, SetOrgLimits, SetOrgSignIn, Update as _,
+    endpoints::{GetOrgLimits, GetOrgSignIn, PostOrgLimits, PostOrgSignIn},
 };
 
 use crate::{
     access::rules::{self, RuleOptions},
-    confirm::Confirmation,
     failure::Failure,
-    print::{self, cell, yes},
+    print::{self, yes},
     session::Session,
-    settings::{self, Options},
+    settings::Options,
 };
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Create an organisation
-    Create {
-        /// Short name: a-z, 0-9 and hyphens
-        id: Slug,
-        /// Display name
-        #[arg(long)]
-        name: Option<String>,
-    },
-    /// List the organisations
-    List,
-    /// Show an organisation
-    Show {
-        /// Short name
-        #[arg(value_parser = short_name)]
-        id: Slug,
-    },
-    /// Rename an organisation
-    Update {
-        /// Short name; it can't be changed
-        #[arg(value_parser = short_name)]
-        id: Slug,
-        #[command(flatten)]
-        options: Options<UpdateOrg>,
-    },
     /// Show or change the limits of an organisation
     Limits {
         /// Short name
@@ -81,38 +54,10 @@ They never apply to the dashboard and the sign-in, nor to public ports. `access 
         #[arg(long)]
         preview: bool,
     },
-    /// Delete an empty organisation
-    Delete {
-        /// Short name
-        #[arg(value_parser = short_name)]
-        id: Slug,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Create { id, name } => {
-            session.done(&session.send(PutOrg, &CreateOrg { org_id: id, name }).await?)
-        }
-        Verb::List => session.show(&session.call(GetOrgs).await?, |orgs: OrgList| {
-            let rows = orgs
-                .orgs
-                .iter()
-                .map(|org| [cell(&org.org_id), cell(&org.name), cell(print::moment(org.created_at))]);
-            print::table(["ORG", "NAME", "CREATED"], rows)
-        }),
-        Verb::Show { id } => {
-            let answer = session.call(GetOrg(id)).await?;
-            session.show(&answer, |org: Org| {
-                let facts = [("org", org.org_id.to_string()), ("created", print::moment(org.created_at))];
-                settings::show(Kind::Org, &answer.data, facts, &[])
-            })
-        }
-        Verb::Update { id, options } => {
-            session.done(&session.send(PostOrg(id), &options.required()?.body(session).await?).await?)
-        }
         Verb::Limits { id, options, port_range: None } if options.is_empty() => {
             session.show(&session.call(GetOrgLimits(id)).await?, limits)
         }
@@ -139,10 +84,6 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             })
         }
         Verb::Rules { id, options, preview } => rules::of_org(session, id, &options, preview).await,
-        Verb::Delete { id, confirmation } => {
-            confirmation.ask(&format!("delete the organisation {id}"))?;
-            session.done(&session.call(DeleteOrg(id)).await?)
-        }
     }
 }
 

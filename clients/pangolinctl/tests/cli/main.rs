@@ -185,7 +185,10 @@ async fn services_can_be_published_by_name() {
     assert_eq!(ok(&server, &["site", "delete", "home-lab", "--yes"]).await, "site home-lab deleted\n");
     ok(&server, &["domain", "delete", "apps.example.org"]).await;
     ok(&server, &["org", "delete", "lab", "--yes"]).await;
-    assert_eq!(ok(&server, &["org", "list"]).await, "ORG  NAME  CREATED\n");
+    assert_eq!(
+        ok(&server, &["org", "list"]).await,
+        "there is no organisation: add one with `pangolinctl org create`\n"
+    );
 }
 
 #[tokio::test]

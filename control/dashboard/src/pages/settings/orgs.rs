@@ -1,19 +1,20 @@
 //! Organisations, with their limits.
 
 use maud::{Html, html};
-use pangolin_core::{Slug, model::Key, values::typed::short_name};
+use pangolin_core::{Slug, model::Key};
 use pangolin_wire::{
     Org, OrgLimits, Setting,
-    endpoints::{DeleteOrg, Endpoint, GetOrg, GetOrgLimits, PutOrg},
+    endpoints::{Endpoint, GetOrg, GetOrgLimits},
 };
 
 use super::{status_pages, tab};
 use crate::{
     charts::meter,
-    components::{action_link, crumbs, pager, primary_link, search, search_in, section, table, time, title},
+    components::{action_link, crumbs, search, section, table, time, title},
     content::{Content, PageError, Shown},
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared, Stored},
+    form::{ChangeForm, Prepared, Stored},
+    operations,
     pages::access::org_rules,
     text,
 };
@@ -36,29 +37,15 @@ pub(super) async fn list(ctx: PageContext) -> Shown {
         }
         html! { @for section in sections { (section) } }
     } else {
-        let empty = if orgs.is_empty() {
-            "There are no organisations. Each site and application belongs to one."
-        } else {
-            "No organisation matches."
-        };
-        let (found, total) = search_in(&ctx, &orgs, |org| format!("{} {}", org.name, org.org_id));
-        let rows = found.into_iter().map(|org| {
-            [
-                html! { a href=(path(&org.org_id)) { (org.name) } },
-                html! { span.code { (org.org_id) } },
-                time(org.created_at),
-            ]
-        });
         html! {
             .filters {
                 p.soft { "Each organisation has its own sites, domains, applications and roles." }
                 (search(&ctx, "Search organisations", &[], ""))
             }
-            (table("orgs", ["Organisation", "Short name", "Created|num"], rows, empty))
-            (pager(&ctx, total))
+            (operations::searched_table(&ctx, &orgs))
         }
     };
-    let buttons = html! { (primary_link("/settings/new-org", "Create an organisation")) };
+    let buttons = operations::buttons::<Org>(&ctx);
     // The menu counts these problems for this page.
     Ok(tab(&ctx, "Organisations", &["postgres", "valkey", "alert"], buttons, content).await)
 }
@@ -122,24 +109,6 @@ pub(super) async fn show(ctx: PageContext) -> Shown {
     Ok(Content::new(org.name, main))
 }
 
-pub(super) fn create() -> ChangeForm {
-    ChangeForm::new("Create an organisation", &PutOrg)
-        .below("Settings", "/settings")
-        .fields([
-            Field::text("orgId", "Short name")
-                .required()
-                .placeholder("acme")
-                .parsed(|text| short_name(text).map_err(|error| text::sentence(&error.to_string())))
-                .hint("Letters, digits and hyphens. It is used in addresses and commands, and can't be changed."),
-            Field::text("name", "Name").hint("Empty: the short name."),
-        ])
-        .consequence("The organisation starts without sites, domains and members. Its administrators see nothing of other organisations.")
-        .button("Create the organisation")
-        .notice("Organisation created")
-        .action(|submission| async move { Ok(Done::Go(path(&submission.send::<Org>().await?.org_id))) })
-        .command(|command| command.run("org create").argument("orgId").option("--name", "name"))
-}
-
 fn form<E: Endpoint<Query = ()>>(title: &str, org: &Org, endpoint: &E) -> ChangeForm {
     ChangeForm::new(format!("{title} {}", org.name), endpoint)
         .below("Settings", "/settings")
@@ -166,20 +135,4 @@ pub(super) async fn limits(ctx: PageContext) -> Prepared {
         .consequence("A lower limit removes nothing. The organisation can't add more while it is at or above the limit.")
         .button("Save the limits")
         .notice("Limits saved"))
-}
-
-pub(super) async fn remove(ctx: PageContext) -> Prepared {
-    let org = find(&ctx).await?;
-    Ok(form("Remove", &org, &DeleteOrg(org.org_id.clone()))
-        .consequence(
-            "Only an empty organisation can be removed. Remove its applications, sites and domains first.",
-        )
-        .warning(format!("The roles and API keys of {} are deleted with it.", org.name))
-        .dangerous()
-        .confirmed_by(org.org_id.as_str())
-        .notice("Organisation removed")
-        .action(|submission| async move {
-            submission.send::<()>().await.map(|()| Done::Go("/settings".to_owned()))
-        })
-        .command(move |command| command.run("org delete").word(&org.org_id)))
 }
