@@ -2,20 +2,17 @@
 
 use clap::Subcommand;
 use pangolin_core::{
-    HostName, Slug,
     model::{
         Kind,
         routing::{HeaderField, PathMatch, PathRule},
     },
-    values::{listed, typed::host_name},
+    values::listed,
 };
 use pangolin_wire::{
-    AccessMode, CreateResource, Redirect, RemoveRedirect, RenameResource, Resource, ResourceList,
-    SetBalancing, SetHeaders, SetRedirect, UpdateAliases, UpdateResource, UpdateResources,
+    Redirect, RemoveRedirect, Resource, SetHeaders, SetRedirect, UpdateResource, UpdateResources,
     endpoints::{
-        DeleteResource, GetResource, GetResources, PostBalancing, PostHeaders, PostRedirect,
-        PostRedirectRemove, PostResource, PostResourceAliases, PostResourceRename, PostResources,
-        PutResource,
+        DeleteResource, GetResource, PostHeaders, PostRedirect, PostRedirectRemove, PostResource,
+        PostResources,
     },
 };
 
@@ -23,7 +20,7 @@ use crate::{
     confirm::Confirmation,
     failure::Failure,
     maintenance, names,
-    print::{self, cell, list, or_dash, yes},
+    print::{self, list, or_dash},
     publish::network,
     session::Session,
     settings::{self, Options},
@@ -39,27 +36,6 @@ use crate::{
 
 A resource is a published application. To add one, use `pangolinctl publish`.")]
 pub(crate) enum Verb {
-    /// Create a resource: publish a host name. Nobody has access until you use `access set`
-    #[command(arg = crate::pending::option())]
-    Create {
-        /// Full host name, in a domain of the organisation
-        #[arg(value_parser = host_name)]
-        host: HostName,
-        /// Display name [default: the host name]
-        #[arg(long)]
-        name: Option<String>,
-        /// Short name [default: created from the display name]
-        #[arg(long)]
-        nice_id: Option<Slug>,
-        /// Whether the resource is published [default: true]
-        #[arg(long, value_name = "true|false")]
-        enabled: Option<bool>,
-        /// Admit everyone on the internet, without a sign-in
-        #[arg(long)]
-        public: bool,
-    },
-    /// List the resources
-    List,
     /// Show a resource
     Show {
         /// Id, host, short name or ORG/SHORT-NAME
@@ -72,39 +48,6 @@ pub(crate) enum Verb {
         resource: String,
         #[command(flatten)]
         options: Options<UpdateResource>,
-    },
-    /// Give a resource another host name. It keeps its targets and access settings
-    Rename {
-        /// Id, host, short name or ORG/SHORT-NAME
-        resource: String,
-        /// New host name, in a domain of the same organisation
-        #[arg(value_parser = host_name)]
-        host: HostName,
-        /// Redirect the old name to the new one, until you unpublish it
-        #[arg(long)]
-        redirect: bool,
-        /// Keep the old name as an alias
-        #[arg(long, conflicts_with = "redirect")]
-        keep_old_name: bool,
-        /// New display name
-        #[arg(long)]
-        name: Option<String>,
-        /// New short name
-        #[arg(long)]
-        nice_id: Option<Slug>,
-    },
-    /// Add or remove further host names, which share the targets and the access settings
-    #[command(subcommand)]
-    Alias(AliasVerb),
-    /// Choose how requests, connections and UDP flows are distributed among healthy targets
-    #[command(arg = crate::pending::option())]
-    Balance {
-        /// Id, host, short name or ORG/SHORT-NAME
-        resource: String,
-        /// round-robin: in turn, by weight; least-connections: the least busy target; cookie: the same target for each
-        /// browser; address: the same target for each client address
-        #[arg(value_parser = ["round-robin", "least-connections", "cookie", "address"])]
-        balancing: String,
     },
     /// Set header fields in requests to the targets, or in responses to clients
     ///
@@ -173,39 +116,6 @@ pub(crate) enum Verb {
     },
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum AliasVerb {
-    /// Also publish a resource under these names
-    #[command(arg = crate::pending::option())]
-    Add {
-        /// Id, host, short name or ORG/SHORT-NAME
-        resource: String,
-        /// Full host names, in domains of the same organisation
-        #[arg(required = true, value_name = "HOST", value_parser = host_name)]
-        hosts: Vec<HostName>,
-    },
-    /// Stop publishing a resource under these names
-    #[command(arg = crate::pending::option())]
-    Remove {
-        /// Id, host, short name or ORG/SHORT-NAME
-        resource: String,
-        /// Aliases of the resource
-        #[arg(required = true, value_name = "HOST", value_parser = host_name)]
-        hosts: Vec<HostName>,
-    },
-}
-
-async fn change_aliases(session: &Session, resource: &str, request: UpdateAliases) -> Result<(), Failure> {
-    let id = names::resource(session, resource).await?;
-    session.done(&session.send(PostResourceAliases(id), &request).await?)
-}
-
-/// Returns all host names of a resource as one word, so that a table keeps its columns.
-fn hosts(resource: &Resource) -> String {
-    let all = std::iter::once(&resource.full_domain).chain(&resource.aliases);
-    all.map(HostName::as_str).collect::<Vec<_>>().join(",")
-}
-
 /// Returns the fields of options such as `X-Env: prod`.
 fn header_fields(options: &[String]) -> Result<Vec<HeaderField>, Failure> {
     let field = |option: &String| {
@@ -230,34 +140,6 @@ fn redirect(redirect: &Redirect) -> String {
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Create { host, name, nice_id, enabled, public } => {
-            let org = names::the_org(session).await?;
-            let full_domain = Some(host);
-            let access = public.then_some(AccessMode::Public);
-            let request =
-                CreateResource { name, nice_id, full_domain, enabled, access, ..CreateResource::default() };
-            session.done(&session.send(PutResource(org), &request).await?)
-        }
-        Verb::List => {
-            let org = names::the_org(session).await?;
-            session.show(&session.call(GetResources(org)).await?, |resources: ResourceList| {
-                let rows = resources.resources.iter().map(|resource| {
-                    [
-                        cell(resource.resource_id),
-                        cell(hosts(resource)),
-                        cell(&resource.nice_id),
-                        cell(&resource.name),
-                        cell(yes(resource.enabled)),
-                        resource
-                            .network_addresses
-                            .as_ref()
-                            .map_or_else(|| cell(resource.target_ids.len()), cell),
-                        cell(print::word(resource.access)),
-                    ]
-                });
-                print::table(["ID", "HOST", "RESOURCE", "NAME", "ENABLED", "TARGETS", "ACCESS"], rows)
-            })
-        }
         Verb::Show { resource } => {
             let id = names::resource(session, &resource).await?;
             let traffic = usage::traffic_line(session, Some(id), None).await;
@@ -300,25 +182,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Update { resource, options } => {
             let id = names::resource(session, &resource).await?;
-            let answer = session.send(PostResource(id), &options.body(session).await?).await?;
-            session.done_with_name(&answer, id, &resource)
-        }
-        Verb::Rename { resource, host: full_domain, redirect, keep_old_name, name, nice_id } => {
-            let id = names::resource(session, &resource).await?;
-            let request = RenameResource { full_domain, name, nice_id, redirect, keep_old_name };
-            session.done(&session.send(PostResourceRename(id), &request).await?)
-        }
-        Verb::Alias(AliasVerb::Add { resource, hosts: add }) => {
-            change_aliases(session, &resource, UpdateAliases { add, remove: Vec::new() }).await
-        }
-        Verb::Alias(AliasVerb::Remove { resource, hosts: remove }) => {
-            change_aliases(session, &resource, UpdateAliases { add: Vec::new(), remove }).await
-        }
-        Verb::Balance { resource, balancing } => {
-            let id = names::resource(session, &resource).await?;
-            let balancing = balancing.parse().map_err(Failure::usage)?;
-            let request = SetBalancing { balancing };
-            session.done(&session.send(PostBalancing(id), &request).await?)
+            session.done(&session.send(PostResource(id), &options.body(session).await?).await?)
         }
         Verb::Headers { resource, request, response } => {
             let request_headers = request.map(|fields| header_fields(&fields)).transpose()?;
@@ -356,7 +220,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 listed(&found.aliases).map(|names| format!(", its other names {names},")).unwrap_or_default();
             confirmation.explain(session, &DeleteResource(id)).await;
             confirmation.ask_to_delete(&format!("delete the resource {host}{aliases} and its targets"))?;
-            session.done_with_name(&session.call(DeleteResource(id)).await?, id, host.as_str())
+            session.done(&session.call(DeleteResource(id)).await?)
         }
     }
 }

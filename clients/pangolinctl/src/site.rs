@@ -14,8 +14,8 @@ use pangolin_wire::{
     CreatedSite, SetLocal, SetSiteRegion, Site, SiteContainers, SiteList, TestAddress, UpdateSite,
     allow_network_options,
     endpoints::{
-        DeleteSite, GetSite, GetSiteContainers, GetSites, PostSite, PostSiteLocal, PostSiteRegion,
-        PostSiteSecret, PostSiteTest, PutInvitation, PutSite, SiteSecretQuery,
+        GetSite, GetSiteContainers, GetSites, PostSite, PostSiteLocal, PostSiteRegion, PostSiteSecret,
+        PostSiteTest, PutInvitation, PutSite, SiteSecretQuery,
     },
     random_id, random_secret,
 };
@@ -29,7 +29,9 @@ use crate::{
     publish::network,
     session::Session,
     settings::{self, Options},
-    site_blueprints, site_connectors, usage,
+    site_blueprints,
+    site_connectors::{self, ConnectorVerb, InvitationVerb},
+    usage,
 };
 
 /// How to get the file `ca.pem` of the commands.
@@ -140,20 +142,13 @@ pub(crate) enum Verb {
     },
     /// List or revoke the open invitations for connectors
     #[command(subcommand)]
-    Invitation(site_connectors::InvitationVerb),
+    Invitation(InvitationVerb),
     /// List or revoke single connectors and spares
     #[command(subcommand)]
-    Connector(site_connectors::ConnectorVerb),
+    Connector(ConnectorVerb),
     /// Replace the secret of a site's connector. The previous secret and all invitations stop working when the new one
     /// has been printed
     Secret {
-        /// Id, short name or ORG/SHORT-NAME
-        site: String,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
-    /// Delete a site that no target uses
-    Delete {
         /// Id, short name or ORG/SHORT-NAME
         site: String,
         #[command(flatten)]
@@ -210,8 +205,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         }
         Verb::Update { site, options } => {
             let id = names::site(session, &site).await?;
-            let answer = session.send(PostSite(id), &options.body(session).await?).await?;
-            session.done_with_name(&answer, id, &site)
+            session.done(&session.send(PostSite(id), &options.body(session).await?).await?)
         }
         Verb::Local { site, nodes, every_node: _, off } => {
             let id = names::site(session, &site).await?;
@@ -243,8 +237,12 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             };
             print_invitation(session, names::site(session, &site).await?, &request, &allow_network).await
         }
-        Verb::Invitation(verb) => site_connectors::invitation(session, verb).await,
-        Verb::Connector(verb) => site_connectors::connector(session, verb).await,
+        Verb::Invitation(InvitationVerb::List { site }) => {
+            site_connectors::list_invitations(session, site).await
+        }
+        Verb::Connector(ConnectorVerb::List { site }) => {
+            site_connectors::list_connectors(session, site).await
+        }
         Verb::Secret { site, confirmation } => {
             let id = names::site(session, &site).await?;
             confirmation.ask(&format!(
@@ -264,13 +262,6 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                     false => "The secret above might not be active: if it is rejected, use the previous one.",
                 });
             })
-        }
-        Verb::Delete { site, confirmation } => {
-            let id = names::site(session, &site).await?;
-            confirmation.confirm(&format!(
-                "This will delete the site {site}. No undo brings back the secrets of its connectors."
-            ))?;
-            session.done_with_name(&session.call(DeleteSite(id)).await?, id, &site)
         }
     }
 }

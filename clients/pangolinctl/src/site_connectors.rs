@@ -4,11 +4,10 @@ use clap::Subcommand;
 use pangolin_core::{SiteId, Slug};
 use pangolin_wire::{
     Site, SiteConnector, SiteConnectorList, SiteInvitationList,
-    endpoints::{ConnectorsQuery, DeleteConnector, DeleteInvitation, GetConnectors, GetInvitations, GetSite},
+    endpoints::{ConnectorsQuery, GetConnectors, GetInvitations, GetSite},
 };
 
 use crate::{
-    confirm::Confirmation,
     failure::Failure,
     names,
     print::{self, cell, list, or_dash},
@@ -22,16 +21,6 @@ pub(crate) enum ConnectorVerb {
         /// Id, short name or ORG/SHORT-NAME [default: all sites of the organisation]
         site: Option<String>,
     },
-    /// Revoke the secret of one connector. The others keep theirs, and a spare takes over if necessary
-    Revoke {
-        /// Id, short name or ORG/SHORT-NAME
-        site: String,
-        /// Id of the connector, from `site connector list`
-        #[arg(value_parser = secret_id)]
-        id: String,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -41,20 +30,6 @@ pub(crate) enum InvitationVerb {
         /// Id, short name or ORG/SHORT-NAME [default: all sites of the organisation]
         site: Option<String>,
     },
-    /// Revoke an invitation
-    Revoke {
-        /// Id, short name or ORG/SHORT-NAME
-        site: String,
-        /// Id of the invitation, from `site invitation list`
-        #[arg(value_parser = secret_id)]
-        id: String,
-    },
-}
-
-fn secret_id(text: &str) -> Result<String, &'static str> {
-    let id = text.trim().to_ascii_lowercase();
-    let is_valid = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_valid.then_some(id).ok_or("use the text in the column ID of the list")
 }
 
 /// Returns the organisation and the query for the entries of one site, or of all.
@@ -68,55 +43,37 @@ fn only(site: SiteId) -> ConnectorsQuery {
     ConnectorsQuery { site: Some(site), ..ConnectorsQuery::default() }
 }
 
-pub(crate) async fn connector(session: &Session, verb: ConnectorVerb) -> Result<(), Failure> {
-    match verb {
-        ConnectorVerb::List { site } => {
-            let (org, query) = selection(session, site).await?;
-            session.show(&session.query(GetConnectors(org), &query).await?, |all: SiteConnectorList| {
-                let rows = all.connectors.iter().map(|connector| {
-                    [
-                        cell(&connector.site_nice_id),
-                        cell(&connector.secret_id),
-                        cell(&connector.state),
-                        cell(or_dash(connector.host_name.as_ref())),
-                        cell(or_dash(connector.address)),
-                        cell(or_dash(connector.first_seen_at.map(print::moment))),
-                        cell(or_dash(connector.created_by.as_ref())),
-                    ]
-                });
-                print::table(["SITE", "ID", "STATE", "HOST", "ADDRESS", "FIRST SEEN", "CREATED BY"], rows)
-            })
-        }
-        ConnectorVerb::Revoke { site, id, confirmation } => {
-            let site_id = names::site(session, &site).await?;
-            confirmation.ask_to_withdraw(&format!(
-                "revoke the connector {id} of the site {site}; it will need a new invitation"
-            ))?;
-            session.done(&session.call(DeleteConnector(site_id, id)).await?)
-        }
-    }
+pub(crate) async fn list_connectors(session: &Session, site: Option<String>) -> Result<(), Failure> {
+    let (org, query) = selection(session, site).await?;
+    session.show(&session.query(GetConnectors(org), &query).await?, |all: SiteConnectorList| {
+        let rows = all.connectors.iter().map(|connector| {
+            [
+                cell(&connector.site_nice_id),
+                cell(&connector.secret_id),
+                cell(&connector.state),
+                cell(or_dash(connector.host_name.as_ref())),
+                cell(or_dash(connector.address)),
+                cell(or_dash(connector.first_seen_at.map(print::moment))),
+                cell(or_dash(connector.created_by.as_ref())),
+            ]
+        });
+        print::table(["SITE", "ID", "STATE", "HOST", "ADDRESS", "FIRST SEEN", "CREATED BY"], rows)
+    })
 }
 
-pub(crate) async fn invitation(session: &Session, verb: InvitationVerb) -> Result<(), Failure> {
-    match verb {
-        InvitationVerb::List { site } => {
-            let (org, query) = selection(session, site).await?;
-            session.show(&session.query(GetInvitations(org), &query).await?, |all: SiteInvitationList| {
-                let rows = all.invitations.iter().map(|invitation| {
-                    [
-                        cell(&invitation.site_nice_id),
-                        cell(&invitation.invitation_id),
-                        cell(print::moment(invitation.expires_at)),
-                        cell(or_dash(invitation.created_by.as_ref())),
-                    ]
-                });
-                print::table(["SITE", "ID", "EXPIRES", "CREATED BY"], rows)
-            })
-        }
-        InvitationVerb::Revoke { site, id } => {
-            session.done(&session.call(DeleteInvitation(names::site(session, &site).await?, id)).await?)
-        }
-    }
+pub(crate) async fn list_invitations(session: &Session, site: Option<String>) -> Result<(), Failure> {
+    let (org, query) = selection(session, site).await?;
+    session.show(&session.query(GetInvitations(org), &query).await?, |all: SiteInvitationList| {
+        let rows = all.invitations.iter().map(|invitation| {
+            [
+                cell(&invitation.site_nice_id),
+                cell(&invitation.invitation_id),
+                cell(print::moment(invitation.expires_at)),
+                cell(or_dash(invitation.created_by.as_ref())),
+            ]
+        });
+        print::table(["SITE", "ID", "EXPIRES", "CREATED BY"], rows)
+    })
 }
 
 /// Returns the hosts of a site's connectors for `site show`.

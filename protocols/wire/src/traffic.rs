@@ -4,11 +4,13 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use pangolin_core::{
-    HostName, NodeId, ResourceId, SiteId,
+    HostName, InvalidValue, NodeId, ResourceId, SiteId,
     model::{
         PortSpec,
+        access::ADMIT_SECONDS_MAX,
         traffic::{Balancing, PortKind, PortRules, ProxyProtocol},
     },
+    values::duration,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -292,6 +294,17 @@ impl UpdatePort {
         };
         PortSpec { admit_seconds, ..PortSpec::of(kind, &rules) }
     }
+}
+
+/// Parses the time for which people can admit their network.
+///
+/// # Errors
+/// The text is no time, or the time is too short or too long.
+pub fn admit_seconds(text: &str) -> Result<u32, InvalidValue> {
+    let seconds = u32::try_from(duration::parse(text)?.as_secs()).ok();
+    seconds
+        .filter(|seconds| (1..=ADMIT_SECONDS_MAX).contains(seconds))
+        .ok_or_else(|| InvalidValue::new(format!("use 1s to {}d", ADMIT_SECONDS_MAX / 86_400)))
 }
 
 /// The API has one version 2. The state has two: for TCP and for UDP.

@@ -1,7 +1,11 @@
 //! Sites, resources, targets and ports.
 
+mod ports;
+mod resources;
+
 use pangolin_core::{ResourceId, SiteId, Slug, TargetId};
 
+pub(super) use self::resources::{host, nice_id, resource};
 use super::{PageQuery, SiteSecretQuery, declaration::endpoints};
 use crate::{
     AddressTest, CertificateTest, ChangeSiteSecret, ClosePort, CreateInvitation, CreateResource, CreateSite,
@@ -9,6 +13,7 @@ use crate::{
     ResourceList, SetAnswers, SetBalancing, SetHeaders, SetLocal, SetRedirect, SetShare, SetSiteRegion, Site,
     SiteContainers, SiteList, Target, TargetList, TestAddress, UpdatePort, UpdateResource, UpdateSite,
     UpdateTarget,
+    operations::{Ask, Field},
 };
 
 endpoints! {
@@ -26,6 +31,11 @@ endpoints! {
         { permission: Owner, body: UpdateSite, response: 200 Site, has_deadline: true }
     /// Delete a site. Below `/v1`, this deletes its targets, and with `?deleteResources=true` their resources.
     DeleteSite(site: SiteId) = DELETE "/site/{siteId}" { permission: Owner, response: 200 () }
+    => "site delete"
+        .about("Delete a site that no target uses")
+        .fields([site()])
+        .asks(Ask::WithStatement, "This will delete the site {siteId}. No undo brings back the secrets of its connectors.");
+
     /// Replace the secret of a site's connector.
     PostSiteSecret(site: SiteId) = POST "/site/{siteId}/secret" {
         permission: Owner, query: SiteSecretQuery, body: ChangeSiteSecret, response: 200 CreatedSite,
@@ -52,9 +62,17 @@ endpoints! {
     /// Create a resource.
     PutResource(org: Slug) = PUT "/org/{orgId}/resource"
         { permission: Owner, body: CreateResource, response: 201 Resource, has_deadline: true }
+    => "resource create" of Resource
+        .about("Create a resource: publish a host name. Nobody has access until you use `access set`")
+        .fields(resources::creation_fields())
+        .completes(resources::set_access)
+        .temporary();
+
     /// List the resources of an organisation.
     GetResources(org: Slug) = GET "/org/{orgId}/resources"
         { permission: Owner, query: PageQuery, response: 200 ResourceList }
+    => "resource list" of Resource.lists(|list| list.resources);
+
     /// Get a resource.
     GetResource(resource: ResourceId) = GET "/resource/{resourceId}" { permission: Owner, response: 200 Resource }
     /// Change a resource.
@@ -69,6 +87,11 @@ endpoints! {
     /// Choose how requests are distributed among the targets of a resource.
     PostBalancing(resource: ResourceId) = POST "/resource/{resourceId}/balancing"
         { permission: Owner, body: SetBalancing, response: 200 Resource, has_deadline: true }
+    => "resource balance" of Resource
+        .about("Choose how requests, connections and UDP flows are distributed among healthy targets")
+        .fields([resources::balancing()])
+        .temporary();
+
     /// Set the header fields that a resource adds to requests or responses.
     PostHeaders(resource: ResourceId) = POST "/resource/{resourceId}/headers"
         { permission: Owner, body: SetHeaders, response: 200 Resource, has_deadline: true }
@@ -100,13 +123,40 @@ endpoints! {
         { permission: Owner, body: SetShare, response: 200 Target, has_deadline: true }
     /// List the open ports of an organisation.
     GetPorts(org: Slug) = GET "/org/{orgId}/ports" { permission: Owner, query: PageQuery, response: 200 PortList }
+    => "port list" of Port.lists(|list| list.ports);
+
     /// Open a port, or replace all its rules.
     PutPort(resource: ResourceId) = PUT "/resource/{resourceId}/port"
         { permission: Owner, body: OpenPort, response: 201 Port, has_deadline: true }
+    => "port open" of Port
+        .about(ports::ABOUT_OPEN)
+        .fields(ports::selection())
+        .fields(ports::rules())
+        .fields([Field::flag("private", "Open it only inside the VPN, for the users with access to the resource")
+            .conflicts_with(&["admitSeconds", "public"])])
+        .completes(ports::remove_rules)
+        .temporary();
+
     /// Change only the given rules of a port.
     PostPort(resource: ResourceId) = POST "/resource/{resourceId}/port"
         { permission: Owner, body: UpdatePort, response: 200 Port, has_deadline: true }
+    => "port update" of Port
+        .about("Change the given rules of an open port and keep the others")
+        .fields(ports::selection())
+        .fields(ports::rules())
+        .fields([Field::flag("noAdmit", "End all admissions of networks. The port then needs --allow or --public")
+            .conflicts_with(&["admitSeconds"])
+            .unsent()])
+        .completes(ports::remove_rules)
+        .temporary();
+
     /// Close a port.
     PostPortClose(resource: ResourceId) = POST "/resource/{resourceId}/port/close"
         { permission: Owner, body: ClosePort, response: 200 (), has_deadline: true }
+    => "port close" of Port.about("Close a port and end its connections").fields(ports::selection()).temporary();
+}
+
+/// Returns the argument that names a site.
+pub(super) fn site() -> Field {
+    Field::reference("siteId", "site", "SITE").label("Id, short name or ORG/SHORT-NAME")
 }

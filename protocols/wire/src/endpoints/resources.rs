@@ -2,10 +2,14 @@
 
 use pangolin_core::{ResourceId, SiteId, Slug};
 
-use super::{declaration::endpoints, parameter::query};
+use super::{
+    catalog::{host, nice_id},
+    declaration::endpoints,
+    parameter::query,
+};
 use crate::{
     CreateApplication, NetworkInfo, Publication, Published, RenameResource, Resource, ResourceSummaryList,
-    SetNetwork, UpdateAliases, UpdateResources,
+    SetNetwork, UpdateAliases, UpdateResources, operations::Field,
 };
 
 query! {
@@ -52,9 +56,29 @@ endpoints! {
     /// Give a resource another host name, and optionally redirect the old one.
     PostResourceRename(resource: ResourceId) = POST "/resource/{resourceId}/rename"
         { permission: Owner, body: RenameResource, response: 200 Resource, recent_sign_in: true }
+    => "resource rename" of Resource
+        .about("Give a resource another host name. It keeps its targets and access settings")
+        .fields([
+            host("fullDomain", "New host name, in a domain of the same organisation"),
+            Field::flag("redirect", "Redirect the old name to the new one, until you unpublish it"),
+            Field::flag("keepOldName", "Keep the old name as an alias").conflicts_with(&["redirect"]),
+            Field::text("name", "New display name", "NAME"),
+            nice_id("New short name"),
+        ]);
+
     /// Add and remove aliases: further host names with the same targets and access settings.
     PostResourceAliases(resource: ResourceId) = POST "/resource/{resourceId}/aliases"
         { permission: Owner, body: UpdateAliases, response: 200 Resource, has_deadline: true }
+    => "resource alias add" of Resource
+        .group("Add or remove further host names, which share the targets and the access settings")
+        .about("Also publish a resource under these names")
+        .fields([host("add", "Full host names, in domains of the same organisation").list()])
+        .temporary();
+    => "resource alias remove" of Resource
+        .about("Stop publishing a resource under these names")
+        .fields([host("remove", "Aliases of the resource").list()])
+        .temporary();
+
     /// Show the network of a resource, and whether the connector of its site carries it.
     /// A resource without a network gets 404.
     GetResourceNetwork(resource: ResourceId) = GET "/resource/{resourceId}/network"
