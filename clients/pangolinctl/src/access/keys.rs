@@ -2,20 +2,10 @@
 
 use clap::{Args, Subcommand};
 use pangolin_core::{ResourceId, model::access::AccessKeyKind};
-use pangolin_wire::{
-    AccessKeyList, CreateAccessKey, CreatedAccessKey,
-    endpoints::{DeleteAccessKey, GetAccessKeys, PutAccessKey},
-    random_id, random_secret,
-};
+use pangolin_wire::{CreateAccessKey, CreatedAccessKey, endpoints::PutAccessKey, random_id, random_secret};
 
 use super::Limit;
-use crate::{
-    confirm::Confirmation,
-    failure::Failure,
-    names,
-    print::{self, cell},
-    session::Session,
-};
+use crate::{failure::Failure, names, print, session::Session};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Link {
@@ -57,22 +47,6 @@ pub(crate) struct CreateToken {
     /// Print an address with the token, for players and TVs that can't send it otherwise
     #[arg(long)]
     in_address: bool,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Key {
-    /// List the share links and access tokens of a resource, without their secrets
-    List {
-        /// Resource: id, host or short name
-        resource: String,
-    },
-    /// Delete a share link or access token. It stops working immediately
-    Delete {
-        /// Id of the link or token
-        id: String,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
 }
 
 pub(super) async fn create_link(session: &Session, link: CreateLink) -> Result<(), Failure> {
@@ -131,30 +105,5 @@ async fn create(
     match session.is_json() {
         true => session.done(&answer).map(|()| None),
         false => session.parse(&answer).map(Some),
-    }
-}
-
-pub(super) async fn run(session: &Session, verb: Key) -> Result<(), Failure> {
-    match verb {
-        Key::List { resource } => {
-            let id = names::resource(session, &resource).await?;
-            session.show(&session.call(GetAccessKeys(id)).await?, |keys: AccessKeyList| {
-                let rows = keys.access_keys.iter().map(|key| {
-                    let expires = key.expires_at.map_or_else(|| "never".to_owned(), print::moment);
-                    let uses = key.uses_left.map_or_else(|| "any".to_owned(), |uses| uses.to_string());
-                    let kind = print::word(key.kind);
-                    [cell(&key.access_key_id), cell(kind), cell(&key.name), cell(expires), cell(uses)]
-                });
-                print::table(["KEY", "KIND", "NAME", "EXPIRES", "USES LEFT"], rows)
-            })
-        }
-        Key::Delete { id, confirmation } => {
-            if id.is_empty() || !id.bytes().all(|b| b.is_ascii_alphanumeric()) {
-                return Err(Failure::usage(format!("invalid id {id:?}: see `pangolinctl access key list`")));
-            }
-            names::access_key(session, &id).await?;
-            confirmation.ask_to_withdraw(&format!("delete the share link or access token {id}"))?;
-            session.done(&session.call(DeleteAccessKey(id)).await?)
-        }
     }
 }

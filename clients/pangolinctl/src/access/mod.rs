@@ -41,12 +41,6 @@ pub(crate) enum Verb {
     /// Access tokens for programs and apps
     #[command(subcommand)]
     Token(keys::Token),
-    /// Share links and access tokens that exist
-    #[command(subcommand)]
-    Key(keys::Key),
-    /// List or end the networks that people have admitted
-    #[command(subcommand)]
-    Admission(admissions::Verb),
     /// List or lift the restrictions of names that sites publish with blueprints and labels
     #[command(subcommand)]
     Restriction(restrictions::Verb),
@@ -60,8 +54,6 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::Explain(explain) => explain::run(session, &explain).await,
         Verb::Link(keys::Link::Create(link)) => keys::create_link(session, link).await,
         Verb::Token(keys::Token::Create(token)) => keys::create_token(session, token).await,
-        Verb::Key(verb) => keys::run(session, verb).await,
-        Verb::Admission(verb) => admissions::run(session, verb).await,
         Verb::Restriction(verb) => restrictions::run(session, verb).await,
     }
 }

@@ -3,11 +3,13 @@
 use std::net::IpAddr;
 
 use pangolin_core::{HostName, ResourceId, SiteId, Slug};
+use serde_json::json;
 
-use super::{ExplainQuery, PageQuery, declaration::endpoints};
+use super::{ExplainQuery, PageQuery, catalog::resource, declaration::endpoints};
 use crate::{
-    AccessExplanation, AccessKey, AccessKeyList, AccessPreview, AdmissionList, CreateAccessKey,
+    AccessExplanation, AccessKey, AccessKeyList, AccessPreview, Admission, AdmissionList, CreateAccessKey,
     CreatedAccessKey, HandOver, HandedOver, PreviewOrgRules, ResourceAccess, RestrictionList, SetAccess,
+    operations::{Ask, Cell, Described, Field, Row, Subject, text_of},
 };
 
 endpoints! {
@@ -44,9 +46,18 @@ endpoints! {
     /// List the networks that people have admitted to a resource.
     GetAdmissions(resource: ResourceId) = GET "/resource/{resourceId}/admissions"
         { permission: Owner, query: PageQuery, response: 200 AdmissionList }
+    => "access admission list" of Admission
+        .group("List or end the networks that people have admitted")
+        .fields([resource()])
+        .lists(|list| list.admissions);
+
     /// End all admissions of the network that contains an address.
     DeleteAdmission(resource: ResourceId, address: IpAddr) = DELETE "/resource/{resourceId}/admission/{address}"
         { permission: Owner, response: 200 () }
+    => "access admission end" of Admission
+        .about("End the admission of a network, and its open connections")
+        .fields([resource(), admitted_network()]);
+
     /// Explain what happens to a visitor's request.
     GetAccessExplanation(resource: ResourceId) = GET "/resource/{resourceId}/access/explain"
         { permission: Owner, query: ExplainQuery, response: 200 AccessExplanation }
@@ -65,8 +76,58 @@ endpoints! {
     /// List the share links and access tokens of a resource.
     GetAccessKeys(resource: ResourceId) = GET "/resource/{resourceId}/access-keys"
         { permission: Owner, query: PageQuery, response: 200 AccessKeyList }
+    => "access key list" of AccessKey
+        .group("Share links and access tokens that exist")
+        .about("List the share links and access tokens of a resource, without their secrets")
+        .fields([resource()])
+        .lists(|list| list.access_keys);
+
     /// Get a share link or an access token, without its secret.
     GetAccessKey(key: String) = GET "/access-key/{accessKeyId}" { permission: Owner, response: 200 AccessKey }
     /// Delete a share link or an access token.
     DeleteAccessKey(key: String) = DELETE "/access-key/{accessKeyId}" { permission: Owner, response: 200 () }
+    => "access key delete" of AccessKey
+        .about("Delete a share link or access token. It stops working immediately")
+        .asks(Ask::ToWithdraw, "delete the share link or access token {accessKeyId}");
+}
+
+impl Described for Admission {
+    fn subject() -> Subject {
+        Subject { noun: "admitted network", ..Subject::default() }
+    }
+
+    fn row(&self) -> Row {
+        Row::new(&self.network)
+            .cell("Network", &self.network)
+            .cell("Admitted by", &self.email)
+            .cell("Since", self.created_at)
+            .cell("Until", self.expires_at)
+    }
+}
+
+fn admitted_network() -> Field {
+    let label = "The network from `access admission list`, or an address in it";
+    Field::text("address", label, "NETWORK").argument().parsed(|text| {
+        let text = text.trim();
+        let address = text.strip_suffix("/32").or_else(|| text.strip_suffix("/64")).unwrap_or(text);
+        address
+            .parse::<IpAddr>()
+            .map_err(|_| "use a network from the list, such as 203.0.113.7/32 or 2001:db8::/64")
+    })
+}
+
+impl Described for AccessKey {
+    fn subject() -> Subject {
+        let key = Field::credential_id("accessKeyId", "access key").label("Id of the link or token");
+        Subject { noun: "share link or access token", key: Some(key), ..Subject::default() }
+    }
+
+    fn row(&self) -> Row {
+        Row::new(&self.access_key_id)
+            .cell("Key", &self.access_key_id)
+            .cell("Kind", text_of(&json!(self.kind)))
+            .cell("Name", &self.name)
+            .cell("Expires", self.expires_at.map_or_else(|| "never".into(), Cell::from))
+            .cell("Uses left", self.uses_left.map_or_else(|| "any".into(), Cell::from))
+    }
 }
