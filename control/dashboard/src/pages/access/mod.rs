@@ -14,13 +14,10 @@ mod rules;
 pub(super) mod summary;
 
 use maud::{Html, html};
-use pangolin_core::{
-    ResourceId,
-    model::{ResourceSpec, access::VpnAccess},
-};
+use pangolin_core::model::{ResourceSpec, access::VpnAccess};
 use pangolin_wire::{
-    AccessKey, AccessMode, Failure, Resource, ResourceAccess,
-    endpoints::{Endpoint, GetAccess, GetAccessKeys, GetOrgSignIn, PageQuery},
+    AccessKey, AccessMode, Resource, ResourceAccess,
+    endpoints::{Endpoint, GetAccess, GetAccessKeys, GetOrgSignIn},
 };
 
 use super::{
@@ -127,20 +124,6 @@ impl Access {
     }
 }
 
-/// Returns the share links and access tokens of a resource.
-pub(super) async fn all_keys(ctx: &PageContext, id: ResourceId) -> Result<Vec<AccessKey>, Failure> {
-    let mut keys = Vec::new();
-    let mut cursor = None;
-    loop {
-        let page = ctx.get_with(GetAccessKeys(id), PageQuery { cursor, ..PageQuery::default() }).await?;
-        keys.extend(page.access_keys);
-        cursor = page.pagination.next;
-        if cursor.is_none() {
-            return Ok(keys);
-        }
-    }
-}
-
 pub(super) fn has_valid_key(keys: &[AccessKey]) -> bool {
     let now = pangolin_host::clock::now();
     keys.iter().any(|key| key.expires_at.is_none_or(|at| at.0 > now))
@@ -151,7 +134,7 @@ async fn show(ctx: PageContext) -> Shown {
     if access.is_network() {
         return Ok(Box::pin(show_network(&ctx, &access)).await);
     }
-    let keys = all_keys(&ctx, access.resource.resource_id).await?;
+    let keys = ctx.get_all(GetAccessKeys(access.resource.resource_id)).await?.access_keys;
     let mut sentence =
         summary::sentence(&access.settings, access.resource.org_id.as_str(), has_valid_key(&keys));
     if access.passes_tls() {

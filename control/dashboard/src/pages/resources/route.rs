@@ -6,14 +6,14 @@ use maud::{Html, html};
 use pangolin_core::model::{record::Method, routing::PathRule};
 use pangolin_wire::{
     AccessMode, Address, Failure, Resource, ResourceAccess, ResourceSummary, Target, TargetCondition,
-    endpoints::{DnsQuery, GetAccess, GetCertificate, GetDnsAnswer},
+    endpoints::{DnsQuery, GetAccess, GetAccessKeys, GetCertificate, GetDnsAnswer},
 };
 
 use super::{list::validity, passes_tls, path, tiles::with_slowness};
 use crate::{
     components::{Tone, action_link, state, table, time, with_code},
     context::PageContext,
-    pages::access::{all_keys, has_valid_key, summary::sentence},
+    pages::access::{has_valid_key, summary::sentence},
     text,
 };
 
@@ -24,7 +24,7 @@ pub(super) async fn route(
     targets: &[Target],
 ) -> Result<Html, Failure> {
     let access = ctx.get(GetAccess(resource.resource_id)).await?;
-    let has_key = has_valid_key(&all_keys(ctx, resource.resource_id).await?);
+    let has_key = has_valid_key(&ctx.get_all(GetAccessKeys(resource.resource_id)).await?.access_keys);
     Ok(html! {
         ol.route #live-route {
             (dns(ctx, resource).await)

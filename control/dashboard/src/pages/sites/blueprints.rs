@@ -4,9 +4,7 @@ use maud::{Html, html};
 use pangolin_core::{HostName, Slug};
 use pangolin_wire::{
     Site,
-    endpoints::{
-        DeleteRestrictions, GetResource, GetRestrictions, GetSiteTargets, PageQuery, PostSiteHandOver,
-    },
+    endpoints::{DeleteRestrictions, GetResource, GetRestrictions, GetSiteTargets, PostSiteHandOver},
 };
 
 use super::{below_site, find};
@@ -31,11 +29,7 @@ pub(crate) fn lift_path(org: &Slug, host: &HostName) -> String {
 /// Returns the restricted names that a site can publish, if there are any.
 pub(super) async fn restrictions(ctx: &PageContext, site: &Site) -> Html {
     let (Some(allowed), org) = (&site.blueprints, &site.org_id) else { return html! {} };
-    let mut hosts = ctx
-        .get_with(GetRestrictions(org.clone()), PageQuery::default())
-        .await
-        .map(|all| all.hosts)
-        .unwrap_or_default();
+    let mut hosts = ctx.get_all(GetRestrictions(org.clone())).await.map(|all| all.hosts).unwrap_or_default();
     hosts.retain(|one| allowed.domains.iter().any(|domain| one.full_domain.is_within(domain)));
     let rows = hosts.iter().map(|one| {
         let host = &one.full_domain;
@@ -54,7 +48,7 @@ pub(super) async fn restrictions(ctx: &PageContext, site: &Site) -> Html {
 async fn lift(ctx: PageContext) -> Prepared {
     let org: Slug = ctx.parameter("org")?;
     let host: HostName = ctx.parameter("host")?;
-    let all = ctx.get_with(GetRestrictions(org.clone()), PageQuery::default()).await?.hosts;
+    let all = ctx.get_all(GetRestrictions(org.clone())).await?.hosts;
     let found = all.into_iter().find(|one| one.full_domain == host);
     let (name, back) = match found.as_ref().and_then(|found| found.resource_id) {
         Some(id) => {
@@ -79,7 +73,7 @@ async fn lift(ctx: PageContext) -> Prepared {
 
 async fn hand_over(ctx: PageContext) -> Prepared {
     let site = find(&ctx).await?.0.site;
-    let targets = ctx.get_with(GetSiteTargets(site.site_id), PageQuery::default()).await?.targets;
+    let targets = ctx.get_all(GetSiteTargets(site.site_id)).await?.targets;
     let resources: std::collections::BTreeMap<_, _> = targets
         .into_iter()
         .filter(|row| !row.managed_by_site)

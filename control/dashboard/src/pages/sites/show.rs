@@ -1,7 +1,10 @@
 //! The page of a site.
 
 use maud::{Html, html};
-use pangolin_core::{model::Key, values::list_in_words};
+use pangolin_core::{
+    model::Key,
+    values::{list_in_words, url_host},
+};
 use pangolin_wire::{
     Problem, SitePathList, SiteSummary, SiteTarget, TargetCondition, TunnelNode,
     endpoints::{GetSite, GetSitePaths, GetSiteTargets, PageQuery, UsageQuery},
@@ -174,14 +177,13 @@ fn target_row(status: &SiteSummary, row: &SiteTarget) -> [Html; 3] {
     };
     let (tone, word) = with_slowness(tone, word, target.state.as_ref().and_then(|state| state.slow_ms));
     let method = serde_json::json!(target.method);
-    let host = if target.ip.contains(':') { format!("[{}]", target.ip) } else { target.ip.clone() };
     [
         html! { a href={ "/resources/" (status.site.org_id) "/" (row.resource_nice_id) } { (row.full_domain) } },
         html! {
             (state(tone, &word, Some(row.full_domain.as_str())))
             @if let Some(known) = target.state.as_ref().filter(|_| tone == Tone::Bad) { br; span.small { (known.reason) } }
         },
-        html! { (method.as_str().unwrap_or_default()) "://" (host) ":" (target.port) },
+        html! { (method.as_str().unwrap_or_default()) "://" (url_host(&target.ip)) ":" (target.port) },
     ]
 }
 
