@@ -65,7 +65,7 @@ async fn decisions_apply_on_all_nodes_also_after_the_loss_of_the_reader() {
     server.start().await;
     let mut lab = BanLab::start().await;
     assert!(connect(&lab, &server, 1, "wrong").contains("CrowdSec does not accept the key"));
-    assert!(ctl(&lab, 0, "ban source show", "").contains("there is no source"));
+    assert!(ctl(&lab, 0, "ban source show", "").contains("there is no connection to CrowdSec"));
     assert!(connect(&lab, &server, 0, KEY).contains("tested by n1, n2 and n3"));
 
     server.cscli("decisions add --ip 198.51.100.1 --duration 2h");
@@ -110,7 +110,7 @@ async fn an_outage_keeps_the_known_bans_and_is_a_problem() {
     expect_in_time(&lab, "198.51.100.1", true).await;
     let has_problem = || pangolinctl(&lab.cluster, 0, &["status"]).stdout.contains(PROBLEM);
     wait_for("the problem", || async { has_problem().then_some(()) }).await;
-    assert!(ctl(&lab, 0, "ban source show", "").contains("fails"));
+    assert!(ctl(&lab, 0, "ban source show", "").contains("failing"));
     for node in 0..NODES {
         assert!(is_banned(&lab, node, "198.51.100.1").await);
         assert!(!is_banned(&lab, node, "198.51.100.2").await);

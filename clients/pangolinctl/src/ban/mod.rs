@@ -2,7 +2,6 @@
 
 mod block_list;
 mod list;
-mod source;
 
 use std::{net::IpAddr, time::Duration};
 
@@ -54,9 +53,6 @@ pub(crate) enum Verb {
     /// Manage lists of banned networks, from files or URLs
     #[command(subcommand)]
     BlockList(block_list::Verb),
-    /// Manage the connection to CrowdSec, whose decisions become bans
-    #[command(subcommand)]
-    Source(source::Verb),
 }
 
 #[derive(Debug, Args)]
@@ -89,7 +85,6 @@ fn parse_address(text: &str) -> Result<IpAddr, &'static str> {
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     let answer = match verb {
         Verb::BlockList(verb) => return block_list::run(session, verb).await,
-        Verb::Source(verb) => return source::run(session, verb).await,
         Verb::List { address } => {
             let query = BanQuery { address };
             let answer = match scope(session, Right::Read).await? {

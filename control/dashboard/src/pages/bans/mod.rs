@@ -1,6 +1,5 @@
 //! Bans, exemptions from automatic bans, and scanners.
 
-mod crowdsec;
 mod forms;
 mod scanners;
 
@@ -10,7 +9,7 @@ pub(super) use forms::request_link;
 use maud::{Html, html};
 use pangolin_core::Slug;
 use pangolin_wire::{
-    BanInfo, BanOverview, BlockListInfo, Failure, Moment, ScannerInfo,
+    BanInfo, BanOverview, BlockListInfo, CrowdSecStatus, Failure, Moment, ScannerInfo,
     endpoints::{BanQuery, GetBans, GetOrgBans},
 };
 
@@ -31,7 +30,6 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/bans/exempt", forms::exempt);
     routes.form("/bans/remove-exemption", forms::remove_exemption);
     routes.form("/bans/scanners", scanners::change_mode);
-    crowdsec::routes(routes);
 }
 
 /// Reads the lists of an organisation, or else those of the whole cluster.
@@ -66,7 +64,7 @@ async fn show(ctx: PageContext) -> Shown {
         keep_matches(&mut overview, &part.to_lowercase());
     }
     let source = if ctx.sees_cluster() {
-        html! { (operations::section::<BlockListInfo>(&ctx).await?) (crowdsec::section(&ctx).await?) }
+        html! { (operations::section::<BlockListInfo>(&ctx).await?) (operations::section::<CrowdSecStatus>(&ctx).await?) }
     } else {
         html! {}
     };
