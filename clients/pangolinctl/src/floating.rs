@@ -2,26 +2,22 @@
 
 use std::{
     net::IpAddr,
-    path::PathBuf,
     time::{Duration, Instant},
 };
 
-use clap::{Args, Subcommand};
-use pangolin_core::values::credentials::Service;
+use clap::Subcommand;
 use pangolin_wire::{
-    AddFloatingAddress, FloatingAddress, FloatingAddressList, MoveFloatingAddress,
+    FloatingAddress, FloatingAddressList,
     endpoints::{
-        DeleteFloatingAddress, GetFloatingAddresses, PostFloatingMove, PostFloatingResume,
-        PutFloatingAddress, RemoveFloatingQuery,
+        DeleteFloatingAddress, GetFloatingAddresses, PostFloatingMove, PostFloatingResume, PutFloatingAddress,
     },
+    operations::Described as _,
 };
 
 use crate::{
-    confirm::Confirmation,
     failure::Failure,
-    names,
-    print::{self, cell, or_dash},
-    secret,
+    operations::{self, Call, Declared},
+    print::{self, or_dash},
     session::{Session, json},
 };
 
@@ -31,93 +27,40 @@ const WAIT_MAX: Duration = Duration::from_secs(300);
 const PROBLEM_TIME: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// The commands that wait until the address works.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Add an address, after a test that moves it to every node. For a known address, replace its token
-    Add(Add),
-    /// List the addresses, with their holders and problems
-    List,
-    /// Move an address to another node. Its open connections end
-    Move {
-        /// The floating address
-        address: IpAddr,
-        /// The new holder: id or name
-        node: String,
-    },
-    /// Let the nodes of a restored cluster claim an address again
-    Resume {
-        /// The floating address
-        address: IpAddr,
-    },
-    /// Remove an address. It keeps working until resolvers have forgotten it
-    Remove {
-        /// The floating address
-        address: IpAddr,
-        /// Stop serving it immediately
-        #[arg(long)]
-        now: bool,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Add {
-    /// An IPv4 or IPv6 address that no host has yet
-    address: IpAddr,
-    /// How it moves: on the network that the nodes share, through Hetzner's Cloud API, or with the program in floating.command
-    #[arg(long, value_parser = ["link", "hetzner", "command"], ignore_case = true)]
-    driver: String,
-    /// For hetzner: read the API token from this file, or - for standard input
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
-    /// For hetzner: address of the API, if it is not the usual one
-    #[arg(long)]
-    url: Option<String>,
+    Add(Declared<PutFloatingAddress>),
+    Move(Declared<PostFloatingMove>),
+    Resume(Declared<PostFloatingResume>),
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Add(args) => add(session, args).await,
-        Verb::List => {
-            session.show(&session.call(GetFloatingAddresses).await?, |all: FloatingAddressList| table(&all))
-        }
-        Verb::Move { address, node } => {
-            let request = MoveFloatingAddress { node_id: names::node(session, &node).await? };
-            let mut answer = session.send(PostFloatingMove(address), &request).await?;
+        Verb::Add(Declared { call, .. }) => add(session, &call).await,
+        Verb::Move(Declared { call, .. }) | Verb::Resume(Declared { call, .. }) => {
+            let mut answer = call.send(session, &call.values(session).await?).await?;
+            let FloatingAddress { address, .. } = session.parse(&answer)?;
             answer.data = json(&until_active(session, address).await?)?;
             session.done(&answer)
-        }
-        Verb::Resume { address } => {
-            let mut answer = session.call(PostFloatingResume(address)).await?;
-            answer.data = json(&until_active(session, address).await?)?;
-            session.done(&answer)
-        }
-        Verb::Remove { address, now, confirmation } => {
-            confirmation.ask_to_delete(&format!("remove the floating address {address}"))?;
-            let query = RemoveFloatingQuery { now: now.then_some(true) };
-            session.done(&session.request(DeleteFloatingAddress(address), &query, &(), None).await?)
         }
     }
 }
 
-async fn find(session: &Session, address: IpAddr) -> Result<Option<FloatingAddress>, Failure> {
-    let all: FloatingAddressList = session.parse(&session.call(GetFloatingAddresses).await?)?;
-    Ok(all.addresses.into_iter().find(|known| known.address == address))
+async fn read_all(session: &Session) -> Result<FloatingAddressList, Failure> {
+    session.parse(&session.call(GetFloatingAddresses).await?)
 }
 
-async fn add(session: &Session, Add { address, driver, token_file, url }: Add) -> Result<(), Failure> {
-    let token = match (token_file, driver.eq_ignore_ascii_case("hetzner")) {
-        (Some(file), _) => Some(secret::read_token(Service::HETZNER_CLOUD, &file)?),
-        (None, true) => {
-            return Err(Failure::usage("the driver hetzner needs a token").hint("Use --token-file FILE."));
-        }
-        (None, false) => None,
-    };
-    let is_new = find(session, address).await?.is_none();
-    let mut answer =
-        session.send(PutFloatingAddress(address), &AddFloatingAddress { driver, token, url }).await?;
-    if !session.is_json() && session.parse::<FloatingAddress>(&answer)?.state == "testing" {
+async fn add(session: &Session, call: &Call) -> Result<(), Failure> {
+    let values = call.values(session).await?;
+    if values["driver"] == "hetzner" && values["token"].is_null() {
+        return Err(Failure::usage("the driver hetzner needs a token").hint("Use --token-file FILE."));
+    }
+    let before = read_all(session).await?.addresses;
+    let mut answer = call.send(session, &values).await?;
+    let FloatingAddress { address, state, .. } = session.parse(&answer)?;
+    let is_new = before.iter().all(|known| known.address != address);
+    if !session.is_json() && state == "testing" {
         print::remark(&format!("testing {address} at every node"));
     }
     if !is_new {
@@ -155,7 +98,7 @@ async fn until_active(session: &Session, address: IpAddr) -> Result<FloatingAddr
     let began = Instant::now();
     let mut failing_since = None;
     loop {
-        let found = find(session, address).await?;
+        let found = read_all(session).await?.addresses.into_iter().find(|known| known.address == address);
         let known = found
             .ok_or_else(|| Failure::new(format!("{address} was removed meanwhile")).code("not_found"))?;
         if known.state == "active" || known.state == "leaving" {
@@ -180,34 +123,13 @@ async fn until_active(session: &Session, address: IpAddr) -> Result<FloatingAddr
     }
 }
 
-fn table(all: &FloatingAddressList) -> String {
-    let rows = all.addresses.iter().map(|known| {
-        [
-            cell(known.address),
-            cell(&known.driver),
-            print::state(&known.state, known.state == "active"),
-            cell(or_dash(known.node.as_ref())),
-            cell(print::moment(known.since)),
-        ]
-    });
-    let problems = all.addresses.iter().flat_map(|known| {
-        known
-            .problems
-            .iter()
-            .map(move |problem| format!("\n- {}: {}", known.address, crate::escape::line(problem)))
-    });
-    print::table(["FLOATING ADDRESS", "DRIVER", "STATE", "NODE", "SINCE"], rows)
-        + &problems.collect::<String>()
-}
-
 /// Returns the part of `status`, if there are floating addresses.
 pub(crate) async fn section(session: &Session) -> Option<FloatingAddressList> {
-    let all: FloatingAddressList = session.parse(&session.call(GetFloatingAddresses).await.ok()?).ok()?;
-    (!all.addresses.is_empty()).then_some(all)
+    read_all(session).await.ok().filter(|all| !all.addresses.is_empty())
 }
 
 /// Returns that part as text. The problems of `status` already name the causes.
 pub(crate) fn short_table(mut all: FloatingAddressList) -> String {
     all.addresses.iter_mut().for_each(|known| known.problems.clear());
-    table(&all)
+    operations::table(&Vec::from_iter(all.addresses.iter().map(FloatingAddress::row)))
 }

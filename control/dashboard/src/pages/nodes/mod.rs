@@ -33,7 +33,8 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/nodes/{name}/capacity", operations::capacity);
     routes.form("/nodes/{name}/replace", tokens::replace);
     routes.form("/nodes/{name}/remove", operations::remove);
-    floating::routes(routes);
+    routes.form("/floating/new", floating::add);
+    routes.form("/floating/move", floating::assign);
 }
 
 /// Shows the current problems that belong to a page.
