@@ -1,21 +1,9 @@
 //! `pangolinctl token`: join tokens.
 
-use std::time::Duration;
+use clap::Subcommand;
+use pangolin_wire::{ClientResponse, CreatedToken, endpoints::PutToken};
 
-use clap::{Subcommand, ValueEnum};
-use pangolin_core::{TokenId, model::record::NodeRole};
-use pangolin_wire::{
-    ClientResponse, CreateToken, CreatedToken, TokenList,
-    endpoints::{DeleteToken, GetTokens, PutToken},
-};
-
-use crate::{
-    args::duration,
-    confirm::Confirmation,
-    failure::Failure,
-    print::{self, cell, or_dash},
-    session::Session,
-};
+use crate::{failure::Failure, operations::Declared, print, session::Session};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
@@ -25,32 +13,7 @@ use crate::{
 
 Each new host needs its own token.")]
 pub(crate) enum Verb {
-    /// Create a token with which one host can join the cluster
-    Create {
-        /// Role of the new node
-        #[arg(long, value_enum, default_value_t = Role::Data)]
-        role: Role,
-        /// Lifetime of the token, 7d at most
-        #[arg(long, default_value = "1h", value_parser = duration, value_name = "TIME")]
-        ttl: Duration,
-    },
-    /// List the tokens
-    List,
-    /// Revoke a token. It stops working immediately
-    Revoke {
-        /// Id of the token
-        id: TokenId,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum Role {
-    /// Serves traffic and votes
-    Data,
-    /// Only votes
-    Witness,
+    Create(Declared<PutToken>),
 }
 
 /// Prints a new token and how to use it. `note` says what happens when a host joins with it.
@@ -79,33 +42,7 @@ pub(crate) fn print(session: &Session, answer: &ClientResponse, note: &str) -> R
     }
 }
 
-pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Create { role, ttl } => {
-            let role = match role {
-                Role::Data => NodeRole::Data,
-                Role::Witness => NodeRole::Witness,
-            };
-            let request = CreateToken { role: Some(role), lifetime_seconds: Some(ttl.as_secs()) };
-            let answer = session.send(PutToken, &request).await?;
-            print(session, &answer, "A new host needs no configuration.")
-        }
-        Verb::List => session.show(&session.call(GetTokens).await?, |tokens: TokenList| {
-            let rows = tokens.tokens.iter().map(|token| {
-                [
-                    cell(token.token_id),
-                    cell(print::word(token.role)),
-                    cell(or_dash(token.replaces.map(|node| format!("node {node}")))),
-                    cell(print::moment(token.created_at)),
-                    cell(print::moment(token.expires_at)),
-                    cell(or_dash(token.used_by.map(|node| format!("node {node}")))),
-                ]
-            });
-            print::table(["TOKEN", "ROLE", "REPLACES", "CREATED", "EXPIRES", "USED BY"], rows)
-        }),
-        Verb::Revoke { id, confirmation } => {
-            confirmation.ask_to_withdraw(&format!("revoke the join token {id}"))?;
-            session.done(&session.call(DeleteToken(id)).await?)
-        }
-    }
+pub(crate) async fn run(session: &Session, Verb::Create(Declared { call, .. }): Verb) -> Result<(), Failure> {
+    let answer = call.send(session, &call.values(session).await?).await?;
+    print(session, &answer, "A new host needs no configuration.")
 }

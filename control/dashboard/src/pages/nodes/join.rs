@@ -43,7 +43,7 @@ pub(super) struct NewToken {
     pub(super) old_records: Option<String>,
 }
 
-pub(super) async fn find_token(ctx: &PageContext, id: TokenId) -> Result<Option<Token>, Failure> {
+async fn find_token(ctx: &PageContext, id: TokenId) -> Result<Option<Token>, Failure> {
     Ok(ctx.get(GetTokens).await?.tokens.into_iter().find(|token| token.token_id == id))
 }
 

@@ -23,7 +23,6 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/nodes", list::show);
     routes.form("/nodes/add", tokens::create);
     routes.page("/nodes/add/{token}", join::show);
-    routes.form("/nodes/add/{token}/revoke", tokens::revoke);
     routes.page("/nodes/{name}", detail::show);
     routes.page("/nodes/{name}/journal", detail::journal);
     routes.form("/nodes/{name}/drain", operations::drain);

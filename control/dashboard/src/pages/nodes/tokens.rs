@@ -1,19 +1,18 @@
-//! Join tokens: their list, and the forms that create and revoke them.
+//! Join tokens: their list, and the forms that create them.
 
 use std::sync::Arc;
 
 use maud::{Html, html};
-use pangolin_core::{TokenId, model::record::NodeRole};
+use pangolin_core::model::record::NodeRole;
 use pangolin_wire::{
     Code, CreatedToken, Failure, NodeConditionList, TOKEN_LIFETIME_DEFAULT, TOKEN_LIFETIME_MAX, Token,
-    endpoints::{DeleteToken, GetNodeConditions, PutNodeReplacement, PutToken},
+    endpoints::{GetNodeConditions, PutNodeReplacement, PutToken},
 };
 
 use super::{cells, consequences::wanted_voters, find, join, operations, parent_records};
 use crate::{
     api::failure,
     components::{Tone, action_link, state, table, time},
-    content::PageError,
     context::PageContext,
     form::{ChangeForm, Done, Field, Prepared, Submission},
 };
@@ -125,20 +124,4 @@ async fn send(submission: Arc<Submission>, old_records: Option<String>) -> Resul
     Ok(Done::Show(
         join::page(&submission.ctx, progress.as_ref(), Some(&new)).live_from(format!("/nodes/add/{id}")),
     ))
-}
-
-pub(super) async fn revoke(ctx: PageContext) -> Prepared {
-    let id: TokenId = ctx.parameter("token")?;
-    let token = join::find_token(&ctx, id).await?.ok_or(PageError::NotFound)?;
-    let effect = match token.used_by {
-        Some(_) => "The node that has joined with it stays in the cluster.",
-        None => "It stops working immediately, so no host can join with it.",
-    };
-    Ok(ChangeForm::new(format!("Revoke token {id}"), &DeleteToken(id))
-        .below("Nodes", "/nodes")
-        .consequence(effect)
-        .dangerous()
-        .button("Revoke the token")
-        .notice("Token revoked")
-        .command(move |command| command.run("token revoke").word(id)))
 }
