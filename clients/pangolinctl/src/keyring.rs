@@ -4,17 +4,12 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use pangolin_wire::{
-    KeyUse, KeyringEscrow, KeyringStatus,
+    KeyStatus, KeyringEscrow, KeyringStatus,
     endpoints::{GetKeyring, PostKeyringEscrow, PostKeyringRetire, PostKeyringRotate, PostReplaceAuthority},
+    operations::Described as _,
 };
 
-use crate::{
-    args::Rest,
-    confirm::Confirmation,
-    failure::Failure,
-    print::{self, cell, or_dash},
-    session::Session,
-};
+use crate::{args::Rest, confirm::Confirmation, failure::Failure, operations, print, session::Session};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
@@ -84,29 +79,13 @@ async fn escrow(session: &Session, file: Option<PathBuf>) -> Result<(), Failure>
 }
 
 fn shown(status: KeyringStatus) -> String {
-    let used = |used| match used {
-        KeyUse::Next => "next",
-        KeyUse::Active => "active",
-        KeyUse::Former => "former",
-        KeyUse::Retired => "retired",
-    };
-    let rows = status.keys.iter().map(|key| {
-        [
-            cell(key.number),
-            cell(used(key.used)),
-            cell(key.sealed),
-            cell(or_dash(key.since.map(print::moment))),
-        ]
-    });
-    let worded =
-        |text: &str| if print::on_terminal() { print::with_short_times(text) } else { text.to_owned() };
-    let mut text = print::table(["KEY", "USE", "SECRETS", "SINCE"], rows);
-    text.push_str(&format!("\n\n{}", worded(&status.standing)));
+    let mut text = operations::table(&Vec::from_iter(status.keys.iter().map(KeyStatus::row)));
+    text.push_str(&format!("\n\n{}", print::sentence(&status.standing)));
     if !status.missing.is_empty() {
         text.push_str(&format!("\nNodes without the newest key: {}", status.missing.join(", ")));
     }
     if let Some(progress) = status.authority {
-        text.push_str(&format!("\nAuthority for connections between nodes: {}", worded(&progress)));
+        text.push_str(&format!("\nAuthority for connections between nodes: {}", print::sentence(&progress)));
     }
     text
 }

@@ -1,7 +1,10 @@
 //! The keyring.
 
 use super::declaration::endpoints;
-use crate::{KeyringEscrow, KeyringStatus};
+use crate::{
+    KeyStatus, KeyUse, KeyringEscrow, KeyringStatus,
+    operations::{Cell, Described, Row, State, Subject, Tone},
+};
 
 endpoints! {
     /// Get the status of the encryption keys.
@@ -16,4 +19,24 @@ endpoints! {
     /// Replace the certificate authority for connections between nodes.
     PostReplaceAuthority = POST "/cluster/keyring/replace-authority"
         { permission: Administrator, response: 200 KeyringStatus }
+}
+
+impl Described for KeyStatus {
+    fn subject() -> Subject {
+        Subject { noun: "key-encryption key", title: "Keys", ..Subject::default() }
+    }
+
+    fn row(&self) -> Row {
+        let state = match self.used {
+            KeyUse::Next => State::new(Tone::Waiting, "next"),
+            KeyUse::Active => State::new(Tone::Good, "active"),
+            KeyUse::Former => State::new(Tone::Off, "former"),
+            KeyUse::Retired => State::new(Tone::Off, "retired"),
+        };
+        Row::new(self.number)
+            .cell("Key", self.number)
+            .cell("Use", state)
+            .cell("Secrets", Cell::from(self.sealed as u64).classes("num"))
+            .cell("Since", self.since)
+    }
 }
