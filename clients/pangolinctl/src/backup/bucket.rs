@@ -1,17 +1,12 @@
 //! `pangolinctl backup bucket`: the bucket to which all nodes copy their backups.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use pangolin_core::values::credentials::AccessKey;
 use pangolin_wire::{
     BackupBucket, BackupBucketStatus, BackupSummary, BackupSummaryList, SetBackupBucket,
-    endpoints::{
-        DeleteBackupBucket, GetBackupBucket, GetBackupSummaries, PostBackupBucketTest, PutBackupBucket,
-    },
+    endpoints::{BUCKET_TEST_TIMEOUT, GetBackupBucket, GetBackupSummaries, PutBackupBucket},
 };
 
 use crate::{
@@ -23,8 +18,6 @@ use crate::{
     session::Session,
 };
 
-/// A test sends several requests to the store, and each of them can take 10 s.
-const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 const NO_BUCKET: &str = "the cluster has no backup bucket: add one with `pangolinctl backup bucket set`";
 
 #[derive(Debug, Subcommand)]
@@ -35,12 +28,8 @@ pub(crate) enum Verb {
     Set(Set),
     /// Show the bucket, the last copy of each node, and the command for a restore
     Show,
-    /// Write, read, list and delete a test file, from one node
-    Test,
     /// Continue the copies after the cluster was restored or recovered
     Resume(Confirmation),
-    /// Stop the copies. The files in the bucket remain
-    Delete(Confirmation),
 }
 
 #[derive(Debug, Args)]
@@ -85,9 +74,6 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 describe(status.backup_bucket.as_ref(), &summaries)
             })
         }
-        Verb::Test => {
-            session.done(&session.request(PostBackupBucketTest, &(), &(), Some(TEST_TIMEOUT)).await?)
-        }
         Verb::Resume(confirmation) => {
             let status: BackupBucketStatus = session.parse_exact(&session.call(GetBackupBucket).await?)?;
             let bucket = status.backup_bucket.ok_or_else(|| Failure::new(NO_BUCKET))?;
@@ -96,15 +82,11 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             )?;
             save(session, &bucket.into_request()).await
         }
-        Verb::Delete(confirmation) => {
-            confirmation.confirm_in_terminal("This will stop the copies of backups to the bucket.")?;
-            session.done(&session.call(DeleteBackupBucket).await?)
-        }
     }
 }
 
 async fn save(session: &Session, request: &SetBackupBucket) -> Result<(), Failure> {
-    let answer = session.request(PutBackupBucket, &(), request, Some(TEST_TIMEOUT)).await?;
+    let answer = session.request(PutBackupBucket, &(), request, Some(BUCKET_TEST_TIMEOUT)).await?;
     session.show(&answer, |status: BackupBucketStatus| {
         let advice = status.backup_bucket.as_ref().map(restore_advice).unwrap_or_default();
         format!("{}. To see the copies: pangolinctl backup bucket show\n\n{advice}", answer.message)

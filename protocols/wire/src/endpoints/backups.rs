@@ -1,10 +1,15 @@
 //! Backups, restores and undo.
 
+use std::time::Duration;
+
 use super::{OffsetQuery, declaration::endpoints};
 use crate::{
     Backup, BackupList, BackupSummaryList, ChangeRecoveryKey, ChangedRecoveryKey, RestoreCatalog,
-    RestoredCatalog, RevertedChanges, UndoChange, VerifiedBackups,
+    RestoredCatalog, RevertedChanges, UndoChange, VerifiedBackups, operations::Ask,
 };
+
+/// Time for the test of a bucket. It sends several requests to the store, and each of them can take 10 s.
+pub const BUCKET_TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 endpoints! {
     /// Get a summary of the backups of each node.
@@ -28,11 +33,13 @@ endpoints! {
         permission: Administrator, body: crate::SetBackupBucket, response: 200 crate::BackupBucketStatus,
         secret_body: true, recent_sign_in: true
     }
-    /// Stop the copies to the bucket. The files in it remain.
-    DeleteBackupBucket = DELETE "/backup-bucket" { permission: Administrator, response: 200 (), recent_sign_in: true }
     /// Write, read, list and delete a test file in the bucket, from the node that responds.
     PostBackupBucketTest = POST "/backup-bucket/test"
         { permission: Administrator, response: 200 (), waits_for_postgres: false }
+    => "backup bucket test".slow(BUCKET_TEST_TIMEOUT);
+    /// Stop the copies to the bucket. The files in it remain.
+    DeleteBackupBucket = DELETE "/backup-bucket" { permission: Administrator, response: 200 (), recent_sign_in: true }
+    => "backup bucket delete".asks(Ask::ToDelete, "stop the copies of backups to the bucket");
     /// Verify all backups of the node that responds.
     PostBackupsVerify = POST "/node/backups/verify"
         { permission: Administrator, response: 200 VerifiedBackups, waits_for_postgres: false }
