@@ -11,6 +11,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::Subcommand;
+use pangolin_core::values::{bytes_text, counted};
 use pangolin_wire::{
     ActiveRecoveryKey, Backup, BackupKind, BackupList, BackupPart, ChangeRecoveryKey, ExportBackup,
     NewRecoveryKey, VerifiedBackups,
@@ -152,11 +153,6 @@ async fn download(session: &Session, mut file: File, path: &Path) -> Result<Back
 }
 
 fn list(list: BackupList) -> String {
-    let size = |bytes: u64| match bytes {
-        0..=9_999 => format!("{bytes} B"),
-        10_000..=9_999_999 => format!("{} kB", bytes / 1000),
-        _ => format!("{} MB", bytes / 1_000_000),
-    };
     let from = |backup: &Backup| match backup.kind {
         BackupKind::State => "state".to_owned(),
         BackupKind::Log => format!("log from {}", or_dash(backup.first)),
@@ -168,7 +164,7 @@ fn list(list: BackupList) -> String {
             cell(backup.revision),
             cell(print::moment(backup.time)),
             cell(print::moment(backup.made_at)),
-            cell(size(backup.size)),
+            cell(bytes_text(backup.size)),
         ]
     });
     let mut text = print::table(["FILE", "CONTENT", "UP TO REVISION", "LOG TIME", "CREATED", "SIZE"], rows);
@@ -186,7 +182,6 @@ fn list(list: BackupList) -> String {
 }
 
 fn verified(report: &VerifiedBackups, message: &str, on_terminal: bool) -> String {
-    let counted = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     let mut text = match on_terminal {
         true => format!(
             "{message}\nchecked {} and {} of changes",
