@@ -55,11 +55,13 @@ pub(crate) async fn restore(session: &Session, args: RestoreArgs) -> Result<(), 
     let mut request = RestoreCatalog { at };
     // With JSON, the result contains the lists.
     if dry_run || !(session.is_json() && confirmation.is_given()) {
-        let answer = session.request(PostRestorePreview, &(), &request, Some(TIMEOUT)).await?;
+        let mut answer = session.request(PostRestorePreview, &(), &request, Some(TIMEOUT)).await?;
         if dry_run {
             return session.show(&answer, |effect| listed(&answer, &effect));
         }
         let effect: RevertedChanges = session.parse(&answer)?;
+        // The message of the node calls it a preview, but the restore follows.
+        answer.message = format!("restore of revision {}", print::or_dash(effect.revision));
         print::remark(&listed(&answer, &effect));
         // The newest backup can change before the answer.
         request.at = effect.revision.map(|revision| revision.to_string());
