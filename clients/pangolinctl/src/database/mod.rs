@@ -6,14 +6,11 @@ pub(crate) mod show;
 
 use std::time::Duration;
 
-use clap::{Subcommand, ValueEnum};
-use pangolin_core::{
-    NodeId,
-    model::database::{Durability, Kind},
-};
+use clap::Subcommand;
+use pangolin_core::{NodeId, model::database::Kind};
 use pangolin_wire::{
-    ClientResponse, DatabaseRole, DatabaseSettings, DatabaseStatus,
-    endpoints::{GetDatabase, GetPostgres, GetValkey, PostDatabaseSettings},
+    ClientResponse, DatabaseRole, DatabaseStatus,
+    endpoints::{GetDatabase, GetPostgres, GetValkey},
 };
 use tokio::time::{Instant, sleep};
 
@@ -35,12 +32,6 @@ pub(crate) enum PostgresVerb {
     Connection(service::Verb<PostgresOptions>),
     #[command(flatten)]
     Supervision(Verb),
-    /// Set what commits do while no standby follows the primary
-    Set {
-        /// What commits do without a standby
-        #[arg(long)]
-        durability: DurabilityOption,
-    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -49,14 +40,6 @@ pub(crate) enum ValkeyVerb {
     Connection(service::Verb<ValkeyOptions>),
     #[command(flatten)]
     Supervision(Verb),
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum DurabilityOption {
-    /// Continue on the primary alone. No other node is then promoted automatically
-    Prefer,
-    /// Wait for a standby
-    Require,
 }
 
 #[derive(Debug, Subcommand)]
@@ -127,14 +110,6 @@ pub(crate) async fn postgres(session: &Session, verb: PostgresVerb) -> Result<()
         PostgresVerb::Connection(verb) => service::postgres(session, verb).await,
         PostgresVerb::Supervision(verb) => {
             Box::pin(run(Database { session, kind: Kind::Postgres }, verb)).await
-        }
-        PostgresVerb::Set { durability } => {
-            let durability = match durability {
-                DurabilityOption::Prefer => Durability::Prefer,
-                DurabilityOption::Require => Durability::Require,
-            };
-            let settings = DatabaseSettings { durability };
-            session.done(&session.send(PostDatabaseSettings(Kind::Postgres), &settings).await?)
         }
     }
 }
@@ -265,14 +240,9 @@ impl Database<'_> {
 
     /// Asks before a step that can lose something. Without a terminal, it needs `--yes`.
     fn confirm(self, statement: &str, yes: bool) -> Result<(), Failure> {
-        let confirmation = Confirmation::new(yes);
-        if !confirmation.is_possible() {
-            let failure = Failure::new(format!("not confirmed: nothing was changed. {statement}"));
-            return Err(failure.code("not_confirmed").hint("To confirm, add --yes."));
-        }
         if yes {
             self.remark(&escape::line(statement));
         }
-        confirmation.confirm(statement)
+        Confirmation::new(yes).confirm(statement)
     }
 }

@@ -1,6 +1,9 @@
 //! Failover of Postgres and Valkey.
 
-use pangolin_core::{NodeId, model::database::Kind};
+use pangolin_core::{
+    NodeId,
+    model::database::{Durability, Kind},
+};
 use schemars::{JsonSchema as _, Schema, SchemaGenerator};
 
 use super::{
@@ -10,6 +13,7 @@ use super::{
 use crate::{
     AdoptDatabase, DatabaseCheck, DatabaseFailover, DatabaseRebuild, DatabaseRelease, DatabaseSettings,
     DatabaseStatus, DatabaseSwitchover, FailoverLoss,
+    operations::{Field, Need},
 };
 
 impl Parameter for Kind {
@@ -84,4 +88,17 @@ endpoints! {
     /// Set what commits do without a standby.
     PostDatabaseSettings(database: Kind) = POST "/database/{database}/settings"
         { permission: Administrator, body: DatabaseSettings, response: 200 (), waits_for_postgres: false }
+    => "postgres set"
+        .about("Set what commits do while no standby follows the primary")
+        .fields([Field::text("database", "Database", "").only_in_forms(), durability()])
+        .completes(|values| values["database"] = Kind::Postgres.command().into());
+}
+
+fn durability() -> Field {
+    let choices = [
+        (Durability::Prefer, "Continue on the primary alone. No other node is then promoted automatically"),
+        (Durability::Require, "Wait for a standby"),
+    ];
+    Field::choice("durability", "What commits do without a standby", "DURABILITY", &choices)
+        .need(Need::Always)
 }
