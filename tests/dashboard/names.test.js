@@ -126,7 +126,7 @@ test('a DNS provider is tested, connected and disconnected', async t => {
   assert.match(await page.locator('main').innerText(), /Nothing was changed yet[^]*add \*\.hosted\.test A/);
   assert.equal(await dig('wiki.hosted.test'), '');
   const { command } = await submit(page, form, fields);
-  assert.equal(command, `pangolinctl dns provider connect hosted.test rfc2136 --server 127.0.0.1:${port}`);
+  assert.equal(command, `pangolinctl dns provider connect hosted.test rfc2136 --token-file token.txt --server 127.0.0.1:${port}`);
   assert.equal(await dig('wiki.hosted.test'), `${own.nodes[0].address}\n`);
   assert.match(await visit(page, '/dns/hosted.test'), /keeps the records at rfc2136/);
   await look(page, 'provider');
@@ -186,7 +186,7 @@ test('a zone is signed, gets another key, and stops being signed', async () => {
   assert.match((await submit(page, '/dns/shop.test/rollover/finish', {}, { fails: true })).error, /no DS record of the next key/);
   assert.equal(await send('rollover/finish', { believed: true }), 'pangolinctl dns dnssec rollover finish shop.test --ds-entered');
   assert.equal((await domain('shop.test')).delegationSigner, next);
-  assert.equal(await send('signing/stop', { believed: true }), 'pangolinctl dns dnssec disable shop.test --ds-removed');
+  assert.equal(await send('signing/stop', { dsRemoved: true }), 'pangolinctl dns dnssec disable shop.test --ds-removed');
   assert.equal((await domain('shop.test')).delegationSigner, null);
 });
 

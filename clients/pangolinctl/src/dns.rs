@@ -4,31 +4,15 @@ mod check;
 mod import;
 mod provider;
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    path::PathBuf,
-    time::Duration,
-};
+use std::{net::SocketAddr, path::PathBuf};
 
 use clap::Subcommand;
-use ipnet::IpNet;
-use pangolin_core::{
-    DnsName, HostName, Slug,
-    model::{cluster::rollover::KeptKey, dns::AnswerPolicy},
-    values::{
-        duration::seconds,
-        typed::{network, server},
-    },
-};
+use pangolin_core::{DnsName, HostName, model::dns::AnswerPolicy, values::duration::seconds};
 use pangolin_wire::{
-    AddRecord, CreateTransferKey, DnsReply, EndRollover, NearestNode, NewTransferKey, RecordSetList,
-    RegionRuleList, RemoveRecord, SetAnswers, SetNearestNode, SetRegion, SetSecondary, TransferKeyList, Zone,
-    ZoneFile, ZoneList,
+    AddRecord, NearestNode, RecordSetList, RemoveRecord, SetAnswers, SetNearestNode, ZoneFile, ZoneList,
     endpoints::{
-        DeleteSigning, DeleteTransferKey, DnsQuery, GetDnsAnswer, GetNearestNode, GetRecords, GetRegions,
-        GetTransferKeys, GetZoneFile, GetZones, Parameter, PostAnswers, PostNearestNode, PostRecordRemove,
-        PostRegion, PostRollover, PostSecondary, PutRecord, PutRollover, PutSigning, PutTransferKey,
-        StopSigningQuery,
+        GetNearestNode, GetRecords, GetZoneFile, GetZones, PostAnswers, PostNearestNode, PostRecordRemove,
+        PutRecord,
     },
 };
 
@@ -36,12 +20,9 @@ use crate::{
     confirm::Confirmation,
     failure::Failure,
     names,
-    print::{self, cell, or_dash},
+    print::{self, cell},
     session::{Session, json},
 };
-
-/// A check queries several servers, some of which might not respond.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
@@ -51,8 +32,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 A zone is a domain with the names below it, such as lab.example.com.")]
 pub(crate) enum Verb {
-    /// List the zones that the cluster serves
-    Zones,
     /// Print a zone as a zone file
     Dump {
         /// The zone
@@ -65,16 +44,6 @@ pub(crate) enum Verb {
         /// Name server of your DNS provider to ask [default: found by the node's resolver]
         #[arg(long, value_name = "ADDRESS:PORT")]
         server: Option<SocketAddr>,
-    },
-    /// Show what the node that you are connected to answers to a DNS query
-    Query {
-        /// Name to query
-        name: String,
-        /// Record type, such as A or MX [default: any one type]
-        kind: Option<String>,
-        /// Answer as if the query came from this address
-        #[arg(long, value_name = "ADDRESS")]
-        client: Option<IpAddr>,
     },
     /// Manage your own DNS records
     #[command(subcommand)]
@@ -93,21 +62,12 @@ pub(crate) enum Verb {
         #[arg(value_parser = ["on", "off"])]
         setting: Option<String>,
     },
-    /// Assign client networks to regions, for the answer policy "nearest"
-    #[command(subcommand)]
-    Region(RegionVerb),
     /// Let the cluster keep the records of a zone at your DNS provider
     #[command(subcommand)]
     Provider(provider::Verb),
     /// Sign zones with DNSSEC
     #[command(subcommand)]
     Dnssec(DnssecVerb),
-    /// Manage secondary name servers
-    #[command(subcommand)]
-    Secondary(SecondaryVerb),
-    /// Manage the keys for zone transfers (TSIG, HMAC-SHA256)
-    #[command(subcommand)]
-    Key(KeyVerb),
 }
 
 #[derive(Debug, Subcommand)]
@@ -160,139 +120,21 @@ pub(crate) enum RecordVerb {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum RegionVerb {
-    /// Assign a client network to a region
-    Set {
-        /// Network such as 203.0.113.0/24
-        #[arg(value_parser = network)]
-        network: IpNet,
-        /// Region, as in the nodes' setting node.region
-        region: Slug,
-    },
-    /// Delete the rule for a client network
-    Remove {
-        /// Network such as 203.0.113.0/24
-        #[arg(value_parser = network)]
-        network: IpNet,
-    },
-    /// List the rules
-    List,
-}
-
-#[derive(Debug, Subcommand)]
 pub(crate) enum DnssecVerb {
-    /// Sign a zone, and print the DS record that its parent zone needs
-    Enable {
-        /// The zone
-        zone: HostName,
-    },
     /// Print the DS record of a signed zone, and during a rollover also that of the next key
     Show {
         /// The zone
         zone: HostName,
     },
-    /// Stop signing a zone. First delete the DS record in the parent zone, then run this command twice: resolvers might
-    /// have cached the record
-    Disable {
-        /// The zone
-        zone: HostName,
-        /// Name server of the parent zone to ask [default: found by the node's resolver]
-        #[arg(long, value_name = "ADDRESS:PORT")]
-        server: Option<SocketAddr>,
-        /// Skip the check of the parent zone. Use this only if no resolver has the DS record any more
-        #[arg(long, conflicts_with = "server")]
-        ds_removed: bool,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
-    /// Replace the key of a signed zone
-    #[command(subcommand)]
-    Rollover(RolloverVerb),
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum RolloverVerb {
-    /// Create the next key, sign with both keys, and print the DS record to add to the parent zone
-    Start {
-        /// The zone
-        zone: HostName,
-    },
-    /// Finish the rollover: delete the old key, if the parent zone has had the new DS record for long enough
-    Finish {
-        /// The zone
-        zone: HostName,
-        /// Name server of the parent zone to ask [default: found by the node's resolver]
-        #[arg(long, value_name = "ADDRESS:PORT")]
-        server: Option<SocketAddr>,
-        /// Skip the check of the parent zone. Use this only if all resolvers have the new DS record
-        #[arg(long, conflicts_with = "server")]
-        ds_entered: bool,
-    },
-    /// Cancel the rollover: delete the next key, if the parent zone still has the old DS record
-    Cancel {
-        /// The zone
-        zone: HostName,
-        /// Name server of the parent zone to ask [default: found by the node's resolver]
-        #[arg(long, value_name = "ADDRESS:PORT")]
-        server: Option<SocketAddr>,
-        /// Skip the check of the parent zone. Use this only if all resolvers have the old DS record
-        #[arg(long, conflicts_with = "server")]
-        ds_kept: bool,
-    },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum SecondaryVerb {
-    /// Allow a server to transfer a zone, and notify it of changes
-    Add {
-        /// The zone
-        zone: HostName,
-        /// Address of the server, which receives notifications (NOTIFY)
-        #[arg(value_parser = |text: &str| server(text, 53))]
-        address: SocketAddr,
-        /// Name of the transfer key that the server uses
-        #[arg(long)]
-        key: HostName,
-    },
-    /// Stop transfers of a zone to a server
-    Remove {
-        /// The zone
-        zone: HostName,
-        /// Address of the server
-        #[arg(value_parser = |text: &str| server(text, 53))]
-        address: SocketAddr,
-    },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum KeyVerb {
-    /// Create a key. Its secret is shown only once
-    Create {
-        /// Name of the key; both servers must use the same name
-        name: HostName,
-    },
-    /// List the keys
-    List,
-    /// Delete a key
-    Delete {
-        /// Name of the key
-        name: HostName,
-    },
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Zones => session.show(&session.call(GetZones).await?, zones),
         Verb::Dump { zone } => {
             let answer = session.call(GetZoneFile(zone)).await?;
             session.show_document(&answer, |file: ZoneFile| file.text)
         }
         Verb::Check { zone, server } => check::run(session, &zone, server).await,
-        Verb::Query { name, kind, client } => {
-            let name = Parameter::parse("name", &name)
-                .map_err(|error| Failure::new(error.message).code("invalid"))?;
-            session.show(&session.query(GetDnsAnswer, &DnsQuery { name, kind, client }).await?, reply)
-        }
         Verb::Record(verb) => record(session, verb).await,
         Verb::Answers { resource, policy } => {
             let id = names::resource(session, &resource).await?;
@@ -310,40 +152,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             })
         }
         Verb::Provider(verb) => provider::run(session, verb).await,
-        Verb::Region(verb) => region(session, verb).await,
-        Verb::Dnssec(verb) => dnssec(session, verb).await,
-        Verb::Secondary(verb) => secondary(session, verb).await,
-        Verb::Key(verb) => key(session, verb).await,
+        Verb::Dnssec(DnssecVerb::Show { zone }) => show_signers(session, &zone).await,
     }
-}
-
-fn zones(list: ZoneList) -> String {
-    let rows = list.zones.into_iter().map(|zone| {
-        [
-            cell(&zone.zone),
-            cell(or_dash(zone.org_id)),
-            cell(zone.serial),
-            cell(zone.names),
-            cell(print::yes(zone.delegation_signer.is_some())),
-            cell(print::list(&zone.secondaries.iter().map(|s| s.address).collect::<Vec<_>>())),
-            cell(or_dash(zone.delegation.map(|delegation| delegation.state))),
-        ]
-    });
-    print::table(["ZONE", "ORG", "SERIAL", "NAMES", "SIGNED", "SECONDARIES", "DELEGATION"], rows)
-}
-
-fn reply(reply: DnsReply) -> String {
-    let authoritative = if reply.authoritative { ", authoritative" } else { "" };
-    let mut lines = vec![format!("; {}{authoritative}", reply.rcode)];
-    for (section, records) in
-        [("answer", reply.answer), ("authority", reply.authority), ("additional", reply.additional)]
-    {
-        if !records.is_empty() {
-            lines.push(format!("; {section}"));
-            lines.extend(records);
-        }
-    }
-    lines.join("\n")
 }
 
 async fn record(session: &Session, verb: RecordVerb) -> Result<(), Failure> {
@@ -380,95 +190,17 @@ async fn record(session: &Session, verb: RecordVerb) -> Result<(), Failure> {
     }
 }
 
-async fn region(session: &Session, verb: RegionVerb) -> Result<(), Failure> {
-    let (network, region) = match verb {
-        RegionVerb::Set { network, region } => (network, Some(region)),
-        RegionVerb::Remove { network } => (network, None),
-        RegionVerb::List => {
-            return session.show(&session.call(GetRegions).await?, |list: RegionRuleList| {
-                let rows = list.rules.iter().map(|rule| [cell(rule.network), cell(&rule.region)]);
-                print::table(["NETWORK", "REGION"], rows)
-            });
-        }
-    };
-    session.done(&session.send(PostRegion, &SetRegion { network, region }).await?)
-}
-
-async fn dnssec(session: &Session, verb: DnssecVerb) -> Result<(), Failure> {
-    match verb {
-        DnssecVerb::Enable { zone } => {
-            let answer = session.call(PutSigning(zone)).await?;
-            session.show(&answer, |zone: Zone| or_dash(zone.delegation_signer))?;
-            if !session.is_json() {
-                print::remark(
-                    "Add this DS record to the parent zone. Until then, resolvers don't check the signatures.",
-                );
-            }
-            Ok(())
-        }
-        DnssecVerb::Show { zone } => {
-            let list: ZoneList = session.parse(&session.call(GetZones).await?)?;
-            let found = list.zones.into_iter().find(|known| known.zone == zone);
-            let found = found.ok_or_else(|| Failure::new(format!("{zone} is not a zone of this cluster")))?;
-            let line = found.delegation_signer.clone().ok_or_else(|| {
-                Failure::new(format!("the zone {zone} is not signed"))
-                    .hint(format!("Sign it: pangolinctl dns dnssec enable {zone}"))
-            })?;
-            if session.is_json() {
-                return print::json(&json(&found)?);
-            }
-            print::line(&line)?;
-            found.next_delegation_signer.iter().try_for_each(|line| print::line(line))
-        }
-        DnssecVerb::Disable { zone, server, ds_removed, confirmation } => {
-            confirmation.ask(&format!("stop signing the zone {zone} and delete its key"))?;
-            let query = StopSigningQuery { ds_removed: Some(ds_removed), server };
-            session.done(&session.request(DeleteSigning(zone), &query, &(), Some(CHECK_TIMEOUT)).await?)
-        }
-        DnssecVerb::Rollover(verb) => rollover(session, verb).await,
+async fn show_signers(session: &Session, zone: &HostName) -> Result<(), Failure> {
+    let list: ZoneList = session.parse(&session.call(GetZones).await?)?;
+    let found = list.zones.into_iter().find(|known| known.zone == *zone);
+    let found = found.ok_or_else(|| Failure::new(format!("{zone} is not a zone of this cluster")))?;
+    let line = found.delegation_signer.clone().ok_or_else(|| {
+        Failure::new(format!("the zone {zone} is not signed"))
+            .hint(format!("Sign it: pangolinctl dns dnssec enable {zone}"))
+    })?;
+    if session.is_json() {
+        return print::json(&json(&found)?);
     }
-}
-
-async fn rollover(session: &Session, verb: RolloverVerb) -> Result<(), Failure> {
-    let (zone, request) = match verb {
-        RolloverVerb::Start { zone } => {
-            let answer = session.call(PutRollover(zone)).await?;
-            session.show(&answer, |zone: Zone| or_dash(zone.next_delegation_signer))?;
-            if !session.is_json() {
-                print::remark(
-                    "Add this DS record to the parent zone and keep the old one. Then finish the rollover.",
-                );
-            }
-            return Ok(());
-        }
-        RolloverVerb::Finish { zone, server, ds_entered } => {
-            (zone, EndRollover { kept: KeptKey::Next, believed: ds_entered, server })
-        }
-        RolloverVerb::Cancel { zone, server, ds_kept } => {
-            (zone, EndRollover { kept: KeptKey::Current, believed: ds_kept, server })
-        }
-    };
-    session.done(&session.request(PostRollover(zone), &(), &request, Some(CHECK_TIMEOUT)).await?)
-}
-
-async fn secondary(session: &Session, verb: SecondaryVerb) -> Result<(), Failure> {
-    let (zone, request) = match verb {
-        SecondaryVerb::Add { zone, address, key } => (zone, SetSecondary { address, key: Some(key) }),
-        SecondaryVerb::Remove { zone, address } => (zone, SetSecondary { address, key: None }),
-    };
-    session.done(&session.send(PostSecondary(zone), &request).await?)
-}
-
-async fn key(session: &Session, verb: KeyVerb) -> Result<(), Failure> {
-    match verb {
-        KeyVerb::Create { name } => {
-            let answer = session.send(PutTransferKey, &CreateTransferKey { name }).await?;
-            session
-                .show(&answer, |key: NewTransferKey| format!("{}:{}:{}", key.algorithm, key.name, key.secret))
-        }
-        KeyVerb::List => session.show(&session.call(GetTransferKeys).await?, |list: TransferKeyList| {
-            print::table(["KEY"], list.keys.iter().map(|key| [cell(key)]))
-        }),
-        KeyVerb::Delete { name } => session.done(&session.call(DeleteTransferKey(name)).await?),
-    }
+    print::line(&line)?;
+    found.next_delegation_signer.iter().try_for_each(|line| print::line(line))
 }

@@ -5,10 +5,9 @@ use std::net::SocketAddr;
 use pangolin_core::HostName;
 use pangolin_wire::{
     CertificateList, ZoneCheck,
-    endpoints::{GetCertificates, GetZoneCheck, ZoneCheckQuery},
+    endpoints::{GetCertificates, GetZoneCheck, PARENT_CHECK_TIMEOUT, ZoneCheckQuery},
 };
 
-use super::CHECK_TIMEOUT;
 use crate::{failure::Failure, print, session::Session};
 
 /// The alternative to A records.
@@ -20,7 +19,7 @@ pub(super) async fn run(
     server: Option<SocketAddr>,
 ) -> Result<(), Failure> {
     let answer = session
-        .request(GetZoneCheck(zone.clone()), &ZoneCheckQuery { server }, &(), Some(CHECK_TIMEOUT))
+        .request(GetZoneCheck(zone.clone()), &ZoneCheckQuery { server }, &(), Some(PARENT_CHECK_TIMEOUT))
         .await?;
     let checked: ZoneCheck = session.parse(&answer)?;
     session.show(&answer, report)?;

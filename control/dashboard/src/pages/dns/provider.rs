@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use maud::{Html, html};
-use pangolin_core::{HostName, model::DnsApi};
+use pangolin_core::HostName;
 use pangolin_wire::{
     DnsProviderChanges, DomainStatus, Failure,
-    endpoints::{DeleteDnsProvider, Endpoint, GetDnsProviders, PostDnsProviderResume, PutDnsProvider},
+    endpoints::{DeleteDnsProvider, GetDnsProviders},
 };
 
 use super::path;
@@ -14,15 +14,16 @@ use crate::{
     components::{Tone, crumbs, state, time, title},
     content::Content,
     context::PageContext,
-    form::{ChangeForm, CommandLine, Done, Field, Prepared, Submission},
+    form::{ChangeForm, Done, Prepared, Submission},
+    operations,
     pages::setup,
     routes::Routes,
     text,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes.form("/dns/{zone}/provider/connect", connect);
-    routes.form("/dns/{zone}/provider/resume", resume);
+    routes.form("/dns/{zone}/provider/connect", start);
+    routes.form("/dns/{zone}/provider/resume", start);
     routes.form("/dns/{zone}/provider/disconnect", disconnect);
 }
 
@@ -77,29 +78,14 @@ fn back(ctx: &PageContext, zone: &HostName) -> String {
 }
 
 /// Returns a form that starts the connection, and then lists the changes.
-fn start_form<E: Endpoint<Query: Default>>(
-    ctx: &PageContext,
-    zone: &HostName,
-    verb: &str,
-    endpoint: &E,
-    fields: Vec<Field>,
-) -> ChangeForm {
-    let name = zone.to_string();
-    let back = back(ctx, zone);
-    let form = ChangeForm::new(format!("{verb} the DNS provider of {zone}"), endpoint).below(&name, &back);
-    form.fields(fields)
-        .fields([
-            Field::lines("replace", "Names to replace")
-                .hint("The cluster deletes their other addresses or aliases. One on each line.")
-                .advanced(),
-            Field::check("dryRun", "Only test the access, and list the changes"),
-        ])
-        .consequence(format!(
-            "The cluster first tries the provider with temporary records, which can take a minute. It then writes the addresses of \
-             {zone} and *.{zone}, and TXT records for certificates."
-        ))
-        .button(verb)
-        .action(move |submission| list_changes(submission, name.clone(), back.clone()))
+async fn start(ctx: PageContext) -> Prepared {
+    let zone: HostName = ctx.parameter("zone")?;
+    let back = back(&ctx, &zone);
+    let form = operations::form(&ctx).await?.below(zone.as_str(), &back).consequence(format!(
+        "The cluster first tries the provider with temporary records, which can take a minute. It then writes the addresses of \
+         {zone} and *.{zone}, and TXT records for certificates."
+    ));
+    Ok(form.action(move |submission| list_changes(submission, zone.to_string(), back.clone())))
 }
 
 async fn list_changes(submission: Arc<Submission>, zone: String, back: String) -> Result<Done, Failure> {
@@ -116,57 +102,6 @@ async fn list_changes(submission: Arc<Submission>, zone: String, back: String) -
         }
     };
     Ok(Done::Show(Content::new(heading, main)))
-}
-
-fn start_options(command: CommandLine) -> CommandLine {
-    command.option("--replace", "replace").flag("--dry-run", "dryRun", true)
-}
-
-async fn connect(ctx: PageContext) -> Prepared {
-    let zone: HostName = ctx.parameter("zone")?;
-    let name = |api| match api {
-        DnsApi::Cloudflare => "Cloudflare",
-        DnsApi::Rfc2136 => "Your own name server (RFC 2136)",
-        DnsApi::Route53 => "Amazon Route 53",
-        DnsApi::Hetzner => "Hetzner",
-        DnsApi::Desec => "deSEC",
-        DnsApi::Webhook => "A webhook for external-dns",
-    };
-    let fields = vec![
-        Field::select("provider", "Provider", DnsApi::ALL.map(|api| (api, name(api)))).required(),
-        Field::secret("token", "Token").hint(
-            "For Route 53: `KEY_ID:SECRET`, or the content of the CSV file from AWS. For RFC 2136: `hmac-sha256:NAME:SECRET`. A webhook has none.",
-        ),
-        Field::text("server", "Primary name server").hint("Only for RFC 2136.").placeholder("192.0.2.53"),
-        Field::text("url", "Address of the API").hint("Only if it is not the usual one.").advanced(),
-        Field::area("roots", "Certificates to trust for the API").advanced(),
-        Field::seconds("ttl", "TTL in seconds").placeholder("60").advanced(),
-        Field::lines("keep", "Names to leave as they are")
-            .hint("The zone or its wildcard. One on each line.")
-            .advanced(),
-    ];
-    Ok(start_form(&ctx, &zone, "Connect", &PutDnsProvider(zone.clone()), fields).command(move |command| {
-        let command = command.run("dns provider connect").word(&zone).argument("provider");
-        let command =
-            if command.value("roots").is_string() { command.with("--roots", "FILE") } else { command };
-        start_options(
-            command
-                .option("--server", "server")
-                .option("--url", "url")
-                .option("--ttl", "ttl")
-                .option("--keep", "keep"),
-        )
-    }))
-}
-
-async fn resume(ctx: PageContext) -> Prepared {
-    let zone: HostName = ctx.parameter("zone")?;
-    let form = start_form(&ctx, &zone, "Resume", &PostDnsProviderResume(zone.clone()), Vec::new());
-    Ok(form
-        .warning(
-            "Visitors then come to this cluster. Another cluster that writes these records stops doing so.",
-        )
-        .command(move |command| start_options(command.run("dns provider resume").word(&zone))))
 }
 
 async fn disconnect(ctx: PageContext) -> Prepared {

@@ -1,27 +1,22 @@
-//! DNSSEC: the DS records of a zone, and the forms that start and stop signing or replace the key.
+//! DNSSEC: the DS records of a zone, with the links to its forms.
 
 use maud::{Html, html};
-use pangolin_core::{model::cluster::rollover::KeptKey, values::typed};
-use pangolin_wire::{
-    DomainStatus,
-    endpoints::{DeleteSigning, PostRollover, PutRollover, PutSigning, StopSigningQuery},
-};
-use serde_json::json;
+use pangolin_core::values::typed;
+use pangolin_wire::DomainStatus;
 
-use super::{delegation::fields, explain, find_zone, form_of, path};
+use super::{delegation::fields, explain, path};
 use crate::{
     components::{copy, record, section},
     context::PageContext,
-    form::{CommandLine, Done, Field, Prepared},
+    form::{Field, Prepared},
+    operations,
     routes::Routes,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
-    routes.form("/dns/{zone}/signing/start", start);
-    routes.form("/dns/{zone}/signing/stop", stop);
-    routes.form("/dns/{zone}/rollover/start", start_rollover);
-    routes.form("/dns/{zone}/rollover/finish", |ctx| end_rollover(ctx, KeptKey::Next));
-    routes.form("/dns/{zone}/rollover/cancel", |ctx| end_rollover(ctx, KeptKey::Current));
+    for path in ["/dns/{zone}/signing/stop", "/dns/{zone}/rollover/finish", "/dns/{zone}/rollover/cancel"] {
+        routes.form(path, with_parent_server);
+    }
 }
 
 pub(super) fn state_word(zone: &DomainStatus) -> &'static str {
@@ -74,73 +69,12 @@ fn signer(line: &str) -> Html {
     html! { div { (record(&parts)) details { summary { "Show as zone file" } (copy(line)) } } }
 }
 
-async fn start(ctx: PageContext) -> Prepared {
-    let zone = find_zone(&ctx).await?.name;
-    Ok(form_of(&zone, format!("Sign {zone}"), &PutSigning(zone.clone()))
-        .consequence("The cluster creates a key, and every node signs its answers.")
-        .consequence("Resolvers check the signatures after you add the DS record to the parent zone. The next page shows it.")
-        .consequence("A signed zone can't have secondaries.")
-        .notice("Zone signed. Add its DS record to the parent zone")
-        .command(move |command| command.run("dns dnssec enable").word(&zone)))
-}
-
-/// The fields for a parent that the node can't query. `condition` says when it is safe to skip the check.
-fn parent_fields(ctx: &PageContext, condition: &str) -> impl Iterator<Item = Field> + use<> {
+/// Lets administrators of the cluster choose the server that the form queries.
+async fn with_parent_server(ctx: PageContext) -> Prepared {
     let server = Field::text("server", "Name server of the parent zone")
         .placeholder("192.0.2.53")
         .hint("Empty: the node finds the servers through its resolver.")
-        .parsed(|text| typed::server(text, 53).map_err(explain));
-    let skip = Field::check("believed", "Skip the check of the parent zone")
-        .hint(format!("Only if {condition}. Otherwise, resolvers reject all answers for the zone."));
-    ctx.can_change(None).then_some(server).into_iter().chain([skip]).map(Field::advanced)
-}
-
-/// Adds the flag that skips the check, or the server to query. `pangolinctl` accepts only one of them.
-fn parent_options(command: CommandLine, flag: &str) -> CommandLine {
-    if *command.value("believed") == true { command.word(flag) } else { command.option("--server", "server") }
-}
-
-async fn stop(ctx: PageContext) -> Prepared {
-    let zone = find_zone(&ctx).await?.name;
-    let endpoint = DeleteSigning(zone.clone());
-    Ok(form_of(&zone, format!("Stop signing {zone}"), &endpoint)
-        .dangerous()
-        .fields(parent_fields(&ctx, "no resolver has the DS record any more"))
-        .consequence("First remove the DS record from the parent zone. The node checks this, and changes nothing while the record exists.")
-        .consequence("Resolvers might have cached the record. In this case, the page shows when you can send the form again.")
-        .warning("The key of the zone is deleted.")
-        .notice("The zone is no longer signed")
-        .action(move |sent| {
-            let endpoint = endpoint.clone();
-            let server = sent.text("server").parse().ok();
-            let query = StopSigningQuery { ds_removed: sent.body["believed"].as_bool(), server };
-            async move { sent.send_to(endpoint, query, &()).await.map(|()| Done::Back) }
-        })
-        .command(move |command| parent_options(command.run("dns dnssec disable").word(&zone), "--ds-removed")))
-}
-
-async fn start_rollover(ctx: PageContext) -> Prepared {
-    let zone = find_zone(&ctx).await?.name;
-    Ok(form_of(&zone, format!("Replace the key of {zone}"), &PutRollover(zone.clone()))
-        .consequence("The cluster creates the next key, and signs with both keys. All answers stay valid.")
-        .consequence("You then add the new DS record to the parent zone, and finish the rollover. There is no deadline.")
-        .button("Start the rollover")
-        .notice("Rollover started. Add the new DS record to the parent zone")
-        .command(move |command| command.run("dns dnssec rollover start").word(&zone)))
-}
-
-async fn end_rollover(ctx: PageContext, kept: KeptKey) -> Prepared {
-    let zone = find_zone(&ctx).await?.name;
-    let (verb, words, flag, [stays, goes]) = match kept {
-        KeptKey::Next => ("Finish", "dns dnssec rollover finish", "--ds-entered", ["new", "old"]),
-        KeptKey::Current => ("Cancel", "dns dnssec rollover cancel", "--ds-kept", ["old", "new"]),
-    };
-    Ok(form_of(&zone, format!("{verb} the rollover of {zone}"), &PostRollover(zone.clone()))
-        .fixed(json!({ "kept": kept }))
-        .fields(parent_fields(&ctx, &format!("all resolvers have the {stays} DS record")))
-        .consequence(format!("The node checks that the parent zone has had the {stays} DS record for long enough. If not, it changes nothing."))
-        .consequence(format!("The {goes} key is deleted. You can then remove its DS record from the parent zone."))
-        .button(format!("{verb} the rollover"))
-        .notice(format!("Rollover ended. Remove the {goes} DS record from the parent zone"))
-        .command(move |command| parent_options(command.run(words).word(&zone), flag)))
+        .parsed(|text| typed::server(text, 53).map_err(explain))
+        .advanced();
+    Ok(operations::form(&ctx).await?.fields(ctx.can_change(None).then_some(server)))
 }

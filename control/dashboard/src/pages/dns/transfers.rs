@@ -3,19 +3,19 @@
 use std::net::SocketAddr;
 
 use maud::{Html, html};
-use pangolin_core::{HostName, values::typed};
 use pangolin_wire::{
     DomainStatus, NewTransferKey,
-    endpoints::{DeleteTransferKey, GetTransferKeys, PostSecondary, PutTransferKey},
+    endpoints::{GetTransferKeys, PostSecondary, TransferKeyName},
 };
 use serde_json::json;
 
-use super::{explain, find_zone, form_of, heading, path};
+use super::{find_zone, form_of, heading, path};
 use crate::{
-    components::{action_link, crumbs, pager, record, search, search_in, section, table},
+    components::{action_link, crumbs, record, search, section, table},
     content::{Content, PageError, Shown},
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared},
+    form::{Done, Field, Prepared},
+    operations,
     routes::Routes,
     text,
 };
@@ -26,8 +26,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/dns/{zone}/secondaries/new", add_secondary);
     routes.form("/dns/{zone}/secondaries/{address}/remove", remove_secondary);
     routes.page(KEYS, keys);
-    routes.form("/dns/transfer-keys/new", |_| std::future::ready(Ok(create_key())));
-    routes.form("/dns/transfer-keys/{name}/remove", remove_key);
+    routes.form("/dns/transfer-keys/new", create_key);
 }
 
 pub(super) fn secondaries(ctx: &PageContext, zone: &DomainStatus) -> Html {
@@ -53,32 +52,12 @@ pub(super) fn secondaries(ctx: &PageContext, zone: &DomainStatus) -> Html {
 }
 
 async fn add_secondary(ctx: PageContext) -> Prepared {
-    let zone = find_zone(&ctx).await?.name;
+    let form = operations::form(&ctx).await?;
     let keys = ctx.get(GetTransferKeys).await?.keys;
-    let fields = [
-        Field::text("address", "Address of the server")
-            .placeholder("198.51.100.53")
-            .hint("An IP address. Add the port if it is not 53.")
-            .parsed(|text| typed::server(text, 53).map_err(explain))
-            .required(),
-        Field::select("key", "Transfer key", keys.iter().map(|key| (key, key.as_str()))).required(),
-    ];
-    let introduction = html! {
+    let menu = Field::select("key", "Transfer key", keys.iter().map(|key| (key, key.as_str()))).required();
+    Ok(form.with_field(menu).introduction(html! {
         @if keys.is_empty() { p.note { "A secondary needs a transfer key. " a href={ (KEYS) "/new" } { "Create a key" } " first." } }
-    };
-    Ok(form_of(&zone, "Add a secondary", &PostSecondary(zone.clone()))
-        .introduction(introduction)
-        .fields(fields)
-        .consequence(format!(
-            "The server can read all records of {zone}, and the nodes notify it of changes."
-        ))
-        .consequence("Resolvers use it after you add an NS record for it, here and in the parent zone.")
-        .consequence("Certificate orders wait until it returns their records.")
-        .button("Add the secondary")
-        .notice("Secondary added")
-        .command(move |command| {
-            command.run("dns secondary add").word(&zone).argument("address").option("--key", "key")
-        }))
+    }))
 }
 
 async fn remove_secondary(ctx: PageContext) -> Prepared {
@@ -98,40 +77,22 @@ async fn remove_secondary(ctx: PageContext) -> Prepared {
 }
 
 async fn keys(ctx: PageContext) -> Shown {
-    let (keys, total) = search_in(&ctx, ctx.get(GetTransferKeys).await?.keys, ToString::to_string);
-    let can_change = ctx.can_change(None);
-    let rows = keys.iter().map(|key| {
-        let remove = format!("{KEYS}/{}/remove", text::segment(key));
-        [html! { (key) }, html! { @if can_change { (action_link(&remove, "Remove", key)) } }]
-    });
-    let empty =
-        if ctx.filter("q").is_some() { "No key matches the search." } else { "There are no transfer keys." };
+    let keys = Vec::from_iter(ctx.get_all(GetTransferKeys).await?.keys.into_iter().map(TransferKeyName));
     let main = html! {
-        (heading(&ctx, &html! { @if can_change { a.button.primary href={ (KEYS) "/new" } { "Create a key" } } }))
+        (heading(&ctx, &operations::buttons::<TransferKeyName>(&ctx)))
         .filters {
             p.soft { "Secondary name servers use these keys to transfer zones (TSIG)." }
             (search(&ctx, "Name", &[], ""))
         }
-        (table("keys", ["Key", "Actions|actions"], rows, empty))
-        (pager(&ctx, total))
+        (operations::searched_table(&ctx, &keys))
     };
     Ok(Content::new("Transfer keys", main))
 }
 
-fn create_key() -> ChangeForm {
-    let name = Field::text("name", "Name")
-        .placeholder("transfer.example.com")
-        .hint("The secondary must use the same name.");
-    let name = name.required().parsed(|text| typed::host_name(text).map_err(explain));
-    ChangeForm::new("Create a transfer key", &PutTransferKey)
-        .below("DNS", "/dns")
-        .below("Transfer keys", KEYS)
-        .fields([name])
-        .consequence("The next page shows the secret, only once.")
-        .button("Create the key")
-        .notice("Key created")
-        .action(|sent| async move { Ok(Done::Show(new_key(&sent.send().await?))) })
-        .command(|command| command.run("dns key create").argument("name"))
+async fn create_key(ctx: PageContext) -> Prepared {
+    Ok(operations::form(&ctx)
+        .await?
+        .action(|sent| async move { Ok(Done::Show(new_key(&sent.send().await?))) }))
 }
 
 fn new_key(key: &NewTransferKey) -> Content {
@@ -146,18 +107,4 @@ fn new_key(key: &NewTransferKey) -> Content {
         }
     };
     Content::new("Key created", main)
-}
-
-async fn remove_key(ctx: PageContext) -> Prepared {
-    let name: HostName = ctx.parameter("name")?;
-    if !ctx.get(GetTransferKeys).await?.keys.contains(&name) {
-        return Err(PageError::NotFound);
-    }
-    Ok(ChangeForm::new(format!("Remove the key {name}"), &DeleteTransferKey(name.clone()))
-        .below("DNS", "/dns")
-        .below("Transfer keys", KEYS)
-        .dangerous()
-        .consequence("Its secret is deleted. You can remove only a key that no secondary uses.")
-        .notice("Key removed")
-        .command(move |command| command.run("dns key delete").word(&name)))
 }
