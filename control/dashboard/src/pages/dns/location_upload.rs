@@ -9,41 +9,24 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use maud::html;
 use pangolin_wire::{
     Code, Failure, LOCATION_PART_MAX, LocationUpload,
-    endpoints::{Endpoint, PutLocationDatabase, PutLocationPart, PutLocationUpload},
+    endpoints::{Endpoint, PutLocationPart, PutLocationUpload},
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::locations::{LOCATIONS, TITLE};
 use crate::{
     api::{ApiCall, failure, invalid},
     content::Content,
     context::PageContext,
-    form::{ChangeForm, Done, Field, Submission},
+    form::{Done, Field, Prepared, Submission},
+    operations,
 };
 
-pub(super) fn form() -> ChangeForm {
+pub(super) async fn form(ctx: PageContext) -> Prepared {
     let number =
         |name| Field::hidden(name).parsed(|text| text.parse::<u64>().map_err(|error| error.to_string()));
-    ChangeForm::new("Upload a location database", &PutLocationDatabase)
-        .below("DNS", "/dns")
-        .below(TITLE, LOCATIONS)
-        .introduction(html! { p.soft { "Download a database of MaxMind, DB-IP or IPinfo in the format MMDB, and choose it here." } })
-        .fields([
-            Field::file("file", "File")
-                .hint("At most 256 MiB, or 8 MiB without JavaScript. It can be compressed with gzip.")
-                .errors_of("size")
-                .parsed_bytes(|bytes| Ok(BASE64_STANDARD.encode(bytes)))
-                .required(),
-            number("partOffset"),
-            number("fileSize"),
-            Field::hidden("uploadId"),
-        ])
-        .consequence("All nodes copy the file. It replaces the database of the same kind.")
-        .button("Upload the database")
-        .notice("Database added")
-        .action(upload)
-        .command(|command| command.run("location-database add").word("FILE"))
+    let fields = [number("partOffset"), number("fileSize"), Field::hidden("uploadId")];
+    Ok(operations::form(&ctx).await?.fields(fields).action(upload))
 }
 
 async fn upload(submission: Arc<Submission>) -> Result<Done, Failure> {
