@@ -6,19 +6,15 @@ use clap::{Args, Subcommand, ValueEnum};
 use pangolin_core::{Slug, decide::certificates::CertificateStatus, values::credentials::Service};
 use pangolin_wire::{
     Certificate, CertificateIssuer, CertificateList, ImportCertificate, ImportedCertificate, IssuerList,
-    IssuerRates, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, RevokeCertificate, SetIssuer,
-    endpoints::{
-        DeleteCertificate, DeleteIssuer, GetCertificate, GetCertificates, GetIssuers, PostCertificateRenew,
-        PostCertificateRevoke, PostIssuerAccountKey, PutCertificate, PutIssuer,
-    },
+    IssuerRates, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, SetIssuer,
+    endpoints::{GetCertificate, GetCertificates, GetIssuers, PutCertificate, PutIssuer},
     legacy::in_plain_terms,
 };
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    confirm::Confirmation,
     failure::Failure,
-    names,
+    operations::Declared,
     print::{self, cell},
     session::{Session, json, read, read_text},
     why,
@@ -37,16 +33,7 @@ const ACCOUNT_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) enum Verb {
     /// List all certificates and their states, including missing ones
     List,
-    /// Show a certificate
-    Show {
-        /// Id of the certificate, or a name that it covers
-        certificate: String,
-    },
-    /// Renew a certificate now
-    Renew {
-        /// Id of the certificate, or a name that it covers
-        certificate: String,
-    },
+    Show(Declared<GetCertificate>),
     /// Import your own certificate; it replaces an imported certificate for the same names
     Import {
         /// PEM file with the certificate and its intermediate certificates, in any order
@@ -55,23 +42,6 @@ pub(crate) enum Verb {
         /// PEM file with the private key [default: the same file]
         #[arg(long, value_name = "FILE")]
         key: Option<PathBuf>,
-    },
-    /// Revoke a certificate at its issuer and request a new one
-    Revoke {
-        /// Id of the certificate, or a name that it covers
-        certificate: String,
-        /// Reason for the revocation
-        #[arg(long, value_enum, default_value_t = Reason::Unspecified)]
-        reason: Reason,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
-    /// Delete an imported certificate
-    Delete {
-        /// Id of the certificate, or a name that it covers
-        certificate: String,
-        #[command(flatten)]
-        confirmation: Confirmation,
     },
     /// Explain the state of the certificate for a name
     Why {
@@ -86,34 +56,10 @@ pub(crate) enum Verb {
     Issuer(IssuerVerb),
 }
 
-/// Reasons for a revocation (RFC 5280 §5.3.1).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Reason {
-    Unspecified = 0,
-    KeyCompromise = 1,
-    AffiliationChanged = 3,
-    Superseded = 4,
-    CessationOfOperation = 5,
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum IssuerVerb {
-    /// List the issuers in the order in which they are used. Without any, the internal issuer issues all certificates
-    List,
     /// Add an issuer, or change the given settings of an existing one
     Set(SetArgs),
-    /// Delete an issuer. Its certificates stay valid and are renewed by another issuer
-    Delete {
-        /// Name of the issuer
-        name: Slug,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
-    /// Replace the key of the account at an issuer. The account and its certificates stay valid
-    Rollover {
-        /// Name of the issuer
-        name: Slug,
-    },
 }
 
 #[derive(Debug, Args)]
@@ -175,13 +121,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::List => {
             session.show(&session.call(GetCertificates).await?, |list: CertificateList| table(&list))
         }
-        Verb::Show { certificate } => {
-            let id = names::certificate(session, &certificate).await?;
-            session.show(&session.call(GetCertificate(id)).await?, |one: Certificate| shown(&one))
-        }
-        Verb::Renew { certificate } => {
-            let id = names::certificate(session, &certificate).await?;
-            session.done(&session.call(PostCertificateRenew(id)).await?)
+        Verb::Show(Declared { call, .. }) => {
+            let answer = call.send(session, &call.values(session).await?).await?;
+            session.show(&answer, |one: Certificate| shown(&one))
         }
         Verb::Import { chain, key } => {
             let key = key.as_ref().unwrap_or(&chain);
@@ -191,68 +133,35 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             session.warn(&session.parse::<ImportedCertificate>(&answer)?.warnings);
             Ok(())
         }
-        Verb::Revoke { certificate, reason, confirmation } => {
-            let id = names::certificate(session, &certificate).await?;
-            confirmation.ask(&format!("revoke the certificate {certificate}"))?;
-            let request = RevokeCertificate { reason: reason as u8 };
-            session.done(&session.send(PostCertificateRevoke(id), &request).await?)
-        }
-        Verb::Delete { certificate, confirmation } => {
-            let id = names::certificate(session, &certificate).await?;
-            confirmation.ask(&format!("delete the certificate {certificate} and its key"))?;
-            session.done(&session.call(DeleteCertificate(id)).await?)
-        }
         Verb::Why { name, history } => why::certificate(session, &name, history).await,
-        Verb::Issuer(verb) => issuer(session, verb).await,
+        Verb::Issuer(IssuerVerb::Set(args)) => set_issuer(session, args).await,
     }
 }
 
-async fn issuer(session: &Session, verb: IssuerVerb) -> Result<(), Failure> {
-    match verb {
-        IssuerVerb::List => session.show(&session.call(GetIssuers).await?, |list: IssuerList| {
-            let rows = list.issuers.iter().map(|issuer: &CertificateIssuer| {
-                [
-                    cell(&issuer.name),
-                    cell(&issuer.directory),
-                    cell(print::or_dash(issuer.profile.as_ref())),
-                    cell(account(issuer)),
-                    cell(print::or_dash(issuer.held_until.map(print::moment))),
-                ]
-            });
-            print::table(["NAME", "DIRECTORY", "PROFILE", "ACCOUNT", "PAUSED UNTIL"], rows)
-        }),
-        IssuerVerb::Set(args) => {
-            let list: IssuerList = session.parse(&session.call(GetIssuers).await?)?;
-            let known = list.issuers.iter().find(|issuer| issuer.name == args.name);
-            let request = request(args, known)?;
-            let answer = session.send(PutIssuer, &request).await?;
-            let issuer = wait_for_account(session, session.parse(&answer)?).await;
-            if session.is_json() {
-                return print::json(&json(&issuer)?);
-            }
-            session.done(&answer)?;
-            // The node has waited, too, and its warning says the same.
-            if issuer.account.is_none() && !answer.warnings.is_empty() {
-                return Ok(());
-            }
-            print::remark(&match (&issuer.account, &issuer.account_error) {
-                (Some(url), _) => format!("The account is registered: {url}"),
-                (None, Some(error)) => {
-                    format!("warning: the account is not registered: {error}. The cluster tries again.")
-                }
-                (None, None) => {
-                    "The account is not registered yet. `pangolinctl cert issuer list` shows the result."
-                        .to_owned()
-                }
-            });
-            Ok(())
-        }
-        IssuerVerb::Delete { name, confirmation } => {
-            confirmation.ask_to_delete(&format!("delete the issuer {name}"))?;
-            session.done(&session.call(DeleteIssuer(name)).await?)
-        }
-        IssuerVerb::Rollover { name } => session.done(&session.call(PostIssuerAccountKey(name)).await?),
+async fn set_issuer(session: &Session, args: SetArgs) -> Result<(), Failure> {
+    let list: IssuerList = session.parse(&session.call(GetIssuers).await?)?;
+    let known = list.issuers.iter().find(|issuer| issuer.name == args.name);
+    let request = request(args, known)?;
+    let answer = session.send(PutIssuer, &request).await?;
+    let issuer = wait_for_account(session, session.parse(&answer)?).await;
+    if session.is_json() {
+        return print::json(&json(&issuer)?);
     }
+    session.done(&answer)?;
+    // The node has waited, too, and its warning says the same.
+    if issuer.account.is_none() && !answer.warnings.is_empty() {
+        return Ok(());
+    }
+    print::remark(&match (&issuer.account, &issuer.account_error) {
+        (Some(url), _) => format!("The account is registered: {url}"),
+        (None, Some(error)) => {
+            format!("warning: the account is not registered: {error}. The cluster tries again.")
+        }
+        (None, None) => {
+            "The account is not registered yet. `pangolinctl cert issuer list` shows the result.".to_owned()
+        }
+    });
+    Ok(())
 }
 
 /// Waits until the leader has tried to register the account, and returns the latest state of the issuer.
@@ -270,14 +179,6 @@ async fn wait_for_account(session: &Session, mut issuer: CertificateIssuer) -> C
         issuer = latest;
     }
     issuer
-}
-
-fn account(issuer: &CertificateIssuer) -> String {
-    if let Some(error) = &issuer.account_error {
-        return format!("not registered: {error}");
-    }
-    let exchange = if issuer.key_exchange { " (key is being replaced)" } else { "" };
-    format!("{}{exchange}", print::or_dash(issuer.account.as_ref()))
 }
 
 /// Returns the given settings. A new issuer with a known name also gets its directory and rate limits.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use pangolin_core::{
     CertificateId, HostName, Slug, decide::certificates::CertificateStatus, model::certificates::Phase,
+    values::sort,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,27 @@ pub struct Certificate {
     /// The records that a DNS provider must add so that issuers can validate the names, as lines of a zone file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_records: Vec<String>,
+}
+
+impl Certificate {
+    /// Returns whether the cluster itself has issued it.
+    #[must_use]
+    pub fn is_internal(&self) -> bool {
+        self.issuer.as_deref() == Some("internal")
+    }
+
+    /// Returns its first names, for a row or a heading. Wildcards follow the other names.
+    #[must_use]
+    pub fn label(&self) -> String {
+        const NAMES_SHOWN: usize = 3;
+        let mut names: Vec<_> = self.names.iter().collect();
+        sort::by_key(&mut names, |name| name.is_wildcard());
+        let shown = names.iter().take(NAMES_SHOWN).map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
+        match names.len().saturating_sub(NAMES_SHOWN) {
+            0 => shown,
+            more => format!("{shown} and {more} more"),
+        }
+    }
 }
 
 /// State of an order.

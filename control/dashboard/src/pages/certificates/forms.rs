@@ -1,43 +1,33 @@
-//! Forms that import, renew, revoke and remove certificates.
+//! The form that imports a certificate, and the rights for the other forms.
 
 use std::future::ready;
 
 use maud::html;
-use pangolin_core::{CertificateId, decode_text};
+use pangolin_core::decode_text;
 use pangolin_wire::{
     Certificate, ImportedCertificate,
-    endpoints::{
-        DeleteCertificate, Endpoint, GetCertificate, GetDomainStatus, PostCertificateRenew,
-        PostCertificateRevoke, PutCertificate,
-    },
+    endpoints::{GetDomainStatus, PutCertificate},
 };
 use serde_json::json;
 
-use super::{INTERNAL, LIST, label, path};
+use super::{LIST, path};
 use crate::{
     components::{crumbs, with_code},
-    content::{Content, PageError},
+    content::Content,
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared},
+    form::{ChangeForm, Done, Field},
+    operations,
     pages::dns::explain,
     routes::Routes,
     text,
 };
 
-/// Reasons for a revocation (RFC 5280 §5.3.1): code, word of `pangolinctl`, and label.
-const REASONS: [(u8, &str, &str); 5] = [
-    (0, "unspecified", "No reason"),
-    (1, "key-compromise", "The key has leaked"),
-    (3, "affiliation-changed", "The owner has changed"),
-    (4, "superseded", "Another certificate replaces it"),
-    (5, "cessation-of-operation", "The names are no longer used"),
-];
-
 pub(super) fn routes(routes: &mut Routes) {
     routes.form("/certificates/import", |_| ready(Ok(import())));
-    routes.form("/certificates/{id}/renew", renew);
-    routes.form("/certificates/{id}/revoke", revoke);
-    routes.form("/certificates/{id}/remove", remove);
+    routes.form("/certificates/{certificateId}/revoke", |ctx| async move {
+        // The `reason` of the certificate explains its state, so it is no value for this field.
+        Ok(operations::form(&ctx).await?.filled_from(&json!({ "reason": 0 })))
+    });
 }
 
 /// Whether the user administers the domains of all names of a certificate.
@@ -105,59 +95,4 @@ fn imported(ImportedCertificate { certificate, warnings }: &ImportedCertificate)
         p.section.thin { a.button.primary href=(page) { "Show the certificate" } }
     };
     Done::Show(Content::new("Certificate imported", main))
-}
-
-/// Returns the certificate in the path, and a form below its page.
-async fn form_of<E: Endpoint<Query: Default>>(
-    ctx: &PageContext,
-    verb: &str,
-    endpoint: fn(CertificateId) -> E,
-) -> Result<(CertificateId, Certificate, ChangeForm), PageError> {
-    let id = ctx.parameter("id")?;
-    let certificate = ctx.get(GetCertificate(id)).await?;
-    let name = label(&certificate);
-    let form = ChangeForm::new(format!("{verb} the certificate for {name}"), &endpoint(id))
-        .below("Certificates", LIST)
-        .below(name, path(id))
-        .button(format!("{verb} the certificate"));
-    Ok((id, certificate, form))
-}
-
-async fn renew(ctx: PageContext) -> Prepared {
-    let (id, certificate, mut form) = form_of(&ctx, "Renew", PostCertificateRenew).await?;
-    form = form
-        .consequence("The cluster orders a new certificate now. The current one stays in use until then.");
-    if certificate.issuer.as_deref() != Some(INTERNAL) {
-        form = form.consequence("The order counts towards the rate limits of the issuer.");
-    }
-    if !certificate.missing_records.is_empty() {
-        form = form.warning("DNS records are missing, so the order will probably fail.");
-    }
-    Ok(form.notice("Renewal started").command(move |command| command.run("cert renew").word(id)))
-}
-
-async fn revoke(ctx: PageContext) -> Prepared {
-    let (id, certificate, form) = form_of(&ctx, "Revoke", PostCertificateRevoke).await?;
-    let issuer = certificate.issuer.unwrap_or_default();
-    Ok(form
-        .dangerous()
-        .fields([Field::radios("reason", "Reason", REASONS.map(|(code, _, label)| (code, label))).value(0).required()])
-        .warning(format!("The issuer {issuer} revokes the certificate. This can't be undone."))
-        .consequence("The cluster immediately orders a new certificate with a new key. Until it arrives, browsers might show a warning.")
-        .notice("Revocation started")
-        .command(move |command| {
-            let word = REASONS.iter().find(|(code, ..)| command.value("reason") == code).map_or("unspecified", |reason| reason.1);
-            command.run("cert revoke").word(id).with("--reason", word)
-        }))
-}
-
-async fn remove(ctx: PageContext) -> Prepared {
-    let (id, _, form) = form_of(&ctx, "Remove", DeleteCertificate).await?;
-    Ok(form
-        .dangerous()
-        .warning("The certificate and its key are deleted.")
-        .consequence("Published names then use a certificate of the cluster. Browsers show a warning until a public one is issued.")
-        .notice("Certificate removed")
-        .action(|sent| async move { sent.send::<()>().await.map(|()| Done::Go(LIST.to_owned())) })
-        .command(move |command| command.run("cert delete").word(id)))
 }

@@ -7,7 +7,7 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     CertificateIssuer, Failure, IssuerRates, LETS_ENCRYPT, LETS_ENCRYPT_STAGING,
-    endpoints::{DeleteIssuer, Endpoint, GetIssuers, PostIssuerAccountKey, PutIssuer},
+    endpoints::{GetIssuers, PutIssuer},
 };
 use serde_json::json;
 
@@ -17,6 +17,7 @@ use crate::{
     content::PageError,
     context::PageContext,
     form::{ChangeForm, CommandLine, Field, Prepared},
+    operations,
     pages::dns::explain,
     routes::Routes,
     text,
@@ -25,7 +26,6 @@ use crate::{
 pub(super) fn routes(routes: &mut Routes) {
     routes.form("/certificates/issuers/new", add);
     routes.form("/certificates/issuers/{name}/edit", edit);
-    routes.form("/certificates/issuers/{name}/rollover", replace_key);
     routes.form("/certificates/issuers/{name}/remove", remove);
 }
 
@@ -85,8 +85,8 @@ fn status(issuer: &CertificateIssuer, is_first: bool) -> Html {
     }
 }
 
-fn form<E: Endpoint<Query: Default>>(title: impl Into<String>, endpoint: &E) -> ChangeForm {
-    ChangeForm::new(title, endpoint).below("Certificates", LIST)
+fn form(title: impl Into<String>) -> ChangeForm {
+    ChangeForm::new(title, &PutIssuer).below("Certificates", LIST)
 }
 
 /// The settings of an issuer. `rates` is the first choice for its rate limits.
@@ -174,7 +174,7 @@ async fn add(ctx: PageContext) -> Prepared {
         }
         name => name.map_err(explain),
     });
-    Ok(form("Add an issuer", &PutIssuer)
+    Ok(form("Add an issuer")
         .introduction(html! { .section.thin.stack { (picks(&ctx, "Authority", "authority", &authorities)) p.soft { (note) } } })
         .fields([name])
         .fields(fields(rates))
@@ -188,22 +188,15 @@ async fn add(ctx: PageContext) -> Prepared {
         .command(|command| options(command.run("cert issuer set").argument("name").option("--directory", "directory"))))
 }
 
-/// Returns the issuer in the path, its position, and the number of all issuers.
-async fn find(ctx: &PageContext) -> Result<(CertificateIssuer, usize, usize), PageError> {
-    let name: Slug = ctx.parameter("name")?;
-    let mut issuers = ctx.get(GetIssuers).await?.issuers;
-    let position = issuers.iter().position(|issuer| issuer.name == name).ok_or(PageError::NotFound)?;
-    let count = issuers.len();
-    Ok((issuers.swap_remove(position), position, count))
-}
-
 async fn edit(ctx: PageContext) -> Prepared {
-    let (issuer, position, _) = find(&ctx).await?;
+    let name: Slug = ctx.parameter("name")?;
+    let mut issuers = ctx.get(GetIssuers).await?.issuers.into_iter().enumerate();
+    let (position, issuer) = issuers.find(|(_, issuer)| issuer.name == name).ok_or(PageError::NotFound)?;
     let current = json!({
         "directory": issuer.directory, "contacts": contacts(&issuer), "externalAccount": issuer.external_account,
         "profile": issuer.profile, "caa": issuer.caa,
     });
-    Ok(form(format!("Edit the issuer {}", issuer.name), &PutIssuer)
+    Ok(form(format!("Edit the issuer {}", issuer.name))
         .fixed(json!({ "name": issuer.name }))
         .fields(fields((None, "Unchanged")))
         .fields((position > 0).then(first_field))
@@ -218,22 +211,10 @@ async fn edit(ctx: PageContext) -> Prepared {
         }))
 }
 
-async fn replace_key(ctx: PageContext) -> Prepared {
-    let name = find(&ctx).await?.0.name;
-    Ok(form(format!("Replace the account key at {name}"), &PostIssuerAccountKey(name.clone()))
-        .consequence("The cluster finishes its open orders at this issuer, and then replaces the key.")
-        .consequence("The account and its certificates stay valid.")
-        .button("Replace the key")
-        .notice("Replacement of the key started")
-        .command(move |command| command.run("cert issuer rollover").word(&name)))
-}
-
 async fn remove(ctx: PageContext) -> Prepared {
-    let (CertificateIssuer { name, .. }, _, count) = find(&ctx).await?;
-    let form = form(format!("Remove the issuer {name}"), &DeleteIssuer(name.clone())).dangerous();
-    let form = match count {
+    let form = operations::form(&ctx).await?;
+    Ok(match ctx.get(GetIssuers).await?.issuers.len() {
         1 => form.warning("This is the only issuer. The internal issuer renews its certificates, and browsers then show a warning."),
         _ => form.consequence("Its certificates stay valid. Another issuer renews them, and continues its open orders."),
-    };
-    Ok(form.notice("Issuer removed").command(move |command| command.run("cert issuer delete").word(&name)))
+    })
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use maud::{Html, html};
 use pangolin_core::{
     CertificateId, HostName, decide::certificates::CertificateStatus, model::certificates::Phase,
-    values::sort,
 };
 use pangolin_host::clock;
 use pangolin_wire::{
@@ -31,11 +30,8 @@ use crate::{
 };
 
 const LIST: &str = "/certificates";
-/// The issuers that are no certificate authorities, as the API names them.
-const INTERNAL: &str = "internal";
+/// The issuer of an imported certificate, as the API names it.
 const IMPORTED: &str = "imported";
-/// Most names of a certificate in a row or a heading.
-const NAMES_SHOWN: usize = 3;
 /// Most problems above the list.
 const PROBLEMS_SHOWN: usize = 5;
 /// How long the list waits for problems. They come from the leader.
@@ -53,17 +49,6 @@ fn path(id: CertificateId) -> String {
     format!("{LIST}/{id}")
 }
 
-/// Returns the first names of a certificate. Wildcards follow the other names.
-fn label(certificate: &Certificate) -> String {
-    let mut names: Vec<_> = certificate.names.iter().collect();
-    sort::by_key(&mut names, |name| name.is_wildcard());
-    let shown = names.iter().take(NAMES_SHOWN).map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(NAMES_SHOWN) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
-}
-
 fn status(certificate: &Certificate) -> (Tone, &'static str) {
     match certificate.state {
         CertificateStatus::Expired => (Tone::Bad, "expired"),
@@ -72,9 +57,7 @@ fn status(certificate: &Certificate) -> (Tone, &'static str) {
         _ if !certificate.missing_records.is_empty() => (Tone::Warning, "needs DNS records"),
         CertificateStatus::Valid => (Tone::Good, "valid"),
         // Browsers don't trust the internal certificate that is being replaced.
-        CertificateStatus::Renewing if certificate.issuer.as_deref() == Some(INTERNAL) => {
-            (Tone::Waiting, "not trusted yet")
-        }
+        CertificateStatus::Renewing if certificate.is_internal() => (Tone::Waiting, "not trusted yet"),
         CertificateStatus::Renewing => (Tone::Good, "renewing"),
         CertificateStatus::Pending => (Tone::Waiting, "pending"),
         CertificateStatus::Waiting => (Tone::Warning, "waiting"),
@@ -103,7 +86,7 @@ fn row(certificate: &Certificate) -> [Html; 6] {
     let (tone, word) = status(certificate);
     let left = certificate.not_after.map(|end| end.0.since(clock::now())).filter(|left| !left.is_zero());
     [
-        html! { a href=(certificate.certificate_id.map_or_else(|| why(certificate), path)) { (label(certificate)) } },
+        html! { a href=(certificate.certificate_id.map_or_else(|| why(certificate), path)) { (certificate.label()) } },
         state(tone, word, None),
         html! { (certificate.issuer.as_deref().unwrap_or_default()) },
         lifetime::bar(certificate, tone),
@@ -170,7 +153,7 @@ async fn download_authority(ctx: PageContext) -> Shown {
 async fn show(ctx: PageContext) -> Shown {
     let id = ctx.parameter("id")?;
     let certificate = ctx.get(GetCertificate(id)).await?;
-    let name = label(&certificate);
+    let name = certificate.label();
     let (tone, word) = status(&certificate);
     let summary = html! {
         (state(tone, word, None))
@@ -183,7 +166,7 @@ async fn show(ctx: PageContext) -> Shown {
             a.button href={ (path(id)) "/remove" } { "Remove" }
             (primary_link("/certificates/import", "Import its successor"))
         } @else if can_change {
-            @if certificate.issuer.as_deref().is_some_and(|issuer| issuer != INTERNAL) { a.button href={ (path(id)) "/revoke" } { "Revoke" } }
+            @if certificate.issuer.is_some() && !certificate.is_internal() { a.button href={ (path(id)) "/revoke" } { "Revoke" } }
             a.button.primary href={ (path(id)) "/renew" } { "Renew now" }
         }
     };
@@ -228,7 +211,7 @@ fn details(certificate: &Certificate, tone: Tone) -> Html {
     let count = |count: u32| html! { @if count > 0 { (count) } };
     let issuer = html! {
         (certificate.issuer.as_deref().unwrap_or_default())
-        @if certificate.issuer.as_deref() == Some(INTERNAL) { span.soft { ", which browsers don't trust by default" } }
+        @if certificate.is_internal() { span.soft { ", which browsers don't trust by default" } }
     };
     facts(
         "details",
