@@ -146,7 +146,7 @@ test('alert channels are added, tested, changed and removed', async context => {
   const webhook = { Format: 'json', URL: `http://127.0.0.1:${server.address().port}/s3cr3t`, Token: 's3cr3t' };
 
   const added = await submit(page, '/settings/alerts/new-webhook', { Name: 'pager', ...webhook });
-  assert.equal(added.command, 'pangolinctl alert add pager --severity warning --webhook json --url-file url.txt --token-file token.txt');
+  assert.equal(added.command, 'pangolinctl alert add pager --webhook json --url-file url.txt --token-file token.txt --severity warning');
   assert.doesNotMatch(await page.content(), /s3cr3t/);
   await screenshot(page, 'alerts');
   assert.match((await submit(page, '/settings/alerts/new-webhook', { Name: 'pager', ...webhook }, { fails: true })).error, /already exists/);
@@ -162,7 +162,7 @@ test('alert channels are added, tested, changed and removed', async context => {
   const hasMail = (await api('GET', '/mail-server')).host;
   if (!hasMail) await api('PUT', '/mail-server', { host: '127.0.0.1', port: server.address().port, encryption: 'none', from: 'alerts@lab.test' });
   const mail = await submit(page, '/settings/alerts/new-mail', { Name: 'desk', recipients: ['ada@lab.test', 'bob@lab.test'] });
-  assert.equal(mail.command, 'pangolinctl alert add desk --severity warning --mail ada@lab.test --mail bob@lab.test');
+  assert.equal(mail.command, 'pangolinctl alert add desk --mail ada@lab.test --mail bob@lab.test --severity warning');
   await submit(page, '/settings/alerts/desk/edit', { severity: 'critical' }, { preview: false });
   assert.deepEqual(await channel('desk').then(({ recipients, severity }) => [recipients.length, severity]), [2, 'critical']);
   await api('DELETE', '/alert-channel/desk');
@@ -181,7 +181,7 @@ test('the heartbeat is added, tested and removed', async context => {
   assert.match(await visit(page, '/settings/alerts'), /Add a heartbeat/);
 
   const added = await submit(page, '/settings/heartbeat/edit', { url: `http://127.0.0.1:${server.address().port}/s3cr3t`, intervalSeconds: 120 });
-  assert.equal(added.command, 'pangolinctl heartbeat set --url-file url.txt --interval 120');
+  assert.equal(added.command, 'pangolinctl heartbeat set --url-file url.txt --interval 2m');
   await until('the first call', async () => /Last success/.test(await visit(page, '/settings/alerts')));
   assert.doesNotMatch(await page.content(), /s3cr3t/);
   assert.equal((await submit(page, '/settings/heartbeat/test')).command, 'pangolinctl heartbeat test');

@@ -16,7 +16,7 @@ use pangolin_wire::{
 use serde_json::{Value, json};
 
 pub(crate) use self::{
-    output::{facts, table},
+    output::table,
     parser::{Declared, WithOperations},
 };
 use crate::{failure::Failure, print, session::Session, settings::Options};

@@ -72,7 +72,7 @@ pub(crate) fn table(rows: &[Row]) -> String {
 }
 
 /// Returns the names and texts of all cells of an object.
-pub(crate) fn facts(row: &Row) -> Vec<(String, String)> {
+fn facts(row: &Row) -> Vec<(String, String)> {
     let columns = row.columns.iter().filter(|column| column.shown != Shown::OnPages);
     columns.map(|column| (column.heading.to_lowercase(), text(&column.cell))).collect()
 }

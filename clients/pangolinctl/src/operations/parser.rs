@@ -24,8 +24,20 @@ pub(crate) trait WithOperations {
 
 impl WithOperations for Command {
     fn with_operations(self) -> Self {
-        Operation::all().iter().fold(self, |parser, operation| add(parser, operation.words, operation))
+        let parser =
+            Operation::all().iter().fold(self, |parser, operation| add(parser, operation.words, operation));
+        parser.mut_subcommands(with_usual_verbs_first)
     }
+}
+
+/// Sorts the help of a group, in which the declared commands would otherwise follow all hand-written ones.
+fn with_usual_verbs_first(group: Command) -> Command {
+    const USUAL: [&str; 5] = ["create", "add", "list", "show", "update"];
+    let mut others = USUAL.len()..;
+    group.mut_subcommands(|verb| {
+        let position = USUAL.iter().position(|usual| *usual == verb.get_name()).or_else(|| others.next());
+        with_usual_verbs_first(verb.display_order(position.unwrap_or_default()))
+    })
 }
 
 fn add(parent: Command, words: &'static str, operation: &'static Operation) -> Command {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use maud::html;
 use pangolin_wire::{
     Failure,
-    operations::{FieldKind, Form, FormPage, ORG, Object, Operation, fill, text_of},
+    operations::{Field, FieldKind, Form, FormPage, ORG, Object, Operation, fill, text_of},
     value_at,
 };
 use serde_json::Value;
@@ -164,7 +164,11 @@ fn write(command: CommandLine, operation: &Operation, name: Option<&str>, org: O
         org = values[ORG].as_str();
     }
     let mut command = command.run(operation.words);
-    for field in &operation.fields {
+    // A form can have values that the command refuses together. The one that declares the conflict decides.
+    let is_given =
+        |field: &&Field| !matches!(value_at(&values, field.name), Value::Null | Value::Bool(false));
+    let refused = Vec::from_iter(operation.fields.iter().filter(is_given).flat_map(|field| field.conflicts));
+    for field in operation.fields.iter().filter(|field| !refused.contains(&&field.name)) {
         let is_key = operation.key().is_some_and(|key| key.name == field.name);
         let value = value_at(&values, field.name);
         command = match (name, &field.kind) {

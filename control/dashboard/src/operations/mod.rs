@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::{
     form::{add_other_forms, form},
-    view::{buttons, searched_table, section, state, table, whole_table},
+    view::{buttons, facts, searched_table, section, table, whole_table},
 };
 use crate::{api::unreadable, context::PageContext};
 

@@ -35,7 +35,7 @@ async fn section_of(ctx: &PageContext, subject: &Subject) -> Result<Html, Failur
     let content = match subject.key {
         Some(_) => table_for(ctx, subject, &objects, subject.empty),
         None => html! { div id={ "live-" (id) } {
-            @if let Some(object) = only { (facts(&format!("{id}-facts"), &object.row)) } @else { p.soft { (subject.empty) } }
+            @if let Some(object) = only { (facts_of(&format!("{id}-facts"), &object.row)) } @else { p.soft { (subject.empty) } }
         } },
     };
     Ok(components::section(subject.title, links, content))
@@ -100,7 +100,12 @@ fn table_for(ctx: &PageContext, subject: &Subject, objects: &[Object], empty: &s
     table_of(&element_id(subject), &columns, objects.iter().map(row).collect(), empty)
 }
 
-fn facts(id: &str, row: &Row) -> Html {
+/// Returns the facts of an object that the page has read.
+pub(crate) fn facts(id: &str, object: &impl Described) -> Html {
+    facts_of(id, &object.row())
+}
+
+fn facts_of(id: &str, row: &Row) -> Html {
     let columns = row.columns.iter().filter(|column| column.shown != Shown::InTerminals);
     components::facts(id, columns.map(|column| (column.heading, cell(&column.cell))))
 }
@@ -121,7 +126,7 @@ fn cell(cell: &Cell) -> Html {
 }
 
 /// Returns a state with its reason.
-pub(crate) fn state(State { tone, word, reason }: &State) -> Html {
+fn state(State { tone, word, reason }: &State) -> Html {
     html! {
         (components::state(*tone, word, None))
         @if let Some(reason) = reason {

@@ -77,7 +77,7 @@ macro_rules! subjects {
         $(pub use $module::*;)*
 
         pub(crate) fn all_operations() -> Vec<crate::operations::Operation> {
-            [$($module::operations),*].iter().flat_map(|operations| operations()).collect()
+            [$($module::operations),*].iter().flat_map(|declare| declare()).collect()
         }
     };
 }

@@ -189,6 +189,15 @@ impl Field {
         Self::new(name, "Id or name", FieldKind::Reference(kind), value_name).argument()
     }
 
+    /// Returns the argument for the ID of a key of this kind, such as `API key`.
+    #[must_use]
+    pub fn credential_id(name: &'static str, kind: &'static str) -> Self {
+        Self::reference(name, kind, "ID").label("Id of the key").parsed(|text| {
+            let is_id = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+            is_id.then(|| text.to_owned()).ok_or("invalid key id: use one from the list of keys")
+        })
+    }
+
     /// Returns a field for a password or a secret URL. Its option ends with `-file`.
     #[must_use]
     pub fn secret(name: &'static str, label: &'static str) -> Self {
