@@ -25,8 +25,8 @@ use crate::{
     failure::Failure,
     help, journal, key, keyring, leader, mail, manifest, node,
     operations::{Call, WithOperations as _},
-    org, package, port, provider, provisioning_key, proxy, publish, resource, revert, role, service,
-    settings, site, status, target, token, upgrade, user, vpn, why,
+    org, package, port, provider, provisioning_key, proxy, publish, resource, revert, service, settings,
+    site, status, target, token, upgrade, user, vpn, why,
 };
 
 /// The commands whose changes never end the access of a person, a device, a program or a site.
@@ -249,9 +249,6 @@ pub(crate) enum Command {
     /// Connect the cluster to Valkey or Redis, which carries its live state, and manage its failover
     #[command(subcommand)]
     Valkey(ValkeyVerb),
-    /// Manage the roles of an organisation
-    #[command(subcommand)]
-    Role(role::Verb),
     /// Manage sites: private networks with a connector
     #[command(subcommand)]
     Site(site::Verb),

@@ -54,7 +54,6 @@ mod requests;
 mod resource;
 mod resume;
 mod revert;
-mod role;
 mod secret;
 mod served;
 mod service;
@@ -183,7 +182,6 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Branding(verb) => branding::run(session, verb).await,
         Command::Postgres(verb) => database::postgres(session, verb).await,
         Command::Valkey(verb) => database::valkey(session, verb).await,
-        Command::Role(verb) => role::run(session, verb).await,
         Command::Site(verb) => site::run(session, verb).await,
         Command::Dns(verb) => dns::run(session, verb).await,
         Command::Domain(verb) => domain::run(session, verb).await,

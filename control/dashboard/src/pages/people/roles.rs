@@ -4,17 +4,15 @@ use maud::html;
 use pangolin_core::{Slug, model::Key};
 use pangolin_wire::{
     Role, RoleDetails, RoleSummary, Setting,
-    endpoints::{DeleteRole, GetRole, GetRoleSummaries, PutRole},
+    endpoints::{GetRole, GetRoleSummaries},
 };
-use serde_json::{Value, json};
 
 use super::{action, heading, linked_names, resource_search};
 use crate::{
-    api::invalid,
     components::{crumbs, pager, primary_link, search, search_in, section, table, title},
     content::{Content, PageError, Shown},
     context::PageContext,
-    form::{ChangeForm, Done, Field, Prepared, Stored},
+    form::{ChangeForm, Prepared, Stored},
     pages::resources::readable_orgs,
     routes::Routes,
     text,
@@ -22,10 +20,8 @@ use crate::{
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/roles", list);
-    routes.form("/roles/new", create);
     routes.page("/roles/{id}", show);
     routes.form("/roles/{id}/edit", edit);
-    routes.form("/roles/{id}/remove", remove);
 }
 
 pub(super) fn has_several_orgs(roles: &[RoleSummary]) -> bool {
@@ -118,42 +114,6 @@ async fn show(ctx: PageContext) -> Shown {
     Ok(Content::new(role.name, main))
 }
 
-fn viewers_field() -> Field {
-    Field::check("viewers", "Its people can read the organisation in the dashboard and the API").hint(
-        "They see sites, applications, members and requests, but no secrets. They need a second factor.",
-    )
-}
-
-async fn create(ctx: PageContext) -> Prepared {
-    let orgs = changeable_orgs(&ctx).await?;
-    let first = orgs.first().ok_or_else(|| invalid("org", "there is no organisation yet"))?;
-    Ok(ChangeForm::new("Create a role", &PutRole(first.clone()))
-        .below("Roles", "/roles")
-        .fields([
-            Field::text("name", "Name")
-                .placeholder("staff")
-                .hint("Applications receive it in the header `Remote-Role`.")
-                .required(),
-            Field::select("org", "Organisation", orgs.iter().map(|org| (org, org.as_str()))).required(),
-            viewers_field(),
-        ])
-        .consequence("The role opens nothing until you select it on the Access tab of an application.")
-        .button("Create the role")
-        .notice("Role created")
-        .action(|form| async move {
-            let org = form.text("org").parse().map_err(|_| invalid("org", "choose an organisation"))?;
-            let request = json!({ "name": form.body["name"], "viewers": form.body["viewers"] });
-            Ok(Done::Go(path(&form.send_to(PutRole(org), (), &request).await?)))
-        })
-        .command(|command| {
-            command.run("role create").argument("name").option("--org", "org").flag(
-                "--viewers",
-                "viewers",
-                true,
-            )
-        }))
-}
-
 async fn edit(ctx: PageContext) -> Prepared {
     let RoleDetails { role, users, .. } = ctx.get(GetRole(ctx.parameter("id")?)).await?;
     let stored = Stored::read(&ctx, Key::Role(role.role_id)).await?;
@@ -168,30 +128,4 @@ async fn edit(ctx: PageContext) -> Prepared {
         ))
         .button("Save the role")
         .notice("Role saved"))
-}
-
-async fn remove(ctx: PageContext) -> Prepared {
-    let (RoleDetails { role, users, resources, .. }, tag) =
-        ctx.get_tagged(GetRole(ctx.parameter("id")?)).await?;
-    let mut form = ChangeForm::new(format!("Remove the role {}", role.name), &DeleteRole(role.role_id))
-        .below("Roles", "/roles")
-        .below(&role.name, path(&role))
-        .dangerous();
-    form = match users.names.is_empty() {
-        true => form.consequence("No active person has this role."),
-        false => {
-            form.warning(format!("These people lose the role, and stay members of {}: {users}.", role.org_id))
-        }
-    };
-    if !resources.names.is_empty() {
-        form = form.consequence(format!("It no longer opens {resources}."));
-    }
-    Ok(form
-        .with_sentences(&ctx)
-        .await
-        .if_match(tag)
-        .button("Remove the role")
-        .notice(format!("Role {} removed", role.name))
-        .action(|form| async move { form.send::<Value>().await.map(|_| Done::Go("/roles".to_owned())) })
-        .command(move |command| command.run("role delete").word(&role.name).with("--org", &role.org_id)))
 }
