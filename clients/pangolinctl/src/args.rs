@@ -21,7 +21,7 @@ use self::guesses::NamedCommand;
 use crate::{
     access, autopilot, backup, branding, cert,
     database::{PostgresVerb, ValkeyVerb},
-    device, dns, domain, events,
+    device, dns, events,
     failure::Failure,
     help, journal, key, keyring, leader, mail, manifest, node,
     operations::{Call, WithOperations as _},
@@ -258,9 +258,6 @@ pub(crate) enum Command {
     /// Manage addresses that move to another node when their holder fails
     #[command(subcommand)]
     Floating(crate::floating::Verb),
-    /// Manage the domains in which you can publish resources
-    #[command(subcommand)]
-    Domain(domain::Verb),
     /// Manage applications: published names, which the API calls resources. `app` is the same
     #[command(subcommand)]
     Resource(resource::Verb),

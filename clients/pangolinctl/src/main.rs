@@ -18,7 +18,6 @@ mod database;
 mod delegation;
 mod device;
 mod dns;
-mod domain;
 mod escape;
 mod events;
 mod failure;
@@ -184,7 +183,6 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Valkey(verb) => database::valkey(session, verb).await,
         Command::Site(verb) => site::run(session, verb).await,
         Command::Dns(verb) => dns::run(session, verb).await,
-        Command::Domain(verb) => domain::run(session, verb).await,
         Command::Resource(verb) => resource::run(session, verb).await,
         Command::Access(verb) => access::run(session, verb).await,
         Command::Ban(verb) => ban::run(session, verb).await,
