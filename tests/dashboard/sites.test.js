@@ -108,7 +108,7 @@ test('a resource is handed to its site, and its restrictions are lifted', async 
 test('a provisioning key creates a site until it is removed', async () => {
   const page = await open('administrator');
   const values = { name: 'Kiosks', uses: 5, lifetimeSeconds: 'Never', orgId: 'lab' };
-  assert.match((await submit(page, '/sites/new-key', values)).command, /create Kiosks --org lab --uses 5 --ttl 0s$/);
+  assert.match((await submit(page, '/sites/new-key', values)).command, /create Kiosks --uses 5 --ttl 0s --org lab$/);
   await axe(page);
   await screenshot(page, 'site-key');
   const key = await page.locator('pre').first().textContent();

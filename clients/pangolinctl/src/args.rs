@@ -25,8 +25,8 @@ use crate::{
     failure::Failure,
     help, journal, key, keyring, leader, mail, manifest, node,
     operations::{Call, WithOperations as _},
-    org, package, port, provider, provisioning_key, proxy, publish, resource, revert, service, settings,
-    site, status, target, token, upgrade, user, vpn, why,
+    org, package, port, provider, proxy, publish, resource, revert, service, settings, site, status, target,
+    token, upgrade, user, vpn, why,
 };
 
 /// The commands whose changes never end the access of a person, a device, a program or a site.
@@ -293,9 +293,6 @@ pub(crate) enum Command {
     /// Manage API keys
     #[command(subcommand)]
     Key(key::Verb),
-    /// Manage keys with which connectors create their own sites
-    #[command(subcommand)]
-    ProvisioningKey(provisioning_key::Verb),
     /// Manage the keys that encrypt stored secrets
     #[command(subcommand)]
     Keyring(keyring::Verb),

@@ -46,7 +46,6 @@ mod port;
 mod print;
 mod problems;
 mod provider;
-mod provisioning_key;
 mod proxy;
 mod publish;
 mod requests;
@@ -194,7 +193,6 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Cert(verb) => cert::run(session, verb).await,
         Command::Whoami => whoami::run(session).await,
         Command::Key(verb) => key::run(session, verb).await,
-        Command::ProvisioningKey(verb) => provisioning_key::run(session, verb).await,
         Command::OidcKey(verb) => oidc_key::run(session, verb).await,
         Command::Keyring(verb) => keyring::run(session, verb).await,
     }
