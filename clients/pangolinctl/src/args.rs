@@ -19,14 +19,14 @@ pub(crate) use pangolin_wire::duration;
 
 use self::guesses::NamedCommand;
 use crate::{
-    access, autopilot, backup, branding, cert,
+    access, backup, branding, cert,
     database::{PostgresVerb, ValkeyVerb},
     device, dns, events,
     failure::Failure,
     help, journal, key, keyring, leader, mail, manifest, node,
     operations::{Call, WithOperations as _},
-    org, package, port, provider, proxy, publish, resource, revert, service, settings, site, status, target,
-    token, upgrade, user, vpn, why,
+    org, package, port, provider, publish, resource, revert, service, settings, site, status, target, token,
+    upgrade, user, vpn, why,
 };
 
 /// The commands whose changes never end the access of a person, a device, a program or a site.
@@ -183,9 +183,6 @@ pub(crate) enum Command {
         #[arg(long, value_name = "CLUSTER")]
         yes: String,
     },
-    /// Manage the automatic replacement of voters
-    #[command(subcommand)]
-    Autopilot(autopilot::Verb),
     /// Manage join tokens
     #[command(subcommand)]
     Token(token::Verb),
@@ -210,9 +207,6 @@ pub(crate) enum Command {
     Leader(leader::Verb),
     /// Resume all that a restore has paused: floating addresses, DNS providers and the bucket
     Resume(crate::resume::Resume),
-    /// Correct the cluster's time after a wrong date
-    #[command(subcommand)]
-    Time(crate::time::Verb),
     /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(node::Verb),
@@ -276,15 +270,9 @@ pub(crate) enum Command {
     /// Manage TCP and UDP ports of resources, and TLS without decryption
     #[command(subcommand)]
     Port(port::Verb),
-    /// Manage trusted proxies and CDNs in front of the cluster
-    #[command(subcommand)]
-    Proxy(proxy::Verb),
     /// Change the name at which people and connectors sign in
     #[command(subcommand)]
     ControlHost(crate::control_host::Verb),
-    /// Manage additional names of the control host
-    #[command(subcommand)]
-    ControlAlias(crate::control_alias::Verb),
     /// Manage certificates and their issuers
     #[command(subcommand)]
     Cert(cert::Verb),
@@ -296,9 +284,6 @@ pub(crate) enum Command {
     /// Manage the keys that encrypt stored secrets
     #[command(subcommand)]
     Keyring(keyring::Verb),
-    /// Manage the keys that sign the tokens of OpenID Connect
-    #[command(subcommand)]
-    OidcKey(crate::oidc_key::Verb),
     /// Print a completion script for a shell
     Completions {
         /// The shell

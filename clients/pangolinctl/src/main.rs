@@ -5,14 +5,12 @@
 
 mod access;
 mod args;
-mod autopilot;
 mod backup;
 mod ban;
 mod branding;
 mod catalogue;
 mod cert;
 mod confirm;
-mod control_alias;
 mod control_host;
 mod database;
 mod delegation;
@@ -37,7 +35,6 @@ mod maintenance;
 mod manifest;
 mod names;
 mod node;
-mod oidc_key;
 mod operations;
 mod org;
 mod package;
@@ -46,7 +43,6 @@ mod port;
 mod print;
 mod problems;
 mod provider;
-mod proxy;
 mod publish;
 mod requests;
 mod resource;
@@ -63,7 +59,6 @@ mod site_connectors;
 mod status;
 mod target;
 mod target_tls;
-mod time;
 mod token;
 mod upgrade;
 mod usage;
@@ -155,7 +150,7 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Uptime(args) => history::uptime(session, args).await,
         Command::Usage(args) => usage::run(session, args).await,
         Command::LocationDatabase(verb) => location_database::run(session, verb).await,
-        Command::Package(verb) => package::run(session, verb).await,
+        Command::Package(verb) => package::run(verb),
         Command::Token(verb) => token::run(session, verb).await,
         Command::Backup(verb) => backup::run(session, verb).await,
         Command::Undo(args) => revert::undo(session, args).await,
@@ -163,8 +158,6 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Leave(args) => leader::leave(session, &args).await,
         Command::Disband { yes } => leader::disband(session, yes).await,
         Command::Resume(args) => resume::run(session, &args).await,
-        Command::Time(verb) => time::run(session, verb).await,
-        Command::Autopilot(verb) => autopilot::run(session, verb).await,
         Command::Ca => status::issuer(session).await,
         Command::Leader(verb) => leader::run(session, verb).await,
         Command::Node(verb) => node::run(session, verb).await,
@@ -187,13 +180,10 @@ async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
         Command::Ban(verb) => ban::run(session, verb).await,
         Command::Target(verb) => target::run(session, verb).await,
         Command::Port(verb) => port::run(session, verb).await,
-        Command::Proxy(verb) => proxy::run(session, verb).await,
         Command::ControlHost(verb) => control_host::run(session, verb).await,
-        Command::ControlAlias(verb) => control_alias::run(session, verb).await,
         Command::Cert(verb) => cert::run(session, verb).await,
         Command::Whoami => whoami::run(session).await,
         Command::Key(verb) => key::run(session, verb).await,
-        Command::OidcKey(verb) => oidc_key::run(session, verb).await,
         Command::Keyring(verb) => keyring::run(session, verb).await,
     }
 }

@@ -1,11 +1,16 @@
-//! The cluster, its nodes, keys, backups and events.
+//! The cluster as a whole, and its events.
 
 use super::{EventsQuery, WhyQuery, declaration::endpoints};
 use crate::{
     Autopilot, ClusterStatus, ControlHostEffects, ControlHostNames, Disband, EventPage, Explanation, Health,
-    Issuer, Leave, PackageList, RemoveControlHost, SetControlHost, Settings, TransferLeader,
+    Issuer, Leave, Package, PackageList, RemoveControlHost, SetControlHost, Settings, TransferLeader,
     TransferredLeader, UpdateAutopilot, UpgradeAction, UpgradeNotes,
+    operations::{Ask, Cell, Described, Row, Subject},
+    time_text,
 };
+
+/// The pages above the forms of the tab "Cluster".
+pub(super) const PAGES: &[(&str, &str)] = &[("Settings", "/settings"), ("Cluster", "/settings/cluster")];
 
 endpoints! {
     /// Check that this node responds.
@@ -20,9 +25,11 @@ endpoints! {
     GetInternalIssuer = GET "/cluster/issuer" { permission: AnyKey, response: 200 Issuer }
     /// Get the settings of the autopilot.
     GetAutopilot = GET "/cluster/autopilot" { permission: Administrator, response: 200 Autopilot }
+    => "autopilot show" of Autopilot.group("Manage the automatic replacement of voters").shows(|autopilot| autopilot);
     /// Change settings of the autopilot.
     PostAutopilot = POST "/cluster/autopilot"
         { permission: Administrator, body: UpdateAutopilot, response: 200 Autopilot, has_deadline: true }
+    => "autopilot set" of Autopilot.updates().shows(|autopilot| autopilot);
     /// Remove this node or another node from the cluster.
     PostLeave = POST "/cluster/leave"
         { permission: Administrator, body: Leave, response: 200 (), waits_for_postgres: false }
@@ -38,6 +45,12 @@ endpoints! {
     /// Credentials with an expiry that were created at a later time end.
     PostTimeReset = POST "/cluster/time/reset"
         { permission: Administrator, response: 200 (), waits_for_postgres: false, recent_sign_in: true }
+    => "time reset"
+        .group("Correct the cluster's time after a wrong date")
+        .about("Set the cluster's time back to the clocks of the nodes, after a wrong date has moved it ahead\n\nCorrect the clocks \
+            first. Sessions, links, invitations and tokens end if they were created under the wrong date and have an expiry.")
+        .asks(Ask::Always,
+            "set the cluster's time to the clocks of the nodes, and end the sessions, links and tokens that have a later date");
     /// Show the names of the control host.
     GetControlHost = GET "/control-host" { permission: Administrator, response: 200 ControlHostNames }
     /// Change the name of the control host.
@@ -55,8 +68,43 @@ endpoints! {
         { permission: Administrator, body: UpgradeAction, response: 200 (), waits_for_postgres: false }
     /// List the packages that this node offers to new hosts. Only root on a node can add one.
     GetPackages = GET "/cluster/packages" { permission: Administrator, response: 200 PackageList }
+    => "package list" of Package.lists(|list| list.packages);
     /// Explain the state of a name, site, certificate or node.
     GetWhy = GET "/why" { permission: AnyKey, query: WhyQuery, response: 200 Explanation }
     /// List decisions and changes, or wait for the next ones.
     GetEvents = GET "/events" { permission: AnyKey, query: EventsQuery, response: 200 EventPage }
+}
+
+impl Described for Autopilot {
+    fn subject() -> Subject {
+        Subject { noun: "autopilot", ..Subject::default() }
+    }
+
+    fn row(&self) -> Row {
+        let when_down = |seconds: Option<u32>| match seconds {
+            Some(seconds) => format!("when down for {}", time_text(u64::from(seconds) * 1000)),
+            None => "never".to_owned(),
+        };
+        Row::default()
+            .cell(
+                "A new node can vote",
+                format!("when up to date for {}", time_text(self.stable_milliseconds.into())),
+            )
+            .cell("Another node takes over a vote", when_down(self.exchange_after_seconds))
+            .cell("A node is removed", when_down(self.remove_after_seconds))
+    }
+}
+
+impl Described for Package {
+    fn subject() -> Subject {
+        Subject { noun: "package", ..Subject::default() }
+    }
+
+    fn row(&self) -> Row {
+        Row::new(&self.name)
+            .cell("Package", &self.name)
+            .cell("Processor", &self.processor)
+            .cell("Added on", if self.is_copy { "another node" } else { "this node" })
+            .cell("SHA-256", Cell::code(&self.sha256))
+    }
 }

@@ -4,7 +4,6 @@ mod branding;
 mod cluster;
 mod control_host;
 mod failover;
-mod oidc_keys;
 mod orgs;
 mod services;
 mod status_pages;
@@ -25,11 +24,9 @@ use crate::{
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/settings", orgs::list);
     routes.form("/settings/all/{object}", super::all_settings::form);
-    routes.form("/settings/new-org", |_| std::future::ready(Ok(orgs::create())));
     routes.page("/settings/orgs/{org}", orgs::show);
     routes.form("/settings/orgs/{org}/rename", orgs::rename);
     routes.form("/settings/orgs/{org}/limits", orgs::limits);
-    routes.form("/settings/orgs/{org}/remove", orgs::remove);
     routes.page("/settings/alerts", alerts);
     status_pages::routes(routes);
     routes.page("/settings/postgres", |ctx| services::show(ctx, Postgres));
@@ -46,11 +43,6 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/settings/cluster/autopilot", cluster::autopilot);
     routes.form("/settings/cluster/nearest", cluster::nearest);
     control_host::routes(routes);
-    oidc_keys::routes(routes);
-    routes.form("/settings/cluster/add-alias", |_| std::future::ready(Ok(cluster::add_alias())));
-    routes.form("/settings/cluster/remove-alias", cluster::remove_alias);
-    routes.form("/settings/cluster/trust-proxy", |_| std::future::ready(Ok(cluster::trust_proxy())));
-    routes.form("/settings/cluster/remove-proxy", cluster::remove_proxy);
 }
 
 async fn alerts(ctx: PageContext) -> Shown {
