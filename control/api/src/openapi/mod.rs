@@ -6,6 +6,7 @@ mod schemas;
 use pangolin_wire::{
     BASE_PATH, DEADLINE_PREFIX, REQUEST_BODY_MAX,
     endpoints::{Declaration, Endpoint, ParameterInfo, Permission, Query},
+    operations::Operation,
 };
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
@@ -83,6 +84,11 @@ fn operation(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) ->
         "parameters": parameters(declaration, shape, schemas),
         "responses": responses(declaration, shape, schemas),
     });
+    let commands = Operation::all().iter().filter(|known| known.endpoint.name == *name);
+    let commands = Vec::from_iter(commands.map(|known| format!("pangolinctl {}", known.words)));
+    if !commands.is_empty() {
+        operation["x-commands"] = commands.into();
+    }
     if declaration.has_body {
         let content = components::content((shape.body)(&mut schemas.requests));
         operation["requestBody"] = json!({ "required": !options.optional_body, "content": content });
