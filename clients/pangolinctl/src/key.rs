@@ -4,15 +4,14 @@ use clap::Subcommand;
 use pangolin_core::model::record::KeyScope;
 use pangolin_wire::{
     ApiKey, ApiKeyList, ClientResponse, CreateApiKey, CreatedApiKey, Pagination,
-    endpoints::{DeleteApiKey, GetApiKey, GetApiKeys, PutApiKey},
+    endpoints::{GetApiKeys, PutApiKey},
+    operations::Described,
     random_id, random_secret,
 };
 
 use crate::{
-    confirm::Confirmation,
     failure::Failure,
-    names,
-    print::{self, cell, or_dash, yes},
+    names, operations, print,
     session::{Session, json},
 };
 
@@ -34,18 +33,6 @@ pub(crate) enum Verb {
     },
     /// List the keys, without their secrets
     List,
-    /// Show a key, without its secret
-    Show {
-        /// Id of the key
-        id: String,
-    },
-    /// Delete a key. It stops working immediately
-    Delete {
-        /// Id of the key
-        id: String,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
@@ -79,36 +66,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             Ok(())
         }
         Verb::List => session.show(&list(session).await?, |keys: ApiKeyList| {
-            let rows = keys.api_keys.iter().map(|key| {
-                [
-                    cell(&key.api_key_id),
-                    cell(&key.name),
-                    cell(scope_text(&key.scope)),
-                    cell(print::moment(key.created_at)),
-                    cell(yes(key.read_only)),
-                    cell(or_dash(key.email.as_ref())),
-                ]
-            });
-            print::table(["KEY", "NAME", "SCOPE", "CREATED", "READ-ONLY", "USER"], rows)
+            let rows = Vec::from_iter(keys.api_keys.iter().map(Described::row));
+            if rows.is_empty() { "there is no API key".to_owned() } else { operations::table(&rows) }
         }),
-        Verb::Show { id } => session.show(&find(session, &id).await?, |key: ApiKey| {
-            print::pairs([
-                ("key", key.api_key_id),
-                ("name", key.name),
-                ("scope", scope_text(&key.scope)),
-                ("read-only", yes(key.read_only).to_owned()),
-                ("user", or_dash(key.email)),
-                ("created", print::moment(key.created_at)),
-            ])
-        }),
-        Verb::Delete { id, confirmation } => {
-            check_id(&id)?;
-            if session.org.is_some() {
-                find(session, &id).await?;
-            }
-            confirmation.ask_to_withdraw(&format!("delete the API key {id}"))?;
-            session.done(&session.call(DeleteApiKey(id)).await?)
-        }
     }
 }
 
@@ -122,29 +82,4 @@ async fn list(session: &Session) -> Result<ClientResponse, Failure> {
         answer.data = json(&ApiKeyList { api_keys, pagination })?;
     }
     Ok(answer)
-}
-
-/// The key with this id; with `--org`, only if it belongs to the organisation.
-async fn find(session: &Session, id: &str) -> Result<ClientResponse, Failure> {
-    check_id(id)?;
-    let answer = session.call(GetApiKey(id.to_owned())).await?;
-    let scope = session.parse::<ApiKey>(&answer)?.scope;
-    match &session.org {
-        Some(org) if scope != KeyScope::Org(org.clone()) => Err(names::not_in_org("API key", id, org)),
-        _ => Ok(answer),
-    }
-}
-
-fn check_id(id: &str) -> Result<(), Failure> {
-    if id.is_empty() || !id.bytes().all(|b| b.is_ascii_alphanumeric()) {
-        return Err(Failure::usage(format!("invalid key id {id:?}: see `pangolinctl key list`")));
-    }
-    Ok(())
-}
-
-fn scope_text(scope: &KeyScope) -> String {
-    match scope {
-        KeyScope::Cluster => "cluster".to_owned(),
-        KeyScope::Org(org) => format!("org {org}"),
-    }
 }

@@ -3,79 +3,35 @@
 use maud::html;
 use pangolin_core::{model::record::KeyScope, values::sort};
 use pangolin_wire::{
-    ApiKey, CreatedApiKey, Failure,
-    endpoints::{DeleteApiKey, GetApiKey, GetApiKeys, PageQuery, PutApiKey},
+    ApiKey, CreatedApiKey,
+    endpoints::{GetApiKeys, PutApiKey},
 };
 
-use super::{action, heading, roles::changeable_orgs, show_once};
+use super::{heading, roles::changeable_orgs, show_once};
 use crate::{
     api::invalid,
-    components::{copy, pager, primary_link, search, search_in, table, time},
+    components::{copy, primary_link, search},
     content::{Content, Shown},
     context::PageContext,
     form::{ChangeForm, Field, Prepared},
+    operations,
     pages::sites::trust,
     routes::Routes,
-    text,
 };
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/keys", list);
     routes.form("/keys/new", create);
-    routes.form("/keys/{id}/revoke", revoke);
-}
-
-fn scope_text(scope: &KeyScope) -> String {
-    match scope {
-        KeyScope::Cluster => "whole cluster".to_owned(),
-        KeyScope::Org(org) => format!("organisation {org}"),
-    }
-}
-
-async fn all_keys(ctx: &PageContext) -> Result<Vec<ApiKey>, Failure> {
-    let mut keys = Vec::new();
-    let mut cursor = None;
-    loop {
-        let page = ctx.get_with(GetApiKeys, PageQuery { cursor, ..PageQuery::default() }).await?;
-        keys.extend(page.api_keys);
-        cursor = page.pagination.next;
-        if cursor.is_none() {
-            return Ok(keys);
-        }
-    }
 }
 
 async fn list(ctx: PageContext) -> Shown {
-    let mut all = all_keys(&ctx).await?;
+    let mut all = ctx.get_all(GetApiKeys).await?.api_keys;
     sort::by_key(&mut all, |key| std::cmp::Reverse(key.created_at));
-    let empty = if all.is_empty() { "There are no API keys yet." } else { "No key matches this filter." };
-    let (keys, total) = search_in(&ctx, all, |key| {
-        format!(
-            "{} {} {} {}",
-            key.name,
-            key.api_key_id,
-            scope_text(&key.scope),
-            key.email.as_deref().unwrap_or_default()
-        )
-    });
-    let rows = keys.iter().map(|key| {
-        let org = if let KeyScope::Org(org) = &key.scope { Some(org) } else { None };
-        let revoke = format!("/keys/{}/revoke", text::segment(&key.api_key_id));
-        [
-            html! { (key.name) br; span.small.code { (key.api_key_id) } },
-            html! { (scope_text(&key.scope)) },
-            html! { @if key.read_only { "read only" } @else { "read and change" } },
-            html! { @if let Some(email) = &key.email { (email) } @else { span.soft { "no one" } } },
-            time(key.created_at),
-            action(ctx.can_change(org), &revoke, "Revoke", &key.name),
-        ]
-    });
     let button = html! { @if ctx.can_change_anything() { (primary_link("/keys/new", "Create an API key")) } };
     let main = html! {
         (heading(&ctx, "API keys", "Programs use keys to call the API. A key has at most the rights of its owner.", button))
         .filters { (search(&ctx, "Name, ID, scope or owner", &[], "")) }
-        (table("keys", ["API key", "Scope", "Rights", "Owner", "Created|whole", "Actions|actions"], rows, empty))
-        (pager(&ctx, total))
+        (operations::searched_table(&ctx, &all))
     };
     Ok(Content::new("API keys", main))
 }
@@ -89,7 +45,7 @@ async fn create(ctx: PageContext) -> Prepared {
         .below("API keys", "/keys")
         .fields([
             Field::text("name", "Name").hint("What the key is for.").placeholder("backup-check").required(),
-            Field::select("scope", "Scope", scopes.map(|scope| (scope.clone(), scope_text(&scope))))
+            Field::select("scope", "Scope", scopes.map(|scope| (scope.clone(), ApiKey::scope_text(&scope))))
                 .required(),
             Field::radios(
                 "readOnly",
@@ -125,20 +81,4 @@ async fn create(ctx: PageContext) -> Prepared {
                 .filter(|_| ctx.sees_cluster())
                 .fold(command, |command, email| command.with("--user", email))
         }))
-}
-
-async fn revoke(ctx: PageContext) -> Prepared {
-    let key = ctx.get(GetApiKey(ctx.parameter("id")?)).await?;
-    Ok(ChangeForm::new(format!("Revoke the API key {}", key.name), &DeleteApiKey(key.api_key_id.clone()))
-        .below("API keys", "/keys")
-        .dangerous()
-        .consequence(format!(
-            "Programs with the key {} immediately lose access to the {}.",
-            key.api_key_id,
-            scope_text(&key.scope)
-        ))
-        .warning("The key can't be restored.")
-        .button("Revoke the key")
-        .notice(format!("API key {} revoked", key.name))
-        .command(move |command| command.run("key delete").word(&key.api_key_id)))
 }
