@@ -1,19 +1,19 @@
-//! `pangolinctl user show`, and the commands for credentials, personal tokens and one-time links.
+//! `pangolinctl user show`, and the commands for credentials and personal tokens.
 
 use clap::Subcommand;
 use pangolin_core::model::Kind;
 use pangolin_wire::{
-    AccountLinkList, CreatePersonalToken, CreatedPersonalToken, Membership, NamedMembership, User,
-    UserAccount,
-    endpoints::{DeleteAccountLink, DeleteUserCredential, GetAccountLinks, GetUser, PutUserToken},
+    CreatePersonalToken, CreatedPersonalToken, Membership, NamedMembership, User,
+    endpoints::{DeleteUserCredential, PutUserToken},
+    operations::Described,
 };
 
 use crate::{
     access::Limit,
-    confirm::Confirmation,
     failure::Failure,
     names,
-    print::{self, cell, or_dash, yes},
+    operations::{self, Declared},
+    print::{self, or_dash, yes},
     session::Session,
     settings,
 };
@@ -23,21 +23,8 @@ const APPLICATIONS_MAX: usize = 50;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Credential {
-    /// List the credentials of a user, without their secrets
-    List {
-        /// Id or e-mail address
-        user: String,
-    },
-    /// Remove a credential. If people can sign in with it, all sessions of the user end
     #[command(visible_alias = "delete")]
-    Remove {
-        /// Id or e-mail address
-        user: String,
-        /// Id of the credential, as `user show` prints it
-        id: String,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
+    Remove(Declared<DeleteUserCredential>),
 }
 
 #[derive(Debug, Subcommand)]
@@ -56,33 +43,6 @@ pub(crate) enum Token {
         #[arg(long = "for", default_value = "90d", value_name = "TIME")]
         lifetime: Limit,
     },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Link {
-    /// List the unused one-time links, without their secrets
-    List,
-    /// Delete a one-time link
-    Delete {
-        /// Id of the link
-        id: String,
-    },
-}
-
-pub(super) async fn credential(session: &Session, verb: Credential) -> Result<(), Failure> {
-    match verb {
-        Credential::List { user } => {
-            let id = names::user(session, &user).await?;
-            session.show(&session.call(GetUser(id)).await?, |user: User| {
-                user.account.as_ref().map(credential_table).unwrap_or_default()
-            })
-        }
-        Credential::Remove { user, id, confirmation } => {
-            let owner = names::user(session, &user).await?;
-            confirmation.ask_to_withdraw(&format!("remove {id} of {user}"))?;
-            session.done(&session.call(DeleteUserCredential(owner, id)).await?)
-        }
-    }
 }
 
 pub(super) async fn token(session: &Session, verb: Token) -> Result<(), Failure> {
@@ -110,33 +70,6 @@ pub(super) async fn token(session: &Session, verb: Token) -> Result<(), Failure>
         "Programs send this token as the password, with any user name. It is shown only once.{until}"
     ));
     Ok(())
-}
-
-pub(super) async fn link(session: &Session, verb: Link) -> Result<(), Failure> {
-    match verb {
-        Link::List => session.show(&session.call(GetAccountLinks).await?, |list: AccountLinkList| {
-            let rows = list.links.iter().map(|link| {
-                let user = link.email.as_deref().unwrap_or("a new administrator");
-                [cell(&link.link_id), cell(user), cell(print::moment(link.expires_at))]
-            });
-            print::table(["ID", "FOR", "EXPIRES"], rows)
-        }),
-        Link::Delete { id } => session.done(&session.call(DeleteAccountLink(id)).await?),
-    }
-}
-
-fn credential_table(account: &UserAccount) -> String {
-    let rows = account.credentials.iter().map(|own| {
-        let [created, expires] =
-            [own.created_at, own.expires_at].map(|at| cell(or_dash(at.map(print::moment))));
-        [
-            cell(&own.credential_id),
-            cell(or_dash(Some(&own.name).filter(|name| !name.is_empty()))),
-            created,
-            expires,
-        ]
-    });
-    print::table(["CREDENTIAL", "NAME", "CREATED", "EXPIRES"], rows)
 }
 
 /// Describes a user.
@@ -180,7 +113,8 @@ pub(super) fn describe(user: User) -> String {
     let pairs = settings::show(Kind::User, &serde_json::json!(user.settings), facts, &["email"]);
     match account {
         Some(account) if !account.credentials.is_empty() => {
-            format!("{pairs}\n\n{}", credential_table(account))
+            let rows = Vec::from_iter(account.credentials.iter().map(Described::row));
+            format!("{pairs}\n\n{}", operations::table(&rows))
         }
         Some(_) => format!("{pairs}\n\nThis user has no credentials."),
         None => pairs,

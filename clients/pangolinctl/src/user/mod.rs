@@ -8,11 +8,10 @@ mod sign_out;
 use clap::Subcommand;
 use pangolin_core::values::shell_word;
 use pangolin_wire::{
-    CreateAccountLink, CreateUser, CreatedAccountLink, SetMembership, UpdateUser, User, UserList,
+    CreateAccountLink, CreateUser, CreatedAccountLink, SetMembership, User, UserList,
     endpoints::{
-        DeleteOrgUser, DeleteSecondFactor, DeleteUser, DeleteUserSession, DeleteUserSessions, GetOrgUsers,
-        GetUser, GetUserSessions, GetUsers, PostOrgUser, PostUser, PostUserResume, PostUserSuspend, PutUser,
-        PutUserLink, SecondFactorQuery,
+        DeleteUser, DeleteUserSession, DeleteUserSessions, GetOrgUsers, GetUser, GetUserSessions, GetUsers,
+        PostOrgUser, PutUser, PutUserLink,
     },
 };
 
@@ -22,7 +21,6 @@ use crate::{
     names,
     print::{self, cell, yes},
     session::Session,
-    settings::Options,
 };
 
 #[derive(Debug, Subcommand)]
@@ -84,53 +82,18 @@ pub(crate) enum Verb {
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Lock a user out: end all sessions, connections, tokens and API keys, and refuse every sign-in
-    ///
-    /// The sessions, tokens and keys don't return when the suspension ends.
-    #[command(arg = crate::pending::option())]
-    Suspend {
-        /// Id or e-mail address
-        user: String,
-    },
-    /// Let a suspended user sign in again
-    #[command(arg = crate::pending::option())]
-    Resume {
-        /// Id or e-mail address
-        user: String,
-    },
     /// List and remove the credentials of a user: password, authenticator app, passkeys, provider links, tokens
     #[command(subcommand)]
     Credential(credentials::Credential),
     /// Create personal tokens, with which programs such as git act as a user
     #[command(subcommand)]
     Token(credentials::Token),
-    /// List and delete one-time links
-    #[command(subcommand)]
-    Link(credentials::Link),
-    /// Remove the authenticator app, passkeys, personal tokens and VPN profiles of a user who has lost the phone
-    ResetSecondFactor {
-        /// Id or e-mail address
-        user: String,
-        /// Keep the personal tokens and VPN profiles
-        #[arg(long)]
-        keep_tokens: bool,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
     /// List all users, or with --org the members of an organisation
     List,
     /// Show a user, with applications, credentials and the last sign-in
     Show {
         /// Id or e-mail address
         user: String,
-    },
-    /// Change a user
-    #[command(arg = crate::pending::option())]
-    Update {
-        /// Id or e-mail address
-        user: String,
-        #[command(flatten)]
-        options: Options<UpdateUser>,
     },
     /// Add a user to an organisation, or replace the roles of a member
     #[command(arg = crate::pending::option())]
@@ -143,12 +106,6 @@ pub(crate) enum Verb {
         /// Make the user a member without roles
         #[arg(long, conflicts_with = "roles")]
         no_roles: bool,
-    },
-    /// Remove a user from an organisation
-    #[command(arg = crate::pending::option())]
-    Unassign {
-        /// Id or e-mail address
-        user: String,
     },
     /// Delete a user
     Delete {
@@ -186,25 +143,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
         Verb::SignOutEveryone { cluster, confirmation } => {
             sign_out::run(session, cluster, &confirmation).await
         }
-        Verb::Suspend { user } => {
-            let id = names::user(session, &user).await?;
-            session.done(&session.call(PostUserSuspend(id)).await?)
-        }
-        Verb::Resume { user } => {
-            let id = names::user(session, &user).await?;
-            session.done(&session.call(PostUserResume(id)).await?)
-        }
         Verb::Member(verb) => member::run(session, verb).await,
-        Verb::Credential(verb) => credentials::credential(session, verb).await,
+        Verb::Credential(credentials::Credential::Remove(declared)) => declared.call.run(session).await,
         Verb::Token(verb) => credentials::token(session, verb).await,
-        Verb::Link(verb) => credentials::link(session, verb).await,
-        Verb::ResetSecondFactor { user, keep_tokens, confirmation } => {
-            let id = names::user(session, &user).await?;
-            let more = if keep_tokens { "" } else { ", with all personal tokens and VPN profiles" };
-            confirmation.ask(&format!("remove the second factor and the passkeys of {user}{more}"))?;
-            let query = SecondFactorQuery { keep_tokens: keep_tokens.then_some(true) };
-            session.done(&session.query(DeleteSecondFactor(id), &query).await?)
-        }
         Verb::List => {
             let answer = match &session.org {
                 Some(org) => session.call(GetOrgUsers(org.clone())).await?,
@@ -229,11 +170,6 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::user(session, &user).await?;
             session.show(&session.call(GetUser(id)).await?, credentials::describe)
         }
-        Verb::Update { user, options } => {
-            let id = names::user(session, &user).await?;
-            let update = options.body(session).await?;
-            session.done(&session.send(PostUser(id), &update).await?)
-        }
         Verb::Assign { user, roles, no_roles: _ } => {
             let id = names::user(session, &user).await?;
             let org = names::the_org(session).await?;
@@ -242,11 +178,6 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 role_ids.push(names::role(session, &role).await?);
             }
             session.done(&session.send(PostOrgUser(org, id), &SetMembership { role_ids }).await?)
-        }
-        Verb::Unassign { user } => {
-            let id = names::user(session, &user).await?;
-            let org = names::the_org(session).await?;
-            session.done(&session.call(DeleteOrgUser(org, id)).await?)
         }
         Verb::Delete { user, confirmation } => {
             let id = names::user(session, &user).await?;

@@ -2,10 +2,12 @@
 
 use pangolin_core::{Slug, UserId};
 
-use super::{PageQuery, SecondFactorQuery, declaration::endpoints};
+use super::{PageQuery, SecondFactorQuery, declaration::endpoints, people::user};
 use crate::{
     AddMember, AddedMember, CreateAccountLink, CreateUser, CreatedAccountLink, OrgSignIn, PendingMemberList,
-    SetMembership, SetOrgSignIn, SignOutEveryone, UpdateUser, User, UserList, UserSessionList,
+    SetMembership, SetOrgSignIn, SignOutEveryone, UpdateUser, User, UserCredential, UserList,
+    UserSessionList,
+    operations::{Ask, Field},
 };
 
 endpoints! {
@@ -16,11 +18,18 @@ endpoints! {
     GetUsers = GET "/users" { permission: Administrator, query: PageQuery, response: 200 UserList }
     /// Get a user.
     GetUser(user: UserId) = GET "/user/{userId}" { permission: Administrator, response: 200 User }
+    => "user credential list" of UserCredential
+        .about("List the credentials of a user, without their secrets")
+        .fields([user()])
+        .lists(|user| user.account.map(|account| account.credentials).unwrap_or_default());
+
     /// Change a user.
     PostUser(user: UserId) = POST "/user/{userId}" {
         permission: Administrator, body: UpdateUser, response: 200 User, recent_sign_in: true,
         has_deadline: true
     }
+    => "user update".fields([user()]).updates().temporary();
+
     /// Delete a user.
     DeleteUser(user: UserId) = DELETE "/user/{userId}" { permission: Administrator, response: 200 (), has_preview: true }
     /// Create a one-time link with which a user chooses a password.
@@ -43,6 +52,11 @@ endpoints! {
     /// Remove the authenticator app, the passkeys, the personal tokens and the VPN profiles of a user who has lost a phone.
     DeleteSecondFactor(user: UserId) = DELETE "/user/{userId}/second-factor"
         { permission: Administrator, query: SecondFactorQuery, response: 200 (), recent_sign_in: true }
+    => "user reset-second-factor"
+        .fields([user(), Field::flag("keepTokens", "Keep the personal tokens and VPN profiles")])
+        .asks(Ask::Always, "remove the second factor and the passkeys of {userId}, and without --keep-tokens also all \
+                            personal tokens and VPN profiles");
+
     /// Sign everyone out of the cluster or of an organisation: users, guests, and visitors with a PIN, a password or a link.
     PostSignOutEveryone = POST "/sign-out-everyone" { permission: AnyKey, body: SignOutEveryone, response: 200 () }
     /// List the members of an organisation.
@@ -55,6 +69,8 @@ endpoints! {
     /// Remove a user from an organisation.
     DeleteOrgUser(org: Slug, user: UserId) = DELETE "/org/{orgId}/user/{userId}"
         { permission: Administrator, response: 200 (), has_deadline: true }
+    => "user unassign".fields([user()]).temporary();
+
     /// Add a member, or change a member's roles. A new account gets a link, and counts only in this organisation.
     /// An existing account must accept first, unless the caller administers the cluster.
     /// This needs the setting `orgInvitations` of the cluster.

@@ -4,25 +4,23 @@ use maud::{Html, html};
 use pangolin_core::values::sort;
 use pangolin_wire::{
     Failure, NamedMembership, RoleSummary, UserSummary, UserSummaryList,
-    endpoints::{DeleteAccountLink, GetAccountLinks, GetRoleSummaries, GetUserSummaries, UserSummariesQuery},
+    endpoints::{Endpoint as _, GetAccountLinks, GetRoleSummaries, GetUserSummaries, UserSummariesQuery},
 };
 
-use super::{action, expiry, heading, members, person, roles};
+use super::{heading, members, person, roles};
 use crate::{
-    components::{PAGE_SIZE, Tone, face, offset, pager, picks, search, section, state, table, time},
-    content::{Content, PageError, Shown},
+    api::unreadable,
+    components::{PAGE_SIZE, Tone, face, offset, pager, picks, search, section, state, time},
+    content::{Content, Shown},
     context::PageContext,
-    form::{ChangeForm, Prepared},
+    operations,
     routes::Routes,
     table::{Row, SORT, sort_menu, sortable_table},
     text,
 };
 
-const NEW_ADMINISTRATOR: &str = "a new administrator";
-
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/people", show);
-    routes.form("/people/links/{id}/revoke", revoke_link);
 }
 
 /// Returns the number of users that match a query.
@@ -113,14 +111,8 @@ async fn sorted_page(
     order: &str,
 ) -> Result<UserSummaryList, Failure> {
     let all = UserSummariesQuery { limit: None, offset: None, ..query };
-    let mut list = ctx.get_with(GetUserSummaries, all.clone()).await?;
-    while let Some(cursor) = list.pagination.next.take() {
-        let page = ctx
-            .get_with(GetUserSummaries, UserSummariesQuery { cursor: Some(cursor), ..all.clone() })
-            .await?;
-        list.users.extend(page.users);
-        list.pagination.next = page.pagination.next;
-    }
+    let (data, _) = ctx.get_whole(&GetUserSummaries.uri(&all)).await?;
+    let mut list = GetUserSummaries::read_response(&data).map_err(unreadable)?;
     let value = |user: &UserSummary| match order.trim_start_matches('-') {
         "state" => if user.suspended {
             "suspended"
@@ -199,32 +191,9 @@ async fn links(ctx: &PageContext) -> Result<Html, Failure> {
     let mut links = ctx.get(GetAccountLinks).await?.links;
     sort::by_key(&mut links, |link| std::cmp::Reverse(link.expires_at));
     let more = links.len().saturating_sub(PAGE_SIZE as usize);
-    let rows = links.iter().take(PAGE_SIZE as usize).map(|link| {
-        let name = link.email.as_deref().unwrap_or(NEW_ADMINISTRATOR);
-        let revoke = format!("/people/links/{}/revoke", text::segment(&link.link_id));
-        [
-            html! { @if let Some(id) = link.user_id { a href=(person::path(id)) { (name) } } @else { (name) } },
-            expiry(Some(link.expires_at)),
-            action(ctx.can_change(None), &revoke, "Revoke", &format!("the link for {name}")),
-        ]
-    });
     let content = html! {
-        (table("links", ["For", "Expires", "Actions|actions"], rows, "There are no unused links."))
+        (operations::table(ctx, links.iter().take(PAGE_SIZE as usize)))
         p.soft #live-more-links { @if more > 0 { "The pages of the people list " (text::number(more)) " older ones." } }
     };
     Ok(section("Open invitations", "links that set a password once, within 24 hours", content))
-}
-
-async fn revoke_link(ctx: PageContext) -> Prepared {
-    let id: String = ctx.parameter("id")?;
-    let links = ctx.get(GetAccountLinks).await?.links;
-    let link = links.into_iter().find(|link| link.link_id == id).ok_or(PageError::NotFound)?;
-    let name = link.email.as_deref().unwrap_or(NEW_ADMINISTRATOR);
-    Ok(ChangeForm::new(format!("Revoke the link for {name}"), &DeleteAccountLink(id.clone()))
-        .below("People", "/people")
-        .dangerous()
-        .consequence("The link stops working. No account is removed or changed.")
-        .button("Revoke the link")
-        .notice("Link revoked")
-        .command(move |command| command.run("user link delete").word(&id)))
 }
