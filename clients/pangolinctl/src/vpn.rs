@@ -15,8 +15,8 @@ use ipnet::IpNet;
 use pangolin_wire::{
     CreateVpnProfile, CreatedVpnProfile, EnableVpn, User, VpnProfile, VpnProfileList, VpnStatus,
     endpoints::{
-        DeleteUserCredential, DeleteVpn, DevicesQuery, GetOrgUsers, GetVpn, GetVpnProfiles,
-        PostVpnProfileCompletion, PutVpn, PutVpnProfile,
+        DeleteUserCredential, DevicesQuery, GetOrgUsers, GetVpn, GetVpnProfiles, PostVpnProfileCompletion,
+        PutVpn, PutVpnProfile,
     },
 };
 use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
@@ -50,8 +50,6 @@ pub(crate) enum Verb {
         #[arg(long, value_parser = pangolin_wire::port_number)]
         port: Option<u16>,
     },
-    /// Stop the gateways. Profiles and settings stay
-    Disable(Confirmation),
     /// Show the gateways
     Show,
     /// Create the WireGuard profile for a device of a person, and print it once
@@ -113,10 +111,6 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
                 node_ids.push(names::node(session, name).await?);
             }
             session.show(&session.send(PutVpn, &EnableVpn { node_ids, network, port }).await?, gateways)
-        }
-        Verb::Disable(confirmation) => {
-            confirmation.ask_to_delete("disable the VPN, and end all its connections")?;
-            session.done(&session.call(DeleteVpn).await?)
         }
         Verb::Show => session.show(&session.call(GetVpn).await?, gateways),
         Verb::Add(args) => match &args.out {

@@ -3,7 +3,10 @@
 use pangolin_core::UserId;
 
 use super::{DevicesQuery, declaration::endpoints};
-use crate::{CreateVpnProfile, CreatedVpnProfile, EnableVpn, VpnProfileList, VpnStatus};
+use crate::{
+    CreateVpnProfile, CreatedVpnProfile, EnableVpn, VpnProfileList, VpnStatus,
+    operations::{Ask, Form},
+};
 
 endpoints! {
     /// Show the gateways of the VPN.
@@ -14,6 +17,17 @@ endpoints! {
     /// Disable the VPN.
     /// Profiles and settings stay.
     DeleteVpn = DELETE "/vpn" { permission: Administrator, response: 200 () }
+    => "vpn disable"
+        .about("Stop the gateways. Profiles and settings stay")
+        .asks(Ask::ToDelete, "disable the VPN, and end all its connections")
+        .form("/vpn/disable", || {
+            Form::new("Disable the VPN", "VPN disabled")
+                .below("VPN", "/vpn")
+                .dangerous()
+                .warning("All its connections end. Devices can't resolve any name until their tunnels are turned off.")
+                .consequence("Private ports stay private. The profiles work again when you enable the VPN.")
+        });
+
     /// Create a VPN profile for a device of a user.
     /// A repeated request gets 409, because the cluster does not store the key.
     PutVpnProfile(user: UserId) = PUT "/user/{userId}/vpn-profile"

@@ -8,8 +8,7 @@ use pangolin_web::templates::{pictures::qr_code, vpn::download};
 use pangolin_wire::{
     CreatedVpnProfile, Failure, VpnStatus,
     endpoints::{
-        DeleteVpn, DevicesQuery, GetNodes, GetVpn, GetVpnProfiles, PostVpnProfileCompletion, PutVpn,
-        PutVpnProfile,
+        DevicesQuery, GetNodes, GetVpn, GetVpnProfiles, PostVpnProfileCompletion, PutVpn, PutVpnProfile,
     },
 };
 use serde_json::json;
@@ -32,7 +31,6 @@ use crate::{
 pub(super) fn routes(routes: &mut Routes) {
     routes.page("/vpn", show);
     routes.form("/vpn/enable", enable);
-    routes.form("/vpn/disable", disable);
     routes.form("/vpn/new", add);
     routes.form("/vpn/profiles/{profile}/complete", complete);
 }
@@ -141,18 +139,6 @@ async fn enable(ctx: PageContext) -> Prepared {
                 .option("--port", "port")
                 .option("--network", "network")
         }))
-}
-
-async fn disable(_: PageContext) -> Prepared {
-    Ok(ChangeForm::new("Disable the VPN", &DeleteVpn)
-        .below("VPN", "/vpn")
-        .dangerous()
-        .warning(
-            "All its connections end. Devices can't resolve any name until their tunnels are turned off.",
-        )
-        .consequence("Private ports stay private. The profiles work again when you enable the VPN.")
-        .notice("VPN disabled")
-        .command(|command| command.run("vpn disable")))
 }
 
 async fn add(ctx: PageContext) -> Prepared {
