@@ -9,24 +9,22 @@ use std::{
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use clap::{Args, Subcommand};
-use pangolin_core::values::{pem, sort};
+use pangolin_core::values::sort;
 use pangolin_wire::{
-    CreateDevice, CreatedDevice, Device, DeviceAuthorities, DeviceList, RevokeDeviceCertificate,
-    SetDeviceAuthorities,
+    CreateDevice, CreatedDevice, Device, DeviceAuthorities, DeviceList, device_file_name,
     endpoints::{
-        DeleteDevice, DeleteDeviceAuthorities, GetDeviceAuthorities, GetDevices, GetUserDevices, PutDevice,
-        PutDeviceAuthorities, PutRevokedDevice,
+        DeleteDevice, GetDeviceAuthorities, GetDevices, GetUserDevices, PutDevice, PutRevokedDevice,
     },
 };
 
 use crate::{
     args::duration,
-    confirm::Confirmation,
     failure::Failure,
     names,
+    operations::{Call, Declared},
     print::{self, cell},
     secret,
-    session::{Session, read},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]
@@ -38,17 +36,7 @@ pub(crate) enum Verb {
         /// User: id or e-mail address
         user: Option<String>,
     },
-    /// Revoke a device. It stops working immediately
-    Revoke {
-        /// Id of the device
-        #[arg(required_unless_present = "certificate")]
-        id: Option<String>,
-        /// Revoke the certificate in this file, which your own authority has issued
-        #[arg(long, value_name = "FILE", conflicts_with = "id")]
-        certificate: Option<PathBuf>,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
+    Revoke(Declared<PutRevokedDevice>),
     /// Manage your own authorities, whose certificates count as devices in an organisation
     #[command(subcommand)]
     Authority(Authority),
@@ -71,15 +59,7 @@ pub(crate) struct Add {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Authority {
-    /// Trust the authorities in a file, instead of the earlier ones
-    Set {
-        /// File with their certificates, PEM or DER
-        file: PathBuf,
-    },
-    /// Show the authorities, and the revoked certificates
-    Show,
-    /// Stop trusting all authorities. Their certificates stop working immediately
-    Remove,
+    Show(Declared<GetDeviceAuthorities>),
 }
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
@@ -92,27 +72,31 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             };
             session.show(&answer, table)
         }
-        Verb::Revoke { certificate: Some(file), confirmation, .. } => {
-            let request = RevokeDeviceCertificate { certificate: certificates(&file)? };
-            let org = names::the_org(session).await?;
-            confirmation.ask_to_withdraw(&format!("revoke the certificate in {}", file.display()))?;
-            session.done(&session.send(PutRevokedDevice(org), &request).await?)
+        Verb::Revoke(declared) => revoke(session, &declared.call).await,
+        Verb::Authority(Authority::Show(Declared { call, .. })) => {
+            session.show(&call.send(session, &call.values(session).await?).await?, authority_table)
         }
-        Verb::Revoke { id, confirmation, .. } => {
-            // `user show` prints IDs with this prefix.
-            let id = id.unwrap_or_default().trim_start_matches("device-").to_owned();
-            if id.is_empty() || !id.bytes().all(|b| b.is_ascii_hexdigit()) {
-                return Err(Failure::usage(format!("invalid id {id:?}: see `pangolinctl device list`")));
-            }
-            confirmation.ask_to_withdraw(&format!("revoke the device {id}"))?;
-            session.done(&session.call(DeleteDevice(id)).await?)
-        }
-        Verb::Authority(verb) => authority(session, verb).await,
     }
 }
 
+async fn revoke(session: &Session, call: &Call) -> Result<(), Failure> {
+    if call.typed("certificate").is_some() {
+        return call.run(session).await;
+    }
+    let id = call
+        .typed("id")
+        .ok_or_else(|| Failure::usage("missing device: add its id, or --certificate FILE"))?;
+    // `user show` prints IDs with this prefix.
+    let id = id.trim_start_matches("device-");
+    if id.is_empty() || !id.bytes().all(|b| b.is_ascii_hexdigit()) {
+        return Err(Failure::usage(format!("invalid id {id:?}: see `pangolinctl device list`")));
+    }
+    session.confirmation.ask_to_withdraw(&format!("revoke the device {id}"))?;
+    session.done(&session.call(DeleteDevice(id.to_owned())).await?)
+}
+
 async fn add(session: &Session, args: &Add) -> Result<(), Failure> {
-    let path = args.file.clone().unwrap_or_else(|| file_name(&args.user, &args.name));
+    let path = args.file.clone().unwrap_or_else(|| device_file_name(&args.user, &args.name).into());
     let CreatedDevice { device, password, .. } =
         secret::with_new_file(&path, "--file", async |file| save(session, args, file, &path).await).await?;
     if session.is_json() {
@@ -146,14 +130,6 @@ async fn save(session: &Session, args: &Add, mut file: File, path: &Path) -> Res
     Ok(created)
 }
 
-/// Returns a name in the current directory, such as `ada-phone.p12`.
-fn file_name(user: &str, device: &str) -> PathBuf {
-    let text = format!("{} {device}", user.split('@').next().unwrap_or_default());
-    let words: Vec<&str> =
-        text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
-    format!("{}.p12", words.join("-")).into()
-}
-
 fn table(DeviceList { mut devices, .. }: DeviceList) -> String {
     sort::by(&mut devices, |one, other| (&one.email, &one.name).cmp(&(&other.email, &other.name)));
     let row = |device: &Device| {
@@ -164,50 +140,11 @@ fn table(DeviceList { mut devices, .. }: DeviceList) -> String {
     print::table(["DEVICE", "USER", "NAME", "ADDED", "EXPIRES"], devices.iter().map(row))
 }
 
-async fn authority(session: &Session, verb: Authority) -> Result<(), Failure> {
-    let org = names::the_org(session).await?;
-    match verb {
-        Authority::Set { file } => {
-            let request = SetDeviceAuthorities { certificates: certificates(&file)? };
-            session.done(&session.send(PutDeviceAuthorities(org), &request).await?)
-        }
-        Authority::Remove => session.done(&session.call(DeleteDeviceAuthorities(org)).await?),
-        Authority::Show => {
-            session.show(&session.call(GetDeviceAuthorities(org)).await?, |all: DeviceAuthorities| {
-                let kinds = [("authority", &all.authorities), ("revoked", &all.revoked)];
-                let rows = kinds.into_iter().flat_map(|(kind, list)| {
-                    list.iter().map(move |one| {
-                        [
-                            cell(kind),
-                            cell(&one.key_id),
-                            cell(&one.subject),
-                            cell(print::moment(one.expires_at)),
-                        ]
-                    })
-                });
-                print::table(["KIND", "KEY", "SUBJECT", "EXPIRES"], rows)
-            })
-        }
-    }
-}
-
-/// Returns the certificates of a file as PEM. A private key in the same file is not sent.
-fn certificates(file: &PathBuf) -> Result<String, Failure> {
-    let all = pem::certificates(&read(file)?)
-        .map_err(|error| Failure::usage(format!("{}: {error}", file.display())))?;
-    let section = |der| {
-        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(der))
-    };
-    Ok(all.into_iter().map(section).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_default_file_is_in_the_current_directory() {
-        assert_eq!(file_name("ada@example.com", "phone"), Path::new("ada-phone.p12"));
-        assert_eq!(file_name("../a.b@example.com", "/Jörg's PC"), Path::new("a-b-Jörg-s-PC.p12"));
-    }
+fn authority_table(all: DeviceAuthorities) -> String {
+    let kinds = [("authority", &all.authorities), ("revoked", &all.revoked)];
+    let rows = kinds.into_iter().flat_map(|(kind, list)| {
+        list.iter()
+            .map(move |one| [kind, &one.key_id, &one.subject, &print::moment(one.expires_at)].map(cell))
+    });
+    print::table(["KIND", "KEY", "SUBJECT", "EXPIRES"], rows)
 }

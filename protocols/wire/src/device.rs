@@ -1,12 +1,30 @@
 //! Devices: client certificates of people, and the authorities that organisations trust.
 
-use pangolin_core::{Slug, UserId};
+use pangolin_core::{InvalidValue, Slug, UserId, values::pem};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Moment, Pagination,
+    Issuer, Moment, Pagination,
     shape::{request, response},
 };
+
+/// Returns the name for the PKCS #12 file of a device, such as `ada-phone.p12`. It contains no directory.
+#[must_use]
+pub fn device_file_name(email: &str, device: &str) -> String {
+    let text = format!("{} {device}", email.split('@').next().unwrap_or_default());
+    let words: Vec<&str> =
+        text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    format!("{}.p12", words.join("-"))
+}
+
+/// Returns the certificates of a file as PEM. A private key in the same file is dropped.
+///
+/// # Errors
+/// The file contains no certificate.
+pub fn certificates_as_pem(file: &[u8]) -> Result<String, InvalidValue> {
+    let all = pem::certificates(file).map_err(|error| InvalidValue::new(error.to_string()))?;
+    Ok(all.iter().map(|der| Issuer::new(der).pem).collect())
+}
 
 response! {
     /// A device with a certificate from the cluster.
@@ -88,4 +106,10 @@ request! {
         /// The certificate of the device, PEM.
         certificate: String,
     }
+}
+
+#[test]
+fn file_names_contain_only_words() {
+    assert_eq!(device_file_name("ada@example.com", "phone"), "ada-phone.p12");
+    assert_eq!(device_file_name("../a.b@example.com", "/Jörg's PC"), "a-b-Jörg-s-PC.p12");
 }

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use maud::{Html, html};
-use pangolin_core::{Slug, UserId, values::sort};
+use pangolin_core::{UserId, values::sort};
 use pangolin_wire::{
-    CreatedDevice, Device, DeviceAuthorities, DeviceCertificate, Failure,
+    CreatedDevice, Device, DeviceAuthorities, DeviceCertificate, Failure, device_file_name,
     endpoints::{
-        DeleteDevice, DeleteDeviceAuthorities, DevicesQuery, GetDeviceAuthorities, GetDevices,
-        GetUserSummaries, PutDevice, PutDeviceAuthorities, PutRevokedDevice, UserSummariesQuery,
+        DeleteDevice, DevicesQuery, GetDeviceAuthorities, GetDevices, GetUserSummaries, PutDevice,
+        UserSummariesQuery,
     },
 };
 use serde_json::json;
 
 use super::{
-    action, certificates, expiry, heading,
+    action, expiry, heading,
     lifetime::{self, DAY, Unlimited},
     person, show_once,
 };
@@ -35,9 +35,6 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.page("/devices", list);
     routes.form("/devices/new", add);
     routes.form("/devices/{id}/revoke", revoke);
-    routes.form("/devices/authorities/{org}/edit", trust);
-    routes.form("/devices/authorities/{org}/remove", distrust);
-    routes.form("/devices/authorities/{org}/revoke", revoke_certificate);
 }
 
 async fn list(ctx: PageContext) -> Shown {
@@ -170,7 +167,7 @@ async fn issue(form: Arc<Submission>) -> Result<Done, Failure> {
     let request = json!({ "name": form.body["name"], "lifetimeSeconds": form.body["lifetimeSeconds"] });
     let CreatedDevice { device, pkcs12, password } =
         form.send_to(PutDevice(named_user(&form).await?), (), &request).await?;
-    let file = file_name(&device.email, &device.name);
+    let file = device_file_name(&device.email, &device.name);
     // The page is the only copy of the key, so the link contains the file.
     let advice = html! {
         p { "This is the password of the file. Download the file before you leave this page." }
@@ -191,14 +188,6 @@ async fn issue(form: Arc<Submission>) -> Result<Done, Failure> {
     ))
 }
 
-/// Returns a name such as `ada-phone.p12`.
-fn file_name(email: &str, device: &str) -> String {
-    let text = format!("{} {device}", email.split('@').next().unwrap_or_default());
-    let words: Vec<&str> =
-        text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
-    format!("{}.p12", words.join("-"))
-}
-
 async fn revoke(ctx: PageContext) -> Prepared {
     let id: String = ctx.parameter("id")?;
     let found = ctx
@@ -215,70 +204,4 @@ async fn revoke(ctx: PageContext) -> Prepared {
         .button("Revoke the device")
         .notice(format!("Device {} revoked", device.name))
         .command(move |command| command.run("device revoke").word(&id)))
-}
-
-/// Returns the organisation in the path, the address of its list, and the names of its authorities.
-async fn trusted(ctx: &PageContext) -> Result<(Slug, String, String), PageError> {
-    let DeviceAuthorities { org_id, authorities, .. } =
-        ctx.get(GetDeviceAuthorities(ctx.parameter("org")?)).await?;
-    let names: Vec<_> = authorities.into_iter().map(|one| one.subject).collect();
-    let address = text::address("/devices", &[("org", org_id.as_str())]);
-    Ok((org_id, address, names.join("; ")))
-}
-
-async fn trust(ctx: PageContext) -> Prepared {
-    let (org, back, names) = trusted(&ctx).await?;
-    let mut form = ChangeForm::new(format!("Trust authorities of devices in {org}"), &PutDeviceAuthorities(org.clone()))
-        .below("Devices", back)
-        .fields([Field::file("certificates", "Certificate file")
-            .hint("The certificates of all your authorities, PEM or DER. Include intermediate ones that clients don't send.")
-            .parsed_bytes(certificates)
-            .required()])
-        .warning("Every client certificate from these authorities counts as a known device. Don't trust a public authority.");
-    if !names.is_empty() {
-        form = form.warning(format!("The file replaces the current authorities: {names}."));
-    }
-    Ok(form.button("Trust the authorities").notice("Authorities saved").command(move |command| {
-        command.run("device authority set").argument("certificates").with("--org", &org)
-    }))
-}
-
-async fn distrust(ctx: PageContext) -> Prepared {
-    let (org, back, names) = trusted(&ctx).await?;
-    Ok(ChangeForm::new(
-        format!("Stop trusting the authorities of {org}"),
-        &DeleteDeviceAuthorities(org.clone()),
-    )
-    .below("Devices", back)
-    .dangerous()
-    .warning(format!("Devices with certificates from these authorities immediately lose access: {names}."))
-    .consequence("Certificates that the cluster has issued still count.")
-    .button("Stop trusting them")
-    .notice("Authorities removed")
-    .command(move |command| command.run("device authority remove").with("--org", &org)))
-}
-
-async fn revoke_certificate(ctx: PageContext) -> Prepared {
-    let (org, back, _) = trusted(&ctx).await?;
-    Ok(ChangeForm::new(format!("Revoke a certificate in {org}"), &PutRevokedDevice(org.clone()))
-        .below("Devices", back)
-        .dangerous()
-        .fields([Field::file("certificate", "Certificate file")
-            .hint("The certificate of one device from your own authority, PEM or DER.")
-            .parsed_bytes(certificates)
-            .required()])
-        .warning(format!(
-            "Every certificate with the same key stops counting in {org}. This can't be undone."
-        ))
-        .button("Revoke the certificate")
-        .notice("Certificate revoked")
-        .command(move |command| {
-            command.run("device revoke").option("--certificate", "certificate").with("--org", &org)
-        }))
-}
-
-#[test]
-fn file_names_contain_only_words() {
-    assert_eq!(file_name("ada@example.com", "phone"), "ada-phone.p12");
-    assert_eq!(file_name("../a.b@example.com", "/Jörg's PC"), "a-b-Jörg-s-PC.p12");
 }
