@@ -176,7 +176,7 @@ test('the mail server is set, tested, used for an invitation, and removed', asyn
   const port = await listen(context, mailServer(lines));
   const page = await open('administrator');
   const server = { Server: '127.0.0.1', Port: String(port), Encryption: 'None', Sender: 'Lab <lab@example.com>', roots: cert };
-  assert.match((await submit(page, '/identity/mail/edit', server)).command, /^pangolinctl mail set 127.0.0.1:\d+ --encryption none/);
+  assert.match((await submit(page, '/identity/mail/edit', server)).command, /^pangolinctl mail set 127.0.0.1 --port \d+ --encryption none/);
   await submit(page, '/identity/mail/test', { Recipient: 'ops@example.com' });
   await screenshot(page, 'people-identity');
   await submit(page, '/people/invite', { email: 'kim@example.com', delivery: 'mail' }, { preview: false });

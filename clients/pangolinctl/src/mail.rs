@@ -1,150 +1,35 @@
 //! `pangolinctl mail`: the server through which the cluster sends mail.
 
-use std::path::PathBuf;
+use clap::Subcommand;
+use pangolin_core::values::credentials::Service;
+use pangolin_wire::endpoints::PutMailServer;
 
-use clap::{Args, Subcommand, ValueEnum};
-use pangolin_core::{model::access::MailEncryption, values::credentials::Service};
-use pangolin_wire::{
-    MailServerInfo, SetMailOAuth, SetMailServer, TestMail,
-    endpoints::{DeleteMailServer, GetMailServer, PostMailTest, PutMailServer},
-};
+use crate::{failure::Failure, operations::Declared, secret, session::Session};
 
-use crate::{
-    cert::pem,
-    confirm::{Confirmation, is_interactive},
-    failure::Failure,
-    print::{self, or_dash},
-    secret,
-    session::Session,
-};
+const CLIENT_SECRET: &str = "oauth.clientSecret";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Show the mail server
-    Show,
-    /// Set the server through which the cluster sends invitations and links for new passwords, or change some of its settings
-    Set(Box<Set>),
-    /// Send a test message
-    Test {
-        /// E-mail address of the recipient
-        address: String,
-    },
-    /// Send no mail any more
-    Delete(Confirmation),
+    Set(Declared<PutMailServer>),
 }
 
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:
-  pangolinctl mail set smtp.example.com --user lab@example.com --from \"Lab <lab@example.com>\"
-  pangolinctl mail set smtp.office365.com --user lab@example.com --from lab@example.com --client-id ID \\
-      --token-url https://login.microsoftonline.com/TENANT-ID/oauth2/v2.0/token")]
-pub(crate) struct Set {
-    /// Host name of the server, and its port if it is not the usual one: HOST[:PORT]
-    #[allow(rustdoc::broken_intra_doc_links, reason = "a help text")]
-    server: String,
-    /// Sender: an address, with or without a name before it, as in the examples
-    #[arg(long, value_name = "ADDRESS")]
-    from: Option<String>,
-    /// User name. '' removes it
-    #[arg(long)]
-    user: Option<String>,
-    /// File with the password of the user (- reads standard input) [default: ask for it, or keep it]
-    #[arg(long, value_name = "FILE")]
-    password_file: Option<PathBuf>,
-    /// Sign in with access tokens from this address (XOAUTH2) instead of a password
-    #[arg(long, value_name = "URL", requires_all = ["user", "client_id"], conflicts_with = "password_file")]
-    token_url: Option<String>,
-    /// Client ID for access tokens
-    #[arg(long, value_name = "ID", requires = "token_url")]
-    client_id: Option<String>,
-    /// File with the client secret (- reads standard input) [default: ask for it]
-    #[arg(long, value_name = "FILE", requires = "token_url")]
-    client_secret_file: Option<PathBuf>,
-    /// File with a refresh token of the user, which Google needs
-    #[arg(long, value_name = "FILE", requires = "token_url")]
-    refresh_token_file: Option<PathBuf>,
-    /// Scope of the access tokens [default for Microsoft: that of Exchange Online]
-    #[arg(long, requires = "token_url")]
-    scope: Option<String>,
-    /// Encryption of the connection [default: tls with port 465 or 2465, otherwise starttls]
-    #[arg(long, value_enum)]
-    encryption: Option<Encryption>,
-    /// PEM file with CA certificates to trust in addition to the system's, or the server's self-signed certificate
-    #[arg(long, value_name = "FILE")]
-    roots: Option<PathBuf>,
-}
-
-/// Encryption of the connection to the server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Encryption {
-    /// TLS from the beginning
-    Tls,
-    /// Required STARTTLS
-    Starttls,
-    /// None, for a server on the same host
-    None,
-}
-
-pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Show => session.show(&session.call(GetMailServer).await?, shown),
-        Verb::Set(set) => session.show(&session.send(PutMailServer, &set.request()?).await?, shown),
-        Verb::Test { address } => session.done(&session.send(PostMailTest, &TestMail { to: address }).await?),
-        Verb::Delete(confirmation) => {
-            confirmation.ask_to_delete("delete the mail server")?;
-            session.done(&session.call(DeleteMailServer).await?)
+pub(crate) async fn run(
+    session: &Session,
+    Verb::Set(Declared { mut call, .. }): Verb,
+) -> Result<(), Failure> {
+    let (host, port) = server(call.typed("host").unwrap_or_default())?;
+    call.set("host", host);
+    if let Some(port) = port {
+        if call.typed("port").is_some() {
+            return Err(Failure::usage("two ports: use HOST:PORT or --port, not both"));
         }
+        call.set("port", port);
     }
-}
-
-impl Set {
-    fn request(self) -> Result<SetMailServer, Failure> {
-        let (host, port) = server(&self.server)?;
-        let oauth = match self.token_url.zip(self.client_id) {
-            Some((token_url, client_id)) => Some(SetMailOAuth {
-                token_url,
-                client_id,
-                client_secret: secret::token_in(
-                    Service::MAIL_CLIENT,
-                    &secret::choose(
-                        "client secret",
-                        self.client_secret_file.as_deref(),
-                        "--client-secret-file",
-                    )?,
-                )?,
-                scope: self.scope,
-                refresh_token: self
-                    .refresh_token_file
-                    .as_deref()
-                    .map(|file| secret::read_token(Service::MAIL_REFRESH, file))
-                    .transpose()?,
-            }),
-            None => None,
-        };
-        let user = self.user.as_ref().filter(|user| !user.is_empty() && oauth.is_none());
-        let password = match (&self.password_file, user) {
-            (Some(file), _) => Some(secret::read_file(file)?),
-            (None, Some(user)) if is_interactive() => {
-                Some(secret::choose(&format!("password of {user}"), None, "--password-file")?)
-            }
-            (None, _) => None,
-        };
-        Ok(SetMailServer {
-            host,
-            port,
-            merge: true,
-            encryption: self.encryption.map(|encryption| match encryption {
-                Encryption::Tls => MailEncryption::Tls,
-                Encryption::Starttls => MailEncryption::StartTls,
-                Encryption::None => MailEncryption::None,
-            }),
-            user: self.user,
-            password,
-            oauth,
-            roots: self.roots.as_ref().map(pem).transpose()?,
-            from: self.from,
-        })
+    if call.typed("oauth.tokenUrl").is_some() && call.typed(CLIENT_SECRET).is_none() {
+        let text = secret::choose("client secret", None, "--client-secret-file")?;
+        call.set(CLIENT_SECRET, secret::token_in(Service::MAIL_CLIENT, &text)?);
     }
+    call.run(session).await
 }
 
 /// Reads `HOST[:PORT]`.
@@ -163,25 +48,6 @@ fn server(text: &str) -> Result<(String, Option<u16>), Failure> {
         return Err(invalid());
     }
     Ok((host.trim_start_matches('[').trim_end_matches(']').to_owned(), port))
-}
-
-fn shown(server: MailServerInfo) -> String {
-    let Some(host) = server.host else { return "there is no mail server".to_owned() };
-    let encryption = match server.encryption {
-        MailEncryption::Tls => "TLS",
-        MailEncryption::StartTls => "STARTTLS",
-        MailEncryption::None => "none",
-    };
-    print::pairs([
-        ("server", format!("{host}, port {}", server.port)),
-        ("encryption", encryption.to_owned()),
-        ("user", or_dash(server.user)),
-        (
-            "access tokens",
-            or_dash(server.oauth.map(|oauth| format!("{}, client {}", oauth.token_url, oauth.client_id))),
-        ),
-        ("sender", server.from),
-    ])
 }
 
 #[test]

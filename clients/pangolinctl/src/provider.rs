@@ -7,30 +7,28 @@ use pangolin_core::{
     Slug,
     values::{
         credentials::Service,
+        duration::seconds,
         similar::{similar_name, with_suggestion},
     },
 };
 use pangolin_wire::{
     IdentityProviderInfo, IdentityProviderList, RoleOfClaim, SetIdentityProvider,
-    endpoints::{DeleteIdentityProvider, GetIdentityProviders, PutIdentityProvider},
+    endpoints::{GetIdentityProviders, PutIdentityProvider},
     issuer_url,
 };
 
 use crate::{
-    args::duration,
     cert::pem,
     confirm::{Confirmation, is_interactive},
     failure::Failure,
     names,
-    print::{self, cell, list, or_dash, yes},
+    print::{self, list, or_dash, yes},
     secret,
     session::Session,
 };
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// List the identity providers
-    List,
     /// Show an identity provider, and the addresses to enter there
     Show {
         /// Name of the provider
@@ -38,13 +36,6 @@ pub(crate) enum Verb {
     },
     /// Add an identity provider, or change the given settings of an existing one
     Set(Box<Set>),
-    /// Delete an identity provider. Sessions that were opened with it end
-    Delete {
-        /// Name of the provider
-        name: Slug,
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
 }
 
 #[derive(Debug, Args)]
@@ -106,11 +97,6 @@ pub(crate) struct Set {
     confirmation: Confirmation,
 }
 
-fn seconds(text: &str) -> Result<u32, String> {
-    u32::try_from(duration(text).map_err(|error| error.to_string())?.as_secs())
-        .map_err(|_| format!("{text} is too long"))
-}
-
 /// Reads `CLAIM=VALUE:ROLE`. Claims and values can contain colons.
 fn claim_role(text: &str) -> Result<(String, String, String), String> {
     let parts = text.rsplit_once(':').and_then(|(rest, role)| Some((rest.split_once('=')?, role)));
@@ -124,20 +110,6 @@ fn claim_role(text: &str) -> Result<(String, String, String), String> {
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::List => {
-            session.show(&session.call(GetIdentityProviders).await?, |found: IdentityProviderList| {
-                let rows = found.identity_providers.iter().map(|provider| {
-                    [
-                        cell(&provider.provider_id),
-                        cell(&provider.name),
-                        cell(&provider.issuer),
-                        cell(list(&provider.domains)),
-                        cell(or_dash(provider.org_id.as_ref())),
-                    ]
-                });
-                print::table(["PROVIDER", "NAME", "ISSUER", "DOMAINS", "NEW ACCOUNTS"], rows)
-            })
-        }
         Verb::Show { name } => {
             let all = providers(session).await?;
             let found =
@@ -157,10 +129,6 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             session.show(&session.send(PutIdentityProvider, &request).await?, |set: IdentityProviderInfo| {
                 shown(&set)
             })
-        }
-        Verb::Delete { name, confirmation } => {
-            confirmation.ask_to_withdraw(&format!("delete the identity provider {name}"))?;
-            session.done(&session.call(DeleteIdentityProvider(name)).await?)
         }
     }
 }

@@ -92,11 +92,6 @@ pub(crate) fn read_file(file: &Path) -> Result<String, Failure> {
     if text.is_empty() { Err(Failure::usage(format!("{name} is empty"))) } else { Ok(text) }
 }
 
-/// Reads the token of a service from a file, which can also have variables.
-pub(crate) fn read_token(service: Service, file: &Path) -> Result<String, Failure> {
-    token_in(service, &read_file(file)?)
-}
-
 /// Returns the token, key or client secret of a service in a text, and prints the name of its variable.
 pub(crate) fn token_in(service: Service, text: &str) -> Result<String, Failure> {
     service.find(text).map(|found| announce(found).to_owned()).map_err(invalid)

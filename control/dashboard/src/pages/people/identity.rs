@@ -3,20 +3,21 @@
 use maud::{Html, html};
 use pangolin_core::Slug;
 use pangolin_wire::{
-    Failure,
+    Failure, IdentityProviderInfo,
     endpoints::{GetOrgSignIn, GetOrgs, PageQuery, PostOrgSignIn},
 };
 
 use super::{
     action, heading,
     lifetime::{self, DAY, HOUR, Unlimited},
-    mail, providers, sign_out,
+    mail, sign_out,
 };
 use crate::{
     components::{PAGE_SIZE, offset, pager, primary_link, section, table},
     content::{Content, Shown},
     context::PageContext,
     form::{ChangeForm, DeadlineChoices, Field, Prepared},
+    operations,
     routes::Routes,
 };
 
@@ -42,7 +43,7 @@ async fn show(ctx: PageContext) -> Shown {
     let main = html! {
         (heading(&ctx, name(&ctx), summary, button))
         @if ctx.sees_cluster() {
-            (providers::list(&ctx).await?)
+            (section("Identity providers", "OpenID Connect", operations::whole_table::<IdentityProviderInfo>(&ctx).await?))
             .half { (requirements(&ctx).await?) (mail::show(&ctx).await?) }
         } @else { (requirements(&ctx).await?) }
     };

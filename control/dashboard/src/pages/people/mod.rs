@@ -18,10 +18,10 @@ mod sign_out;
 mod vpn;
 
 use maud::{Html, ToHtml, html};
-use pangolin_core::{HostName, values::pem};
+use pangolin_core::HostName;
 use pangolin_web::templates::pictures::qr_code;
 use pangolin_wire::{
-    Issuer, Moment, NameList, UserSummary,
+    Moment, NameList, UserSummary,
     endpoints::{GetUserSummaries, UserSummariesQuery},
 };
 use serde_json::Value;
@@ -138,12 +138,6 @@ fn linked_hosts(hosts: &[HostName], count: usize, empty: &str) -> Html {
 
 fn resource_search(host: &str) -> String {
     text::address("/resources", &[("q", host)])
-}
-
-/// Returns the certificates of a file as PEM. A private key in the same file is dropped.
-fn certificates(file: &[u8]) -> Result<String, String> {
-    let all = pem::certificates(file).map_err(|error| text::sentence(&error.to_string()))?;
-    Ok(all.iter().map(|der| Issuer::new(der).pem).collect())
 }
 
 /// Returns the fields of a request that differ from those of the object. Some settings have effects when they are only repeated.

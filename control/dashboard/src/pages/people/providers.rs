@@ -1,17 +1,15 @@
 //! Identity providers, and the roles that they assign.
 
-use maud::{Html, html};
+use maud::html;
 use pangolin_core::{Slug, model::Key, values::credentials::Service};
 use pangolin_wire::{
-    Failure, IdentityProviderInfo, RoleOfClaim, RoleSummary,
-    endpoints::{
-        DeleteIdentityProvider, GetIdentityProviders, GetRoleSummaries, GetUser, PutIdentityProvider,
-    },
+    Failure, IdentityProviderInfo, RoleOfClaim, RoleSummary, certificates_as_pem,
+    endpoints::{GetIdentityProviders, GetRoleSummaries, GetUser, PutIdentityProvider},
 };
 use serde_json::{Value, json};
 
 use super::{
-    action, certificates,
+    action,
     change::way_back,
     differences, identity,
     lifetime::{self, DAY, HOUR, MINUTE, Unlimited},
@@ -22,6 +20,7 @@ use crate::{
     content::{Content, PageError, Shown},
     context::PageContext,
     form::{ChangeForm, CommandLine, Done, Field, Prepared},
+    operations,
     pages::{all_settings, resources::readable_orgs},
     routes::Routes,
     text,
@@ -31,13 +30,9 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.form("/identity/new-provider", add);
     routes.page("/identity/providers/{id}", show);
     routes.form("/identity/providers/{id}/edit", edit);
-    routes.form("/identity/providers/{id}/remove", remove);
+    routes.form("/identity/providers/{providerId}/remove", remove);
     routes.form("/identity/providers/{id}/roles/new", add_role);
     routes.form("/identity/providers/{id}/roles/remove", remove_role);
-}
-
-fn path(id: &Slug) -> String {
-    format!("/identity/providers/{id}")
 }
 
 async fn find(ctx: &PageContext) -> Result<IdentityProviderInfo, PageError> {
@@ -46,40 +41,9 @@ async fn find(ctx: &PageContext) -> Result<IdentityProviderInfo, PageError> {
     all.into_iter().find(|provider| provider.provider_id == id).ok_or(PageError::NotFound)
 }
 
-fn domains(provider: &IdentityProviderInfo) -> String {
-    match &provider.domains[..] {
-        [] => "none".to_owned(),
-        all if all.iter().any(|domain| domain == "*") => "all".to_owned(),
-        all => all.join(", "),
-    }
-}
-
-fn new_accounts(provider: &IdentityProviderInfo) -> String {
-    provider.org_id.as_ref().map_or_else(|| "not created".to_owned(), |org| format!("members of {org}"))
-}
-
-/// The section with all providers.
-pub(super) async fn list(ctx: &PageContext) -> Result<Html, Failure> {
-    let providers = ctx.get(GetIdentityProviders).await?.identity_providers;
-    let rows = providers.iter().map(|provider| {
-        [
-            html! { a href=(path(&provider.provider_id)) { (provider.name) } },
-            html! { (provider.issuer) },
-            html! { (domains(provider)) },
-            html! { (new_accounts(provider)) },
-        ]
-    });
-    let empty = "None. With a provider such as Google, Microsoft Entra or Keycloak, people use the account that they already have.";
-    Ok(section(
-        "Identity providers",
-        "OpenID Connect",
-        table("providers", ["Provider", "Issuer|wide", "Domains", "New accounts"], rows, empty),
-    ))
-}
-
 async fn show(ctx: PageContext) -> Shown {
     let provider = find(&ctx).await?;
-    let base = path(&provider.provider_id);
+    let base = provider.page();
     let can_change = ctx.can_change(None);
     let buttons = html! { @if can_change {
         a.button href={ (base) "/edit" } { "Edit" }
@@ -94,9 +58,9 @@ async fn show(ctx: PageContext) -> Shown {
     let time = |seconds: Option<u32>| html! { @if let Some(seconds) = seconds { (lifetime::words(seconds.into())) } };
     let settings = [
         ("Client ID", html! { span.code { (provider.client_id) } }),
-        ("Domains", html! { (domains(&provider)) }),
+        ("Domains", html! { (provider.domains_text()) }),
         ("Addresses", addresses),
-        ("New accounts", html! { (new_accounts(&provider)) }),
+        ("New accounts", html! { (provider.new_accounts_text()) }),
         (
             "Second factor",
             html! { @if provider.second_factor { "required by the provider" } @else { "not guaranteed" } },
@@ -171,7 +135,7 @@ async fn fields(ctx: &PageContext, known: Option<&IdentityProviderInfo>) -> Resu
             .advanced(),
         Field::file("roots", "Roots file")
             .hint("Certificates to trust for the connection, in addition to those of the system. A file replaces the stored ones.")
-            .parsed_bytes(certificates)
+            .parsed_bytes(|file| certificates_as_pem(file).map_err(|error| text::sentence(&error.to_string())))
             .advanced(),
     ])
 }
@@ -233,13 +197,13 @@ async fn add(ctx: PageContext) -> Prepared {
         .warning(TRUST)
         .button("Test and add the provider")
         .notice("Provider added")
-        .action(|form| async move { Ok(Done::Go(path(&form.send::<IdentityProviderInfo>().await?.provider_id))) })
+        .action(|form| async move { Ok(Done::Go(form.send::<IdentityProviderInfo>().await?.page())) })
         .command(|command| options(command.run("provider set").argument("providerId")).flag("--no-client-secret", "clientSecret", Value::Null)))
 }
 
 /// Returns a form below the page of a provider.
 fn form(ctx: &PageContext, provider: &IdentityProviderInfo, form: ChangeForm) -> ChangeForm {
-    form.below(identity::name(ctx), identity::PATH).below(&provider.name, path(&provider.provider_id))
+    form.below(identity::name(ctx), identity::PATH).below(&provider.name, provider.page())
 }
 
 /// Returns a warning if the user can sign in only with this provider.
@@ -279,25 +243,8 @@ async fn edit(ctx: PageContext) -> Prepared {
 }
 
 async fn remove(ctx: PageContext) -> Prepared {
-    let provider = find(&ctx).await?;
-    let id = provider.provider_id.clone();
-    let form = form(
-        &ctx,
-        &provider,
-        ChangeForm::new(format!("Remove {}", provider.name), &DeleteIdentityProvider(id.clone())),
-    )
-    .dangerous()
-    .consequence("All sessions from this provider end, and people lose the roles that it has assigned.")
-    .warning("People without a password or another provider can no longer sign in.");
-    Ok(lockout(&ctx, &id)
-        .await?
-        .into_iter()
-        .fold(form, ChangeForm::warning)
-        .confirmed_by(id.as_str())
-        .button("Remove the provider")
-        .notice(format!("{} removed", provider.name))
-        .action(|form| async move { form.send::<Value>().await.map(|_| Done::Go(identity::PATH.to_owned())) })
-        .command(move |command| command.run("provider delete").word(&id)))
+    let form = operations::form(&ctx).await?;
+    Ok(lockout(&ctx, &ctx.parameter("providerId")?).await?.into_iter().fold(form, ChangeForm::warning))
 }
 
 /// Writes the command that replaces all mappings. Roles are named by ID, because their names can contain a colon.
