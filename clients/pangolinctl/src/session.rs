@@ -1,6 +1,6 @@
 //! Requests to the API, and output of its responses.
 
-use std::{fmt::Display, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use http::Method;
 use pangolin_core::{
@@ -400,23 +400,6 @@ impl Session {
     /// Prints the result of a change: the data of the response as JSON, or its message.
     pub(crate) fn done(&self, answer: &ClientResponse) -> Result<(), Failure> {
         if self.is_json() { self.print_json(&answer.data) } else { print::line(&answer.message) }
-    }
-
-    /// Like [`Self::done`], for a message such as `resource 6 updated`. A terminal gets the typed name instead of the ID.
-    pub(crate) fn done_with_name(
-        &self,
-        answer: &ClientResponse,
-        id: impl Display,
-        name: &str,
-    ) -> Result<(), Failure> {
-        let words: Vec<&str> = answer.message.splitn(3, ' ').collect();
-        let id = id.to_string();
-        match words[..] {
-            [kind, number, rest] if self.is_watched() && number == id => {
-                print::line(&format!("{kind} {} {rest}", escape::line(name)))
-            }
-            _ => self.done(answer),
-        }
     }
 
     /// Prints warnings to stderr. JSON contains them already.

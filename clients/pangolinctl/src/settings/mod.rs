@@ -95,7 +95,7 @@ pub(crate) async fn run(session: &Session, Verb { kind, name, options }: Verb) -
     if !options.is_empty() {
         options.check_parts(kind, &answer.data)?;
         let patch = options.patch(session).await?.into();
-        return session.done_with_name(&session.send(PostObjectSettings(object), &patch).await?, id, &name);
+        return session.done(&session.send(PostObjectSettings(object), &patch).await?);
     }
     session.refuse_deadline()?;
     let all = Setting::all(kind).iter().filter(|setting| setting.writer != Writer::Cluster);

@@ -183,7 +183,7 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let id = names::user(session, &user).await?;
             confirmation.explain(session, &DeleteUser(id)).await;
             confirmation.ask_to_withdraw(&format!("delete the user {user}"))?;
-            session.done_with_name(&session.call(DeleteUser(id)).await?, id, &user)
+            session.done(&session.call(DeleteUser(id)).await?)
         }
     }
 }
