@@ -171,7 +171,6 @@ fn actions(ctx: &PageContext, subject: &Subject, object: &Object) -> Html {
     let name = if name.is_empty() { format!("the {}", subject.noun) } else { name.clone() };
     let link = |(operation, page): (&Operation, &FormPage)| {
         let verb = page.verb.filter(|_| is_allowed(ctx, operation, org.as_ref(), false))?;
-        page.form(Some(object))?;
         let path = fill(page.path, |name| text::segment(parameter(name)));
         let in_query = key.filter(|key| !page.path.contains(&format!("{{{key}}}")));
         let query = Vec::from_iter(in_query.map(|key| (key, id.as_str())));

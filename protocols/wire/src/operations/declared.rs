@@ -192,7 +192,7 @@ impl<E: Endpoint, T: Described> Declared<E, T> {
     }
 
     /// Adds a form for an existing object, with a link `verb` in its row. The key of the object is a parameter of the path, or
-    /// else of its query. If several forms have one path, the first available one is used.
+    /// else of its query. A form without an object can have the same path, and is used if there is no such object.
     #[must_use]
     pub fn form_for(mut self, verb: &'static str, path: &'static str, form: fn(&T) -> Form) -> Self {
         let describe = move |object: Option<&Object>| Some(form(&read_json(&object?.value).ok()?));

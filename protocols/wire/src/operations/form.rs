@@ -17,10 +17,10 @@ pub struct FormPage {
 }
 
 impl FormPage {
-    /// Returns the form, unless it is not available for this object.
+    /// Returns the form. `None`: it needs an object.
     #[must_use]
     pub fn form(&self, object: Option<&Object>) -> Option<Form> {
-        (self.describe)(object).filter(|form| form.is_available)
+        (self.describe)(object)
     }
 }
 
@@ -62,7 +62,6 @@ pub struct Form {
     pub confirmation: Option<String>,
     /// The path of the next page, if that is not the one above it. `{FIELD}` stands for a value of the response.
     pub next: Option<&'static str>,
-    is_available: bool,
 }
 
 impl Form {
@@ -83,7 +82,6 @@ impl Form {
             is_only_new: false,
             confirmation: None,
             next: None,
-            is_available: true,
         }
     }
 
@@ -169,11 +167,5 @@ impl Form {
     #[must_use]
     pub fn next(self, path: &'static str) -> Self {
         Self { next: Some(path), ..self }
-    }
-
-    /// Offers the form only under a condition. Otherwise, it has no link and no page.
-    #[must_use]
-    pub fn only_if(self, is_available: bool) -> Self {
-        Self { is_available, ..self }
     }
 }
