@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use pangolin_core::{
     ClusterState, ResourceId,
     model::{Batch, Key, ResourceSpec, Spec},
+    values::counted,
 };
 use pangolin_wire::{UpdateResources, endpoints::PostResources};
 
@@ -54,6 +55,5 @@ async fn update(call: CallTo<PostResources>) -> Reply<PostResources> {
         Ok(batch)
     };
     let changed = call.write(&Key::Org(org.clone()), change).await?;
-    let noun = if ids.len() == 1 { "resource" } else { "resources" };
-    Ok(ApiResponse::without_data(changed.revision, format!("{} {noun} {result}", ids.len())))
+    Ok(ApiResponse::without_data(changed.revision, format!("{} {result}", counted(ids.len(), "resource"))))
 }

@@ -14,6 +14,7 @@ use pangolin_core::{
         problems::{Page, Remedy},
         record::{Digest, NodeRole},
     },
+    values::counted,
     values::{is_private, list_in_words, typed, untranslated},
 };
 use pangolin_wire::{
@@ -169,10 +170,7 @@ async fn add(call: CallTo<PutBlockList>) -> Reply<PutBlockList> {
         Some(former) if *former == spec && had_copy => "unchanged",
         Some(_) => "replaced",
     };
-    let message = format!(
-        "block list {name} {done}: it bans {count} {}",
-        if count == 1 { "network" } else { "networks" }
-    );
+    let message = format!("block list {name} {done}: it bans {}", counted(count, "network"));
     Ok(ApiResponse::new(changed.revision, message, info).with_warnings(warnings))
 }
 
