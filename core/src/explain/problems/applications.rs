@@ -259,7 +259,7 @@ fn cause_for_org(state: &ClusterState, target: &Target, failure: &Failure) -> St
         TargetFault::HealthCheck => {
             return health_checks::cause_for_org(state, target, failure.check.as_ref());
         }
-        TargetFault::Other => "can't be reached",
+        TargetFault::Other => "can't be reached, or sends no valid response",
         TargetFault::NeedsHttps => "expects TLS",
         TargetFault::NeedsHttp => "expects HTTP/1 without TLS",
         TargetFault::NeedsH2c => "expects HTTP/2 without TLS",
