@@ -41,6 +41,7 @@ pub(super) fn of(
                             host.as_str().unwrap_or("of the visitor")
                         )
                     }
+                    None if address_of(known) == step.to => format!("target {} updated", step.to),
                     None => format!("target {} now points to {}", address_of(known), step.to),
                 },
             );
