@@ -11,7 +11,7 @@ mod values;
 use clap::ArgMatches;
 use pangolin_wire::{
     ClientResponse,
-    operations::{Ask, Operation, fill},
+    operations::{Ask, Operation, Question, fill},
 };
 use serde_json::{Value, json};
 
@@ -82,11 +82,10 @@ impl Call {
 
     /// Asks the question of the operation.
     pub(crate) async fn ask(&self, session: &Session, values: &Value) -> Result<(), Failure> {
-        let Operation { question, endpoint, .. } = self.operation;
-        let Some(question) = question else { return Ok(()) };
-        if question.only_with.is_some_and(|field| self.texts(field).is_none()) {
-            return Ok(());
-        }
+        let Operation { questions, endpoint, .. } = self.operation;
+        let applies =
+            |question: &&Question| question.only_with.is_none_or(|field| self.texts(field).is_some());
+        let Some(question) = questions.iter().find(applies) else { return Ok(()) };
         let confirmation = &session.confirmation;
         if endpoint.can_preview() && !endpoint.has_body {
             let uri = self.operation.request(values).uri;

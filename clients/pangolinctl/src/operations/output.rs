@@ -48,7 +48,10 @@ impl Call {
     /// Says that there is no object, and which command adds one.
     fn nothing(&self) -> String {
         let subject = &self.operation.subject;
-        let adds = |operation: &&Operation| operation.forms.iter().any(|page| page.verb.is_none());
+        let adds = |operation: &&Operation| {
+            let verb = operation.words.rsplit(' ').next().unwrap_or_default();
+            ["add", "create", "set", "open", "trust", "crowdsec"].contains(&verb)
+        };
         match Operation::about(subject).find(adds) {
             Some(add) => format!("there is no {}: add one with `pangolinctl {}`", subject.noun, add.words),
             None => format!("there is no {}", subject.noun),

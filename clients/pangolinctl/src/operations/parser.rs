@@ -75,7 +75,7 @@ fn with_arguments(command: Command, operation: &'static Operation) -> Command {
         .args(operation.fields.iter().filter_map(argument))
         .args(settings.map(settings::option))
         .args(operation.has_deadline.then(pending::option))
-        .args(operation.question.map(|_| confirm::option()))
+        .args(operation.questions.first().map(|_| confirm::option()))
 }
 
 /// Returns the argument or option for a field. Its ID is the name of the field.

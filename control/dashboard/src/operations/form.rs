@@ -85,7 +85,8 @@ fn build(
     form: Form,
 ) -> ChangeForm {
     let mut fixed = parameters(ctx, operation);
-    let mut current = object.map(|object| object.value.clone()).unwrap_or_default();
+    let mut current =
+        object.filter(|_| form.is_filled).map(|object| object.value.clone()).unwrap_or_default();
     match (object, operation.key()) {
         (Some(object), Some(key)) => fixed[key.name] = key.parse(&object.row.id).unwrap_or_default(),
         (None, Some(key)) => current[key.name] = key_in_address(ctx, operation).into(),
@@ -163,6 +164,7 @@ fn write(command: CommandLine, operation: &Operation, name: Option<&str>, org: O
     if operation.has_parameter(ORG) {
         org = values[ORG].as_str();
     }
+    let is_chosen = |(name, choices): (&str, &[&str])| choices.contains(&&*text_of(value_at(&values, name)));
     let mut command = command.run(operation.words);
     // A form can have values that the command refuses together. The one that declares the conflict decides.
     let is_given =
@@ -175,6 +177,10 @@ fn write(command: CommandLine, operation: &Operation, name: Option<&str>, org: O
             // People know names better than numbers.
             (Some(name), FieldKind::Reference(_)) if is_key && text_of(value).parse::<u64>().is_ok() => {
                 command.word(name)
+            }
+            // A secret that only some choices have is needed with them, although it might not be typed yet.
+            (_, FieldKind::Secret { .. }) if field.when.is_some_and(is_chosen) => {
+                field::add_words(command, field, &true.into())
             }
             _ => field::add_words(command, field, value),
         };

@@ -97,7 +97,8 @@ impl Described for BlockListInfo {
 }
 
 fn list_form(title: &str) -> Form {
-    Form::new(title, "Block list saved").button("Save the list").consequence(
+    // A file can replace a URL, and has no interval.
+    Form::new(title, "Block list saved").unfilled().button("Save the list").consequence(
         "The networks of the list are refused at the applications and public ports of all organisations. People can still \
          sign in, and your exemptions apply.",
     )

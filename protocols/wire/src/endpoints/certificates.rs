@@ -143,6 +143,8 @@ fn renew(certificate: &Certificate) -> Form {
 fn revoke(certificate: &Certificate) -> Form {
     let issuer = certificate.issuer.as_deref().unwrap_or_default();
     form(certificate, "Revoke", "Revocation started")
+        // The `reason` of a certificate explains its state.
+        .unfilled()
         .dangerous()
         .warning(format!("The issuer {issuer} revokes the certificate. This can't be undone."))
         .consequence("The cluster immediately orders a new certificate with a new key. Until it arrives, browsers might show a warning.")

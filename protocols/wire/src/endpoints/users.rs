@@ -54,8 +54,8 @@ endpoints! {
         { permission: Administrator, query: SecondFactorQuery, response: 200 (), recent_sign_in: true }
     => "user reset-second-factor"
         .fields([user(), Field::flag("keepTokens", "Keep the personal tokens and VPN profiles")])
-        .asks(Ask::Always, "remove the second factor and the passkeys of {userId}, and without --keep-tokens also all \
-                            personal tokens and VPN profiles");
+        .asks_with("keepTokens", Ask::Always, "remove the second factor and the passkeys of {userId}")
+        .asks(Ask::Always, "remove the second factor and the passkeys of {userId}, with all personal tokens and VPN profiles");
 
     /// Sign everyone out of the cluster or of an organisation: users, guests, and visitors with a PIN, a password or a link.
     PostSignOutEveryone = POST "/sign-out-everyone" { permission: AnyKey, body: SignOutEveryone, response: 200 () }

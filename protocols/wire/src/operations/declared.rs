@@ -29,7 +29,7 @@ fn operation(endpoint: Declaration, words: &'static str, subject: Subject) -> Bo
         subject,
         fields: Vec::from_iter(key),
         settings: None,
-        question: None,
+        questions: Vec::new(),
         complete: |_| {},
         output: Output::Message,
         remark: None,
@@ -118,14 +118,14 @@ impl<E: Endpoint, T: Described> Declared<E, T> {
     /// Lets the command ask first: see [`Question`].
     #[must_use]
     pub fn asks(mut self, ask: Ask, action: &'static str) -> Self {
-        self.0.question = Some(Question { ask, action, only_with: None });
+        self.0.questions.push(Question { ask, action, only_with: None });
         self
     }
 
     /// The same, only if a field is given.
     #[must_use]
     pub fn asks_with(mut self, field: &'static str, ask: Ask, action: &'static str) -> Self {
-        self.0.question = Some(Question { ask, action, only_with: Some(field) });
+        self.0.questions.push(Question { ask, action, only_with: Some(field) });
         self
     }
 

@@ -54,6 +54,8 @@ pub struct Form {
     pub fixed: Value,
     /// The fields that it omits.
     pub omitted: &'static [&'static str],
+    /// Whether its fields start with the values of the object that have their names.
+    pub is_filled: bool,
     /// Whether something is lost or stopped.
     pub is_dangerous: bool,
     /// Whether it refuses the key of an existing object.
@@ -78,6 +80,7 @@ impl Form {
             lines: Vec::new(),
             fixed: json!({}),
             omitted: &[],
+            is_filled: true,
             is_dangerous: false,
             is_only_new: false,
             confirmation: None,
@@ -143,6 +146,12 @@ impl Form {
     #[must_use]
     pub fn without(self, omitted: &'static [&'static str]) -> Self {
         Self { omitted, ..self }
+    }
+
+    /// Lets its fields start with their defaults, also for an existing object.
+    #[must_use]
+    pub fn unfilled(self) -> Self {
+        Self { is_filled: false, ..self }
     }
 
     /// Marks a form with which something is lost or stopped.

@@ -109,8 +109,8 @@ pub struct Operation {
     pub fields: Vec<Field>,
     /// Its further options.
     pub settings: Option<SettingOptions>,
-    /// Its question.
-    pub question: Option<Question>,
+    /// Its questions. The command asks the first one that applies.
+    pub questions: Vec<Question>,
     /// Changes the values of a command before they are sent.
     pub complete: fn(&mut Value),
     /// What the command prints.

@@ -41,7 +41,7 @@ fn fields_and_requests_have_the_same_names() {
         for name in operation.endpoint.parameter_names().filter(|name| *name != ORG) {
             assert!(has_field(name), "{operation:?} has no field for {name}");
         }
-        if let Some(question) = operation.question {
+        for question in &operation.questions {
             fill(question.action, |name| {
                 assert!(has_field(name), "{operation:?} asks with {name}");
                 String::new()

@@ -16,7 +16,6 @@ use crate::{
     content::Content,
     context::PageContext,
     form::{ChangeForm, Done, Field},
-    operations,
     pages::dns::explain,
     routes::Routes,
     text,
@@ -24,10 +23,6 @@ use crate::{
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.form("/certificates/import", |_| ready(Ok(import())));
-    routes.form("/certificates/{certificateId}/revoke", |ctx| async move {
-        // The `reason` of the certificate explains its state, so it is no value for this field.
-        Ok(operations::form(&ctx).await?.filled_from(&json!({ "reason": 0 })))
-    });
 }
 
 /// Whether the user administers the domains of all names of a certificate.

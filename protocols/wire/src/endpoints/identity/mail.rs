@@ -59,7 +59,7 @@ pub(super) fn fields() -> [Field; 12] {
             .hint("Usually 587 with STARTTLS, and 465 with TLS."),
         Field::choice("encryption", "Encryption", "ENCRYPTION", &ENCRYPTIONS)
             .help("Encryption of the connection [default: tls with port 465 or 2465, otherwise starttls]")
-            .hint("If you choose nothing, the port decides. Choose None only for a server on the nodes themselves."),
+            .hint("Choose None only for a server on the nodes themselves."),
         Field::text("from", "Sender", "ADDRESS")
             .need(Need::InForms)
             .example("Lab <lab@example.com>")
