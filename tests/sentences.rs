@@ -138,11 +138,8 @@ fn splits_sentence(code: &str) -> bool {
 #[test]
 fn only_legacy_code_splits_sentences_into_words() {
     assert!(splits_sentence("failure.message\n    .split(' ')") && !splits_sentence("rule.split(' ')"));
-    let allowed = [
-        "clients/pangolinctl/src/session.rs",
-        // The messages of certificate authorities.
-        "src/cluster/leader/issuance/failure.rs",
-    ];
+    // It reads the messages of certificate authorities.
+    let allowed = ["src/cluster/leader/issuance/failure.rs"];
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = product_files(FOLDERS.map(|dir| root.join(dir)).to_vec());
     files.retain(|(path, file)| {
