@@ -205,7 +205,7 @@ async fn each_write_arrives_once_in_streams() {
 
 #[tokio::test]
 async fn each_write_arrives_once_in_wireguard() {
-    let cluster = Cluster::start(test_options(2)).await.expect("two nodes");
+    let cluster = Cluster::start(test_options(3)).await.expect("three nodes");
     Site::create_org(&cluster).await.expect("an organisation and a domain");
     let output = pangolinctl(&cluster, 0, &["settings", "cluster", "--http-streams", "false"]);
     assert!(output.success, "{output:?}");
