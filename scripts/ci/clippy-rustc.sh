@@ -8,7 +8,8 @@
 # After a change of this file, delete the build directory, because cargo does not detect the change.
 set -euo pipefail
 
-if [[ " $* " == *" --test "* ]]; then
+# The crates with shared test code have no test programs.
+if [[ " $* " == *" --test "* || " $* " == *" tests/support/"*"/src/lib.rs "* ]]; then
     exec clippy-driver "$@" -D warnings
 fi
 "$@" -D warnings
