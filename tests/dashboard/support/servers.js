@@ -25,7 +25,7 @@ async function listen(context, server) {
 
 /**
  * An S3 store with one bucket, whose files are in the map `objects`. It checks the ID of the access key, which headers are signed, and
- * the length and checksum of an upload. A page of a list has two keys. tests/s3-store names the sources, and also verifies signatures.
+ * the length and checksum of an upload. A page of a list has two keys. tests/support/s3-rules names the sources, and tests/s3-store also verifies signatures.
  */
 function bucketServer(bucket, keyId, objects) {
   return http.createServer(async (request, response) => {

@@ -1,7 +1,7 @@
 //! What the API needs from the node that it runs on, with one trait for each subject.
 //!
 //! `src/cluster/admin/` implements them in files with the same names. No method has a default, so that a missing one does not
-//! compile. The node of the tests is in `tests/rest/one_node.rs`.
+//! compile. The node of the tests is in `tests/support/api/src/one_node.rs`.
 
 mod alerts;
 mod changes;
