@@ -2,7 +2,7 @@
 //!
 //! A page places the list of a kind of object with one function of `view.rs`. The list has links to all forms of this kind, which
 //! `form.rs` builds and serves. If a form needs more, such as a menu of nodes or a page with a secret, its page registers the same path
-//! with a function that calls [`form`] and changes the result.
+//! with a function that calls [`form()`] and changes the result.
 
 mod field;
 mod form;
