@@ -39,10 +39,10 @@ async fn a_new_list_of_users_shows_who_gets_in_and_who_was_removed() {
 async fn a_terminal_gets_names_short_times_and_the_result_first() {
     let server = published().await;
     let script = ok(&server, &["resource", "update", "wiki", "--name", "Notes"]).await;
-    assert!(script.split(' ').nth(1).is_some_and(|id| id.parse::<u64>().is_ok()), "{script}");
+    assert_eq!(script.trim_end(), "resource wiki.lab.example.com updated");
     for (line, part) in [
-        ("resource update wiki --name Pages", "resource wiki updated"),
-        ("settings resource wiki --name Notes", "resource wiki updated"),
+        ("resource update wiki --name Pages", "resource wiki.lab.example.com updated"),
+        ("settings resource wiki --name Notes", "resource wiki.lab.example.com updated"),
         ("site blueprints home --allow apps.lab.example.com", "site home updated"),
         ("token create", "\r\n\r\n"),
         ("node drain n1", "node n1 is draining\r\nIt still answers DNS queries"),
