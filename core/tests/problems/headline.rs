@@ -37,7 +37,7 @@ type NodeCase = (&'static str, fn(&mut Lab), &'static str, &'static str, &'stati
 fn the_headline_counts_the_states_of_the_nodes() {
     let cases: [NodeCase; 13] = [
         ("healthy", finish_join, "up", "All is well", "3 of 3 nodes up, tolerates"),
-        ("just admitted", |_| {}, "joining", "No problems", "2 of 3 nodes up (n3 is joining), failure"),
+        ("just admitted", |_| {}, "joining", "No problems", "2 of 3 nodes up (n3 is joining), tolerates"),
         (
             "restarted",
             |lab| {

@@ -41,7 +41,7 @@ fn an_organisation_learns_why_its_target_fails_but_not_the_reported_text() {
         let problem = lab.problems().remove(0);
         let seen = problem.clone().for_org();
         assert!(problem.cause.contains("the relay n2"), "{problem}");
-        assert!(seen.cause.contains("http://10.0.0.5"), "{seen}");
+        assert!(seen.cause.contains("http://127.0.0.1:8080"), "{seen}");
         assert!(causes.insert(seen.cause), "{fault:?} has no cause of its own");
         assert_eq!(
             (seen.summary, seen.remedy, seen.advice),
