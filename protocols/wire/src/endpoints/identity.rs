@@ -50,10 +50,10 @@ endpoints! {
         .fields(mail::fields())
         .completes(|values| values["merge"] = true.into())
         .shows(|server| server)
-        .form(mail::PASSWORD_PATH, || mail::with_password(None))
-        .form(mail::OAUTH_PATH, || mail::with_oauth(None))
-        .form_for("Edit", mail::PASSWORD_PATH, |server| mail::with_password(Some(server)))
-        .form_for("Edit", mail::OAUTH_PATH, |server| mail::with_oauth(Some(server)));
+        .form("/identity/mail/edit", || mail::with_password(None))
+        .form("/identity/mail/oauth", || mail::with_oauth(None))
+        .form_for("Edit", "/identity/mail/edit", |server| mail::with_password(Some(server)))
+        .form_for("Edit", "/identity/mail/oauth", |server| mail::with_oauth(Some(server)));
 
     /// Remove the mail server.
     DeleteMailServer = DELETE "/mail-server" { permission: Administrator, response: 200 () }
