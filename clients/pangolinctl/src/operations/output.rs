@@ -48,9 +48,10 @@ impl Call {
     /// Says that there is no object, and which command adds one.
     fn nothing(&self) -> String {
         let subject = &self.operation.subject;
+        let (group, _) = self.operation.words.rsplit_once(' ').unwrap_or_default();
         let adds = |operation: &&Operation| {
-            let verb = operation.words.rsplit(' ').next().unwrap_or_default();
-            ["add", "create", "set", "open", "trust", "crowdsec"].contains(&verb)
+            let (other, verb) = operation.words.rsplit_once(' ').unwrap_or_default();
+            other == group && ["add", "create", "set", "open", "trust", "crowdsec"].contains(&verb)
         };
         match Operation::about(subject).find(adds) {
             Some(add) => format!("there is no {}: add one with `pangolinctl {}`", subject.noun, add.words),

@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use clap::{
     Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches,
-    builder::{PossibleValue, PossibleValuesParser},
+    builder::{NonEmptyStringValueParser, PossibleValue, PossibleValuesParser},
     error::ErrorKind,
 };
 use pangolin_wire::{
@@ -90,7 +90,7 @@ fn argument(field: &'static Field) -> Option<Arg> {
     let argument = match field.kind {
         FieldKind::Flag => return Some(argument.action(ArgAction::SetTrue)),
         FieldKind::Secret { .. } => return Some(argument.value_name(field.value_name)),
-        FieldKind::Pem | FieldKind::File(_) => argument,
+        FieldKind::Pem | FieldKind::File(_) => argument.value_parser(NonEmptyStringValueParser::new()),
         FieldKind::Choice => {
             let values =
                 field.choices.iter().map(|choice| PossibleValue::new(&*choice.word).help(choice.label));
@@ -110,9 +110,10 @@ fn help(field: &Field) -> String {
         _ if field.is_list && field.placement != Placement::Argument => " (can be repeated)",
         _ => "",
     };
-    let text = field.help.map_or_else(|| format!("{}{source}. {}", field.label, field.hint), str::to_owned);
+    let composed = || format!("{}{source}. {}", field.label, field.hint).replace('`', "");
+    let text = field.help.map_or_else(composed, str::to_owned);
     let default = field.if_empty.map(|text| format!(" [default: {text}]")).unwrap_or_default();
-    text.trim_end_matches([' ', '.']).replace('`', "") + &default
+    text.trim_end_matches([' ', '.']).to_owned() + &default
 }
 
 /// Returns what was typed for a field, or its default.

@@ -37,7 +37,8 @@ impl Call {
                         Some(file) => Some(secret::read_file(Path::new(file))?),
                         None if field.need == Need::Always => Some(required_secret(field)?),
                         None if can_ask && is_asked(&values) => {
-                            Some(secret::ask(&format!("{} (empty for none, or to keep it): ", field.label))?)
+                            let none = if field.need == Need::Optional { "for none, or " } else { "" };
+                            Some(secret::ask(&format!("{} (empty {none}to keep it): ", field.label))?)
                         }
                         None => None,
                     };

@@ -55,7 +55,7 @@ endpoints! {
         .form("/settings/alerts/new-webhook", || new_channel("Add alerts to a phone or chat").without(&["recipients"]))
         .form_for("Edit", "/settings/alerts/{channelId}/edit", edit_channel);
 
-    /// Send a test alert from this node.
+    /// Send a test alert from the node that gets the request.
     PostAlertTest(channel: Slug) = POST "/alert-channel/{channelId}/test"
         { permission: Administrator, response: 200 (), waits_for_postgres: false }
     => "alert test" of AlertChannel
@@ -111,7 +111,7 @@ endpoints! {
             heartbeat_form("Edit the heartbeat").warning(replaces_secrets(monitor(status)))
         });
 
-    /// Call the URL of the heartbeat from this node.
+    /// Call the URL of the heartbeat from the node that gets the request.
     PostHeartbeatTest = POST "/heartbeat/test"
         { permission: Administrator, response: 200 (), waits_for_postgres: false }
     => "heartbeat test" of HeartbeatStatus
@@ -121,7 +121,7 @@ endpoints! {
                 .button("Call the URL")
         });
 
-    /// Delete the heartbeat.
+    /// Delete the heartbeat, and stop calling its URL.
     DeleteHeartbeat = DELETE "/heartbeat" { permission: Administrator, response: 200 () }
     => "heartbeat delete" of HeartbeatStatus
         .asks(Ask::ToDelete, "delete the heartbeat")
@@ -164,7 +164,7 @@ fn destination(channel: &AlertChannel) -> String {
 }
 
 fn channel_name() -> Field {
-    let name = Field::text("channelId", "Name", "NAME").argument().example("ops");
+    let name = Field::text("channelId", "Name", "NAME").argument().example("ops").help("Name of the channel");
     name.parsed(|text| short_name(&text.replace(' ', "-"))).hint("Letters, digits and hyphens.")
 }
 
@@ -189,10 +189,11 @@ fn channel_fields() -> [Field; 7] {
         channel_name(),
         Field::text("recipients", "Email addresses", "ADDRESS")
             .option("mail")
+            .help("Send mail to this address (can be repeated)")
             .list()
             .need(Need::InForms)
             .conflicts_with(&["format", "url", "token", "roots"]),
-        Field::choice("format", "Format", "FORMAT", &formats).option("webhook").need(Need::InForms),
+        Field::choice("format", "Format", "FORMAT", &formats).option("webhook").help("Post to a URL, in this format").need(Need::InForms),
         secret_url().asked_if(|values| values["format"].is_string()).hint(
             "For ntfy, such as `https://ntfy.sh/TOPIC`. For Telegram, \
              `https://api.telegram.org/botTOKEN/sendMessage?chat_id=ID`, with the token that @BotFather has sent you, and the \
@@ -204,6 +205,7 @@ fn channel_fields() -> [Field; 7] {
         }),
         Field::roots(),
         Field::choice("severity", "Send alerts for", "SEVERITY", &severities)
+            .help("Lowest severity that causes an alert. An existing channel keeps its own")
             .if_empty("warning")
             .need(Need::InForms),
     ]
@@ -280,7 +282,7 @@ fn heartbeat_form(title: &str) -> Form {
 }
 
 fn secret_url() -> Field {
-    Field::secret("url", "URL").example("url.txt").need(Need::InForms).errors_of("server")
+    Field::secret("url", "URL").help("File with the URL, which is a secret (- reads standard input) [default: ask for it in a terminal, or keep it]").example("url.txt").need(Need::InForms).errors_of("server")
 }
 
 fn bearer_token(service: fn(&Value) -> Service) -> Field {

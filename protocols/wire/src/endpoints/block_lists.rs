@@ -38,7 +38,8 @@ endpoints! {
         .fields([
             Field::text("name", "Name", "NAME").argument().example("drop")
                 .hint("Banned visitors can read it. A list with the same name is replaced."),
-            Field::secret("url", "URL").example("url.txt").hint(
+            Field::secret("url", "URL").example("url.txt")
+                .help("File with a URL that contains a secret, instead of SOURCE (- reads standard input)").hint(
                 "The nodes download it regularly. It must begin with https://, is stored encrypted, and is never shown again."),
             Field::file("content", "Or a file", networks).example("networks.txt")
                 .argument().value_name("SOURCE").need(Need::Optional).conflicts_with(&["url"])
@@ -66,7 +67,7 @@ impl Described for BlockListInfo {
         Subject {
             noun: "block list",
             title: "Block lists",
-            key: Some(Field::text("name", "Name", "NAME").argument().parsed(str::parse::<Slug>)),
+            key: Some(Field::text("name", "Name of the list", "NAME").argument().parsed(str::parse::<Slug>)),
             pages: &[("Bans", "/bans")],
             empty: "None. All nodes can refuse the networks of a public list, such as that of Spamhaus or FireHOL.",
             ignores_org: true,

@@ -23,10 +23,10 @@ endpoints! {
     GetSettings = GET "/cluster/settings" { permission: Administrator, response: 200 Settings }
     /// Get the certificate of the internal issuer.
     GetInternalIssuer = GET "/cluster/issuer" { permission: AnyKey, response: 200 Issuer }
-    /// Get the settings of the autopilot.
+    /// Show the settings of the autopilot.
     GetAutopilot = GET "/cluster/autopilot" { permission: Administrator, response: 200 Autopilot }
     => "autopilot show" of Autopilot.group("Manage the automatic replacement of voters").shows(|autopilot| autopilot);
-    /// Change settings of the autopilot.
+    /// Change the given settings of the autopilot, and keep the others.
     PostAutopilot = POST "/cluster/autopilot"
         { permission: Administrator, body: UpdateAutopilot, response: 200 Autopilot, has_deadline: true }
     => "autopilot set" of Autopilot.updates().shows(|autopilot| autopilot);
@@ -88,7 +88,7 @@ impl Described for Autopilot {
         Row::default()
             .cell(
                 "A new node can vote",
-                format!("when up to date for {}", time_text(self.stable_milliseconds.into())),
+                format!("when reachable and up to date for {}", time_text(self.stable_milliseconds.into())),
             )
             .cell("Another node takes over a vote", when_down(self.exchange_after_seconds))
             .cell("A node is removed", when_down(self.remove_after_seconds))

@@ -88,6 +88,7 @@ impl Described for DeviceAuthorities {
 
 fn certificate_file(name: &'static str) -> Field {
     Field::file(name, "Certificate file", certificates_as_pem)
+        .help("File with the certificates, PEM or DER (- reads standard input)")
 }
 
 fn form(all: &DeviceAuthorities, title: &str, notice: &str) -> Form {

@@ -9,7 +9,7 @@ use crate::{
 };
 
 endpoints! {
-    /// Add a domain to an organisation.
+    /// Add a domain in which an organisation can publish resources.
     PutDomain(org: Slug) = PUT "/org/{orgId}/domain" { permission: Owner, body: CreateDomain, response: 201 Domain }
     => "domain create" of Domain
         .group("Manage the domains in which you can publish resources")
@@ -20,7 +20,7 @@ endpoints! {
         { permission: Owner, query: PageQuery, response: 200 DomainList }
     => "domain list" of Domain.lists(|list| list.domains);
 
-    /// Get a domain.
+    /// Show a domain.
     GetDomain(domain: DomainId) = GET "/domain/{domainId}" { permission: Owner, response: 200 Domain }
     => "domain show" of Domain.shows(|domain| domain);
 

@@ -70,7 +70,11 @@ impl Described for Org {
 }
 
 fn key() -> Field {
-    Field::text(ORG, "Short name", "ID").argument().example("acme").parsed(short_name)
+    Field::text(ORG, "Short name", "ID")
+        .argument()
+        .help("Short name: a-z, 0-9 and hyphens. It can't be changed")
+        .example("acme")
+        .parsed(short_name)
 }
 
 fn page(org: &Org) -> String {

@@ -22,7 +22,8 @@ endpoints! {
         .fields([
             Field::text("name", "Name", "NAME").argument().example("Branches")
                 .hint("New sites get this name if their connectors send none."),
-            Field::number("uses", "Number of sites").default("1").hint("How many sites the key can create. 0: no limit."),
+            Field::number("uses", "Number of sites").default("1").hint("How many sites the key can create. 0: no limit.")
+                .help("Number of sites that the key can create; 0 = no limit"),
             Field::seconds("lifetimeSeconds", "The key expires after", "ttl").default("1d").menu(&LIFETIMES)
                 .help("Lifetime of the key; 0 = no expiry"),
         ])

@@ -27,7 +27,10 @@ endpoints! {
     }
     => "proxy trust" of Proxy
         .with_key()
-        .fields([Field::choice("source", "The proxies send the address of the visitor", "SOURCE", &SOURCES).need(Need::Always)])
+        .fields([
+            Field::choice("source", "The proxies send the address of the visitor", "x-forwarded-for|proxy-protocol", &SOURCES)
+                .need(Need::Always).help("How the proxies send the client's address"),
+        ])
         .form("/settings/cluster/trust-proxy", || {
             Form::new("Trust a network of proxies", "Network trusted")
                 .warning("Anyone in this network can claim any address. Access rules, rate limits and logs then use that address.")
@@ -43,7 +46,10 @@ endpoints! {
 
 impl Described for Proxy {
     fn subject() -> Subject {
-        let key = Field::text("network", "Network", "NETWORK").argument().parsed(network);
+        let key = Field::text("network", "Network", "NETWORK")
+            .argument()
+            .parsed(network)
+            .help("Network such as 203.0.113.0/24, or an address");
         Subject {
             noun: "trusted proxy",
             title: "Trusted proxies",

@@ -37,7 +37,7 @@ A role is a group of users. `pangolinctl access set wiki --role editors` admits 
     GetRoles(org: Slug) = GET "/org/{orgId}/roles" { permission: Owner, query: PageQuery, response: 200 RoleList }
     => "role list" of Role.lists(|list| list.roles);
 
-    /// Get a role, with its users and applications.
+    /// Show a role, with its users and applications.
     GetRole(role: RoleId) = GET "/role/{roleId}" { permission: Owner, response: 200 RoleDetails }
     => "role show" of RoleDetails.shows(|details| details);
 

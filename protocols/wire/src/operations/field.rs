@@ -220,7 +220,9 @@ impl Field {
     #[must_use]
     pub fn roots() -> Self {
         let field = Self::pem("roots", "CA certificates").example("roots.pem").advanced();
-        field.hint("In PEM. Only if the system doesn't trust the certificate of the server.")
+        field
+            .help("PEM file with CA certificates to trust for the server, in addition to the system's")
+            .hint("In PEM. Only if the system doesn't trust the certificate of the server.")
     }
 
     /// See [`FieldKind::File`].

@@ -30,7 +30,8 @@ impl Described for Resource {
 
 /// Returns the argument that names a resource.
 pub(crate) fn resource() -> Field {
-    Field::reference("resourceId", "resource", "RESOURCE").label("Id, host, short name or ORG/SHORT-NAME")
+    Field::reference("resourceId", "resource", "RESOURCE")
+        .label("Id, host, short name or ORG/SHORT-NAME of the resource")
 }
 
 /// Returns an argument for a full host name.

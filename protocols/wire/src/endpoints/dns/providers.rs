@@ -31,7 +31,7 @@ pub(super) fn connection_fields() -> [Field; 9] {
         Field::text("url", "Address of the API", "URL").hint("Only if it is not the usual one.").advanced(),
         Field::roots(),
         Field::seconds("ttl", "Time to live of the records", "ttl").value_name("SECONDS").if_empty("60").advanced(),
-        names("keep", "Names to leave as they are").hint("The zone or its wildcard."),
+        names("keep", "Names to leave as they are").hint("The zone or its wildcard.").help("Leave the addresses of this name, the zone or its wildcard, as they are (can be repeated)"),
         Field::flag("noKeep", "Write the addresses of the zone and of its wildcard again")
             .conflicts_with(&["keep"])
             .only_in_command()

@@ -31,13 +31,20 @@ impl Described for TransferKeyName {
 }
 
 pub(super) fn key_name() -> Field {
-    Field::text("name", "Name", "NAME").argument().example("transfer.example.com").parsed(super::any_name)
+    Field::text("name", "Name", "NAME")
+        .argument()
+        .help("Name of the key; both servers must use the same name")
+        .example("transfer.example.com")
+        .parsed(super::any_name)
 }
 
 pub(super) fn address() -> Field {
     let field =
         Field::text("address", "Address of the server", "ADDRESS").argument().example("198.51.100.53");
-    field.hint("An IP address. Add the port if it is not 53.").parsed(|text| typed::server(text, 53))
+    field
+        .help("IP address of the server, which receives notifications (NOTIFY). Add the port if it is not 53")
+        .hint("An IP address. Add the port if it is not 53.")
+        .parsed(|text| typed::server(text, 53))
 }
 
 pub(super) fn key_of_secondary() -> Field {

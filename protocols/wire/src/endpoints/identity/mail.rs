@@ -9,9 +9,6 @@ use crate::{
     port_number,
 };
 
-pub(super) const PASSWORD_PATH: &str = "/identity/mail/edit";
-pub(super) const OAUTH_PATH: &str = "/identity/mail/oauth";
-
 const TOKEN_URL: &str = "oauth.tokenUrl";
 const ENCRYPTIONS: [(MailEncryption, &str); 3] =
     [(MailEncryption::StartTls, "STARTTLS"), (MailEncryption::Tls, "TLS"), (MailEncryption::None, "None")];
@@ -56,6 +53,7 @@ pub(super) fn fields() -> [Field; 12] {
             .help("Host name of the server, and its port if it is not the usual one: HOST[:PORT]"),
         Field::number("port", "Port")
             .parsed(port_number)
+            .help("Port of the server, instead of HOST:PORT")
             .hint("Usually 587 with STARTTLS, and 465 with TLS."),
         Field::choice("encryption", "Encryption", "ENCRYPTION", &ENCRYPTIONS)
             .help("Encryption of the connection [default: tls with port 465 or 2465, otherwise starttls]")
@@ -78,7 +76,7 @@ pub(super) fn fields() -> [Field; 12] {
             .asked_if(needs_password)
             .help("File with the password of the user (- reads standard input) [default: ask for it, or keep it]")
             .hint("Enter it again with every change."),
-        Field::text("oauth.clientId", "Client ID", "ID").need(Need::InForms).requires(&[TOKEN_URL]),
+        Field::text("oauth.clientId", "Client ID", "ID").help("Client ID for access tokens").need(Need::InForms).requires(&[TOKEN_URL]),
         Field::token("oauth.clientSecret", "Client secret", |_| Service::MAIL_CLIENT)
             .need(Need::InForms)
             .example("secret.txt")
@@ -117,7 +115,7 @@ pub(super) fn with_password(server: Option<&MailServerInfo>) -> Form {
     let form = settings_form(server)
         .without(&[TOKEN_URL, "oauth.clientId", "oauth.clientSecret", "oauth.refreshToken", "oauth.scope"])
         .introduction("For Microsoft 365 and Google, you can")
-        .link("use OAuth instead of a password", OAUTH_PATH);
+        .link("use OAuth instead of a password", "/identity/mail/oauth");
     let has_oauth = server.is_some_and(|server| server.oauth.is_some());
     if has_oauth { form.warning("The settings for OAuth are removed.") } else { form }
 }
@@ -126,7 +124,7 @@ pub(super) fn with_oauth(server: Option<&MailServerInfo>) -> Form {
     let form = settings_form(server)
         .without(&["password"])
         .introduction("The cluster signs in with OAuth. You can also")
-        .link("use a password", PASSWORD_PATH);
+        .link("use a password", "/identity/mail/edit");
     if server.and_then(|server| server.oauth.as_ref()).is_some_and(|oauth| oauth.has_refresh_token) {
         return form.warning("The stored refresh token is removed unless you enter it again.");
     }
