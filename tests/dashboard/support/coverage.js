@@ -6,7 +6,7 @@ const SOURCES = ['control/dashboard/src', 'protocols/wire/src/endpoints'].map(fo
 /** It registers the forms that the endpoints declare. */
 const ENGINE = 'operations/form.rs';
 /** A page or a form that the dashboard registers, or a form that an endpoint declares. */
-const ROUTE = /(?:routes\s*\.(page|form)\(|\.form\((?=")|\.form_for\("[^"]+",(?= "))\s*(?:"([^"]+)"|([^,]+))/g;
+const ROUTE = /(?:routes\s*\.(page|form)\(|\.form\((?="\/)|\.form_for\("[^"]+",(?= "))\s*(?:"([^"]+)"|([^,]+))/g;
 
 /** Paths that the tests don't use, each with the reason. */
 const EXCEPTIONS = { '/floating/move': 'an address can only move between hosts with their own networks' };
