@@ -30,7 +30,7 @@ async fn section_of(ctx: &PageContext, subject: &Subject) -> Result<Html, Failur
     let only = objects.first().filter(|_| subject.key.is_none());
     let links = html! { span.links id={ "live-" (id) "-links" } {
         @if let Some(object) = only { (actions(ctx, subject, object)) }
-        @else { @for (title, address) in forms_without_object(ctx, subject) { a href=(address) { (title) } " " } }
+        @else { @for (title, address) in forms_without_object(ctx, subject) { (action_link(&address, &title, "")) " " } }
     } };
     let content = match subject.key {
         Some(_) => table_for(ctx, subject, &objects, subject.empty),
@@ -84,17 +84,28 @@ fn searched_text(row: &Row) -> String {
     Vec::from_iter(texts).join(" ")
 }
 
-fn table_for(ctx: &PageContext, subject: &Subject, objects: &[Object], empty: &str) -> Html {
+/// Returns the cells of a row in a table. The state is the second one, because small screens show that beside the first.
+fn columns_of(object: &Object) -> Vec<&Column> {
     let is_shown = |column: &&Column| matches!(column.shown, Shown::Everywhere | Shown::OnPages);
+    let mut columns = Vec::from_iter(object.row.columns.iter().filter(is_shown));
+    if let Some(state @ 2..) =
+        columns.iter().position(|column| matches!(column.cell.value, CellValue::State(_)))
+    {
+        columns[1..=state].rotate_right(1);
+    }
+    columns
+}
+
+fn table_for(ctx: &PageContext, subject: &Subject, objects: &[Object], empty: &str) -> Html {
     let heading = |Column { heading, cell, .. }: &Column| match cell.classes {
         Some(classes) => format!("{heading}|{classes}"),
         None => (*heading).to_owned(),
     };
     let has_actions = forms(subject).any(|(_, page)| page.verb.is_some());
-    let columns = objects.iter().take(1).flat_map(|object| &object.row.columns).filter(is_shown).map(heading);
+    let columns = objects.iter().take(1).flat_map(columns_of).map(heading);
     let columns = Vec::from_iter(columns.chain(has_actions.then(|| "Actions|actions".to_owned())));
     let row = |object: &Object| {
-        let cells = object.row.columns.iter().filter(is_shown).map(|column| cell(&column.cell));
+        let cells = columns_of(object).into_iter().map(|column| cell(&column.cell));
         cells.chain(has_actions.then(|| actions(ctx, subject, object))).collect()
     };
     table_of(&element_id(subject), &columns, objects.iter().map(row).collect(), empty)
