@@ -77,7 +77,7 @@ fn operation(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) ->
     description.retain(|text| !text.is_empty());
     let mut operation = json!({
         "operationId": name,
-        "tags": [module.rsplit("::").next()],
+        "tags": [tag(module)],
         "summary": summary.trim().trim_end_matches('.'),
         "description": description.join("\n\n"),
         "x-permission": format!("{permission:?}"),
@@ -103,6 +103,16 @@ fn operation(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) ->
         operation["security"] = json!([]);
     }
     operation
+}
+
+/// Returns the tag for the endpoints of a module. Generated clients name their modules after tags, so a tag never changes.
+fn tag(module: &str) -> &str {
+    match module.rsplit("::").next().unwrap_or_default() {
+        "backups" | "keyring" | "nodes" | "proxies" | "tokens" => "cluster",
+        "api_keys" | "identity" | "roles" => "users",
+        "domains" | "orgs" | "provisioning_keys" => "catalog",
+        name => name,
+    }
 }
 
 /// Joins the lines of a doc comment.
