@@ -16,7 +16,7 @@ use pangolin_wire::{
 };
 use serde_json::json;
 
-use crate::{args::duration, failure::Failure, names, print, session::Session};
+use crate::{args::duration, escape, failure::Failure, names, print, session::Session};
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("permission").multiple(true).conflicts_with("off").args([
@@ -150,7 +150,11 @@ pub(crate) async fn run(session: &Session, args: Args) -> Result<(), Failure> {
     }
     let change = SettingsChange::new(json!({ "blueprints": changed }));
     let hosts = if session.is_json() { Vec::new() } else { uncovered(session, site, &allowed).await? };
-    session.done(&session.send(PostSiteSettings(id), &change).await?)?;
+    let mut answer = session.send(PostSiteSettings(id), &change).await?;
+    if session.is_watched() {
+        answer.message = format!("site {} updated", escape::line(&args.site));
+    }
+    session.done(&answer)?;
     if !session.is_json() {
         print::remark(&match args.off {
             true => "The site can no longer publish.".to_owned(),
