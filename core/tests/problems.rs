@@ -2,6 +2,7 @@
 
 mod actions;
 mod addresses;
+mod api_keys;
 mod crowdsec;
 mod databases;
 mod deadlines;
@@ -507,6 +508,15 @@ fn faults_of_sites_and_applications_are_found() {
                 lab.fail_target(1, target, "refused");
             },
             &["critical: hello.demo.test fails on its TCP ports"],
+            Fails,
+        ),
+        (
+            "the web server beside a working port",
+            |lab| {
+                lab.add_target(Method::Tcp, None);
+                lab.fail_target(1, TARGET, "refused");
+            },
+            &["critical: hello.demo.test fails for all web requests: refused"],
             Fails,
         ),
         (

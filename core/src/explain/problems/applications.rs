@@ -123,7 +123,7 @@ fn except_for(situation: &Situation, paused: &BTreeSet<ResourceId>) -> Vec<Clust
             }
             None => format!("has lost {} of {} targets", failing.len(), targets.len()),
             Some(_) if served.is_empty() => FAILS.to_owned(),
-            Some((target, _)) => partial_failure(&group(state, target)),
+            Some((target, _)) => partial_failure(&group(state, target), &served),
         };
         problems.extend(application(situation, resource, &effect, &failing, needed.is_some()));
     }
@@ -188,15 +188,17 @@ pub(super) fn awaits_health_check(
             .any(|target| !has_result(target) && is_expected(target))
 }
 
-/// Returns the effect if no target of a group works.
-fn partial_failure(group: &Group) -> String {
+/// Returns the effect if no target of a group works, while the groups in `served` do.
+fn partial_failure(group: &Group, served: &BTreeSet<Group>) -> String {
+    let serves_a_path = served.iter().any(|(_, rule)| rule.is_some());
     match group {
         (_, Some(rule)) => format!("fails for {rule}"),
         (Some((Method::Udp, Some(port))), _) => format!("fails on port {port}/udp"),
         (Some((_, Some(port))), _) => format!("fails on port {port}/tcp"),
         (Some((Method::Udp, None)), _) => "fails on its UDP ports".to_owned(),
         (Some(_), _) => "fails on its TCP ports".to_owned(),
-        (None, None) => "fails for web requests without a target for their path".to_owned(),
+        (None, None) if serves_a_path => "fails, except for the paths that have their own target".to_owned(),
+        (None, None) => "fails for all web requests".to_owned(),
     }
 }
 
