@@ -14,16 +14,16 @@ MARK = "<!-- The rest of this page is generated. -->\n"
 PER_RESOURCE = """
 ## Metrics per resource
 
-These need `metrics.per_resource = true`, because each resource with traffic adds five series on each node. The label `resource` is the
-host name. A request counts when it has ended. For latencies, use [`pangolinctl usage`](requests.md).
+These need `metrics.per_resource = true`, because each resource with traffic adds five series on each node, without a limit. The label
+`resource` is the host name, like `application` above. A request counts when it has ended.
 """
 TABLE_HEAD = "\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n"
 DECLARATION = re.compile(r'(?P<function>[\w.]*)\(\s*"(?P<name>pangolin_\w+)",\s*"(?P<help>[^"\\|]+)"')
-CALL = re.compile(r'page\.(?P<type>counter|gauge)(?:\(|s\([^&]*(?:&\[(?P<labels>[^\]]*)\]))')
+CALL = re.compile(r'page\.(?P<type>counter|gauge|histogram)(?:\(|s\([^&]*(?:&\[(?P<labels>[^\]]*)\]))')
 
 
 def rows(path: Path) -> Iterator[str]:
-    source = path.read_text()
+    source = path.read_text().partition("#[cfg(test)]")[0]
     declarations = list(DECLARATION.finditer(source))
     if len(declarations) != source.count('"pangolin_'):
         sys.exit(f"error: {path.relative_to(ROOT)}: the name of a metric is not followed by a plain help text")

@@ -114,12 +114,13 @@ pub async fn run(
         core = start_core(config, member, &mut tasks) => core?,
         _ = signals.next() => return Ok(()),
     };
-    let api = Api::new(core.ctx.cluster.clone(), Arc::new(core.backend.clone()));
+    let backend = Arc::new(core.backend.clone());
+    let api = Api::new(core.ctx.cluster.clone(), backend.clone());
     let sources = Sources {
         ctx: core.ctx.clone(),
         started: core.started,
         layers: core.layers.clone(),
-        connections: core.backend.connections.clone(),
+        backend,
     };
     tasks.spawn_traffic("metrics", metrics.run(sources, tasks.shutdown()));
     tasks.spawn_front("local socket", socket.run(api.clone(), tasks.closing()));

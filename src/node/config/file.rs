@@ -282,9 +282,9 @@ pub(super) struct LogSection {
 pub(super) struct MetricsSection {
     /// Where the node exports [metrics](metrics.md), such as `["127.0.0.1:9465"]`.
     pub(super) listen: Option<Vec<SocketAddr>>,
-    /// File with the token that clients must send. It is required on public addresses.
+    /// File with the token that clients must send. It is required on public addresses. A new token needs no restart.
     pub(super) token_file: Option<PathBuf>,
-    /// Whether the node exports [metrics for each resource](metrics.md#metrics-per-resource).
+    /// Whether the node also exports [counters for each resource](metrics.md#metrics-per-resource).
     pub(super) per_resource: Option<bool>,
 }
 

@@ -9,7 +9,7 @@ use pangolin_core::{
     decide::certificates::{CertificateStatus, certificate_status, certificates_wanted},
     model::{
         certificates::Phase,
-        problems::{ProblemKind, Severity},
+        problems::{ClusterProblem, ProblemKind, Severity},
         record::{Certificate, NodeHealth, NodeRole},
     },
 };
@@ -17,7 +17,8 @@ use pangolin_raft::{RaftStatus, ServerState};
 use pangolin_storage::DiskSpace;
 use pangolin_wire::{DatabaseStatus, QuorumStatus};
 
-use super::{page::Page, traffic::Traffic};
+use super::{applications, page::Page, problems::severity_label, traffic::Traffic};
+use crate::watching::targets::TargetChecks;
 
 /// Another node, as observed by this one.
 #[derive(Clone, Debug)]
@@ -46,6 +47,9 @@ pub(super) struct Snapshot<'a> {
     /// The floating addresses that this host has.
     pub(super) floating: BTreeSet<IpAddr>,
     pub(super) traffic: Option<Traffic>,
+    /// The problems of the leader. None without its response.
+    pub(super) problems: Option<&'a [ClusterProblem]>,
+    pub(super) checks: &'a TargetChecks,
 }
 
 /// The metrics in the text format of Prometheus.
@@ -57,10 +61,28 @@ pub(super) fn text(snapshot: &Snapshot<'_>) -> Result<Vec<u8>, prometheus::Error
     certificates(&page, snapshot)?;
     floating(&page, snapshot)?;
     super::databases::add_to(&page, &snapshot.databases)?;
+    super::problems::add_to(&page, snapshot.state, snapshot.problems)?;
     if let Some(traffic) = &snapshot.traffic {
         traffic.add_to(&page, snapshot.state)?;
+        add_applications(&page, snapshot, traffic)?;
     }
     page.finish()
+}
+
+fn add_applications(
+    page: &Page,
+    snapshot: &Snapshot<'_>,
+    traffic: &Traffic,
+) -> Result<(), prometheus::Error> {
+    let state = snapshot.state;
+    let problems = snapshot.problems.unwrap_or_default();
+    let checks = snapshot.checks.of_all_resources(state);
+    let all = applications::by_priority(state, problems, &checks, &traffic.requests.latencies, snapshot.now);
+    // Without the leader, the health is unknown: a recorded problem lists only some of its applications.
+    if snapshot.problems.is_some() {
+        applications::add_health(page, &all)?;
+    }
+    applications::add_latencies(page, &all)
 }
 
 fn seconds(at: Timestamp) -> f64 {
@@ -175,13 +197,13 @@ fn cluster(page: &Page, snapshot: &Snapshot<'_>) -> Result<(), prometheus::Error
     )?;
     let open = &state.problems().open;
     let problems = ProblemKind::ALL.iter().flat_map(|kind| {
-        [(Severity::Warning, "warning"), (Severity::Critical, "critical")].map(|(severity, label)| {
+        [Severity::Warning, Severity::Critical].map(|severity| {
             let found = open
                 .values()
                 .filter(|record| (record.problem.kind, record.problem.severity) == (*kind, severity));
             let is_lost =
                 (*kind, severity) == (ProblemKind::Quorum, Severity::Critical) && !snapshot.in_contact;
-            (vec![kind.as_str(), label], found.count() as f64 + flag(is_lost))
+            (vec![kind.as_str(), severity_label(severity)], found.count() as f64 + flag(is_lost))
         })
     });
     page.gauges(

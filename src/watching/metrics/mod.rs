@@ -3,16 +3,19 @@
 //! They have their own listener, which is off by default. On a public address, a token is required. docs/metrics.md lists all
 //! metrics.
 
+mod applications;
 mod bans;
 mod collect;
 mod databases;
 mod page;
+mod problems;
 mod requests;
+mod token;
 mod traffic;
 
 use std::{
     net::{IpAddr, SocketAddr},
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -24,11 +27,13 @@ use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use pangolin_core::{Timestamp, decode_text};
+use pangolin_api::StatusPort as _;
+use pangolin_core::{Timestamp, explain::problems::summary::Overview};
 use pangolin_dns::DnsServer;
 use pangolin_edge::Edge;
 use pangolin_host::task;
 use pangolin_tunnel::TunnelLayer;
+use token::{Token, TokenFile};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
@@ -36,10 +41,9 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{debug, warn};
 use traffic::{Traffic, TunnelSeen, site_name};
-use zeroize::Zeroizing;
 
 use crate::{
-    data::connections::Connections,
+    cluster::admin::backend::ApiBackend,
     node::{NodeContext, clock, keys::Keys},
 };
 
@@ -51,10 +55,6 @@ const CONNECTIONS_MAX: usize = 16;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a connection could not be accepted, so that the reason can pass.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Shortest token: 128 bits in base64url.
-const TOKEN_MIN: usize = 22;
-/// Longest token.
-const TOKEN_MAX: usize = 512;
 
 /// Why metrics can't be served.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +79,7 @@ pub struct MetricsConfig {
     pub listen: Vec<SocketAddr>,
     /// File with the token that requests must contain. Required on public addresses.
     pub token_file: Option<PathBuf>,
-    /// Whether there are metrics for each resource.
+    /// Whether each resource also has counters of requests and bytes.
     pub per_resource: bool,
 }
 
@@ -111,36 +111,7 @@ fn is_private(ip: IpAddr) -> bool {
 /// The bound listeners.
 pub struct BoundMetrics {
     listeners: Vec<TcpListener>,
-    token: Option<Token>,
-}
-
-struct Token(Zeroizing<String>);
-
-impl Token {
-    fn load(path: &Path) -> Result<Self, MetricsError> {
-        let text = std::fs::read(path).and_then(|bytes| decode_text(&bytes).map_err(std::io::Error::other));
-        let text = text.map(Zeroizing::new);
-        let text = text.map_err(|error| MetricsError::Token(format!("{}: {error}", path.display())))?;
-        let token = text.trim();
-        let plain = token.bytes().all(|byte| byte.is_ascii_graphic());
-        if !(TOKEN_MIN..=TOKEN_MAX).contains(&token.len()) || !plain {
-            return Err(MetricsError::Token(format!(
-                "{} contains no token of {TOKEN_MIN} to {TOKEN_MAX} characters: create one with `openssl rand \
-                 -base64 32`",
-                path.display()
-            )));
-        }
-        Ok(Self(Zeroizing::new(token.to_owned())))
-    }
-
-    /// Whether a request contains the token. The time of the comparison depends only on its length.
-    fn is_in(&self, authorization: Option<&header::HeaderValue>) -> bool {
-        let given = authorization.and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-        let own = self.0.as_bytes();
-        given.is_some_and(|given| {
-            given.len() == own.len() && given.iter().zip(own).fold(0, |all, (a, b)| all | (a ^ b)) == 0
-        })
-    }
+    token: Option<TokenFile>,
 }
 
 /// Sources of all metrics.
@@ -152,8 +123,8 @@ pub struct Sources {
     pub started: Timestamp,
     /// Set when the layers start. A witness has none.
     pub layers: Arc<OnceLock<LayerSources>>,
-    /// Status of Postgres and Valkey.
-    pub connections: Connections,
+    /// The problems, and the status of Postgres and Valkey.
+    pub backend: Arc<ApiBackend>,
 }
 
 /// The layers of a node.
@@ -171,7 +142,7 @@ pub struct LayerSources {
 }
 
 impl BoundMetrics {
-    /// Listens, and reads the token.
+    /// Listens, and checks the token.
     ///
     /// # Errors
     /// A port is in use, or the token can't be used.
@@ -181,7 +152,7 @@ impl BoundMetrics {
             let bound = TcpListener::bind(address).await;
             listeners.push(bound.map_err(|source| MetricsError::Bind { address: *address, source })?);
         }
-        let token = config.token_file.as_deref().map(Token::load).transpose()?;
+        let token = config.token_file.as_deref().map(TokenFile::open).transpose()?;
         Ok(Self { listeners, token })
     }
 
@@ -233,7 +204,7 @@ impl BoundMetrics {
     }
 }
 
-async fn serve(stream: TcpStream, token: Arc<Option<Token>>, sources: Sources) {
+async fn serve(stream: TcpStream, token: Arc<Option<TokenFile>>, sources: Sources) {
     let service = service_fn(|request: Request<hyper::body::Incoming>| {
         let token = token.clone();
         let sources = sources.clone();
@@ -250,8 +221,22 @@ async fn serve(stream: TcpStream, token: Arc<Option<Token>>, sources: Sources) {
     }
 }
 
-async fn answer<B>(request: &Request<B>, token: Option<&Token>, sources: &Sources) -> Response<Full<Bytes>> {
-    if let Some(status) = refusal(request, token) {
+async fn answer<B>(
+    request: &Request<B>,
+    file: Option<&TokenFile>,
+    sources: &Sources,
+) -> Response<Full<Bytes>> {
+    let mut token = None;
+    if let Some(file) = file {
+        token = file.read().await;
+        if token.is_none() {
+            return plain(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this node can't read its token: see its log".into(),
+            );
+        }
+    }
+    if let Some(status) = refusal(request, token.as_ref()) {
         return plain(status, status.canonical_reason().unwrap_or_default().into());
     }
     match sources.scrape().await {
@@ -287,7 +272,17 @@ fn plain(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
 }
 
 impl Sources {
+    /// Returns the problems of the leader. None if there is no leader, or it does not respond.
+    async fn overview(&self) -> Option<Arc<Overview>> {
+        if !self.ctx.cluster.status().has_leader_contact() {
+            return None;
+        }
+        let (overview, partial) = self.backend.problems().await;
+        partial.is_none().then_some(overview)
+    }
+
     async fn scrape(&self) -> anyhow::Result<Vec<u8>> {
+        let overview = self.overview().await;
         let NodeContext { node: own, cluster, peers, .. } = &self.ctx;
         let state = cluster.state();
         let raft = cluster.status();
@@ -313,12 +308,13 @@ impl Sources {
         let outdated = state.nodes().keys().copied().filter(|id| situation.is_outdated(*id)).collect();
         let in_contact = raft.has_leader_contact();
         let mut services = std::collections::BTreeMap::new();
-        for seen in self.connections.seen() {
+        for seen in self.backend.connections.seen() {
             *services.entry(seen.kind.name()).or_insert(true) &= seen.up.is_some_and(|(up, _)| up);
         }
         let services = services.into_iter().collect();
         let databases = self.ctx.databases(&state);
         let floating = self.ctx.findings.floating_on_host.borrow().clone();
+        let checks = self.ctx.target_checks.clone();
         // On a blocking thread, because this takes a while with many certificates.
         let text = move || {
             let now = clock::now();
@@ -338,6 +334,8 @@ impl Sources {
                 databases,
                 floating,
                 traffic,
+                problems: overview.as_ref().map(|overview| overview.problems.as_slice()),
+                checks: &checks,
             };
             Ok(collect::text(&snapshot)?)
         };
@@ -370,6 +368,8 @@ impl LayerSources {
 
 #[cfg(test)]
 mod tests {
+    use zeroize::Zeroizing;
+
     use super::*;
 
     #[test]

@@ -4,6 +4,7 @@
 mod bans;
 mod cleanup;
 mod disk;
+mod latencies;
 mod load;
 mod log;
 mod search;
@@ -24,6 +25,7 @@ use std::{
 use anyhow::Context as _;
 use bytes::Bytes;
 use disk::Disk;
+pub use latencies::Latencies;
 use load::LoadSamples;
 use log::RequestLog;
 use pangolin_api::{FoundRequests, FoundTunnel, TrafficError, TrafficQuery, TrafficReply};
@@ -88,6 +90,8 @@ struct Shared {
     hours: Mutex<UsageTable>,
     /// The sums since the start, if there are metrics per resource.
     totals: Option<Mutex<BTreeMap<ResourceId, Counts>>>,
+    /// The latencies since the start, if there are metrics.
+    latencies: Option<Mutex<BTreeMap<ResourceId, Latencies>>>,
     postgres_error: Mutex<Option<String>>,
     /// Two searches run at a time, so that they occupy few threads, and a long one does not delay the others.
     searches: Arc<Semaphore>,
@@ -102,6 +106,8 @@ pub struct TrafficCounters {
     pub not_stored: u64,
     /// The sums of each resource. Empty without metrics per resource.
     pub resources: BTreeMap<ResourceId, Counts>,
+    /// The latencies of each resource that has had a response.
+    pub latencies: BTreeMap<ResourceId, Latencies>,
 }
 
 impl Traffic {
@@ -123,6 +129,7 @@ impl Traffic {
             minutes: Mutex::new(UsageTable::new(Step::Minute, 60)),
             hours: Mutex::new(UsageTable::new(Step::Hour, 24)),
             totals: config.metrics.per_resource.then(Mutex::default),
+            latencies: (!config.metrics.listen.is_empty()).then(Mutex::default),
             postgres_error: Mutex::default(),
             searches: Arc::new(Semaphore::new(2)),
         }))
@@ -243,6 +250,9 @@ impl Traffic {
                 totals.retain(|id, _| state.resources().contains_key(id));
             }
         }
+        if let Some(latencies) = &self.0.latencies {
+            latencies::count(&mut latencies.lock(), &state, counted());
+        }
         let mut log = self.0.log.blocking_lock();
         for FinishedRequest { mut entry, is_logged, is_open, .. } in requests {
             if is_logged && !is_open && !has_unlogged_name(&state, &entry) {
@@ -264,7 +274,9 @@ impl Traffic {
     #[must_use]
     pub fn counters(&self) -> TrafficCounters {
         let resources = self.0.totals.as_ref().map(|totals| totals.lock().clone()).unwrap_or_default();
-        TrafficCounters { dropped: self.dropped(), not_stored: self.0.not_stored.load(Relaxed), resources }
+        let latencies = self.0.latencies.as_ref().map(|all| all.lock().clone()).unwrap_or_default();
+        let not_stored = self.0.not_stored.load(Relaxed);
+        TrafficCounters { dropped: self.dropped(), not_stored, resources, latencies }
     }
 
     /// Sends a query to a node, which can be this one.
