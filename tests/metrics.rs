@@ -1,6 +1,8 @@
 //! Metrics of a real node, and their access token.
 #![allow(clippy::print_stdout, reason = "tests print why they are skipped")]
 
+mod rules;
+
 use std::{
     collections::BTreeSet,
     io::{Read as _, Write as _},
@@ -104,7 +106,7 @@ async fn the_metrics_match_their_documentation() {
         text.lines().find(|line| line.starts_with("pangolin_certificate_remaining_seconds{")).expect("one");
     let left: f64 = left.rsplit(' ').next().and_then(|left| left.parse().ok()).expect("a number");
     assert!((80.0..91.0).contains(&(left / 86_400.0)), "{left}");
-    // Metrics without values are not exported. A single node has no peers, tunnels, sites and services.
+    // Metrics without values are not exported. This node has no peers, sites, applications and services.
     let exported: BTreeSet<&str> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
     let documented: BTreeSet<&str> = TABLE
@@ -120,6 +122,8 @@ async fn the_metrics_match_their_documentation() {
     );
     for name in documented.difference(&exported) {
         let optional = [
+            "pangolin_application_",
+            "pangolin_object_problems",
             "pangolin_peer_",
             "pangolin_tunnel_",
             "pangolin_edge_forwarded_",
@@ -137,6 +141,15 @@ async fn the_metrics_match_their_documentation() {
         assert!(TABLE.contains(&format!("| `{name}` | {kind} |")), "{name} is not documented as a {kind}");
     }
     check_with_promtool(&text);
+
+    // A new token replaces the old one without a restart. Without a token in the file, no request gets the metrics.
+    let file = cluster.dir().join("metrics.token");
+    let new = "a-new-token-of-enough-characters";
+    let statuses = || [Some(TOKEN), Some(new), None].map(|token| get(at, "/metrics", token).0);
+    std::fs::write(&file, "").expect("written");
+    assert_eq!(statuses(), [503, 503, 503]);
+    std::fs::write(&file, new).expect("written");
+    assert_eq!(statuses(), [401, 200, 401]);
 }
 
 /// Checks the format with `promtool`, which is a part of Prometheus.

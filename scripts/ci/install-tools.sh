@@ -14,7 +14,7 @@ if [[ ${1:-} == --usual ]]; then
     is_usual=true
     shift
 fi
-$is_usual || NEEDED+=(jq:jq promtool:prometheus wireguard-go:wireguard-go wg-quick:wireguard-tools ethtool:ethtool file:file
+$is_usual || NEEDED+=(jq:jq prometheus:prometheus wireguard-go:wireguard-go wg-quick:wireguard-tools ethtool:ethtool file:file
     patch:patch systemd-analyze:systemd mmdebstrap:mmdebstrap python3:python3 pgrep:procps initdb:postgresql pgbouncer:pgbouncer
     redis-cli:redis-server chromium:chromium chromium-headless-shell:chromium-headless-shell gtlsclient:ngtcp2-client node:nodejs npm:npm)
 # These are installed only if their command is named.
