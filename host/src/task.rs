@@ -6,12 +6,16 @@
 
 use std::{
     any::Any,
+    io,
     marker::PhantomData,
     pin::Pin,
     task::{Context, Poll},
 };
 
 use tokio::task::{JoinError, JoinHandle};
+
+/// Nice value of background work. If the CPU is busy, it gets about a tenth of it.
+const NICE: i32 = 10;
 
 /// The result of blocking work, without its type.
 type AnyOutput = Box<dyn Any + Send>;
@@ -30,6 +34,23 @@ pub fn boxed<T>(future: impl Future<Output = T> + Send + 'static) -> Pin<Box<dyn
 /// result is dropped.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> BlockingTask<T> {
     BlockingTask { handle: start_blocking(Box::new(move || Box::new(work()))), output: PhantomData }
+}
+
+/// Runs long work on a new thread with a low priority, so that it does not delay requests. It continues if the future is dropped.
+///
+/// # Errors
+/// The thread can't be started, or the work has panicked.
+pub async fn in_background<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (reply, answer) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        // On Linux, this applies only to the current thread. If it fails, the work runs with normal priority.
+        let _ = rustix::process::setpriority_process(None, NICE);
+        let _ = reply.send(work());
+    })?;
+    answer.await.map_err(io::Error::other)
 }
 
 #[inline(never)]

@@ -12,8 +12,6 @@ use std::{
 
 use pangolin_host::{AtomicFile, Durability, task};
 use parking_lot::Mutex;
-use rustix::process::setpriority_process;
-use tokio::sync::oneshot;
 
 use crate::{
     DirectoryWatch, StorageError,
@@ -30,8 +28,6 @@ const VERSION: u32 = 1;
 /// Length of magic number, version, last log ID, and lengths of metadata and data.
 const HEADER: usize = 8 + 4 + 2 * 8 + 4 + 8;
 const CHECKSUM: usize = 4;
-/// Nice value of background work. If the CPU is busy, it gets about a tenth of it.
-const NICE: i32 = 10;
 
 /// A state at one log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,13 +129,7 @@ impl SnapshotStore {
             return work(self);
         }
         let store = self.clone();
-        let (reply, answer) = oneshot::channel();
-        std::thread::Builder::new().name("aside".into()).spawn(move || {
-            // On Linux, this applies only to the current thread. If it fails, the work runs with normal priority.
-            let _ = setpriority_process(None, NICE);
-            let _ = reply.send(work(&store));
-        })?;
-        answer.await.map_err(io::Error::other)?
+        task::in_background("aside", move || work(&store)).await?
     }
 
     /// Returns the error for an invalid snapshot: the node must rejoin.
