@@ -1,9 +1,9 @@
 //! Reads or creates the store of a node that is not running.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use openraft::{EmptyNode, EntryPayload, Membership};
-use pangolin_core::{ClusterState, NodeId, Timestamp};
+use pangolin_core::{ClusterState, Command, NodeId, Timestamp};
 use pangolin_host::task;
 use pangolin_storage::{Entry, LogId, RaftStore, Snapshot, StateDir, StorageError, Vote};
 
@@ -118,8 +118,16 @@ pub fn replay(state: &mut ClusterState, entry: &Entry) -> Result<Option<BTreeSet
 /// # Errors
 /// The entry can't be read.
 pub fn time_of(entry: &Entry) -> Result<Option<Timestamp>, RaftError> {
+    Ok(command_of(entry)?.map(|command| command.at))
+}
+
+/// The command in an entry, if it contains one.
+///
+/// # Errors
+/// The entry can't be read.
+pub fn command_of(entry: &Entry) -> Result<Option<Arc<Command>>, RaftError> {
     Ok(match read(entry)? {
-        EntryPayload::Normal(request) => Some(request.0.at),
+        EntryPayload::Normal(request) => Some(request.0),
         _ => None,
     })
 }

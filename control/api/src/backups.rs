@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use pangolin_core::{
-    Body, Cause, ClusterState, RequestId, Revision, edit::revert::Reversal, model::BackupBucketSpec,
+    Body, Cause, ClusterState, RequestId, Revision, Timestamp, edit::revert::Reversal,
+    explain::access_report::AccessRecorder, model::BackupBucketSpec,
 };
 use pangolin_wire::{
-    ActiveRecoveryKey, Backup, BackupList, BackupPart, ExportBackup, NewRecoveryKey, VerifiedBackups,
+    ActiveRecoveryKey, Backup, BackupList, BackupPart, ExportBackup, Moment, NewRecoveryKey, VerifiedBackups,
 };
 
 use crate::failure::ApiFailure;
@@ -62,6 +63,15 @@ pub trait BackupPort: Send + Sync {
 
     /// Reads and checks all backups.
     fn verify(&self) -> BoxFuture<'_, Result<VerifiedBackups, ApiFailure>>;
+
+    /// Returns the state that was the latest at a time. The failure names the times that the archive contains.
+    fn state_at(&self, at: Timestamp) -> BoxFuture<'_, Result<ClusterState, ApiFailure>>;
+
+    /// Passes the states of its period to a recorder. Also returns the earliest time that the archive contains.
+    fn record_access(
+        &self,
+        recorder: AccessRecorder,
+    ) -> BoxFuture<'_, Result<(AccessRecorder, Moment), ApiFailure>>;
 
     /// Prepares a restore, and changes nothing.
     fn prepare_restore(&self, at: Option<String>) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>>;

@@ -1,5 +1,6 @@
-//! Explains a state to people: `why`, problems, `what-if` and alerts.
+//! Explains a state to people: `why`, problems, `what-if`, alerts, and who had access.
 
+pub mod access_report;
 pub mod alerts;
 pub mod connectors;
 pub mod control_host;

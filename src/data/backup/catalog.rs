@@ -1,6 +1,6 @@
 //! Restores earlier settings in a running cluster, or undoes one change. Both are changes like any other.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use pangolin_api::PreparedReversal;
 use pangolin_core::{
@@ -52,13 +52,15 @@ impl Backups {
         blocking(move || inner.prepare_undo(revision)).await
     }
 
-    /// Archives the newest entries, so that every revision up to now can be read.
-    async fn complete(&self, archive: &mut Archive) -> Result<(), BackupError> {
+    /// Archives the newest entries, so that every revision up to the returned state can be read.
+    pub(super) async fn complete(&self, archive: &mut Archive) -> Result<Arc<ClusterState>, BackupError> {
         self.inner.keyring()?;
         if !archive.is_open() {
             self.resume(archive).await?;
         }
-        self.archive_up_to(&self.inner.cluster.state(), archive).await.map(drop)
+        let state = self.inner.cluster.state();
+        self.archive_up_to(&state, archive).await?;
+        Ok(state)
     }
 
     /// Parses a point. The default is the newest backup of this node; the API compares those of all nodes.
@@ -125,7 +127,7 @@ impl Backups {
 
 /// These functions block the thread.
 impl Inner {
-    fn files(&self) -> Result<Vec<(String, Header)>, BackupError> {
+    pub(super) fn files(&self) -> Result<Vec<(String, Header)>, BackupError> {
         files_in(&self.place, Some(self.cluster.state().cluster().ok_or(BackupError::NoCluster)?.id))
     }
 

@@ -12,6 +12,7 @@ mod copies;
 mod export;
 mod fetch;
 mod from_bucket;
+mod history;
 mod past;
 mod port;
 mod verify;
@@ -38,6 +39,7 @@ use pangolin_storage::{
 };
 pub(crate) use past::replay;
 pub use past::{Past, files_in, point_of, state_at};
+use pangolin_wire::limits::Slots;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -142,6 +144,8 @@ struct Inner {
     archive: tokio::sync::Mutex<Archive>,
     checkpoints: parking_lot::Mutex<Checkpoints>,
     export: parking_lot::Mutex<Option<Arc<Export>>>,
+    /// One question about the past runs at a time, because each holds a whole state.
+    replays: Slots,
 }
 
 /// Runs disk operations and long calculations on a separate thread.
@@ -198,6 +202,7 @@ impl Backups {
             archive,
             checkpoints,
             export: parking_lot::Mutex::default(),
+            replays: Slots::new(1),
         };
         Self { inner: Arc::new(inner) }
     }

@@ -6,7 +6,8 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, BackupPort, PreparedReversal, TestedBucket};
 use pangolin_core::{
-    Actor, Body, Cause, Fence, Refusal, RequestId, Revision,
+    Actor, Body, Cause, ClusterState, Fence, Refusal, RequestId, Revision, Timestamp,
+    explain::access_report::AccessRecorder,
     model::{BackupBucketSpec, record::RecoveryPublic},
     values::sort,
 };
@@ -254,6 +255,17 @@ impl BackupPort for Backups {
 
     fn verify(&self) -> BoxFuture<'_, Result<VerifiedBackups, ApiFailure>> {
         Box::pin(self.verify_all())
+    }
+
+    fn state_at(&self, at: Timestamp) -> BoxFuture<'_, Result<ClusterState, ApiFailure>> {
+        Box::pin(self.applied_at(at))
+    }
+
+    fn record_access(
+        &self,
+        recorder: AccessRecorder,
+    ) -> BoxFuture<'_, Result<(AccessRecorder, Moment), ApiFailure>> {
+        Box::pin(self.record_history(recorder))
     }
 
     fn prepare_restore(&self, at: Option<String>) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {

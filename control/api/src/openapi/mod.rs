@@ -108,6 +108,7 @@ fn operation(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) ->
 /// Returns the tag for the endpoints of a module. Generated clients name their modules after tags, so a tag never changes.
 fn tag(module: &str) -> &str {
     match module.rsplit("::").next().unwrap_or_default() {
+        "access_report" => "access",
         "backups" | "keyring" | "nodes" | "proxies" | "tokens" => "cluster",
         "api_keys" | "identity" | "roles" => "users",
         "domains" | "orgs" | "provisioning_keys" => "catalog",
@@ -154,6 +155,7 @@ fn parameters(declaration: &Declaration, shape: &Shape, schemas: &mut Schemas) -
         ("Prefer", is_authenticated),
         ("Pangolin-Until-Served", is_authenticated && !declaration.options.bare_response),
         ("Pangolin-Confirm", is_write && is_authenticated),
+        ("Pangolin-Message", is_write && is_authenticated),
         ("If-Match", is_write && tags::is_supported(declaration.path)),
     ];
     let headers = headers.into_iter().filter(|(_, applies)| *applies);

@@ -1,6 +1,6 @@
 //! Explains what happens to a request for a resource.
 
-use std::{net::IpAddr, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use pangolin_core::model::rules::PlaceQuery;
 use pangolin_core::{
@@ -14,6 +14,7 @@ use pangolin_core::{
         summary::TokenAccess,
         vpn::NetworkFacts,
     },
+    explain::access_report::{ApplicationIdentity, served_at},
     model::{
         NetworkSpec, PortSpec,
         access::AccessKeyKind,
@@ -54,6 +55,70 @@ pub(super) async fn explain_visitor(
     query: ExplainQuery,
 ) -> Result<ApiResponse<AccessExplanation>, ApiFailure> {
     let resource = call.view().resource(id)?;
+    let mut warnings = Vec::new();
+    let explanation = match query.at.filter(|at| at.0 < now()) {
+        Some(at) => explain_past(&call, resource, query, at.0).await?,
+        None => {
+            warnings.extend(super::access_warnings::unprotected_ports(&call.state, resource, |kind| {
+                kind == PortKind::Tls
+            }));
+            explain_in(&call, resource, query, Evidence::Live).await?
+        }
+    };
+    let response =
+        ApiResponse::new(call.state.revision(), format!("access to {}", resource.host), explanation);
+    Ok(response.with_warnings(warnings))
+}
+
+/// What is known in addition to the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// The addresses of sites and the automatic bans, which nodes only have in memory.
+    Live,
+    /// Nothing, as for the past.
+    None,
+}
+
+/// Explains a request with the state of its time. The caller's rights are those of today.
+async fn explain_past(
+    call: &Call,
+    resource: &Resource,
+    query: ExplainQuery,
+    at: Timestamp,
+) -> Result<AccessExplanation, ApiFailure> {
+    let mut applied = ClusterState::clone(&call.app.cluster.state());
+    if at < applied.time() {
+        applied = call.app.node.backups().state_at(at).await?;
+        call.check_again()?;
+    }
+    let then = Call { state: Arc::new(served_at(&applied, at)), ..call.clone() };
+    let unknown_user = query.user.clone().filter(|email| user_of(&then, &resource.org, email).is_err());
+    let earlier = ApplicationIdentity::of(&call.state, resource).find(&then.state);
+    let mut explanation = match (earlier, unknown_user) {
+        (None, _) => by_address(query.from, false, format!("{} was not published", resource.host)),
+        (Some(earlier), Some(email)) => {
+            // An address that is also unknown today is probably mistyped.
+            user_of(call, &resource.org, &email)?;
+            let stranger = ExplainQuery { user: None, vpn: None, ..query };
+            let mut found = explain_in(&then, earlier, stranger, Evidence::None).await?;
+            found.text += &format!("; org {} had no user {email}", resource.org);
+            found
+        }
+        (Some(earlier), None) => explain_in(&then, earlier, query, Evidence::None).await?,
+    };
+    explanation.text =
+        format!("at {at}, with the settings of revision {}: {}", applied.revision(), explanation.text);
+    Ok(explanation)
+}
+
+/// Explains a request with the state of the call.
+async fn explain_in(
+    call: &Call,
+    resource: &Resource,
+    query: ExplainQuery,
+    evidence: Evidence,
+) -> Result<AccessExplanation, ApiFailure> {
+    let id = resource.id;
     let ExplainQuery {
         user,
         from: client_address,
@@ -79,13 +144,14 @@ pub(super) async fn explain_visitor(
     }
     let [pin, password, basic] = [pin, password, basic].map(Option::unwrap_or_default);
     let policy = explained_policy(&call.state, resource);
-    let device = device.map(|id| used_device(&call, resource.id, &id)).transpose()?;
-    let user = user.map(|email| user_of(&call, &resource.org, &email)).transpose()?;
+    let device = device.map(|id| used_device(call, resource.id, &id)).transpose()?;
+    let user = user.map(|email| user_of(call, &resource.org, &email)).transpose()?;
     let roles = user.map(|user| roles_in(&call.state, user, &resource.org)).unwrap_or_default();
     let now = at.map_or_else(now, |at| at.0);
     let (country, asn) = call.app.node.location(client_address, policy.uses_location()).unwrap_or_default();
-    let sites = call.app.node.situation().at_sites(&resource.org, &policy.sites(), client_address);
-    let key = key.map(|id| used_key(&call, resource.id, &id));
+    let sites = (evidence == Evidence::Live)
+        .then(|| call.app.node.situation().at_sites(&resource.org, &policy.sites(), client_address));
+    let key = key.map(|id| used_key(call, resource.id, &id));
     let pass = |is_token| key.and_then(|(kind, pass)| (kind.is_token() == is_token).then_some(pass));
     let mut request = RequestFacts {
         now,
@@ -94,7 +160,7 @@ pub(super) async fn explain_visitor(
         method_override: None,
         path: path.as_deref().unwrap_or("/"),
         client: client_address,
-        place: Location { country: country.as_deref(), asn, sites: Some(&sites) },
+        place: Location { country: country.as_deref(), asn, sites: sites.as_ref() },
         kind: kind(client.as_deref().unwrap_or("page"))?,
         origin: origin.as_deref(),
         cross_origin: pangolin_core::access::is_cross_origin(
@@ -144,7 +210,8 @@ pub(super) async fn explain_visitor(
     };
     // Bans don't apply to networks.
     if network.is_none() {
-        super::bans::visitor::add_ban(&call, resource, port, &policy, &request, &mut explanation).await;
+        super::bans::visitor::add_ban(call, resource, port, &policy, &request, evidence, &mut explanation)
+            .await;
     }
     if let Some(user) = user.filter(|_| port.is_none_or(|kind| call.state.port_spec(id, kind).is_none())) {
         name_user(&call.state, resource, user, &mut explanation);
@@ -152,11 +219,14 @@ pub(super) async fn explain_visitor(
     if let Some(tokens) = token_clause(&call.state, resource, user).filter(|_| port.is_none()) {
         explanation.text += &format!("; {tokens}");
     }
-    let response =
-        ApiResponse::new(call.state.revision(), format!("access to {}", resource.host), explanation);
-    Ok(response.with_warnings(super::access_warnings::unprotected_ports(&call.state, resource, |kind| {
-        kind == PortKind::Tls
-    })))
+    if !resource.enabled {
+        let refusal = by_address(client_address, false, format!("{} is disabled", resource.host));
+        explanation = AccessExplanation {
+            text: format!("{}; otherwise, {}", refusal.text, explanation.text),
+            ..refusal
+        };
+    }
+    Ok(explanation)
 }
 
 /// Returns the policy of the edge. It keeps the methods that a second factor excludes, so that the check can name this reason.

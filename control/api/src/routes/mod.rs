@@ -4,6 +4,7 @@ mod access;
 mod access_explain;
 mod access_key;
 mod access_people;
+mod access_report;
 mod access_rules;
 mod access_warnings;
 mod account;
@@ -152,6 +153,7 @@ pub(crate) fn create_table(cluster: Cluster, node: Arc<dyn NodePort>) -> RouteTa
         routing::routes,
         access::routes,
         access_explain::routes,
+        access_report::routes,
         access_key::routes,
         oidc::routes,
         oidc_keys::routes,

@@ -35,6 +35,7 @@ pub use self::{
 };
 pub(crate) use dead_rules::{GuardedPorts, guards_ports};
 pub(crate) use networks::{containment, enabled_networks_for, inclusion, inclusion_at, literal_address};
+pub(crate) use web::SCOPES_MAX;
 
 use super::{AccessPolicy, PlannedAccess, org_rules::SharedOrgRules};
 use crate::{

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Most rules that a summary describes in each list.
-pub(super) const SCOPES_MAX: usize = 10;
+pub(crate) const SCOPES_MAX: usize = 10;
 const NEVER: Timestamp = Timestamp(u64::MAX);
 
 /// Who can open a web address.

@@ -20,6 +20,7 @@
 //! 4. Update `docs/openapi.json`: `PANGOLIN_UPDATE_OPENAPI=1 cargo test --workspace --test rest openapi`.
 
 mod access;
+mod access_report;
 mod alerts;
 mod api_keys;
 mod backups;
@@ -84,6 +85,7 @@ macro_rules! subjects {
 
 subjects! {
     access,
+    access_report,
     alerts,
     api_keys,
     backups,

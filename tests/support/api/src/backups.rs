@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::BoxFuture;
 use pangolin_api::{ApiFailure, BackupPort, PreparedReversal, TestedBucket};
 use pangolin_core::{
-    Body, Cause, ClusterState, Fence, NodeId, RequestId, Revision, edit::revert, model::BackupBucketSpec,
+    Body, Cause, ClusterState, Fence, NodeId, RequestId, Revision, Timestamp, edit::revert,
+    explain::access_report::AccessRecorder, model::BackupBucketSpec,
 };
 use pangolin_raft::{Cluster, Proposal};
 use pangolin_test_support::HANG_LIMIT;
 use pangolin_wire::{
-    ActiveRecoveryKey, Backup, BackupKind, BackupList, BackupPart, Code, ExportBackup, NewRecoveryKey,
-    Pagination, VerifiedBackups,
+    ActiveRecoveryKey, Backup, BackupKind, BackupList, BackupPart, Code, ExportBackup, Moment,
+    NewRecoveryKey, Pagination, VerifiedBackups,
 };
 
 #[derive(Clone)]
@@ -94,6 +95,21 @@ impl BackupPort for RecordedStates {
 
     fn verify(&self) -> BoxFuture<'_, Result<VerifiedBackups, ApiFailure>> {
         none()
+    }
+
+    fn state_at(&self, at: Timestamp) -> BoxFuture<'_, Result<ClusterState, ApiFailure>> {
+        let states = self.states.lock().expect("no panic");
+        let found = states.iter().rfind(|state| state.time() <= at).map(|state| ClusterState::clone(state));
+        Box::pin(async { found.ok_or_else(missing) })
+    }
+
+    fn record_access(
+        &self,
+        mut recorder: AccessRecorder,
+    ) -> BoxFuture<'_, Result<(AccessRecorder, Moment), ApiFailure>> {
+        let state = self.cluster.state();
+        recorder.add(&state, None).expect("a short report");
+        Box::pin(async move { Ok((recorder, Moment(state.time()))) })
     }
 
     fn prepare_restore(&self, at: Option<String>) -> BoxFuture<'_, Result<PreparedReversal, ApiFailure>> {

@@ -18,7 +18,11 @@ use pangolin_wire::{
 use crate::{
     call::Call,
     failure::ApiFailure,
-    routes::{access_explain::explain_visitor, now, verdict::Verdict},
+    routes::{
+        access_explain::{Evidence, explain_visitor},
+        now,
+        verdict::Verdict,
+    },
     traffic::bans::BanCheck,
 };
 
@@ -42,6 +46,7 @@ pub(in crate::routes) async fn add_ban(
     port: Option<PortKind>,
     policy: &AccessPolicy,
     request: &RequestFacts<'_>,
+    evidence: Evidence,
     explanation: &mut AccessExplanation,
 ) {
     let client = request.client;
@@ -54,7 +59,7 @@ pub(in crate::routes) async fn add_ban(
         return;
     }
     let is_admitted = port.is_some() && request.network.admitted_until > Some(request.now);
-    if is_admitted || request.network.profile.is_some() {
+    if is_admitted || request.network.profile.is_some() || evidence == Evidence::None {
         return;
     }
     let check = BanCheck { org: resource.org.clone(), client, is_port: port.is_some(), at: request.now };

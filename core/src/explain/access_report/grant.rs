@@ -1,0 +1,132 @@
+//! The rows of an access report.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::values::{Revision, Timestamp};
+
+/// What lets somebody in, or limits that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum GrantKind {
+    /// The node has no log for this time, so anyone might have had access.
+    Unknown,
+    /// No credential is necessary.
+    Public,
+    /// A rule admits requests without a credential.
+    Rule,
+    /// A port needs no credential.
+    Port,
+    /// A known device is enough.
+    Device,
+    /// The person administers the cluster.
+    Administrator,
+    /// The person has a role that the application lists, or administers its organisation.
+    Role,
+    /// The application admits all members of its organisation.
+    Member,
+    /// The application lists the person.
+    Person,
+    /// The address can get a code by mail.
+    Guest,
+    /// The shared PIN. Each new one begins a period.
+    Pin,
+    /// The shared password. Each new one begins a period.
+    Password,
+    /// Basic credentials. Each new password begins a period.
+    Basic,
+    /// A share link.
+    Link,
+    /// An access token.
+    Token,
+    /// A person has admitted a whole network.
+    Network,
+    /// No grant: a rule or a requirement that refuses some requests of the others.
+    Limit,
+}
+
+/// One way in.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AccessGrant {
+    /// Its kind.
+    pub kind: GrantKind,
+    /// The address of a person or a guest, the name of a Basic user, or networks. None: anyone who has what is necessary.
+    pub who: Option<String>,
+    /// The ID of a role, a link or a token.
+    pub id: Option<String>,
+    /// Their name, the text of a rule or a limit, or a port. Of an object with an ID, this is the latest name in the period.
+    pub name: Option<String>,
+    /// The grant decides only who gets tokens of OpenID Connect, for example because the application is public.
+    pub is_only_for_tokens: bool,
+}
+
+impl AccessGrant {
+    pub(super) fn new(kind: GrantKind) -> Self {
+        Self { kind, who: None, id: None, name: None, is_only_for_tokens: false }
+    }
+
+    pub(super) fn of(self, who: impl ToString) -> Self {
+        Self { who: Some(who.to_string()), ..self }
+    }
+
+    pub(super) fn named(self, name: impl ToString) -> Self {
+        Self { name: Some(name.to_string()), ..self }
+    }
+
+    pub(super) fn with_id(self, id: impl ToString) -> Self {
+        Self { id: Some(id.to_string()), ..self }
+    }
+}
+
+/// A grant as one state has it.
+#[derive(Clone, Debug)]
+pub(super) struct HeldGrant {
+    pub(super) grant: AccessGrant,
+    /// Differs for each secret, and is never shown.
+    pub(super) version: String,
+    /// When it ends without another change.
+    pub(super) expires: Option<Timestamp>,
+}
+
+impl From<AccessGrant> for HeldGrant {
+    fn from(grant: AccessGrant) -> Self {
+        Self { grant, version: String::new(), expires: None }
+    }
+}
+
+impl HeldGrant {
+    /// Returns what stays equal for as long as a period lasts. An object with an ID can be renamed.
+    pub(super) fn identity(&self) -> (AccessGrant, String) {
+        let mut grant = self.grant.clone();
+        if grant.id.is_some() {
+            grant.name = None;
+        }
+        (grant, self.version.clone())
+    }
+}
+
+/// The change that has begun or ended a period.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Authorship {
+    /// The person, API key or site that has made it.
+    pub author: String,
+    /// Its revision. None: it is older than the log that was read.
+    pub revision: Option<Revision>,
+    /// The message of the change.
+    pub message: Option<String>,
+}
+
+/// The time during which a grant was in effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GrantPeriod {
+    /// The grant.
+    pub grant: AccessGrant,
+    /// Its start, which can be before that of the report.
+    pub from: Timestamp,
+    /// The first time without it. None: it outlasts the report.
+    pub until: Option<Timestamp>,
+    /// None, or without a revision: the grant was in effect before `from`, where the log that was read begins.
+    pub given: Option<Authorship>,
+    /// None: it outlasts the report, it has expired, or the log has a gap.
+    pub ended: Option<Authorship>,
+}
