@@ -122,7 +122,7 @@ async fn the_metrics_match_their_documentation() {
     );
     for name in documented.difference(&exported) {
         let optional = [
-            "pangolin_application_",
+            "pangolin_application",
             "pangolin_object_problems",
             "pangolin_peer_",
             "pangolin_tunnel_",
