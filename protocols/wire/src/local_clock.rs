@@ -65,6 +65,17 @@ pub fn future_time(text: &str) -> Result<Moment, InvalidValue> {
     time.resolve(&zone_for(time)?, now()).map(Moment)
 }
 
+/// Like [`future_time`], but also accepts a duration in the form `2h ago`.
+///
+/// # Errors
+/// See [`future_time`].
+pub fn future_or_past_time(text: &str) -> Result<Moment, InvalidValue> {
+    match text.trim().strip_suffix(" ago") {
+        Some(age) if matches!(age.parse::<TypedTime>(), Ok(TypedTime::After(_))) => end_time(age),
+        _ => future_time(text),
+    }
+}
+
 /// Parses the end of a past period. A time of day is today, and a duration is that long ago.
 ///
 /// # Errors
@@ -114,6 +125,12 @@ fn the_zone_of_a_host_is_a_name_or_a_path() {
     ] {
         assert_eq!(zone_at(text).map(|zone| zone.to_string()).as_deref(), expected, "{text}");
     }
+}
+
+#[test]
+fn a_duration_is_in_the_future_unless_it_is_followed_by_ago() {
+    let is_past = |text| future_or_past_time(text).ok().map(|at| at.0 < now());
+    assert_eq!(["2h", "2h ago", "2020-01-01 ago"].map(is_past), [Some(false), Some(true), None]);
 }
 
 #[test]

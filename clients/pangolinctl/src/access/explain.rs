@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use pangolin_wire::{
     AccessExplanation, Moment,
     endpoints::{ExplainQuery, GetAccessExplanation},
-    local_clock::future_time,
+    local_clock::{future_or_past_time, now},
 };
 
 use crate::{failure::Failure, names, print, session::Session};
@@ -14,8 +14,9 @@ use crate::{failure::Failure, names, print, session::Session};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   pangolinctl access explain wiki --from 203.0.113.7
-  pangolinctl access explain wiki --from 203.0.113.7 --path /admin --pin --at 2026-12-24T18:00:00Z
-  pangolinctl access explain wiki --from 203.0.113.7 --client program --key ID")]
+  pangolinctl access explain wiki --from 203.0.113.7 --path /admin --pin --at 18:00
+  pangolinctl access explain wiki --from 203.0.113.7 --client program --key ID
+  pangolinctl access explain wiki --from 203.0.113.7 --as sam@example.com --at '2h ago'")]
 pub(crate) struct Explain {
     /// Resource: id, host or short name
     resource: String,
@@ -31,8 +32,8 @@ pub(crate) struct Explain {
     /// HTTP method
     #[arg(long, default_value = "GET")]
     method: String,
-    /// Time of the request, such as 18:00, '2026-12-24 18:00', or 2h for two hours from now [default: now]
-    #[arg(long, value_parser = future_time, value_name = "TIME")]
+    /// Time of the request. The past, such as '2h ago' or '2026-12-24 18:00', uses the settings of that time. 2h and 18:00 are in the future [default: now]
+    #[arg(long, value_parser = future_or_past_time, value_name = "TIME")]
     at: Option<Moment>,
     /// What sends the request
     #[arg(long, value_enum, default_value_t = Client::Page)]
@@ -100,7 +101,14 @@ pub(super) async fn run(session: &Session, args: &Explain) -> Result<(), Failure
         vpn: args.vpn.then_some(true),
         port: args.port.clone(),
     };
-    let answer = session.query(GetAccessExplanation(id), &query).await?;
+    let answer = match args.at {
+        Some(_) => session.query_past(GetAccessExplanation(id), &query).await?,
+        None => session.query(GetAccessExplanation(id), &query).await?,
+    };
+    // A person who types 14:00 in the evening might mean the past.
+    if let Some(at) = args.at.filter(|at| at.0 > now() && session.is_watched()) {
+        print::remark(&format!("{} is in the future, so this uses the current settings.", print::moment(at)));
+    }
     if session.is_json() {
         return print::json(&answer.data);
     }

@@ -1,6 +1,7 @@
 //! Explains what happens to the request of a visitor.
 
 use maud::{Html, html};
+use pangolin_host::clock;
 use pangolin_wire::{
     AccessDecision, AccessExplanation, AccessKey, Failure,
     endpoints::{ExplainQuery, GetAccessExplanation},
@@ -10,8 +11,9 @@ use super::{Access, keys};
 use crate::{
     api::invalid,
     components::{Tone, section, state, with_code},
+    content::Content,
     context::PageContext,
-    text,
+    local_time, text,
 };
 
 /// The fields that are below "More details".
@@ -20,13 +22,14 @@ const DETAILS: [&str; 11] =
 
 fn query(ctx: &PageContext, from: &str) -> Result<ExplainQuery, Failure> {
     let is_set = |name: &str| ctx.filter(name).map(|_| true);
-    let at = ctx.filter("at").map(|text| text.parse()).transpose();
+    let invalid_time = || invalid("at", "enter a time such as 2026-12-24 18:00");
+    let parse_time = |text: String| local_time::parse(&text, clock::now()).ok_or_else(invalid_time);
     Ok(ExplainQuery {
         user: ctx.filter("as"),
         from: from.parse().map_err(|_| invalid("from", "enter an IP address, such as 203.0.113.7"))?,
         path: ctx.filter("path"),
         method: ctx.filter("method").map(|method| method.to_uppercase()),
-        at: at.map_err(|_| invalid("at", "enter a time such as 2026-12-24T18:00:00Z"))?,
+        at: ctx.filter("at").map(parse_time).transpose()?,
         client: ctx.filter("client"),
         origin: ctx.filter("origin"),
         key: ctx.filter("key"),
@@ -38,6 +41,11 @@ fn query(ctx: &PageContext, from: &str) -> Result<ExplainQuery, Failure> {
         vpn: is_set("vpn"),
         port: ctx.filter("port"),
     })
+}
+
+/// Stops the live updates of a page that asks about a time, because the node might replay its log for each.
+pub(super) fn without_repeats(ctx: &PageContext, content: Content) -> Content {
+    if ctx.filter("at").is_some() { content.not_live() } else { content }
 }
 
 fn result(explanation: &AccessExplanation) -> Html {
@@ -121,7 +129,8 @@ pub(super) async fn show(ctx: &PageContext, access: &Access, keys: &[AccessKey])
                         (select("client", "Client", clients.map(|(value, text)| (value, text.to_owned())).into()))
                         (input("port", "Port, instead of a request", "", "22/tcp"))
                         (input("origin", "Origin", "", "https://app.example.com"))
-                        (input("at", "Time", "", "2026-12-24T18:00:00Z"))
+                        (input("at", "Time", "", "2026-12-24 18:00"))
+                        p.small.soft { "In the zone " (local_time::zone()) ". A past time uses the settings of that time." }
                     }
                 }
             }
