@@ -1,7 +1,10 @@
 //! `events` and `why` with decisions that only Postgres still stores.
 
 use futures_util::{StreamExt as _, stream};
-use pangolin_core::state::{PER_TOPIC_MAX, RECENT_MAX};
+use pangolin_core::{
+    model::decision::WHOLE_CHANGES_MAX,
+    state::{PER_TOPIC_MAX, RECENT_MAX},
+};
 use pangolin_wire::{Client, CreatedApiKey, EventPage, Explanation};
 use serde_json::{Value, json};
 
@@ -13,6 +16,28 @@ const MANY: usize = RECENT_MAX + 2 * PER_TOPIC_MAX;
 
 async fn events(client: &Client, query: &str) -> EventPage {
     client.get(&format!("/events?{query}")).await.expect(query)
+}
+
+#[tokio::test]
+async fn postgres_has_the_message_and_all_changes_of_a_large_command() {
+    let Some(postgres) = start_postgres() else { return };
+    let (cluster, _) = start_first_node(1).await;
+    let client = cluster.nodes[0].client().with_deadline(TIMEOUT);
+    connect(&cluster, &postgres, "");
+    wait_for_tables(&client, &postgres).await;
+    let with_message = client.clone().with_message("it's a1b2c3".parse().expect("a message"));
+    apply(&with_message, "acme", resources("acme", WHOLE_CHANGES_MAX / 2 + 1)).await;
+    wait_for_tables(&client, &postgres).await;
+    let rows = postgres.query("SELECT count(*) FROM pangolin.event WHERE message = 'it''s a1b2c3'");
+    let page = events(&client, "limit=50").await;
+    let event = page.events.iter().find(|event| event.message.is_some()).expect("the event");
+    assert!(event.changes.len() > WHOLE_CHANGES_MAX && event.more_changes.is_none(), "{}", event.what);
+    assert_eq!(rows, [event.changes.len().to_string()]);
+
+    ctl(&cluster, "org update acme --name Other --message d4e5f6");
+    let lines = ctl(&cluster, "events --since 1h --object acme");
+    assert!(lines.contains("; message \"d4e5f6\")"), "{lines}");
+    assert!(ctl(&cluster, "events --object r9").contains("r9.acme.example.com"));
 }
 
 #[tokio::test]
@@ -68,7 +93,6 @@ async fn old_events_are_read_from_postgres_and_missing_ones_are_marked() {
     let found = events(&acme, "author=deploy&since=0").await;
     let [disabled] = &found.events[..] else { panic!("{found:?}") };
     assert!(found.missing_up_to.is_none() && found.history.as_ref().is_some_and(|range| range.uses_postgres));
-    // Its creation is not among the first changes of the manifest.
     let lines = ctl(&cluster, "events --object r9.acme.example.com --kind resource --since 0");
     assert_eq!(lines.lines().count(), MANY + 2);
     assert!(lines.lines().next().is_some_and(|first| first.contains("is created")), "{lines}");

@@ -1,6 +1,6 @@
 //! Converts decisions to rows of the table `event`.
 //!
-//! The state keeps only recent decisions, and only the first changes of each one. Replaying the log finds the others.
+//! The state keeps only recent decisions, and only a part of a very large one. Replaying the log finds the others.
 
 use pangolin_core::{ClusterState, Decision, Revision, explain::why::Actors, model::decision::Change};
 use pangolin_raft::{RaftError, offline};
@@ -10,7 +10,7 @@ use pangolin_wire::EventSubject;
 /// Whether a state contains all changes after a revision.
 pub(super) fn are_complete(state: &ClusterState, since: Revision) -> bool {
     let decisions = state.decisions();
-    decisions.forgotten() <= since && decisions.since(since).iter().all(|decision| decision.more == 0)
+    decisions.forgotten() <= since && decisions.since(since).iter().all(|decision| !decision.is_shortened())
 }
 
 /// Returns the rows for the changes after `since`. `before` is the state at that revision and the log from there, if both are
@@ -27,7 +27,8 @@ pub(super) fn rows(
     }
     let actors = Actors::of(after);
     let mut add = |decision: &Decision, states: Option<(&ClusterState, &ClusterState)>| {
-        let all = states.filter(|_| decision.more > 0).map(|(old, new)| old.all_changes_of(decision, new));
+        let all =
+            states.filter(|_| decision.is_shortened()).map(|(old, new)| old.all_changes_of(decision, new));
         let (changes, more) = all.as_deref().map_or((&decision.changes[..], decision.more), |all| (all, 0));
         add_rows(decision, changes, more, &actors.text(&decision.cause), &mut rows);
     };

@@ -1,8 +1,10 @@
 //! The table `event`: one row for each change of an object, and for each gap in the history.
 
+use std::collections::BTreeMap;
+
 use pangolin_core::{
     Decision, Revision, Slug, Timestamp,
-    model::decision::{CHANGES_MAX, Change, ChangeKind},
+    model::decision::{CHANGES_MAX, Change, ChangeKind, Edit},
     values::codec,
 };
 use serde_json::{Value, json};
@@ -18,8 +20,11 @@ use super::{
 };
 use crate::StorageError;
 
-/// Largest encoded decision with one change. Real ones have at most 30 KiB.
-const DECISION_MAX: usize = 256 * 1024;
+/// Largest encoded decision with one change. It contains the whole values of an object, before and after.
+const DECISION_MAX: usize = 16 << 20;
+/// A search returns the rows of a decision until they have this size, and only counts the others. It is enough for all changes
+/// that the state lists, although each row repeats the cause.
+const FOUND_BYTES_MAX: usize = 512 * 1024;
 
 const INDEXES: &str = "
 CREATE INDEX ON pangolin.event (at); CREATE INDEX ON pangolin.event (object_id); CREATE INDEX ON pangolin.event (name);
@@ -103,7 +108,46 @@ fn action(what: &ChangeKind) -> &'static str {
         ChangeKind::ProblemStarted { .. } => "problem_started",
         ChangeKind::ProblemEnded { .. } | ChangeKind::ProblemEndedByRemoval { .. } => "problem_ended",
         ChangeKind::Database { .. } => "database_changed",
+        ChangeKind::Access(_) => "access_changed",
     }
+}
+
+/// The edits of one field.
+#[derive(Default)]
+struct FieldEdits<'a> {
+    whole: Option<&'a Edit>,
+    removed: Vec<&'a str>,
+    added: Vec<&'a str>,
+}
+
+impl FieldEdits<'_> {
+    fn to_json(&self) -> Value {
+        // A long list has only the entries that differ.
+        let (before, after) = match self.whole {
+            Some(whole) => (whole.before.clone(), whole.after.clone()),
+            None => (self.removed.join(", "), self.added.join(", ")),
+        };
+        if self.removed.is_empty() && self.added.is_empty() {
+            return json!({ "before": before, "after": after });
+        }
+        json!({ "before": before, "after": after, "removed": self.removed, "added": self.added })
+    }
+}
+
+/// Returns the value of the column `fields`.
+fn fields(what: &ChangeKind) -> Value {
+    let edits = if let ChangeKind::Edited(edits) = what { &edits[..] } else { &[] };
+    let mut fields: BTreeMap<&str, FieldEdits<'_>> = BTreeMap::new();
+    for edit in edits {
+        let Some(list) = edit.list() else {
+            fields.entry(&edit.field).or_default().whole = Some(edit);
+            continue;
+        };
+        let field = fields.entry(list).or_default();
+        field.removed.extend(Some(edit.before.as_str()).filter(|entry| !entry.is_empty()));
+        field.added.extend(Some(edit.after.as_str()).filter(|entry| !entry.is_empty()));
+    }
+    fields.iter().map(|(name, edits)| (*name, edits.to_json())).collect()
 }
 
 impl EventRow<'_> {
@@ -129,10 +173,11 @@ impl EventRow<'_> {
             Column::new(
                 "fields",
                 "jsonb",
-                "Changed fields, each with before and after. Long values are shortened.",
+                "Changed fields, each with before and after. A list also has the entries that were added and removed.",
             ),
             Column::new("unlisted", "bigint", "Number of further changes of this revision that have no row."),
             Column::new("encoded", "bytea", "The same data for nodes."),
+            text("message", "What the author has written about the change, such as a commit."),
         ];
         Table { setup: INDEXES, ..Table::new(READABLE, "event", "A change of one object.", key, columns) }
     }
@@ -152,17 +197,13 @@ impl EventRow<'_> {
                 let changes = vec![change.clone()];
                 let single =
                     Decision { revision, at, term, request, cause: cause.clone(), changes, more: unlisted };
-                let edits = if let ChangeKind::Edited(edits) = &change.what { &edits[..] } else { &[] };
-                let fields = edits
-                    .iter()
-                    .filter(|edit| edit.list().is_none())
-                    .map(|edit| (&edit.field, json!({ "before": edit.before, "after": edit.after })));
                 json!({
                     "lineage": revision.lineage, "log_index": revision.index, "number": number, "at": at.to_string(),
                     "author": author, "automatic": !cause.actor.is_operator(), "cause": cause.reason,
+                    "message": cause.message,
                     "because": cause.because.iter().map(ToString::to_string).collect::<Vec<_>>(),
                     "kind": kind, "object_id": id, "name": change.subject.name, "org_id": change.subject.org,
-                    "action": action(&change.what), "summary": change.to_string(), "fields": fields.collect::<Value>(),
+                    "action": action(&change.what), "summary": change.to_string(), "fields": fields(&change.what),
                     "unlisted": unlisted, "encoded": codec::encode(&single).ok().map(|bytes| bytea(&bytes)),
                 })
             }
@@ -243,9 +284,11 @@ impl EventSelection<'_> {
         };
         format!(
             "SELECT author, encoded, total FROM ({page}) AS page, LATERAL (\
-             SELECT number, author, encoded, count(*) OVER () AS total FROM pangolin.event \
-             WHERE (lineage, log_index) = (page.lineage, page.log_index) AND {FILTER} ORDER BY number LIMIT {CHANGES_MAX}\
-             ) AS change ORDER BY page.lineage, page.log_index, number"
+             SELECT number, author, encoded, count(*) OVER () AS total, row_number() OVER (ORDER BY number) AS place, \
+             sum(length(encoded)) OVER (ORDER BY number) AS bytes FROM pangolin.event \
+             WHERE (lineage, log_index) = (page.lineage, page.log_index) AND {FILTER}\
+             ) AS change WHERE place <= {CHANGES_MAX} OR bytes <= {FOUND_BYTES_MAX} \
+             ORDER BY page.lineage, page.log_index, number"
         )
     }
 }
@@ -278,10 +321,11 @@ fn decisions(rows: &[Row]) -> Result<Vec<(Decision, String)>, String> {
         match found.last_mut().filter(|(last, _)| last.revision == single.revision) {
             Some((last, _)) => {
                 last.changes.append(&mut single.changes);
-                last.more = last.more.saturating_add(single.more);
+                // The first row has counted this one as omitted, unless the query has no total.
+                last.more = last.more.saturating_sub(u32::from(total > 0)).saturating_add(single.more);
             }
             None => {
-                let omitted = u32::try_from(total.saturating_sub(CHANGES_MAX as u64)).unwrap_or(u32::MAX);
+                let omitted = u32::try_from(total.saturating_sub(1)).unwrap_or(u32::MAX);
                 found.push((Decision { more: single.more.saturating_add(omitted), ..single }, author));
             }
         }
@@ -333,4 +377,27 @@ impl Postgres {
         });
         found.await?.map_err(|problem| self.wrong(problem))
     }
+}
+
+#[test]
+fn fields_contain_each_entry_of_a_list() {
+    let edit = |field: &str, before: &str, after: &str| Edit {
+        field: field.to_owned(),
+        before: before.to_owned(),
+        after: after.to_owned(),
+    };
+    let edits = vec![
+        edit("name", "a", "b"),
+        edit("short", "a", "a, b"),
+        edit("short.[]", "", "b"),
+        edit("long.[]", "x", ""),
+        edit("long.[]", "", "y"),
+        edit("long.[]", "", "z"),
+    ];
+    let expected = json!({
+        "name": { "before": "a", "after": "b" },
+        "short": { "before": "a", "after": "a, b", "removed": [], "added": ["b"] },
+        "long": { "before": "x", "after": "y, z", "removed": ["x"], "added": ["y", "z"] },
+    });
+    assert_eq!(fields(&ChangeKind::Edited(edits)), expected);
 }
