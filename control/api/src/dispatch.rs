@@ -84,6 +84,7 @@ async fn call_handler(
     }
     permission::check(&mut call, declaration)
         .map_err(|failure| suggestions::for_path(&call, declaration.path, failure))?;
+    call.warn_of_lost_message();
     let with_deadline = request.revert_after.map(|_| call.clone());
 
     if request.is_preview {

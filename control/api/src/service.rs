@@ -30,7 +30,7 @@ use crate::{
     response,
     route_table::RouteTable,
     routes, served,
-    write::{Confirmed, preview},
+    write::{Confirmed, message, preview},
 };
 
 /// Most large bodies in memory. One manifest can need 400 MB while it is planned.
@@ -107,6 +107,7 @@ impl Api {
             let revert_after = prefix::take_prefix(&mut head.uri)?;
             let freshness = freshness(&head.headers)?;
             let until_served = served::time_limit(&head.headers)?;
+            let message = message::read(&head.headers)?;
             let matched = self.route_table.find(&head.method, &head.uri).await;
             let options =
                 matched.as_ref().map_or(Options::DEFAULT, |matched| matched.route.declaration.options);
@@ -135,6 +136,7 @@ impl Api {
                 authorization: head.headers.get(header::AUTHORIZATION).cloned(),
                 if_match: head.headers.get(header::IF_MATCH).cloned(),
                 confirmed: Confirmed::read(&head.headers),
+                message,
                 freshness,
                 until_served,
                 first_proposal: OnceLock::new(),

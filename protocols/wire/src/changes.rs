@@ -1,13 +1,16 @@
 //! What an event has changed, as data and in the words of the forms.
 
-use std::fmt;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use pangolin_core::{
     Object,
     edit::revert::EditedObject,
     model::{
         Key, Kind, STORED,
-        decision::{Change, ChangeKind, Edit},
+        decision::{Change, ChangeKind, Edit, PersonAccess},
     },
 };
 use schemars::JsonSchema;
@@ -67,16 +70,16 @@ pub struct EventChange {
     /// The object.
     pub subject: EventSubject,
     /// `created`, `deleted`, `edited`, `health`, `admin`, `placed`, `registered`, `issued`, `leader`, `used`, `lineage`,
-    /// `restored`, `problemStarted`, `problemEnded` or `database`. Later versions can add kinds.
+    /// `restored`, `problemStarted`, `problemEnded`, `database` or `access`. Later versions can add kinds.
     pub kind: String,
-    /// For `edited`: the fields.
+    /// For `edited`: the fields. For `access`: the email addresses of people, with the access that they had or have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<ChangedField>,
     /// The change as a text for people.
     pub text: String,
 }
 
-/// A field with its values before and after a change. Values are texts of at most 128 bytes, and secrets are `stored`.
+/// A field with its values before and after a change. Values are texts, and secrets are `stored`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ChangedField {
@@ -120,12 +123,16 @@ impl EventChange {
             ChangeKind::ProblemStarted { .. } => "problemStarted",
             ChangeKind::ProblemEnded { .. } | ChangeKind::ProblemEndedByRemoval { .. } => "problemEnded",
             ChangeKind::Database { .. } => "database",
+            ChangeKind::Access(_) => "access",
         };
         let (fields, text) = match what {
             ChangeKind::Edited(edits) => {
                 let fields = ChangedField::all(&subject.object, edits);
                 let text = format!("{}: {}", subject.without_id(), ChangedField::list(&fields));
                 (fields, text)
+            }
+            ChangeKind::Access(people) => {
+                (people.iter().map(ChangedField::of_person).collect(), change.summary())
             }
             _ => (Vec::new(), change.summary()),
         };
@@ -143,6 +150,12 @@ impl EventChange {
 }
 
 impl ChangedField {
+    fn of_person(PersonAccess { email, grant, change }: &PersonAccess) -> Self {
+        let grant = Some(grant.to_string());
+        let (before, after) = if change.opens() { (None, grant) } else { (grant, None) };
+        Self { field: email.clone(), label: format!("access of {email}"), before, after, is_entry: false }
+    }
+
     fn all(object: &Object, edits: &[Edit]) -> Vec<Self> {
         let kind = Key::of(object).map(|key| key.kind());
         let field = |edit: &Edit| {
@@ -158,28 +171,36 @@ impl ChangedField {
             }
         };
         // The entries say more than the whole list before them.
-        let has_entries = |edit: &Edit| edits.iter().any(|entry| entry.list() == Some(&edit.field));
+        let lists: BTreeSet<&str> = edits.iter().filter_map(Edit::list).collect();
         let mut fields: Vec<Self> = Vec::new();
-        for next in edits.iter().filter(|edit| !has_entries(edit)).map(field) {
-            // An entry in which only a hidden part differs is removed and added with the same text.
-            let is_removal = |known: &&mut Self| {
-                known.is_entry
-                    && known.field == next.field
-                    && known.after.is_none()
-                    && known.before == next.after
-            };
-            match fields.iter_mut().find(is_removal) {
-                Some(removal) => removal.after = next.after,
-                None => fields.push(next),
+        // Below feature level 8, an entry in which only a hidden part differs is removed and added with the same text.
+        let mut removals: BTreeMap<(&str, &str), usize> = BTreeMap::new();
+        for edit in edits.iter().filter(|edit| !lists.contains(edit.field.as_str())) {
+            let list = edit.field.as_str();
+            if edit.before.is_empty()
+                && let Some(position) = removals.remove(&(list, edit.after.as_str()))
+            {
+                fields[position].after = Some(edit.after.clone());
+                continue;
             }
+            if edit.list().is_some() && edit.after.is_empty() {
+                removals.insert((list, edit.before.as_str()), fields.len());
+            }
+            fields.push(field(edit));
         }
         fields
+    }
+
+    /// Returns false for a field that only keeps the IDs of rules.
+    #[must_use]
+    pub fn is_for_people(&self) -> bool {
+        !self.field.starts_with("ruleIds")
     }
 
     /// Returns changed fields as a part of a sentence, without those that only keep the IDs of rules.
     #[must_use]
     pub fn list(fields: &[Self]) -> String {
-        let is_shown = |field: &&Self| fields.len() == 1 || !field.field.starts_with("ruleIds");
+        let is_shown = |field: &&Self| fields.len() == 1 || field.is_for_people();
         let mut texts: Vec<String> = fields.iter().filter(is_shown).map(ToString::to_string).collect();
         texts.dedup();
         texts.join(", ")
@@ -314,13 +335,17 @@ impl fmt::Display for ChangedField {
         let label = &self.label;
         match (self.switched_on(), self.before.as_deref(), self.after.as_deref()) {
             _ if self.is_entry => self.write_entry(f),
+            (_, _, Some(count)) if self.field == Edit::OMITTED => write!(f, "and {count} more edits"),
             (Some(is_on), ..) if self.field == "enabled" => {
                 f.write_str(if is_on { "enabled" } else { "disabled" })
             }
             (Some(is_on), ..) => write!(f, "{label} turned {}", if is_on { "on" } else { "off" }),
             (_, None, None) => write!(f, "replaced the {label}"),
-            // The whole client is too long for a stored value, so only its beginning is known.
-            (_, None, Some(_)) if self.field == "access.oidc" => write!(f, "added the {label}"),
+            // Of a client that was too long for its decision, only the beginning is known.
+            (_, None, Some(client)) if self.field == "access.oidc" => match readable(client) {
+                fields if fields == client => write!(f, "added the {label}"),
+                fields => write!(f, "added the {label} ({fields})"),
+            },
             (_, Some(_), None) if self.field == "access.oidc" => write!(f, "removed the {label}"),
             (_, None, Some(STORED | "{}")) => write!(f, "added the {label}"),
             (_, None, Some(after)) if self.is_ban() => write!(f, "added the {label} ({})", readable(after)),

@@ -54,14 +54,17 @@ pub struct Event {
     pub actor: String,
     /// Why.
     pub reason: String,
+    /// What its author has written about it, such as a commit: the header `Pangolin-Message` of the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
     /// The earlier decisions that led to it, the closest first.
     pub because: Vec<String>,
     /// What it changed, as text.
     pub what: String,
-    /// The same as data, at most 16 changes; none for an observation.
+    /// The same as data; none for an observation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<EventChange>,
-    /// Number of further changes.
+    /// Number of further changes, if they were too many for one event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub more_changes: Option<u32>,
     /// The objects that it affects.
@@ -92,7 +95,7 @@ impl Event {
     /// Converts a decision of `actor`.
     #[must_use]
     pub fn new(decision: &Decision, actor: String) -> Self {
-        let subjects = decision.changes.iter().map(|change| EventSubject::new(&change.subject));
+        let subjects = decision.listed_changes().map(|change| EventSubject::new(&change.subject));
         let mut distinct: Vec<EventSubject> = Vec::new();
         for subject in subjects {
             if !distinct.contains(&subject) {
@@ -106,9 +109,10 @@ impl Event {
             automatic: !decision.cause.actor.is_operator(),
             actor,
             reason: decision.cause.reason.clone(),
+            message: decision.cause.message.clone(),
             because: decision.cause.because.iter().map(ToString::to_string).collect(),
             what: decision.text(),
-            changes: decision.changes.iter().map(EventChange::new).collect(),
+            changes: decision.listed_changes().map(EventChange::new).collect(),
             more_changes: Some(decision.more).filter(|more| *more > 0),
             subjects: distinct,
             undoable: false,
@@ -126,6 +130,7 @@ impl Event {
             automatic: line.event.get("apiWrite").is_none(),
             actor: format!("node {node}"),
             reason: line.why.unwrap_or_default(),
+            message: None,
             because: Vec::new(),
             what: line.what,
             changes: Vec::new(),

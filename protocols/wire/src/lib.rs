@@ -7,6 +7,7 @@
 //! rejected in requests, but ignored in responses, so that old clients work with new servers.
 
 mod access;
+mod access_report;
 mod account;
 mod address;
 mod alerts;
@@ -17,6 +18,7 @@ mod blueprints;
 mod catalog;
 mod census;
 mod certificate;
+mod change_message;
 mod changes;
 pub mod client;
 mod cluster;
@@ -24,6 +26,7 @@ mod connectors;
 mod control_host;
 mod credential;
 mod crowdsec;
+pub mod csv;
 mod databases;
 mod deadlines;
 mod device;
@@ -86,6 +89,7 @@ pub mod yaml;
 pub mod zone_text;
 
 pub use access::*;
+pub use access_report::*;
 pub use account::*;
 pub use address::Address;
 pub use alerts::*;
@@ -95,6 +99,7 @@ pub use block_lists::*;
 pub use blueprints::*;
 pub use catalog::*;
 pub use certificate::*;
+pub use change_message::{ChangeMessage, MESSAGE_HEADER, MessageError};
 pub use changes::{ChangedField, EventChange, describe_edits, describe_fields, field_label};
 pub use client::{Client, ClientError, ClientResponse, ServedReport};
 pub use cluster::*;

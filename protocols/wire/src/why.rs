@@ -174,6 +174,9 @@ pub struct Step {
     pub actor: Option<String>,
     /// Why.
     pub reason: Option<String>,
+    /// What its author has written about it, such as a commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
     /// What it changed.
     pub what: Option<String>,
     /// The same as data.
@@ -210,8 +213,9 @@ impl Step {
                 automatic: Some(!decision.cause.actor.is_operator()),
                 actor: Some(actor.clone()),
                 reason: Some(decision.cause.reason.clone()),
+                message: decision.cause.message.clone(),
                 what: Some(decision.text()),
-                changes: decision.changes.iter().map(EventChange::new).collect(),
+                changes: decision.listed_changes().map(EventChange::new).collect(),
                 ..nothing
             },
             why::DecisionInfo::Recorded { at, cause, actor } => Self {
@@ -219,6 +223,7 @@ impl Step {
                 automatic: Some(!cause.actor.is_operator()),
                 actor: Some(actor.clone()),
                 reason: Some(cause.reason.clone()),
+                message: cause.message.clone(),
                 ..nothing
             },
             why::DecisionInfo::Forgotten | why::DecisionInfo::Hidden => nothing,

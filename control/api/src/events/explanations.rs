@@ -26,7 +26,7 @@ impl History<'_> {
         let state = self.state;
         let principal = self.principal;
         let is_complete = self.missing_up_to == Revision::default()
-            && state.decisions().all().iter().all(|decision| decision.more == 0);
+            && state.decisions().all().iter().all(|decision| !decision.is_shortened());
         if is_complete {
             self.postgres = None;
         }

@@ -14,6 +14,9 @@ use crate::failure::ApiFailure;
 /// Longest text in a filter, in bytes. It is enough for every name.
 const FILTER_MAX: usize = 1024;
 
+/// A page ends when its changes have this size. Their JSON is about five times as large, and clients accept 16 MiB.
+const PAGE_BYTES_MAX: usize = 1536 * 1024;
+
 /// The events that a client wants.
 #[derive(Clone, Debug)]
 pub(crate) struct EventRequest {
@@ -102,12 +105,27 @@ impl EventRequest {
     }
 }
 
+fn size(decision: &Decision) -> usize {
+    decision.listed_changes().map(Change::size).sum()
+}
+
+/// Returns how many of the events with these sizes fit into a page. The first one always does.
+fn fitting(sizes: impl Iterator<Item = usize>, limit: usize) -> usize {
+    let mut total = 0;
+    let has_room = |size: &usize| {
+        let has_room = total < PAGE_BYTES_MAX;
+        total += size;
+        has_room
+    };
+    sizes.take(limit).take_while(has_room).count()
+}
+
 impl History<'_> {
     /// Returns a page of the events to which the caller has access. Reads Postgres only if the state might lack some of them.
     pub(crate) async fn page(mut self, request: &EventRequest) -> EventPage {
         let EventRequest { ref filter, is_forward, limit } = *request;
         let mut decisions = self.state.decisions().since(filter.since);
-        let is_shortened = request.is_by_object() && decisions.iter().any(|decision| decision.more > 0);
+        let might_lack_object = request.is_by_object() && decisions.iter().any(|decision| decision.more > 0);
         let actors = Actors::of(self.state);
         let mut found = BTreeMap::new();
         let mut authors = BTreeMap::new();
@@ -130,7 +148,8 @@ impl History<'_> {
         }
         let is_complete = self.missing_up_to <= filter.since
             || (!is_forward && found.range(self.missing_up_to..).count() >= limit);
-        if !is_complete || is_shortened {
+        let is_shortened = found.values().any(|(decision, _)| decision.is_shortened());
+        if !is_complete || might_lack_object || is_shortened {
             let selection =
                 if is_forward { EventSelection::Oldest(limit + 1) } else { EventSelection::Newest(limit) };
             for (decision, author) in self.search(filter, selection).await.decisions {
@@ -138,6 +157,8 @@ impl History<'_> {
                 found.extend(seen.map(|decision| (decision.revision, (decision, author))));
             }
         }
+        let sizes = found.values().map(|(decision, _)| size(decision));
+        let limit = if is_forward { fitting(sizes, limit) } else { fitting(sizes.rev(), limit) };
         let more = is_forward && found.len() > limit;
         let skipped = if is_forward { 0 } else { found.len().saturating_sub(limit) };
         let page = found.into_values().skip(skipped).take(limit);
@@ -159,4 +180,11 @@ impl History<'_> {
         let history = Some(self.range);
         EventPage { events, more, next, missing_up_to, after, unavailable, history }
     }
+}
+
+#[test]
+fn a_page_of_large_events_ends_early() {
+    assert_eq!(fitting([1, 1, 1].into_iter(), 2), 2);
+    assert_eq!(fitting([1, PAGE_BYTES_MAX, 1].into_iter(), 50), 2);
+    assert_eq!(fitting([2 * PAGE_BYTES_MAX].into_iter(), 50), 1);
 }

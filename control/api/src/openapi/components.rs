@@ -96,6 +96,12 @@ pub(super) fn all(schemas: &mut Schemas) -> Value {
                 "The harms that you accept, with commas between them: the `confirmation` or the `code` of each entry in \
                  `harms` of the response with status 409.",
             ),
+            parameter(
+                "Pangolin-Message",
+                &text,
+                "A text that the history shows with the change, such as a commit: at most 1024 bytes of UTF-8. Encode `%`, \
+                 line breaks and bytes outside ASCII as `%XX`.",
+            ),
             parameter("If-Match", &text, "Make the change only if the object still has this `ETag`."),
         ]),
         "headers": {

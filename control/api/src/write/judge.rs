@@ -9,7 +9,7 @@ use pangolin_core::{
     access::summary::changed_dead_rules,
     edit::{
         application_warnings::application_warnings,
-        credential_warnings::credential_warnings,
+        credential_warnings::{credential_warnings, outliving_credentials},
         ended_access::ended_credentials,
         harms::{Circumstances, Harm, harms},
         openings::{self, Judgement, Opening},
@@ -204,6 +204,7 @@ impl Judge<'_> {
         let questions = consequence.questions(&harms)?;
         self.check_sign_in(&judgement.openings, "this change gives access, so it")?;
         let mut notes = application_warnings(&before, &after);
+        notes.extend(outliving_credentials(&before, &after));
         if matches!(&body, Body::Deadline(change) if matches!(**change, DeadlineChange::Kept(_))) {
             notes.extend(ended_credentials(&before, &after));
         }

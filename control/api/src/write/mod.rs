@@ -19,6 +19,7 @@ mod change;
 mod consent;
 mod findings;
 mod judge;
+pub(crate) mod message;
 pub(crate) mod postgres;
 pub(crate) mod preview;
 mod propose;

@@ -287,3 +287,66 @@ async fn org_keys_see_no_nodes_in_explanations() {
         }
     }
 }
+
+async fn last_event(server: &Server) -> Event {
+    let mut page: EventPage = server.operator().get("/events?limit=1").await.expect("events");
+    page.events.remove(0)
+}
+
+#[tokio::test]
+async fn a_change_has_the_message_of_its_request() {
+    let server = Server::start().await;
+    let text = "a1b2c3 Größe: 100%25\n<b>東京</b>";
+    let client = server.operator().with_message(text.parse().expect("a message"));
+    let _: Org = client.put("/org", &json!({ "orgId": "lab" })).await.expect("an org");
+    let event = last_event(&server).await;
+    assert_eq!((event.message.as_deref(), event.reason.as_str()), (Some(text), "PUT /api/v1/org"));
+
+    let rename = r#"{"name":"Other"}"#;
+    for (value, error) in [("x".repeat(1025), "at most 1024"), ("%FF".to_owned(), "not UTF-8")] {
+        let refused = server.send_with(&[(MESSAGE_HEADER, &value)], Method::POST, "/org/lab", rename).await;
+        refused.assert_error(Code::Invalid, error);
+    }
+    assert_eq!(last_event(&server).await, event);
+    server.ok("POST /org/lab", json!({ "name": "Other" })).await;
+    assert_eq!(last_event(&server).await.message, None);
+}
+
+#[tokio::test]
+async fn during_an_upgrade_a_change_is_made_without_its_message() {
+    let server = Server::at_level(pangolin_core::values::feature::SEVENTH).await;
+    let created =
+        server.send_with(&[(MESSAGE_HEADER, "a1b2c3")], Method::PUT, "/org", r#"{"orgId":"lab"}"#).await;
+    assert!(created.body["warnings"].to_string().contains("the message is not stored"), "{}", created.body);
+    let event = last_event(&server).await;
+    assert_eq!((event.message, event.reason.as_str()), (None, "PUT /api/v1/org"));
+}
+
+#[tokio::test]
+async fn the_events_of_an_application_include_its_people() {
+    let server = Server::start().await;
+    let id = create_objects(&server, "lab").await.resource.resource_id;
+    let role = server.ok("PUT /org/lab/role", json!({ "name": "hr" })).await["roleId"].take();
+    let state = server.cluster.state();
+    let key = pangolin_core::model::Key::Resource(id);
+    let access = json!({ "access": { "public": false, "signIn": { "members": false, "roles": [role] } } });
+    let mut batch = pangolin_core::model::Batch::default();
+    batch.put(&state, key.clone(), &state.spec(&key).expect("settings").merged(&access).expect("valid"));
+    server.commit(Body::Batch(Box::new(batch))).await;
+    server.user("sam", json!({ "memberships": { "lab": [role] } })).await;
+    server.user("root", json!({ "administrator": true })).await;
+
+    let people = |page: Value| -> Vec<String> {
+        let page: EventPage = serde_json::from_value(page).expect("events");
+        let changes = page.events.into_iter().flat_map(|event| event.changes);
+        changes.filter(|change| change.kind == "access").map(|change| change.text).collect()
+    };
+    let sam = "resource app.lab.example.org: sam@example.com gets access by the role hr";
+    let root =
+        "resource app.lab.example.org: root@example.com gets access as an administrator of the cluster";
+    let line = "GET /events?object=app.lab.example.org";
+    assert_eq!(people(server.ok(line, Value::Null).await), [sam, root]);
+    assert!(people(server.ok("GET /events", Value::Null).await).is_empty());
+    let of_org = server.key(json!({ "scope": { "org": "lab" } })).await;
+    assert_eq!(people(of_org.ok(&server, line, Value::Null).await), [sam]);
+}

@@ -26,9 +26,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{
-    BASE_PATH, CONFIRM_HEADER, DeadlineInfo, Envelope, Failure, HarmInfo, LATEST, MIN_REVISION_HEADER,
-    PREFER_LATEST, REQUEST_ID_HEADER, REVISION_HEADER, Served, UNTIL_SERVED_HEADER, UNTIL_SERVED_MAX,
-    with_deadline_prefix,
+    BASE_PATH, CONFIRM_HEADER, ChangeMessage, DeadlineInfo, Envelope, Failure, HarmInfo, LATEST,
+    MESSAGE_HEADER, MIN_REVISION_HEADER, PREFER_LATEST, REQUEST_ID_HEADER, REVISION_HEADER, Served,
+    UNTIL_SERVED_HEADER, UNTIL_SERVED_MAX, with_deadline_prefix,
 };
 
 /// Returns the file in which a node that must not start again leaves the reason, for the clients of its socket.
@@ -45,6 +45,10 @@ pub use visit::{Visit, VisitError, Visitor};
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest response, in bytes. A page with 1000 entries is much smaller.
 const RESPONSE_MAX: usize = 16 * 1024 * 1024;
+/// Timeout of a question about the past. The longest replay takes about a minute, and yields to visitors.
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(300);
+/// Largest access report, in bytes: 100,000 rows with long messages.
+const REPORT_MAX: usize = 256 * 1024 * 1024;
 /// Pause before a retry.
 const PAUSE: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(1) };
 
@@ -183,12 +187,14 @@ pub struct Client {
     /// Selects the errors that are retried until the deadline.
     is_retried: fn(&ClientError) -> bool,
     attempt_timeout: Duration,
+    response_max: usize,
     prefers_latest: bool,
     if_match: Option<String>,
     until_served: Option<Duration>,
     revert_after: Option<Duration>,
     /// The entries of the header `Pangolin-Confirm`.
     confirmed: Vec<String>,
+    message: ChangeMessage,
     served: Arc<std::sync::Mutex<ServedReport>>,
     last_revision: Arc<std::sync::Mutex<Option<Revision>>>,
 }
@@ -223,11 +229,13 @@ impl Client {
             deadline: Duration::ZERO,
             is_retried: ClientError::is_temporary,
             attempt_timeout: ATTEMPT_TIMEOUT,
+            response_max: RESPONSE_MAX,
             prefers_latest: false,
             if_match: None,
             until_served: None,
             revert_after: None,
             confirmed: Vec::new(),
+            message: ChangeMessage::default(),
             served: Arc::default(),
             last_revision: Arc::default(),
         })
@@ -244,11 +252,13 @@ impl Client {
             deadline: Duration::ZERO,
             is_retried: ClientError::is_temporary,
             attempt_timeout: ATTEMPT_TIMEOUT,
+            response_max: RESPONSE_MAX,
             prefers_latest: false,
             if_match: None,
             until_served: None,
             revert_after: None,
             confirmed: Vec::new(),
+            message: ChangeMessage::default(),
             served: Arc::default(),
             last_revision: Arc::default(),
         }
@@ -288,6 +298,12 @@ impl Client {
         self
     }
 
+    /// Returns a client for questions about the past, for which the node replays its log. They can be slow, and their responses large.
+    #[must_use]
+    pub fn for_replays(&self) -> Self {
+        Self { attempt_timeout: REPLAY_TIMEOUT, response_max: REPORT_MAX, ..self.clone() }
+    }
+
     /// Requests the latest state with the first request, if the node can reach the leader. So the client sees changes
     /// that others have made on other nodes.
     #[must_use]
@@ -300,6 +316,13 @@ impl Client {
     #[must_use]
     pub fn if_match(mut self, tag: Option<String>) -> Self {
         self.if_match = tag;
+        self
+    }
+
+    /// Sends this message with each change. The history shows it.
+    #[must_use]
+    pub fn with_message(mut self, message: ChangeMessage) -> Self {
+        self.message = message;
         self
     }
 
@@ -511,6 +534,9 @@ impl Client {
         if !self.confirmed.is_empty() {
             builder = builder.header(CONFIRM_HEADER, self.confirmed.join(","));
         }
+        if let Some(message) = self.message.to_header().filter(|_| !method.is_safe()) {
+            builder = builder.header(MESSAGE_HEADER, message);
+        }
         if let Some(tag) = &self.if_match {
             builder = builder.header(header::IF_MATCH, tag);
         }
@@ -538,7 +564,7 @@ impl Client {
             is_reset: failure.is_reset,
             socket_error: failure.socket_error,
         };
-        let response = pangolin_http::send(stream.map_err(unreachable)?, request, RESPONSE_MAX).await;
+        let response = pangolin_http::send(stream.map_err(unreachable)?, request, self.response_max).await;
         let (head, body) = response.map_err(|error| self.broken(error_text(&error)))?.into_parts();
         let revision = head.headers.get(REVISION_HEADER).and_then(|v| v.to_str().ok()?.parse().ok());
         Ok((head.status, revision, body))

@@ -54,7 +54,8 @@ query! {
         "after" after: Option<String>,
         /// Only changes of this kind of object, such as `resource`.
         "kind" kind: Option<String>,
-        /// Only changes of the object with this ID, or with this name at the time of the change.
+        /// Only changes of the object with this ID, or with this name at the time of the change. For an application, this
+        /// includes the people who got or lost access to it.
         "object" object: Option<String>,
         /// Only events whose actor contains this text.
         "author" author: Option<String>,
@@ -126,7 +127,7 @@ query! {
         "path" path: Option<String>,
         /// The HTTP method; `GET` by default.
         "method" method: Option<String>,
-        /// The time; now by default.
+        /// The time; now by default. For a past time, the node uses the settings of that time, or refuses if its log begins later.
         "at" at: Option<Moment>,
         /// `page` (the default), `script`, `program`, `websocket` or `preflight`.
         "client" client: Option<String>,

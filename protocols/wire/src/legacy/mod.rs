@@ -48,3 +48,27 @@ fn counters_and_abbreviations_are_removed_but_names_stay() {
         assert_eq!(in_plain_terms(text), expected);
     }
 }
+
+/// Returns the reason of a request without the name of its API key, if `actor` shows that name already.
+#[must_use]
+pub fn without_key_name(reason: &str, actor: &str) -> String {
+    let name = actor.strip_prefix("API key ").and_then(|key| key.rsplit_once(" (")).map(|(name, _)| name);
+    let parts = name.and_then(|name| reason.split_once(&format!(" with the API key {name:?}")));
+    let Some((request, rest)) = parts else { return reason.to_owned() };
+    match rest.strip_prefix(" of ") {
+        Some(owner) => format!("{request} as {owner}"),
+        None => format!("{request}{rest}"),
+    }
+}
+
+#[test]
+fn a_key_is_named_once() {
+    for (reason, actor, expected) in [
+        (r#"PUT /a with the API key "ci" from ::1"#, "API key ci (k1)", "PUT /a from ::1"),
+        (r#"PUT /a with the API key "c (i)" of a@b.test"#, "API key c (i) (k1)", "PUT /a as a@b.test"),
+        (r#"PUT /a with the API key "old""#, "API key new (k1)", r#"PUT /a with the API key "old""#),
+        ("PUT /a", "root", "PUT /a"),
+    ] {
+        assert_eq!(without_key_name(reason, actor), expected);
+    }
+}

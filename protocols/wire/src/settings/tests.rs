@@ -30,8 +30,9 @@ fn every_field_has_a_description_and_its_own_option() {
     }
     for kind in Kind::ALL {
         check(*kind, "", kind.shape());
-        let mut options =
-            BTreeSet::from(["endpoint", "key-file", "ca-file", "socket", "output", "timeout", "org"]);
+        let mut options = BTreeSet::from([
+            "endpoint", "key-file", "ca-file", "socket", "output", "timeout", "org", "message",
+        ]);
         for one in Setting::all(*kind).iter().filter(|one| one.is_editable()) {
             assert!(options.insert(&one.option), "{kind:?} has --{} twice: add x-option", one.option);
         }
