@@ -14,8 +14,8 @@ use clap::{
     parser::ValueSource,
 };
 use pangolin_core::{Slug, values::typed::short_name};
-use pangolin_wire::UNTIL_SERVED_MAX;
 pub(crate) use pangolin_wire::duration;
+use pangolin_wire::{ChangeMessage, UNTIL_SERVED_MAX};
 
 use self::guesses::NamedCommand;
 use crate::{
@@ -106,6 +106,15 @@ pub(crate) struct Global {
     /// Unlike its variable, the option limits a ban by an administrator of the cluster.
     #[arg(skip)]
     pub(crate) is_org_typed: bool,
+    /// Store this text with the change, such as a commit. `events` shows it
+    #[arg(
+        long = "message",
+        id = "change_message",
+        global = true,
+        value_name = "TEXT",
+        allow_hyphen_values = true
+    )]
+    pub(crate) message: Option<ChangeMessage>,
     /// The value of `--revert-after`, which only some commands have.
     #[arg(skip)]
     pub(crate) revert_after: Option<Duration>,
@@ -300,7 +309,7 @@ pub(crate) enum Command {
 impl Command {
     /// The `ETag` on which the changes of this command depend.
     pub(crate) fn if_match(&self) -> Option<String> {
-        if let Self::Apply(args) = self { args.if_match.clone() } else { None }
+        if let Self::Apply(args) = self { args.condition() } else { None }
     }
 
     /// How long a request of this command is repeated without `--timeout`.
@@ -392,7 +401,11 @@ fn chosen(matches: &ArgMatches) -> Result<Cli, clap::Error> {
 /// Returns the parser with the help that the arguments ask for. Turns `help all` into `help`.
 fn parser_for(arguments: &mut Vec<OsString>) -> clap::Command {
     let parser = guesses::with_synonyms(without_empty_variables(Cli::command()));
-    if arguments.get(1..).is_some_and(|words| words == ["help", "all"]) {
+    if let [options @ .., help, all] = arguments.as_slice()
+        && help == "help"
+        && all == "all"
+        && NamedCommand::find(&parser, options).path.is_empty()
+    {
         arguments.pop();
         return help::with_all_commands(parser);
     }

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
 use pangolin_wire::{
-    Event, EventChange, EventPage, HistoryRange, Moment, PAGE_MAX,
+    Event, EventChange, EventPage, EventSubject, HistoryRange, Moment, PAGE_MAX,
     endpoints::{EventsQuery, GetEvents},
-    legacy::in_plain_terms,
+    legacy::{in_plain_terms, without_key_name},
     local_clock::{end_time, start_time},
 };
 use serde::Serialize;
@@ -25,8 +25,8 @@ const NODE_WAIT: u64 = 1;
 #[command(after_help = "Examples:
   pangolinctl events                                  the newest events
   pangolinctl events --follow                         also new ones, as they happen
-  pangolinctl events --object wiki.lab.example.com    who has changed this application
-  pangolinctl events --from 2h                        all events of the last two hours
+  pangolinctl events --object wiki.lab.example.com    who has changed this application, and who got or lost access
+  pangolinctl events --since 7d                       all events of the last seven days
 
 Every decision of the cluster and every change by an operator is an event. All nodes show the same \
                   events. Each line ends with who made the change and why; `because of` refers to earlier events \
@@ -39,9 +39,10 @@ pub(crate) struct Events {
     #[arg(long, short = 'n', default_value_t = 50, value_name = "N", conflicts_with = "since",
           value_parser = clap::value_parser!(u16).range(1..=PAGE_MAX as i64))]
     limit: u16,
-    /// Show all events after this log position: INDEX or LINEAGE.INDEX; 0 shows all events that are stored
-    #[arg(long, value_name = "INDEX")]
-    since: Option<String>,
+    /// Show all events within a time such as 7d, since a date or time such as 2026-11-21, or after a log position: INDEX or
+    /// LINEAGE.INDEX; 0 shows all events that are stored
+    #[arg(long, value_parser = since, value_name = "TIME|INDEX")]
+    since: Option<Since>,
     /// Continue to print new events until you press Ctrl-C; reconnects after an interruption without missing any
     #[arg(long, short)]
     follow: bool,
@@ -51,7 +52,8 @@ pub(crate) struct Events {
     /// Show only changes of this kind of object, such as resource, site or user
     #[arg(long, conflicts_with = "node")]
     kind: Option<String>,
-    /// Show only changes of the object with this name or ID, such as wiki.example.com or acme/home
+    /// Show only changes of the object with this name or ID, such as wiki, wiki.example.com or acme/home. For an application,
+    /// this includes its tokens and links, and the people who got or lost access
     #[arg(long, value_name = "NAME", conflicts_with = "node")]
     object: Option<String>,
     /// Show only events whose author contains this text
@@ -68,6 +70,22 @@ pub(crate) struct Events {
     json: bool,
 }
 
+/// The value of `--since`.
+#[derive(Clone, Debug, PartialEq)]
+enum Since {
+    Position(String),
+    Time(Moment),
+}
+
+fn since(text: &str) -> Result<Since, String> {
+    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+        return Ok(Since::Position(text.to_owned()));
+    }
+    let time =
+        start_time(text).map_err(|error| format!("{error}. Or use a log position, such as 912 or 1.912"))?;
+    Ok(Since::Time(time))
+}
+
 pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure> {
     let json = args.json || session.is_json();
     let (node, wait_max) = match args.node.as_deref() {
@@ -75,19 +93,34 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
         Some("all") => (Some("all".to_owned()), NODE_WAIT),
         Some(node) => (Some(names::node(session, node).await?.to_string()), NODE_WAIT),
     };
-    let Events { kind, object, author, from, until, .. } = args;
+    let Events { kind, object, author, until, .. } = args;
+    let (position, from) = match &args.since {
+        Some(Since::Time(_)) if args.from.is_some() => {
+            return Err(Failure::usage("--since and --from both set the start: use one of them"));
+        }
+        Some(Since::Time(time)) => (None, Some(*time)),
+        Some(Since::Position(position)) => (Some(position), args.from),
+        None => (None, args.from),
+    };
     let kind = kind.clone();
     let object = object.clone();
     let author = author.clone();
-    let filter = EventsQuery { kind, object, author, from: *from, until: *until, ..EventsQuery::default() };
+    let mut filter = EventsQuery { kind, object, author, from, until: *until, ..EventsQuery::default() };
     let limit = if from.is_some() { PAGE_MAX as u64 } else { args.limit.into() };
-    let first = match &args.since {
+    let first = |filter: &EventsQuery| match position {
         None => EventsQuery { limit: Some(limit), node: node.clone(), ..filter.clone() },
-        Some(since) => events_after(since, 0, &filter)?,
+        Some(since) => events_after(since, 0, filter),
     };
-    let mut page = fetch(session, &first, json).await?;
+    let mut page = fetch(session, &first(&filter), json).await?;
+    // Events have the host name of an application, but other commands also accept its short name.
+    if let Some(name) = args.object.as_deref().filter(|name| page.events.is_empty() && !name.contains('.'))
+        && let Ok(id) = names::resource(session, name).await
+    {
+        filter.object = Some(id.to_string());
+        page = fetch(session, &first(&filter), json).await?;
+    }
     // A full page of the newest events does not depend on how far back the history reaches.
-    let reaches_start = args.since.is_none() && (from.is_some() || page.events.len() < args.limit.into());
+    let reaches_start = position.is_none() && (from.is_some() || page.events.len() < args.limit.into());
     if let Some(range) = page.history.as_ref().filter(|range| reaches_start || range.postgres_error.is_some())
     {
         describe(range).iter().for_each(|text| print::remark(text));
@@ -109,7 +142,7 @@ pub(crate) async fn run(session: &Session, args: &Events) -> Result<(), Failure>
         let wait = if page.more { 0 } else { wait_max };
         let node = node.clone().filter(|_| page.after.is_some());
         let after = page.after.clone();
-        let query = EventsQuery { node, after, ..events_after(&page.next.to_string(), wait, &filter)? };
+        let query = EventsQuery { node, after, ..events_after(&page.next.to_string(), wait, &filter) };
         match fetch(session, &query, json).await {
             Ok(next) => (page, is_reported) = (next, false),
             Err(failure) if !args.follow => return Err(failure),
@@ -135,16 +168,10 @@ async fn fetch(session: &Session, query: &EventsQuery, json: bool) -> Result<Eve
     if json { session.parse_exact(&answer) } else { session.parse(&answer) }
 }
 
-fn events_after(since: &str, wait: u64, filter: &EventsQuery) -> Result<EventsQuery, Failure> {
-    if since.is_empty() || !since.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
-        return Err(Failure::usage(format!(
-            "invalid log position {since:?}: use INDEX or LINEAGE.INDEX, such as 912 or 1.912"
-        ))
-        .hint("For a time, use --from."));
-    }
+fn events_after(since: &str, wait: u64, filter: &EventsQuery) -> EventsQuery {
     let since = Some(since.to_owned());
     let limit = Some(PAGE_MAX as u64);
-    Ok(EventsQuery { since, limit, wait: Some(wait), ..filter.clone() })
+    EventsQuery { since, limit, wait: Some(wait), ..filter.clone() }
 }
 
 /// Says how far back the history reaches, and why Postgres was not used. Says nothing about a complete history.
@@ -176,6 +203,27 @@ fn show(page: &EventPage, known: &BTreeMap<String, String>, json: bool) -> Resul
     Ok(())
 }
 
+/// Returns whether a terminal shows each field and entry of a change on a line of its own.
+fn has_lines(change: &EventChange) -> bool {
+    change.fields.iter().filter(|field| field.is_entry && field.is_for_people()).count() > 1
+}
+
+fn subject_name(subject: &EventSubject) -> String {
+    let name = Some(&subject.name).filter(|name| !name.is_empty()).or(subject.id.as_ref());
+    name.map_or_else(|| format!("the {}", subject.kind), |name| format!("{} {name}", subject.kind))
+}
+
+/// Returns the lines below an event, each with its line break before it.
+fn entry_lines(event: &Event) -> String {
+    let mut lines = String::new();
+    for change in EventChange::without_first_values(&event.changes).into_iter().filter(|it| has_lines(it)) {
+        for field in change.fields.iter().filter(|field| field.is_for_people()) {
+            lines.push_str(&format!("\n    {}: {field}", subject_name(&change.subject)));
+        }
+    }
+    lines
+}
+
 /// Returns the changes in the words of the forms. Programs get the text of the log.
 fn changes(event: &Event, on_terminal: bool) -> String {
     if !on_terminal {
@@ -184,9 +232,11 @@ fn changes(event: &Event, on_terminal: bool) -> String {
     if event.changes.is_empty() {
         return in_plain_terms(&event.what);
     }
-    let texts = EventChange::without_first_values(&event.changes)
-        .into_iter()
-        .map(|change| in_plain_terms(&change.text));
+    let texts =
+        EventChange::without_first_values(&event.changes).into_iter().map(|change| match has_lines(change) {
+            true => format!("{} is changed", subject_name(&change.subject)),
+            false => in_plain_terms(&change.text),
+        });
     let more = event.more_changes.map(|more| format!("and {more} more changes"));
     texts.chain(more).collect::<Vec<_>>().join("; ")
 }
@@ -203,13 +253,18 @@ fn human(event: &Event, on_terminal: bool) -> String {
     } else {
         format!("; because of {}", event.because.join(", "))
     };
+    // Each text of the response is one line already.
+    let message =
+        event.message.as_ref().map(|message| format!("; message \"{message}\"")).unwrap_or_default();
+    // Programs expect one line for each event.
+    let entries = if on_terminal { entry_lines(event) } else { String::new() };
     format!(
-        "{}  {}  {} ({kind}: {}: {}{because})",
+        "{}  {}  {} ({kind}: {}: {}{because}{message}){entries}",
         print::moment(event.at),
         event.revision.unwrap_or_default(),
         changes(event, on_terminal),
         event.actor,
-        event.reason
+        without_key_name(&event.reason, &event.actor)
     )
 }
 
@@ -236,6 +291,7 @@ mod tests {
             automatic: true,
             actor: "leader n1".to_owned(),
             reason: "its home n2 is down".to_owned(),
+            message: None,
             because: vec!["1.51".to_owned()],
             what: "site acme/home (id 2) moves from n2 to n3 (epoch 7)".to_owned(),
             changes: vec![],
@@ -250,6 +306,38 @@ mod tests {
             "2026-11-21 06:49:05Z  1.52  site acme/home (id 2) moves from n2 to n3 (epoch 7) (automatic: leader n1: \
              its home n2 is down; because of 1.51)"
         );
+        let by_key = Event {
+            automatic: false,
+            actor: "API key ci (k1)".to_owned(),
+            reason: r#"PUT /org/acme with the API key "ci" from ::1"#.to_owned(),
+            message: Some("a1b2c3 Rename".to_owned()),
+            because: vec![],
+            ..event.clone()
+        };
+        let end = r#"(operator: API key ci (k1): PUT /org/acme from ::1; message "a1b2c3 Rename")"#;
+        assert!(human(&by_key, false).ends_with(end));
+        let entry = |network: &str| pangolin_wire::ChangedField {
+            field: "allow".to_owned(),
+            label: "allowed networks".to_owned(),
+            before: None,
+            after: Some(network.to_owned()),
+            is_entry: true,
+        };
+        let change = EventChange {
+            subject: EventSubject::named("resource", "db.test"),
+            kind: EventChange::EDITED.to_owned(),
+            fields: vec![entry("192.0.2.1/32"), entry("203.0.113.0/24")],
+            text: String::new(),
+        };
+        let with_entries = Event { changes: vec![change], ..by_key };
+        assert_eq!(
+            human(&with_entries, true).lines().skip(1).collect::<Vec<_>>(),
+            [
+                "    resource db.test: added the allowed network '192.0.2.1/32'",
+                "    resource db.test: added the allowed network '203.0.113.0/24'"
+            ]
+        );
+        assert_eq!(human(&with_entries, false).lines().count(), 1);
         let observed = Event {
             revision: None,
             reason: String::new(),
@@ -263,10 +351,15 @@ mod tests {
         );
         let why = Event { reason: "its disk failed".to_owned(), ..observed };
         assert!(human(&why, true).ends_with(" this node (its disk failed)"));
-        assert!(
-            events_after("1.52", 5, &EventsQuery::default())
-                .is_ok_and(|query| GetEvents.uri(&query) == "/events?since=1.52&limit=1000&wait=5")
-        );
-        assert!(events_after("yesterday", 0, &EventsQuery::default()).is_err());
+    }
+
+    #[test]
+    fn since_is_a_position_or_a_time() {
+        assert_eq!(since("1.52"), Ok(Since::Position("1.52".to_owned())));
+        let query = events_after("1.52", 5, &EventsQuery::default());
+        assert_eq!(GetEvents.uri(&query), "/events?since=1.52&limit=1000&wait=5");
+        assert!(matches!(since("7d"), Ok(Since::Time(_))));
+        assert_eq!(since("2026-11-21T06:49:05Z"), Ok(Since::Time(Moment(Timestamp(1_795_243_745_000)))));
+        assert!(since("soon").is_err() && since("").is_err());
     }
 }

@@ -71,6 +71,7 @@ impl Session {
             }
         };
         let client = client.with_deadline(global.timeout.unwrap_or(default_timeout)).preferring_latest();
+        let client = client.with_message(global.message.clone().unwrap_or_default());
         Ok(Self {
             client,
             output: global.output,
@@ -188,6 +189,16 @@ impl Session {
         query: &E::Query,
     ) -> Result<ClientResponse, Failure> {
         self.request(endpoint, query, &(), None).await
+    }
+
+    /// Like [`Self::query`], for a question about the past, for which the node replays its log.
+    pub(crate) async fn query_past<E: Endpoint<Body = ()>>(
+        &self,
+        endpoint: E,
+        query: &E::Query,
+    ) -> Result<ClientResponse, Failure> {
+        let client = self.client.for_replays();
+        Ok(self.received(client.send(Method::GET, &endpoint.uri(query), None, Uuid::new_v4()).await?))
     }
 
     /// Calls an endpoint with a body.

@@ -61,7 +61,7 @@ fn linked(ctx: &PageContext, subject: &EventSubject, text: &str) -> Html {
 
 /// Returns the changes of an event with all their fields.
 pub(super) fn changes(ctx: &PageContext, event: &Event) -> Vec<Html> {
-    let listed = event.changes.iter().map(|change| linked(ctx, &change.subject, &change.text));
+    let listed = event.changes.iter().map(|change| with_lines(ctx, change));
     listed
         .chain(
             event
@@ -96,7 +96,7 @@ fn description(ctx: &PageContext, event: &Event) -> Html {
         .is_some_and(|first| first.subject.kind == "user" && first.subject.name == author);
     // The reason says what people have done to their own accounts.
     if is_own_account && !event.reason.is_empty() && !is_request(&event.reason) {
-        return html! { p { (author) " " (event.reason) "." } };
+        return html! { p { (author) " " (event.reason) "." } (message(event)) };
     }
     let mut changes = EventChange::without_first_values(&event.changes);
     let more = event.revision.filter(|_| changes.len() > CHANGES_SHOWN || event.more_changes.is_some());
@@ -110,6 +110,22 @@ fn description(ctx: &PageContext, event: &Event) -> Html {
         }
         @if let Some(revision) = more { p.cause { a href={ "/events/" (revision) } { "and more changes" } } }
         @if !has_author { p.cause { (with_code(&cause(event.automatic, &event.actor, &event.reason))) } }
+        (message(event))
+    }
+}
+
+fn message(event: &Event) -> Html {
+    html! { @if let Some(message) = &event.message { p.cause { "Message: " bdi { (message) } } } }
+}
+
+/// Returns a change as a sentence, or with one line for each of its fields and entries.
+fn with_lines(ctx: &PageContext, change: &EventChange) -> Html {
+    if change.kind != EventChange::EDITED || change.fields.len() < 2 || change.subject.name.is_empty() {
+        return linked(ctx, &change.subject, &change.text);
+    }
+    html! {
+        (linked(ctx, &change.subject, &format!("changed the {} {}", change.subject.kind, change.subject.name)))
+        ul { @for field in change.fields.iter().filter(|field| field.is_for_people()) { li { (readable(&field.to_string())) } } }
     }
 }
 

@@ -225,6 +225,7 @@ async fn show(ctx: PageContext) -> Shown {
         ("Time", html! { (local_time::format(event.at.0, "%-d %B %Y, %T")) }),
         ("By", html! { (event.actor) }),
         ("Reason", html! { (event.reason) }),
+        ("Message", html! { @if let Some(message) = &event.message { bdi { (message) } } }),
         ("Number of the leader's election", html! { @if let Some(term) = event.term { (term) } }),
     ];
     let main = html! {
