@@ -54,6 +54,12 @@ pub(crate) fn json(value: &Value) -> Result<(), Failure> {
     line(&format!("{value:#}"))
 }
 
+/// Writes a CSV file to stdout, with its own line ends.
+pub(crate) fn csv(file: &str) -> Result<(), Failure> {
+    let text = escape::except(file, &["\r\n", "\n"]);
+    write(text.strip_suffix('\n').unwrap_or(&text))
+}
+
 /// Whether stdout is a terminal.
 pub(crate) fn on_terminal() -> bool {
     std::io::stdout().is_terminal()
