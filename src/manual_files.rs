@@ -10,10 +10,10 @@ macro_rules! files {
 
 #[rustfmt::skip]
 pub(crate) static ALL: ManualFiles = files![
-    "README.md", "access-rules.md", "access.md", "accounts.md", "alerts.md", "api.md", "applications.md", "backups.md", "bans.md",
-    "blueprints.md", "certificates.md", "change-domain.md", "command-line.md", "configuration-files.md", "configuration.md",
-    "confirmations.md", "connectors.md", "containers.md", "crowdsec.md", "dashboard.md", "database-failover.md", "devices.md",
-    "dns-providers.md", "dns-zones.md", "dns.md", "downloads.md", "failover.md", "floating-addresses.md", "how-it-works.md",
+    "README.md", "access-report.md", "access-rules.md", "access.md", "accounts.md", "alerts.md", "api.md", "applications.md",
+    "backups.md", "bans.md", "blueprints.md", "certificates.md", "change-domain.md", "command-line.md", "configuration-files.md",
+    "configuration.md", "confirmations.md", "connectors.md", "containers.md", "crowdsec.md", "dashboard.md", "database-failover.md",
+    "devices.md", "dns-providers.md", "dns-zones.md", "dns.md", "downloads.md", "failover.md", "floating-addresses.md", "how-it-works.md",
     "identity-providers.md", "installation.md", "keyring.md", "kubernetes.md", "languages.md", "limits.md", "locations.md",
     "mail.md", "maintenance.md", "metrics.md", "move-from-pangolin.md", "networks.md", "nodes.md", "oidc.md", "organisations.md",
     "outside-checks.md", "pangolin-api.md", "people.md", "ports.md", "private-access.md", "problems.md", "publishing.md",
