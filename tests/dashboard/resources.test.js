@@ -44,7 +44,7 @@ test('an application is published completely or not at all', async () => {
   const values = { 'Host name': 'notes.lab.test', Site: 'lab/office', address: `127.0.0.1:${cluster.hello.port}` };
   for (const [wrong, error] of [
     [{ address: '10.0.0.5:808O' }, /1 to 65535/],
-    [{ 'Host name': 'notes.acme.test' }, /taken by an existing domain/],
+    [{ 'Host name': 'notes.acme.test' }, /has no domain above notes\.acme\.test/],
     [{ 'Host name': 'hello.lab.test' }, /hello\.lab\.test/],
     [{ access: 'pin', PIN: '12' }, /6 to 12 digits/],
   ]) {

@@ -80,6 +80,7 @@ pub(crate) mod identity;
 mod index;
 mod issuance;
 pub(crate) mod issuers;
+mod key_expiry;
 mod keyring;
 pub mod legacy;
 mod lineage;
@@ -379,6 +380,9 @@ impl ClusterState {
             Body::Batch(batch) if self.setup.cluster.is_some() => self.apply_batch(before, batch)?,
             _ => self.change(command)?,
         };
+        if let Body::Batch(batch) = &command.body {
+            self.revoke_keys(before, batch, &command.cause.actor)?;
+        }
         // The objects whose settings might differ from `before`.
         let mut changed = self.update_specs(before);
         self.follow_site_secrets(before, command, &changed)?;
@@ -407,7 +411,9 @@ impl ClusterState {
     /// The batch would be refused.
     pub fn preview_settings(&self, batch: &Batch, actor: Actor) -> Result<Self, Refusal> {
         let mut next = self.clone();
-        next.change_and_follow(self, &self.unproposed(Body::Batch(Box::new(batch.clone())), actor))?;
+        let command = self.unproposed(Body::Batch(Box::new(batch.clone())), actor);
+        next.change_and_follow(self, &command)
+            .map_err(|refusal| tenancy::refusal_for_actor(self, &command, refusal))?;
         Ok(next)
     }
 
@@ -445,7 +451,8 @@ impl ClusterState {
     /// # Errors
     /// The command would be refused.
     pub fn try_command(&mut self, body: Body, actor: Actor) -> Result<Option<crate::model::Object>, Refusal> {
-        self.execute(&self.unproposed(body, actor))
+        let command = self.unproposed(body, actor);
+        self.execute(&command).map_err(|refusal| tenancy::refusal_for_actor(self, &command, refusal))
     }
 
     /// Refuses a command if the facts on which it is based have changed since its proposal.

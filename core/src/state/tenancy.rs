@@ -6,11 +6,13 @@
 mod actors;
 mod claims;
 pub(crate) mod counting;
+mod foreign_names;
 mod room;
 pub(crate) mod sizes;
 
 use imbl::OrdMap;
 
+pub(super) use self::foreign_names::refusal_for_actor;
 pub use self::{
     room::{STATE_MAX, staged_limit, state_limit},
     sizes::largest_org,

@@ -1,5 +1,6 @@
 //! What one organisation can take from the cluster, or leave behind for another one.
 
+use pangolin_core::values::feature;
 use serde_json::{Value, json};
 
 use crate::{Server, callers::TestCaller, catalog::create_objects};
@@ -126,4 +127,50 @@ async fn the_trust_in_the_first_organisation_outlasts_a_deadline() {
     let state = server.cluster.state();
     assert!(state.resources().is_empty() && state.orgs().len() == 2);
     assert_eq!(trusted_orgs(&server), ["lab"]);
+}
+
+#[tokio::test]
+async fn the_refusal_of_a_foreign_name_does_not_show_whether_it_is_in_use() {
+    for level in [feature::FLOOR, feature::NEWEST] {
+        let server = Server::at_level(level).await;
+        let own = create_objects(&server, "lab").await;
+        create_objects(&server, "other").await;
+        let key = server.key(json!({ "scope": { "org": "lab" } })).await.confirming_all();
+        let resource = format!("POST /resource/{}", own.resource.resource_id);
+        let in_own_domain = json!({ "fullDomain": "app.DOMAIN", "domainId": own.domain.domain_id });
+        let mut requests = vec![
+            (format!("{resource}/aliases"), json!({ "add": ["app.DOMAIN"] })),
+            (format!("{resource}/settings"), json!({ "aliases": ["app.DOMAIN"] })),
+            (format!("{resource}/rename"), json!({ "fullDomain": "app.DOMAIN" })),
+            ("PUT /org/lab/resource".to_owned(), in_own_domain),
+            ("PUT /org/lab/domain".to_owned(), json!({ "baseDomain": "DOMAIN" })),
+            ("PUT /org/lab/domain".to_owned(), json!({ "baseDomain": "sub.DOMAIN" })),
+        ];
+        let access = json!({ "sign_in": { "members": true } });
+        let records = json!([{ "name": "mail", "type": "A", "values": ["192.0.2.1"] }]);
+        for mut manifest in [
+            json!({ "resources": { "new": { "host": "new.lab.example.org", "aliases": ["app.DOMAIN"], "access": access } } }),
+            json!({ "domains": { "DOMAIN": {} }, "resources": { "new": { "host": "app.DOMAIN", "access": access } } }),
+            json!({ "domains": { "DOMAIN": { "records": records } } }),
+        ] {
+            manifest["version"] = 1.into();
+            manifest["manifest"] = "shop".into();
+            manifest["org"] = "lab".into();
+            for query in ["", "?dryRun=true"] {
+                requests.push((format!("PUT /org/lab/manifest/shop{query}"), manifest.clone()));
+            }
+        }
+        for (line, body) in requests {
+            let mut answers = Vec::new();
+            for domain in ["other.example.org", "spare.example.org"] {
+                let body = body.to_string().replace("DOMAIN", domain).parse().expect("JSON");
+                let mut response = key.call(&server, &line, body).await;
+                assert!(response.status.is_client_error(), "{line}: {}", response.body);
+                response.body["requestId"].take();
+                answers.push(response.body.to_string().replace(domain, "DOMAIN"));
+            }
+            assert!(answers[0].contains("DOMAIN"), "{line}: {}", answers[0]);
+            assert_eq!(answers[0], answers[1], "{line} at level {level}");
+        }
+    }
 }
