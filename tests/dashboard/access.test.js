@@ -122,6 +122,7 @@ test('links and tokens are shown once, and can be revoked', async () => {
   assert.equal(usesLeft, 3);
   const text = await visit(page, `${tab}?from=192.0.2.1&key=${accessKeyId}`);
   assert.ok(text.includes('<script>grandma') && text.includes('Has access') && !text.includes(url.split('.').at(-1)), text);
+  assert.match(await page.locator('#valid-keys').innerText(), /<script>grandma \(.*link\)/);
   await submit(page, `${tab}/keys/${accessKeyId}/revoke`);
   assert.deepEqual((await keys()).map(key => [key.name, key.expiresAt]), [['tv', null]]);
 

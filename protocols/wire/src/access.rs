@@ -70,6 +70,9 @@ response! {
         password: bool,
         /// Users with Basic credentials.
         basic: Vec<String>,
+        /// The share links and access tokens that have not expired, by id. Each gives access to anyone who has it.
+        #[serde(default)]
+        access_keys: Vec<AccessKey>,
         /// Users who have access after signing in with their account; none = accounts give no access.
         #[serde(default)]
         sign_in: Option<SignInAccess>,
@@ -189,6 +192,9 @@ response! {
         access_key_id: String,
         /// The resource that it gives access to.
         resource_id: ResourceId,
+        /// The host name of this resource.
+        #[serde(default)]
+        full_domain: Option<HostName>,
         /// Share link or access token.
         kind: AccessKeyKind,
         /// Its name, for people.
@@ -201,7 +207,7 @@ response! {
         uses_left: Option<u32>,
     }
 
-    /// Response to `GET /resource/{resourceId}/access-keys`.
+    /// Response to `GET /resource/{resourceId}/access-keys` and `GET /org/{orgId}/access-keys`.
     AccessKeyList {
         /// The keys, by id.
         access_keys: Vec<AccessKey>,

@@ -2,10 +2,15 @@
 
 use clap::{Args, Subcommand};
 use pangolin_core::{ResourceId, model::access::AccessKeyKind};
-use pangolin_wire::{CreateAccessKey, CreatedAccessKey, endpoints::PutAccessKey, random_id, random_secret};
+use pangolin_wire::{
+    AccessKey, AccessKeyList, CreateAccessKey, CreatedAccessKey,
+    endpoints::{GetAccessKeys, GetOrgAccessKeys, PutAccessKey},
+    operations::Described,
+    random_id, random_secret,
+};
 
 use super::Limit;
-use crate::{failure::Failure, names, print, session::Session};
+use crate::{failure::Failure, names, operations, print, session::Session};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Link {
@@ -47,6 +52,41 @@ pub(crate) struct CreateToken {
     /// Print an address with the token, for players and TVs that can't send it otherwise
     #[arg(long)]
     in_address: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Key {
+    /// List the share links and access tokens, without their secrets
+    List {
+        /// Resource: id, host or short name [default: all of the organisation]
+        resource: Option<String>,
+    },
+}
+
+pub(super) async fn list(session: &Session, resource: Option<String>) -> Result<(), Failure> {
+    let answer = match resource {
+        Some(resource) => session.call(GetAccessKeys(names::resource(session, &resource).await?)).await?,
+        None => session.call(GetOrgAccessKeys(names::the_org(session).await?)).await?,
+    };
+    session.show(&answer, |list: AccessKeyList| {
+        let rows = Vec::from_iter(list.access_keys.iter().map(Described::row));
+        if rows.is_empty() {
+            "there is no share link or access token".to_owned()
+        } else {
+            operations::table(&rows)
+        }
+    })
+}
+
+/// Returns a line for each link or token, with the ID by which it can be deleted.
+pub(super) fn describe<'a>(keys: impl IntoIterator<Item = &'a AccessKey>) -> Vec<String> {
+    let line = |key: &AccessKey| {
+        let end = key
+            .expires_at
+            .map_or_else(|| "no expiry".to_owned(), |at| format!("until {}", print::moment(at)));
+        format!("{} ({}), {end}", key.name, key.access_key_id)
+    };
+    keys.into_iter().map(line).collect()
 }
 
 pub(super) async fn create_link(session: &Session, link: CreateLink) -> Result<(), Failure> {

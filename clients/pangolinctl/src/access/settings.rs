@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
 use pangolin_core::{ResourceId, model::access::VpnAccess};
-use pangolin_core::{access::summary::AccessSummary, values::CollectMap};
+use pangolin_core::{access::summary::AccessSummary, model::access::AccessKeyKind, values::CollectMap};
 use pangolin_wire::{
     AccessMode, NameList, OidcClient, ResourceAccess, SetAccess,
     endpoints::{GetAccess, GetOidc, PostAccess, PostAccessPreview},
@@ -308,9 +308,12 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
         let limits: Vec<String> = access.rule_limits.iter().map(|list| list.join("; ")).collect();
         let grace =
             access.isolated_grace_seconds.map_or("unlimited".to_owned(), |seconds| format!("{seconds} s"));
+        let (links, tokens): (Vec<_>, Vec<_>) =
+            access.access_keys.iter().partition(|key| key.kind == AccessKeyKind::Link);
+        let with_keys = if access.access_keys.is_empty() { "" } else { "; also the links and tokens below" };
         let rows = [
             ("host", access.full_domain.to_string()),
-            ("who gets in", access.access_summary.to_string()),
+            ("who gets in", format!("{}{with_keys}", access.access_summary)),
             ("access", print::word(access.access)),
             ("users", access.sign_in.as_ref().map_or_else(|| "-".to_owned(), users::describe)),
             ("people", or_dash(access.sign_in.as_ref().map(|sign_in| &sign_in.people))),
@@ -318,6 +321,8 @@ pub(super) async fn show(session: &Session, resource: &str) -> Result<(), Failur
             ("PIN", yes(access.pin).to_owned()),
             ("password", yes(access.password).to_owned()),
             ("Basic users", list(&access.basic)),
+            ("share links", lines(&super::keys::describe(links), COLUMN)),
+            ("tokens", lines(&super::keys::describe(tokens), COLUMN)),
             ("known device", if access.device { "required" } else { "-" }.to_owned()),
             ("rules", lines(&numbered(&access.rules), COLUMN)),
             ("rule limits", lines(&limits, COLUMN)),

@@ -22,7 +22,7 @@ use pangolin_wire::{
 };
 
 pub(super) use super::access_warnings::warnings;
-use super::{access_people, access_rules, access_warnings, blueprints};
+use super::{access_key, access_people, access_rules, access_warnings, blueprints};
 use crate::{
     call::Call,
     call_to::{CallTo, Reply},
@@ -341,6 +341,7 @@ fn render(view: View<'_>, resource: &record::Resource) -> ResourceAccess {
         pin: settings.pin.is_some(),
         password: settings.password.is_some(),
         basic: settings.basic.keys().cloned().collect(),
+        access_keys: access_key::unexpired(state, resource.id),
         sign_in: settings.sign_in.as_ref().map(|sign_in| access_people::render(view, resource, sign_in)),
         oidc: settings.oidc.is_some(),
         guests: settings.guests.iter().cloned().collect(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pangolin_core::{
-    Body, ClusterState, RequestId,
+    Body, ClusterState, RequestId, ResourceId,
     model::{
         access::{AccessChange, AccessKeyKind, read_access_key},
         problems::{Page, Remedy},
@@ -13,7 +13,7 @@ use pangolin_core::{
 };
 use pangolin_wire::{
     AccessKey, AccessKeyList, AccessMode, CreateAccessKey, CreatedAccessKey,
-    endpoints::{DeleteAccessKey, GetAccessKey, GetAccessKeys, PutAccessKey},
+    endpoints::{DeleteAccessKey, GetAccessKey, GetAccessKeys, GetOrgAccessKeys, PutAccessKey},
     random_bytes,
 };
 
@@ -36,6 +36,7 @@ const LINK_LIFETIME: u64 = 7 * 86_400;
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(create);
     routes.add(list);
+    routes.add(list_of_org);
     routes.add(show);
     routes.add(remove);
 }
@@ -83,7 +84,7 @@ async fn create(call: CallTo<PutAccessKey>) -> Reply<PutAccessKey> {
     let url = key.as_ref().and_then(|key| address(&changed.state, resource, kind, key));
     let message =
         credentials::message(&format!("{} {id} for {} created", label(kind), resource.host), key.as_ref());
-    let response = CreatedAccessKey { access_key: render((&id, stored)), key, url };
+    let response = CreatedAccessKey { access_key: render(&changed.state, (&id, stored)), key, url };
     Ok(ApiResponse::new(changed.revision, message, response))
 }
 
@@ -111,14 +112,32 @@ async fn list(call: CallTo<GetAccessKeys>) -> Reply<GetAccessKeys> {
     let GetAccessKeys(id) = call.path();
     let host = &call.view().resource(id)?.host;
     let keys = call.state.accesses().keys.iter().filter(|(_, key)| key.resource == id);
-    let (access_keys, pagination) = call.list(keys, |(id, _)| (*id).clone(), render)?;
+    let (access_keys, pagination) =
+        call.list(keys, |(id, _)| (*id).clone(), |key| render(&call.state, key))?;
     let message = format!("share links and access tokens of {host}");
     Ok(ApiResponse::new(call.state.revision(), message, AccessKeyList { access_keys, pagination }))
 }
 
+async fn list_of_org(call: CallTo<GetOrgAccessKeys>) -> Reply<GetOrgAccessKeys> {
+    let GetOrgAccessKeys(org) = call.path();
+    let state = &call.state;
+    let is_own = |id: ResourceId| state.resources().get(&id).is_some_and(|resource| resource.org == org);
+    let keys = state.accesses().keys.iter().filter(|(_, key)| is_own(key.resource));
+    let (access_keys, pagination) = call.list(keys, |(id, _)| (*id).clone(), |key| render(state, key))?;
+    let message = format!("share links and access tokens of org {org}");
+    Ok(ApiResponse::new(state.revision(), message, AccessKeyList { access_keys, pagination }))
+}
+
+/// Returns the links and tokens of a resource that have not expired. A link without uses still admits the browsers that have opened it.
+pub(super) fn unexpired(state: &ClusterState, resource: ResourceId) -> Vec<AccessKey> {
+    let now = super::now();
+    let keys = state.accesses().keys.iter().filter(|(_, key)| key.resource == resource);
+    keys.filter(|(_, key)| key.until.is_none_or(|until| until > now)).map(|key| render(state, key)).collect()
+}
+
 async fn show(call: CallTo<GetAccessKey>) -> Reply<GetAccessKey> {
     let GetAccessKey(id) = call.path();
-    let key = render((&id, call.view().access_key(&id)?));
+    let key = render(&call.state, (&id, call.view().access_key(&id)?));
     Ok(ApiResponse::new(call.state.revision(), format!("share link or access token {id}"), key))
 }
 
@@ -135,10 +154,11 @@ fn label(kind: AccessKeyKind) -> &'static str {
     }
 }
 
-fn render((id, key): (&String, &pangolin_core::model::access::AccessKey)) -> AccessKey {
+fn render(state: &ClusterState, (id, key): (&String, &pangolin_core::model::access::AccessKey)) -> AccessKey {
     AccessKey {
         access_key_id: id.clone(),
         resource_id: key.resource,
+        full_domain: state.resources().get(&key.resource).map(|resource| resource.host.clone()),
         kind: key.kind,
         name: key.name.clone(),
         created_at: key.created.into(),

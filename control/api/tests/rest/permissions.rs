@@ -34,8 +34,9 @@ const CASES: &[([u16; 8], &str)] = &[
         GetProvisioningKeys GetProvisioningKey GetDomains GetDomain
         GetResourceByName GetSiteDefaults GetResourceRules GetResourceRoles GetResourceUsers GetResourceGuests
         GetResources GetResource GetTargets GetTarget GetPorts GetOrgUsers GetOrgSignIn GetOrgRules GetRoles GetRole GetApiKey GetAccess
-        GetOrgBans GetAccessExplanation GetAdmissions GetAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
-        GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions GetOidc GetResourceNetwork",
+        GetOrgBans GetAccessExplanation GetAccessReport GetAdmissions GetAccessKeys GetOrgAccessKeys GetAccessKey GetCertificate GetSiteSettings GetResourceSettings
+        GetTargetSettings GetObjectSettings GetDeviceAuthorities GetRestrictions GetOidc GetResourceNetwork
+        GetExport GetManifest",
     ),
     (
         [OK, 403, OK, 403, 404, 404, 404, 401],
@@ -48,7 +49,7 @@ const CASES: &[([u16; 8], &str)] = &[
         PostRedirectRemove PutTarget PostTarget DeleteTarget PostTargetShare PutPort PostPort PostPortClose PostOrgRules PostOrgSignIn
         PutOrgBan PostOrgBanRemoval PutOrgBanExemption PostOrgBanExemptionRemoval
         PostObjectSettings PostResourceNetwork PutApplication PutPublication GetObjectExport DeleteRestrictions PostSiteHandOver
-        GetExport GetManifest DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
+        DeleteManifest PutRole PostRole DeleteRole DeleteApiKey PutAccess PostAccess DeleteAccess
         PutAccessKey DeleteAccessKey DeleteAdmission DeleteCertificate PostCertificateRenew PostCertificateRevoke PostSiteSettings
         PostResourceSettings PostTargetSettings PutDeviceAuthorities DeleteDeviceAuthorities PutRevokedDevice PostOidc DeleteOidc",
     ),

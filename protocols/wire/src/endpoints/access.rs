@@ -76,12 +76,9 @@ endpoints! {
     /// List the share links and access tokens of a resource.
     GetAccessKeys(resource: ResourceId) = GET "/resource/{resourceId}/access-keys"
         { permission: Owner, query: PageQuery, response: 200 AccessKeyList }
-    => "access key list" of AccessKey
-        .group("Share links and access tokens that exist")
-        .about("List the share links and access tokens of a resource, without their secrets")
-        .fields([resource()])
-        .lists(|list| list.access_keys);
-
+    /// List the share links and access tokens of all resources of an organisation.
+    GetOrgAccessKeys(org: Slug) = GET "/org/{orgId}/access-keys"
+        { permission: Owner, query: PageQuery, response: 200 AccessKeyList }
     /// Get a share link or an access token, without its secret.
     GetAccessKey(key: String) = GET "/access-key/{accessKeyId}" { permission: Owner, response: 200 AccessKey }
     /// Delete a share link or an access token.
@@ -129,5 +126,6 @@ impl Described for AccessKey {
             .cell("Name", &self.name)
             .cell("Expires", self.expires_at.map_or_else(|| "never".into(), Cell::from))
             .cell("Uses left", self.uses_left.map_or_else(|| "any".into(), Cell::from))
+            .cell("Application", self.full_domain.as_ref().map(ToString::to_string).unwrap_or_default())
     }
 }

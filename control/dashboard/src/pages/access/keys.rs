@@ -1,7 +1,10 @@
 //! Share links and access tokens.
 
 use maud::{Html, html};
-use pangolin_core::{model::access::AccessKeyKind, values::sort};
+use pangolin_core::{
+    model::access::AccessKeyKind,
+    values::{listed, sort},
+};
 use pangolin_wire::{
     AccessKey, CreatedAccessKey,
     endpoints::{DeleteAccessKey, GetAccessKey, PutAccessKey},
@@ -62,6 +65,12 @@ pub(super) fn show(access: &Access, keys: &[AccessKey]) -> Html {
     };
     let columns = ["Name", "Kind", "Created|whole", "Expires|whole", "Actions|actions"];
     section("Share links and access tokens", links, table("keys", columns, rows, empty))
+}
+
+/// Names the links and tokens that have not expired, for the summary at the top of the page.
+pub(super) fn summary(keys: &[AccessKey]) -> Html {
+    let names = listed(keys.iter().map(|key| format!("{} ({})", key.name, label(key.kind))));
+    html! { @if let Some(names) = names { p.soft #valid-keys { "Valid links and tokens: " (names) "." } } }
 }
 
 /// Says when a new link or token expires.

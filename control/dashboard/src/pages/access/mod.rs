@@ -10,6 +10,7 @@ mod oidc;
 mod oidc_change;
 pub(super) mod org_rules;
 mod questions;
+mod report;
 mod rules;
 pub(super) mod summary;
 
@@ -45,6 +46,7 @@ pub(super) fn routes(routes: &mut Routes) {
     keys::routes(routes);
     oidc::routes(routes);
     admissions::routes(routes);
+    report::routes(routes);
 }
 
 /// A resource with its access settings.
@@ -158,6 +160,7 @@ async fn show(ctx: PageContext) -> Shown {
                 @else if access.can_change && access.is_public() { a.button href={ (access.path) "/people" } { "Protect" } }
                 @else if access.can_change { a.button href={ (access.path) "/public" } { "Make public" } }
             }
+            (keys::summary(&access.settings.access_keys))
             (manager(&access))
             @for warning in &access.settings.warnings { p.note.warn { (crate::advice::warning(&ctx, warning, &access.settings.advice)) } }
         }
@@ -172,11 +175,12 @@ async fn show(ctx: PageContext) -> Shown {
             }
             div {
                 (explain::show(&ctx, &access, &keys).await)
+                (report::link(&access.path))
                 (section("Known devices and limits", access.action("settings", "Edit", "known devices and limits"), limits(&access.settings)))
             }
         }
     };
-    Ok(Content::new(format!("Access to {}", access.host()), main))
+    Ok(explain::without_repeats(&ctx, Content::new(format!("Access to {}", access.host()), main)))
 }
 
 /// Only accounts and rules decide about a network, so its tab has no other methods.
@@ -200,7 +204,7 @@ async fn show_network(ctx: &PageContext, access: &Access) -> Content {
                 (rules::show(access))
                 (org_rules::inherited(access))
             }
-            div { (explain::show(ctx, access, &[]).await) }
+            div { (explain::show(ctx, access, &[]).await) (report::link(&access.path)) }
         }
     };
     Content::new(format!("Access to {}", access.host()), main)
