@@ -135,6 +135,7 @@ impl Pangolin {
             scope: KeyScope::Cluster,
             read_only: false,
             user_id: None,
+            lifetime_seconds: None,
             api_key_id: None,
             secret: None,
         };

@@ -655,3 +655,18 @@ fn a_restore_admits_no_request_that_is_refused_now() {
         prop_assert_eq!(withheld.is_empty(), state.specs() == then.specs());
     });
 }
+
+#[test]
+fn a_restore_and_an_undo_keep_the_expiry_of_a_key() {
+    let key = Key::ApiKey("EXPIRINGEXPIRIN".to_owned());
+    let secret = vec![1; 32];
+    let unlimited = edited(&small_cluster(), &[(&key, json!({ "name": "old", "secret": secret }))]);
+    let deleted = edited(&unlimited, &[(&key, Value::Null)]);
+    let end = Timestamp(4_000_000_000_000);
+    let settings = json!({ "name": "new", "secret": secret, "expiresAt": end.to_string() });
+    let limited = edited(&deleted, &[(&key, settings)]);
+    let renamed = edited(&limited, &[(&key, json!({ "name": "newer" }))]).at(end);
+    for (state, _) in [restored(&renamed, &unlimited), undone(&renamed, &limited, &renamed)] {
+        assert_eq!(state.api_key_expiry("EXPIRINGEXPIRIN"), Some(end));
+    }
+}

@@ -89,7 +89,7 @@ test('devices, tokens, sessions and the second factor of a person can be managed
 test('the administrator of an organisation manages its keys, authorities and requirements, and sees no other', async () => {
   await api('PUT', '/org', { orgId: 'guild' });
   const page = await open(await createUser('org-administrator', { org: 'guild' }), { javaScript: false });
-  assert.match((await submit(page, '/keys/new', { Name: 'deploy' })).command, /key create deploy --org guild --read-only$/);
+  assert.match((await submit(page, '/keys/new', { Name: 'deploy' })).command, /key create deploy --org guild --read-only --expires 365d$/);
   const id = (await secretOf(page)).split('.')[0];
   assert.match(await page.innerText('main'), /--key-file api\.key --ca-file ca\.pem/);
   await screenshot(page, 'people-key');

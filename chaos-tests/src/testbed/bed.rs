@@ -170,6 +170,7 @@ impl TestBed {
             scope: KeyScope::Cluster,
             read_only: false,
             user_id: None,
+            lifetime_seconds: None,
             api_key_id: None,
             secret: None,
         };

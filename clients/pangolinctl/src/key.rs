@@ -10,6 +10,7 @@ use pangolin_wire::{
 };
 
 use crate::{
+    access::Limit,
     failure::Failure,
     names, operations, print,
     session::{Session, json},
@@ -30,6 +31,9 @@ pub(crate) enum Verb {
         /// Create the key for a user: id or email address. It has at most their rights, and ends when they leave
         #[arg(long, value_name = "USER")]
         user: Option<String>,
+        /// How long the key works, such as 90d, or unlimited [default: unlimited, or as long as the key that creates it]
+        #[arg(long, alias = "for", value_name = "TIME")]
+        expires: Option<Limit>,
     },
     /// List the keys, without their secrets
     List,
@@ -37,7 +41,14 @@ pub(crate) enum Verb {
 
 pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
     match verb {
-        Verb::Create { name, cluster, read_only, user } => {
+        Verb::Create { name, cluster, read_only, user, expires } => {
+            let lifetime_seconds = match expires {
+                // The API reads 0 as no limit.
+                Some(Limit(Some(0))) => {
+                    return Err(Failure::usage("invalid time for --expires: use at least 1s, or unlimited"));
+                }
+                limit => limit.map(|Limit(seconds)| seconds.unwrap_or_default()),
+            };
             let scope = match (cluster, &session.org) {
                 (true, _) => KeyScope::Cluster,
                 (false, Some(org)) => KeyScope::Org(org.clone()),
@@ -54,7 +65,8 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             // The credentials are created here, so that they are not lost if the response is lost.
             let api_key_id = Some(random_id());
             let secret = Some(random_secret());
-            let request = CreateApiKey { name, scope, read_only, user_id, api_key_id, secret };
+            let request =
+                CreateApiKey { name, scope, read_only, user_id, lifetime_seconds, api_key_id, secret };
             let answer = session.send(PutApiKey, &request).await?;
             if session.is_json() {
                 return session.done(&answer);
@@ -63,6 +75,9 @@ pub(crate) async fn run(session: &Session, verb: Verb) -> Result<(), Failure> {
             let created: CreatedApiKey = session.parse(&answer)?;
             print::line(&created.key.unwrap_or_default())?;
             print::remark("Save this key in a file for --key-file. It is shown only once.");
+            if let Some(at) = created.api_key.expires_at {
+                print::remark(&format!("It works until {}.", print::moment(at)));
+            }
             Ok(())
         }
         Verb::List => session.show(&list(session).await?, |keys: ApiKeyList| {

@@ -18,7 +18,7 @@ use pangolin_wire::{
     AccessKey, ApiKey, Certificate, ClientResponse, Domain, Node, Org, ProvisioningKey, Resource, Role, Site,
     Target, User,
     endpoints::{
-        Endpoint, GetAccessKey, GetApiKey, GetCertificates, GetDomains, GetNodes, GetOrgs,
+        Endpoint, GetAccessKey, GetApiKeys, GetCertificates, GetDomains, GetNodes, GetOrgs,
         GetProvisioningKeys, GetResource, GetResourceByName, GetResources, GetRoles, GetSite, GetSites,
         GetTarget, GetUsers,
     },
@@ -279,7 +279,7 @@ pub(crate) async fn reference(session: &Session, kind: &str, text: &str) -> Resu
     let checked = |result: Result<(), Failure>| result.map(|()| text.into());
     match kind {
         "certificate" => Ok(certificate(session, text).await?.0.into()),
-        "API key" => checked(api_key(session, text).await),
+        "API key" => Ok(api_key(session, text).await?.into()),
         "provisioning key" => checked(provisioning_key(session, text).await),
         "access key" => checked(access_key(session, text).await),
         _ => {
@@ -291,11 +291,34 @@ pub(crate) async fn reference(session: &Session, kind: &str, text: &str) -> Resu
     }
 }
 
-/// Checks that an API key belongs to the organisation of `--org`, if there is one.
-async fn api_key(session: &Session, id: &str) -> Result<(), Failure> {
-    let Some(org) = &session.org else { return Ok(()) };
-    let key: ApiKey = session.parse(&session.call(GetApiKey(id.to_owned())).await?)?;
-    if key.scope == KeyScope::Org(org.clone()) { Ok(()) } else { Err(not_in_org("API key", id, org)) }
+/// Returns the ID of the API key with this ID or name. With `--org`, it must belong to that organisation.
+async fn api_key(session: &Session, text: &str) -> Result<String, Failure> {
+    let all: Vec<ApiKey> = entries(session, GetApiKeys, "apiKeys").await?;
+    let is_in_scope =
+        |key: &&ApiKey| session.org.as_ref().is_none_or(|org| key.scope == KeyScope::Org(org.clone()));
+    if let Some(key) = all.iter().find(|key| key.api_key_id == text) {
+        return match &session.org {
+            Some(org) if !is_in_scope(&key) => Err(not_in_org("API key", text, org)),
+            _ => Ok(text.to_owned()),
+        };
+    }
+    let candidates = || all.iter().filter(is_in_scope);
+    let named: Vec<&ApiKey> = candidates().filter(|key| key.name == text).collect();
+    match named[..] {
+        [only] => Ok(only.api_key_id.clone()),
+        [] => {
+            let similar = similar_name(text, candidates().map(|key| key.name.as_str()));
+            Err(Failure::new(format!("there is no API key {text:?}"))
+                .code("not_found")
+                .hint(with_suggestion(similar, "To list them, run `pangolinctl key list`.")))
+        }
+        _ => {
+            let ids: Vec<&str> = named.iter().map(|key| key.api_key_id.as_str()).collect();
+            Err(Failure::usage(format!("{} API keys are called {text:?}: {}", ids.len(), ids.join(", ")))
+                .code("ambiguous")
+                .hint("Use the id from `pangolinctl key list`."))
+        }
+    }
 }
 
 /// Returns a function that names nodes in tables. Only those who can read the whole cluster get names, others get ids.

@@ -24,15 +24,17 @@ const DEFAULT_LIMITS: BodyLimits =
 /// Time to receive the body for an endpoint that declares a larger limit.
 const LARGE_BODY_TIME: Duration = Duration::from_secs(60);
 
-/// The limits for a request to an endpoint that accepts `bytes`. Only callers who administer something can send large bodies.
+/// The limits for a request to an endpoint that accepts `bytes`. Only callers with rights can send large bodies. The right to
+/// read is enough, because of the dry run of a manifest.
 pub(crate) fn limits(bytes: usize, state: &ClusterState, headers: &HeaderMap, caller: &Caller) -> BodyLimits {
     if bytes <= REQUEST_BODY_MAX {
         return BodyLimits { bytes, ..DEFAULT_LIMITS };
     }
-    let principal = caller.credentials.verify(headers.get(header::AUTHORIZATION), state);
-    match principal.map(|principal| principal.rights.for_changes()) {
+    let principal =
+        caller.credentials.verify(headers.get(header::AUTHORIZATION), state, crate::routes::now());
+    match principal.map(|principal| principal.rights) {
         Ok(rights) if !rights.is_empty() => {
-            BodyLimits { bytes, time: LARGE_BODY_TIME, is_privileged: rights.cluster.is_some() }
+            BodyLimits { bytes, time: LARGE_BODY_TIME, is_privileged: rights.for_changes().cluster.is_some() }
         }
         _ => DEFAULT_LIMITS,
     }

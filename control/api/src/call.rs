@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use pangolin_core::{
-    Actor, Cause, ClusterState, RequestId, Revision, access::principal::Principal, model::Key,
+    Actor, Cause, ClusterState, RequestId, Revision, Timestamp, access::principal::Principal, model::Key,
     values::ClientId,
 };
 use pangolin_raft::Cluster;
@@ -53,6 +53,8 @@ pub(crate) struct ApiRequest {
     pub(crate) if_match: Option<HeaderValue>,
     /// The harms that the caller accepts.
     pub(crate) confirmed: Confirmed,
+    /// What the caller has written about the change.
+    pub(crate) message: pangolin_wire::ChangeMessage,
     pub(crate) freshness: Freshness,
     /// How long the response can wait until its revision is served.
     pub(crate) until_served: Option<Duration>,
@@ -128,16 +130,16 @@ impl Call {
             Credentials::LocalOperator(_) => {}
         }
         if let Err(stale) = catch_up(&app.cluster, request.freshness).await {
-            credentials.verify(authorization, &app.cluster.effective_state())?;
+            credentials.verify(authorization, &app.cluster.effective_state(), app.cluster.log_time())?;
             return Err(stale);
         }
         // Temporary rights end at their deadline, even if the revert is not committed yet.
         let mut state = app.cluster.effective_state();
-        let principal = match credentials.verify(authorization, &state) {
+        let principal = match credentials.verify(authorization, &state, app.cluster.log_time()) {
             // Another node might have created the key or the session a moment ago.
             Err(_) if app.cluster.catch_up(state.revision()).await => {
                 state = app.cluster.effective_state();
-                credentials.verify(authorization, &state)?
+                credentials.verify(authorization, &state, app.cluster.log_time())?
             }
             checked => checked?,
         };
@@ -199,7 +201,8 @@ impl Call {
         let effective = self.app.cluster.effective_state();
         let state = &*effective;
         let credentials = &self.request.caller.credentials;
-        let mut rights = credentials.verify(self.request.authorization.as_ref(), state)?.rights;
+        let authorization = self.request.authorization.as_ref();
+        let mut rights = credentials.verify(authorization, state, self.app.cluster.log_time())?.rights;
         if let Some((_, session)) = credentials.session(state) {
             rights = rights.for_session(state, session, crate::routes::now());
         }
@@ -210,6 +213,12 @@ impl Call {
                 Err(ApiFailure::new(Code::Behind, "your rights have changed").hint("Repeat the request."))
             }
         }
+    }
+
+    /// When the caller's API key expires, if it has one that does.
+    pub(crate) fn key_expiry(&self) -> Option<Timestamp> {
+        let Actor::ApiKey(id) = &self.principal.actor else { return None };
+        self.state.api_key_expiry(id)
     }
 
     /// The email address of the user, or of the owner of the API key.
@@ -245,7 +254,8 @@ impl Call {
         let owner = self.email().map(|email| format!(" of {email}")).unwrap_or_default();
         let key = key.map(|key| format!(" with the API key {:?}{owner}", key.name)).unwrap_or_default();
         let from = caller.remote.map(|remote| format!(" from {}", remote.ip())).unwrap_or_default();
-        Cause::new(self.actor(), format!("{method} {path}{key}{from}"))
+        let cause = Cause::new(self.actor(), format!("{method} {path}{key}{from}"));
+        Cause { message: self.stored_message(), ..cause }
     }
 
     pub(crate) fn actor(&self) -> Actor {

@@ -4,8 +4,8 @@ use std::{net::SocketAddr, time::Duration};
 
 use http::{HeaderValue, header, request::Parts};
 use pangolin_core::{
-    Actor, ClusterState, UserId,
-    access::principal::{self, Principal},
+    Actor, ClusterState, Timestamp, UserId,
+    access::principal::{self, KeyError, Principal},
     model::access::Session,
     values::SessionId,
 };
@@ -61,15 +61,18 @@ impl Credentials {
     }
 
     /// Returns the caller with all rights of the user or key. The permission check applies the limits of a session.
+    /// `time` decides whether a key has expired.
     pub(crate) fn verify(
         &self,
         authorization: Option<&HeaderValue>,
         state: &ClusterState,
+        time: Timestamp,
     ) -> Result<Principal, ApiFailure> {
         match self {
             Self::LocalOperator(name) => Ok(Principal::operator(name)),
-            Self::Bearer => principal::principal_of_key(state, bearer_token(authorization)?)
-                .ok_or_else(|| unauthorized("invalid or deleted API key")),
+            Self::Bearer => {
+                principal::principal_of_key(state, bearer_token(authorization)?, time).map_err(refused_key)
+            }
             Self::Session(..) | Self::ConfirmedSession(..) | Self::Cookie(..) => match self.session(state) {
                 Some((user, _)) => Ok(Principal::of(state, Actor::User(user))),
                 None => {
@@ -88,6 +91,14 @@ pub(crate) fn bearer_token(authorization: Option<&HeaderValue>) -> Result<&str, 
         return Err(unauthorized("the Authorization header contains no bearer token"));
     }
     Ok(key.trim())
+}
+
+fn refused_key(error: KeyError) -> ApiFailure {
+    match error {
+        KeyError::Unknown => unauthorized(&error.to_string()),
+        KeyError::Expired(_) => ApiFailure::new(Code::Unauthorized, error.to_string())
+            .hint("Use a new key. An administrator can create one with `pangolinctl key create`."),
+    }
 }
 
 fn unauthorized(message: &str) -> ApiFailure {

@@ -13,7 +13,7 @@ use crate::{
         ClusterState,
         rights::{Right, Rights},
     },
-    values::{SiteId, Slug},
+    values::{SiteId, Slug, Timestamp},
 };
 
 /// Returns the SHA-256 of a generated secret. Such secrets are long and random, so a fast hash is sufficient.
@@ -68,12 +68,30 @@ impl Principal {
     }
 }
 
+/// Why an API key is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    /// No key has this ID and this secret.
+    #[error("invalid or deleted API key")]
+    Unknown,
+    /// It was valid until this time. Only a caller with the right secret learns this.
+    #[error("the API key expired at {0}")]
+    Expired(Timestamp),
+}
+
 /// Returns the principal of the API key `ID.SECRET`.
-#[must_use]
-pub fn principal_of_key(state: &ClusterState, key: &str) -> Option<Principal> {
-    let (id, secret) = key.split_once('.')?;
-    let known = state.api_keys().get(id)?;
-    matches(secret, known.secret).then(|| Principal::of(state, Actor::ApiKey(known.id.clone())))
+///
+/// # Errors
+/// The key is unknown, or has expired by `now`.
+pub fn principal_of_key(state: &ClusterState, key: &str, now: Timestamp) -> Result<Principal, KeyError> {
+    let (id, secret) = key.split_once('.').ok_or(KeyError::Unknown)?;
+    if !state.api_keys().get(id).is_some_and(|known| matches(secret, known.secret)) {
+        return Err(KeyError::Unknown);
+    }
+    match state.api_key_expiry(id) {
+        Some(end) if end <= now => Err(KeyError::Expired(end)),
+        _ => Ok(Principal::of(state, Actor::ApiKey(id.to_owned()))),
+    }
 }
 
 /// Returns the provisioning key `ID.SECRET`, even if it is expired or used up.

@@ -12,8 +12,8 @@ use crate::{
         access::{CredentialId, Grant, Origin, device_id},
         cluster::tunnels::secret_id,
     },
-    state::{ClusterState, creators::Fate},
-    values::{Timestamp, UserId, listed, shell_word},
+    state::{ClusterState, changes::added_or_removed, creators::Fate},
+    values::{Timestamp, UserId, listed, shell_word, shortened},
 };
 
 /// Most working credentials that one response lists. It can't be shown again, so this is more than in other lists.
@@ -35,7 +35,24 @@ pub fn credential_warnings(before: &ClusterState, after: &ClusterState) -> Vec<S
     warnings.extend(released_redirects(before, after));
     warnings.extend(about_deadlines(before, after));
     warnings.extend(application_warnings(before, after));
+    warnings.extend(outliving_credentials(before, after));
     warnings
+}
+
+/// Returns a warning for each new credential that still works when the API key that has created it expires.
+#[must_use]
+pub fn outliving_credentials(before: &ClusterState, after: &ClusterState) -> Vec<String> {
+    let origins = added_or_removed(&before.grants().origins, &after.grants().origins);
+    let warnings = origins.filter(|(_, _, is_added)| *is_added).filter_map(|(grant, origin, _)| {
+        let id = origin.api_key.as_ref()?;
+        let end = after.api_key_expiry(id)?;
+        let Remaining { description, command } = find_remaining(&after.at(end), grant)?;
+        let name = &after.api_keys().get(id)?.name;
+        Some(format!(
+            "{description} still works after the API key {name:?} expires at {end}. To end it, run `pangolinctl {command}`"
+        ))
+    });
+    shortened(warnings.collect::<Vec<String>>())
 }
 
 /// Returns whether a change has ended all credentials of an unconfirmed account.
@@ -142,7 +159,8 @@ fn find_remaining(state: &ClusterState, grant: &Grant) -> Option<Remaining> {
             (format!("the link or token {id} for {host}"), format!("access key delete {id}"))
         }
         Grant::ApiKey(id) => {
-            (format!("the API key {:?}", state.api_keys().get(id)?.name), format!("key delete {id}"))
+            let key = state.api_keys().get(id).filter(|_| is_valid(state.api_key_expiry(id)))?;
+            (format!("the API key {:?}", key.name), format!("key delete {id}"))
         }
         Grant::Connector(id, secret) => {
             let site = state.sites().get(id).filter(|_| state.connector_secrets(*id).contains(secret))?;

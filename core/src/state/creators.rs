@@ -134,7 +134,7 @@ mod tests {
         second_name removed_control_hosts specs unusual long_objects counters index tunnels.capacities tunnels.regions \
         accounts.resources accounts.orgs sign_in_methods.guests grants.accounts grants.origins devices.revoked vpn.is_enabled \
         vpn.offsets vpn.resources vpn.last_offset connector_records oidc.used_codes oidc.logouts oidc_client_ids \
-        profile_networks network_sites is_practice_copy withdrawals former_client_secrets kept_subjects sign_outs \
+        profile_networks network_sites accepted_grants is_practice_copy withdrawals former_client_secrets kept_subjects sign_outs \
         logout_addresses unreadable";
 
     #[test]

@@ -63,7 +63,10 @@ impl ClusterState {
         }
         for GrantChange { grant, is_added } in changes {
             match is_added.then(|| self.origin_of_new(before, command, &grant)).flatten() {
-                Some(origin) => drop(self.authentication.grants.origins.insert(grant, origin)),
+                Some(origin) => {
+                    self.limit_to_creator(&grant, &origin);
+                    self.authentication.grants.origins.insert(grant, origin);
+                }
                 None => drop(self.authentication.grants.origins.remove(&grant)),
             }
         }

@@ -49,6 +49,7 @@ impl ClusterState {
             Object::Resource(id) => self.publishing.resources.get(id).map(|resource| resource.enabled),
             Object::Site(id) => self.connectivity.sites.get(id).map(|site| site.enabled),
             Object::Domain(id) => self.name_service.domains.contains_key(id).then_some(true),
+            Object::ApiKey(id) => self.principals.api_keys.contains_key(id).then_some(true),
             Object::Cluster if problem.kind == ProblemKind::CrowdSec => self.crowdsec().map(|_| true),
             Object::Cluster if problem.kind == ProblemKind::BlockList => {
                 let name = problem.id.split_once(':')?.1.parse().ok()?;

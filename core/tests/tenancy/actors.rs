@@ -216,3 +216,20 @@ fn a_mail_alone_does_not_give_rights_in_the_api() {
     change(&mut state, &Key::User(ada), &json!({ "memberships": { "acme": [], "a-shop": [] } }));
     assert!(state.allows_reset_by_mail(ada));
 }
+
+#[test]
+fn a_key_that_expires_changes_nothing_afterwards_and_creates_no_longer_key() {
+    let (mut state, _) = cluster();
+    let end = Timestamp(4_000_000_000_000);
+    let key = add_key(&mut state, "EXPIRINGEXPIRIN", &json!({ "expiresAt": end.to_string() }));
+    let secret = vec![2; 32];
+    for (expiry, is_allowed) in [(None, false), (Some(Timestamp(end.0 + 1)), false), (Some(end), true)] {
+        let expiry = expiry.map(|at| at.to_string());
+        let body =
+            new(&state, Kind::ApiKey, &json!({ "name": "next", "secret": secret, "expiresAt": expiry }));
+        assert_eq!(refusal(&state, &key, &body).is_none(), is_allowed, "{expiry:?}");
+    }
+    let role = new(&state, Kind::Role, &json!({ "orgId": "acme", "name": "late" }));
+    assert_eq!(refusal(&state.at(Timestamp(end.0 - 1)), &key, &role), None);
+    assert!(refusal(&state.at(end), &key, &role).is_some());
+}

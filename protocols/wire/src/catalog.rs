@@ -165,6 +165,12 @@ response! {
         email: Option<String>,
         /// When it was created.
         created_at: Moment,
+        /// When it expires; none = never.
+        #[serde(default)]
+        expires_at: Option<Moment>,
+        /// Whether it has expired. It stays in the list until you delete it.
+        #[serde(default)]
+        expired: bool,
     }
 
     /// Response to `PUT /api-key`.
@@ -483,6 +489,10 @@ request! {
         /// The user to whom it belongs. Only operators and keys of the cluster without an owner can choose one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         user_id: Option<UserId>,
+        /// For how many seconds it works: at most 3,650 days, or 0 = without a limit. By default, it expires with the key that
+        /// creates it, or never.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lifetime_seconds: Option<u64>,
         /// Public half, if the client creates its own credentials. After an unknown outcome, it can then repeat the
         /// request with the same ones. Requires `secret`.
         #[serde(default, skip_serializing_if = "Option::is_none")]

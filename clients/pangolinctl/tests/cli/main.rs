@@ -3,6 +3,7 @@
 mod access;
 mod bans;
 mod confirmations;
+mod keys;
 mod networks;
 mod pages;
 mod publishing;
@@ -409,7 +410,7 @@ async fn errors_say_what_is_wrong_and_what_to_do() {
         (1, &["org", "create", "lab"], "org lab exists already"),
         (2, &["org", "create", "Not Good"], "a-z, 0-9 and inner hyphens"),
         (2, &["key", "create", "x"], "missing scope"),
-        (2, &["key", "delete", "a/b"], "invalid key id"),
+        (2, &["key", "create", "x", "--cluster", "--expires", "0s"], "--expires"),
         (2, &["token", "create", "--ttl", "soon"], "invalid time"),
         (1, &["token", "create", "--ttl", "8d"], "invalid lifetimeSeconds"),
         (2, &["--endpoint", "https://localhost", "org", "list"], "needs an API key"),

@@ -135,6 +135,7 @@ pub(super) async fn link(
     let text = format!("{prefix}{}.{}", &random_id()[prefix.len()..], random_secret());
     let (id, secret) = read_access_key(&text).ok_or_else(|| ApiFailure::internal("invalid secret"))?;
     let until = call.app.cluster.corrected_clock() + LINK_LIFETIME;
+    let until = call.key_expiry().map_or(until, |end| end.min(until));
     let change = AccountChange::LinkCreated { id: id.to_owned(), link: AccountLink { user, secret, until } };
     // A repeated request creates another link, because the secret of the first one is not stored.
     let request = RequestId { client: ClientId(random_bytes()), serial: 0 };

@@ -61,7 +61,11 @@ pub(super) async fn create_token(
     call: &Call,
     wanted: NewToken,
 ) -> Result<ApiResponse<CreatedToken>, ApiFailure> {
-    let created = call.app.node.create_token(wanted, call.cause(), call.request_id()).await?;
+    let mut created = call.app.node.create_token(wanted, call.cause(), call.request_id()).await?;
+    // `apply` has stored the expiry of the caller's key, if that is earlier.
+    if let Some(end) = call.key_expiry() {
+        created.expires_at = created.expires_at.min(end.into());
+    }
     let message = format!("join token {} created", created.id);
     Ok(ApiResponse::new(call.app.cluster.state().revision(), message, created))
 }

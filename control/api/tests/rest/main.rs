@@ -12,6 +12,7 @@ mod edits;
 mod fields;
 mod harms;
 mod identity;
+mod key_expiry;
 mod levels;
 mod limits;
 mod manifests;

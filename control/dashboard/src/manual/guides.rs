@@ -52,6 +52,7 @@ pub(super) const FOR_PAGES: &[(&str, &str)] = &[
     ("/resources", "publishing"),
     ("/resources/*/*/access", "access"),
     ("/resources/*/*/access/oidc", "oidc"),
+    ("/resources/*/*/access/report", "access-report"),
     ("/resources/*/*/access/rules", "access-rules"),
     ("/resources/*/*/headers", "traffic#headers"),
     ("/resources/*/*/maintenance", "maintenance"),
@@ -119,6 +120,7 @@ pub(crate) fn for_problem(kind: &str) -> String {
 fn guide_of(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Alert => "alerts#if-a-channel-fails",
+        ProblemKind::ApiKey => "organisations#keys-that-expire",
         ProblemKind::Application => "publishing#when-a-page-shows-an-error",
         ProblemKind::Backup => "backups#prepare-for-the-loss-of-all-hosts",
         ProblemKind::Version => "upgrades#upgrade-a-connector",

@@ -7,6 +7,7 @@
 
 mod addresses;
 pub mod alerts;
+mod api_keys;
 mod applications;
 pub mod block_lists;
 mod blueprints;
@@ -218,6 +219,7 @@ pub fn problems(situation: &Situation) -> Vec<ClusterProblem> {
         rules::sites_without_address,
         deadlines::overdue,
         deadlines::conflicts,
+        api_keys::expiring,
     ];
     let moved = new_addresses(&situation.state, &situation.seen, situation.now);
     let actual = Situation { state: with_new_addresses(&situation.state, &moved), ..situation.clone() };

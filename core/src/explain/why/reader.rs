@@ -72,6 +72,7 @@ fn step_for_org(state: &ClusterState, principal: &Principal, info: &DecisionInfo
         return DecisionInfo::Hidden;
     }
     decision.cause.reason.clear();
+    decision.cause.message = None;
     let is_own_key = |id| {
         let scope = state.api_keys().get(id).map(|key| &key.scope);
         matches!(scope, Some(KeyScope::Org(org)) if principal.can_read(org))
@@ -112,6 +113,7 @@ fn change_for_org(change: &Change) -> Option<Change> {
         | ChangeKind::Used(_)
         | ChangeKind::Handed { .. }
         | ChangeKind::LineageBegun { .. }
+        | ChangeKind::Access(_)
         | ChangeKind::Database { .. } => return None,
     };
     Some(Change { subject, what })

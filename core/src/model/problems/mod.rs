@@ -135,6 +135,8 @@ kinds! {
     BlockList = "block_list",
     /// A connector or an agent is too old. It needs feature level 8.
     Version = "version",
+    /// An API key expires soon, or has just expired. Only keys of feature level 8 expire.
+    ApiKey = "api_key",
 }
 
 impl ProblemKind {

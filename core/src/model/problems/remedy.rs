@@ -127,6 +127,8 @@ pages! {
     ResumeEverything = Cluster "/backups/resume",
     Undo { revision: Revision } = Cluster "/events/{revision}/undo",
     KeepChange { change: DeadlineId } = Org "/temporary-changes/{change}/keep",
+    CreateApiKey = Org "/keys/new",
+    RevokeApiKey { id: String } = Org "/keys/{id}/revoke",
 }
 
 #[test]

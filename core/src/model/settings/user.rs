@@ -12,7 +12,8 @@ use super::{
 use crate::{
     model::record::Digest,
     values::{
-        RoleId, Slug, UserId, check_title, feature, is_direction_mark, shell_word, typed::mail_address,
+        Moment, RoleId, Slug, Timestamp, UserId, check_title, feature, is_direction_mark, shell_word,
+        typed::mail_address,
     },
 };
 
@@ -147,6 +148,10 @@ pub struct RoleSpec {
     #[schemars(extend("x-level" = 3, "x-restore" = "stricter", "x-stricter" = "off"))]
     #[schemars(title = "Its people can read the organisation in the dashboard and the API")]
     pub viewers: bool,
+    /// The manifest to which the role and the list of its people belong.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 8, "x-restore" = "earlier", "x-writer" = "apply"))]
+    pub manifest: Option<Slug>,
     /// What clients of Pangolin's API have sent, where it differs from these settings. The cluster maintains it.
     #[serde(default)]
     #[schemars(extend("x-level" = 5, "x-confidential" = true, "x-restore" = "earlier", "x-writer" = "cluster"))]
@@ -157,7 +162,8 @@ impl RoleSpec {
     /// Returns a role with the defaults.
     #[must_use]
     pub fn new(org_id: Slug, name: String) -> Self {
-        Self { org_id, name, administrators: false, viewers: false, sent_values: SentValues::default() }
+        let sent_values = SentValues::default();
+        Self { org_id, name, administrators: false, viewers: false, manifest: None, sent_values }
     }
 }
 
@@ -191,13 +197,23 @@ pub struct ApiKeySpec {
     #[serde(default)]
     #[schemars(extend("x-level" = 3, "x-restore" = "current", "x-writer" = "creation"))]
     pub user_id: Option<UserId>,
+    /// When the key stops working. Null: never.
+    #[serde(default)]
+    #[schemars(extend("x-level" = 8, "x-restore" = "current", "x-writer" = "creation"))]
+    pub expires_at: Option<Moment>,
 }
 
 impl ApiKeySpec {
     /// Returns a key with the defaults.
     #[must_use]
     pub fn new(name: String, org_id: Option<Slug>, secret: Digest) -> Self {
-        Self { name, org_id, secret: Secret(secret), read_only: false, user_id: None }
+        Self { name, org_id, secret: Secret(secret), read_only: false, user_id: None, expires_at: None }
+    }
+
+    /// Returns its expiry, which is the latest possible time if it has none.
+    #[must_use]
+    pub fn end(&self) -> Timestamp {
+        self.expires_at.map_or(Timestamp(u64::MAX), |at| at.0)
     }
 }
 
@@ -206,6 +222,7 @@ impl Settings for ApiKeySpec {
         fixed("orgId", &self.org_id, before.map(|before| &before.org_id))?;
         fixed("readOnly", &self.read_only, before.map(|before| &before.read_only))?;
         fixed("userId", &self.user_id, before.map(|before| &before.user_id))?;
+        fixed("expiresAt", &self.expires_at, before.map(|before| &before.expires_at))?;
         title(&mut self.name, before.map(|before| &before.name))
     }
 }

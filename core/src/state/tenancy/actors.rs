@@ -41,10 +41,16 @@ pub(super) fn check(
         _ => None,
     };
     let no_right = || Refusal::Forbidden(format!("{actor} does not have the right to make this change"));
+    if key.is_some_and(|key| key.expires_at.is_some_and(|end| end.0 <= before.time())) {
+        return Err(no_right());
+    }
     let rights = Rights::of(before, actor).for_changes();
     // A restore creates no keys, but can bring back those that an earlier one has removed.
     if !(rights.cluster.is_some() && matches!(body, Body::Batch(batch) if batch.restores.is_some())) {
         check_new_keys(before, after, before.person_of(actor), &rights)?;
+        if key.is_some_and(|key| creates_longer_key(before, after, key)) {
+            return Err(no_right());
+        }
     }
     if rights.cluster.is_some() {
         return Ok(None);
@@ -75,6 +81,14 @@ pub(super) fn check(
         }
     };
     Ok(Some(org.clone()))
+}
+
+/// Returns whether a key that expires has created one that expires later. It could otherwise extend its own life.
+fn creates_longer_key(before: &ClusterState, after: &ClusterState, creator: &ApiKeySpec) -> bool {
+    let mut created = before.spec_changes(after).filter(|change| change.before.is_none());
+    let is_longer =
+        |spec: Option<&Spec>| matches!(spec, Some(Spec::ApiKey(key)) if key.end() > creator.end());
+    creator.expires_at.is_some() && created.any(|change| is_longer(change.after))
 }
 
 /// A key must not outlast the person who has created it. Only the cluster's administrators without an account can choose

@@ -34,7 +34,7 @@ impl Described for ApiKey {
         Subject {
             noun: "API key",
             title: "Keys",
-            key: Some(Field::credential_id("apiKeyId", "API key")),
+            key: Some(Field::reference("apiKeyId", "API key", "KEY")),
             pages: &[("API keys", "/keys")],
             empty: "There are no API keys yet.",
             ..Subject::default()
@@ -53,12 +53,21 @@ impl Described for ApiKey {
             .on_pages("Rights", if self.read_only { "read only" } else { "read and change" })
             .on_pages("Owner", self.email.as_deref().unwrap_or("no one"))
             .cell("Created", Cell::from(self.created_at).classes("whole"))
+            .cell("Expires", self.expiry())
             .in_terminals("Read-only", self.read_only)
             .in_terminals("User", self.email.as_ref())
     }
 }
 
 impl ApiKey {
+    fn expiry(&self) -> Cell {
+        match self.expires_at {
+            None => "never".into(),
+            Some(_) if self.expired => "expired".into(),
+            Some(at) => Cell::from(at).classes("whole"),
+        }
+    }
+
     /// Returns a scope in words.
     #[must_use]
     pub fn scope_text(scope: &KeyScope) -> String {

@@ -298,9 +298,15 @@ pub fn full_cluster() -> ClusterState {
             json["scanners"] = "observe".into();
             json["defaultsLevel"] = 8.into();
         }
+        if key.kind() == Kind::ApiKey {
+            json["expiresAt"] = "2100-01-01T00:00:00Z".into();
+        }
         // These lists are newer than the recorded batch of `objects`.
         if key.kind() == Kind::Org {
             json["rules"] = json!(["10 deny path /internal/*"]);
+        }
+        if key.kind() == Kind::Role {
+            json["manifest"] = "all".into();
         }
         for pointer in ["/blueprints", "/origin/needs"] {
             if let Some(fields) = json.pointer_mut(pointer) {

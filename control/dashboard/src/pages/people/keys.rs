@@ -7,7 +7,12 @@ use pangolin_wire::{
     endpoints::{GetApiKeys, PutApiKey},
 };
 
-use super::{heading, roles::changeable_orgs, show_once};
+use super::{
+    heading,
+    lifetime::{self, DAY},
+    roles::changeable_orgs,
+    show_once,
+};
 use crate::{
     api::invalid,
     components::{copy, primary_link, search},
@@ -54,9 +59,10 @@ async fn create(ctx: PageContext) -> Prepared {
             )
             .value(true)
             .required(),
+            lifetime::typed("lifetimeSeconds", "Valid for", 365 * DAY),
         ])
         .consequence("The key belongs to you. It ends if your account is suspended or removed.")
-        .consequence("It doesn't expire, and needs no second factor.")
+        .consequence("It needs no second factor. Shortly before it expires, a problem reminds you to replace it.")
         .button("Create the key")
         .action(|form| async move {
             let CreatedApiKey { api_key, key, internal_certificate } = form.send().await?;
@@ -75,6 +81,7 @@ async fn create(ctx: PageContext) -> Prepared {
         .command(move |command| {
             let command = command.run("key create").argument("name").flag("--cluster", "scope", "cluster");
             let command = command.option("--org", "scope.org").flag("--read-only", "readOnly", true);
+            let command = lifetime::option(command, "--expires", "lifetimeSeconds");
             ctx.caller
                 .email
                 .iter()
