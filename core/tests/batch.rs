@@ -1,5 +1,7 @@
 //! Settings by kind, and the command that changes them.
 
+mod history;
+
 use std::collections::BTreeSet;
 
 use pangolin_core::model::legacy::RetiredBody;
@@ -334,7 +336,7 @@ fn decisions_name_fields_and_objects_but_no_secrets() {
         (
             &wiki,
             json!({ "requestHeaders": [{ "name": "x-one", "value": "new" }] }),
-            ": requestHeaders replaced",
+            r#": requestHeaders {"name":"x-one","value":"stored"} replaced"#,
         ),
         (&Key::Node(NodeId(1)), json!({ "sites": null }), "node n1 (id 1): sites 9 removed"),
         (&records, json!({ "ttl": 90 }), "record set full.example: MX.ttl 60 -> 90"),

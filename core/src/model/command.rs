@@ -18,6 +18,7 @@ use crate::{
         certificates::CertificatesChange,
         cluster::{keyring::KeyringChange, node_authority::AuthorityChange, tunnels::TunnelsChange},
         database::DatabaseChange,
+        decision::{LINKS_MAX, MESSAGE_MAX, REASON_MAX},
         dns::DnsChange,
         dns_provider::ProviderChange,
         floating::FloatingChange,
@@ -28,7 +29,7 @@ use crate::{
     },
     values::{
         CertificateId, Epoch, HostName, NodeId, RequestId, Revision, SiteId, Slug, Timestamp, TokenId,
-        UserId,
+        UserId, cut,
         feature::{self, FeatureLevel},
     },
 };
@@ -73,6 +74,7 @@ impl fmt::Display for Actor {
 
 /// The reason of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredCause", into = "StoredCause")]
 pub struct Cause {
     /// The user or program that caused it.
     pub actor: Actor,
@@ -80,12 +82,57 @@ pub struct Cause {
     pub reason: String,
     /// Earlier decisions that led to this one, most direct first.
     pub because: Vec<Revision>,
+    /// What an operator has written about the change, such as a commit. Only from feature level 8 on.
+    pub message: Option<String>,
+}
+
+/// The stored form of [`Cause`]. It can't get another field, so the message follows the reason.
+#[derive(Serialize, Deserialize)]
+struct StoredCause {
+    actor: Actor,
+    reason: String,
+    because: Vec<Revision>,
+}
+
+/// Ends the reason in a [`StoredCause`] with a message. No request line contains it.
+const BEFORE_MESSAGE: char = '\0';
+
+impl From<Cause> for StoredCause {
+    fn from(Cause { actor, mut reason, because, message }: Cause) -> Self {
+        if let Some(message) = message {
+            reason.push(BEFORE_MESSAGE);
+            reason.push_str(&message);
+        }
+        Self { actor, reason, because }
+    }
+}
+
+impl From<StoredCause> for Cause {
+    fn from(StoredCause { actor, reason, because }: StoredCause) -> Self {
+        let (reason, message) = match reason.split_once(BEFORE_MESSAGE) {
+            Some((reason, message)) if actor.is_operator() => (reason.to_owned(), Some(message.to_owned())),
+            _ => (reason, None),
+        };
+        Self { actor, reason, because, message }
+    }
 }
 
 impl Cause {
+    /// Returns the cause within the limits of a decision. The result depends only on the stored form.
+    pub(crate) fn limited(&self, level: FeatureLevel) -> Self {
+        let mut stored = StoredCause::from(self.clone());
+        stored.because.truncate(LINKS_MAX);
+        if level < feature::EIGHTH {
+            stored.reason = cut(&stored.reason, REASON_MAX);
+        }
+        let Self { actor, reason, because, message } = stored.into();
+        let message = message.map(|message| cut(&message, MESSAGE_MAX));
+        Self { actor, reason: cut(&reason, REASON_MAX), because, message }
+    }
+
     /// Creates a cause without earlier decisions.
     pub fn new(actor: Actor, reason: impl Into<String>) -> Self {
-        Self { actor, reason: reason.into(), because: Vec::new() }
+        Self { actor, reason: reason.into(), because: Vec::new(), message: None }
     }
 
     /// Adds earlier decisions that led to this one.
@@ -102,7 +149,8 @@ impl Cause {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.actor, self.reason)
+        write!(f, "{}: {}", self.actor, self.reason)?;
+        self.message.iter().try_for_each(|message| write!(f, ", message {message:?}"))
     }
 }
 

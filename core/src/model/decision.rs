@@ -4,7 +4,7 @@
 //! of decisions is stored, so it has the same compatibility rules as commands. That includes the texts within it: reasons,
 //! values, problems and changes of databases.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,15 +16,24 @@ use crate::{
     values::{CertificateId, Epoch, NodeId, RequestId, Revision, Slug, Timestamp},
 };
 
-/// Maximum number of changes that a decision lists. Further changes are only counted.
+/// Number of changes that a decision always lists. Below feature level 8, further changes are only counted.
 pub const CHANGES_MAX: usize = 16;
-/// Maximum number of fields that a change of settings lists.
+/// Maximum number of changes that a decision lists from feature level 8 on.
+pub const WHOLE_CHANGES_MAX: usize = 256;
+/// From feature level 8 on, a decision cuts nothing until its changes have this [`Change::size`]. That is enough for about 400
+/// entries of lists. After it, the limits of the earlier levels apply.
+pub const WHOLE_BYTES_MAX: usize = 32 * 1024;
+/// Maximum length of the message of a change, in bytes. It is enough for a commit with a paragraph.
+pub const MESSAGE_MAX: usize = 1024;
+/// The bytes that each change, edit and person counts in addition to its texts.
+const ITEM_BYTES: usize = 32;
+/// Number of fields that a change of settings always lists.
 pub const EDITS_MAX: usize = 32;
 /// Maximum length of a stored reason, in bytes. The text can come from a client.
 pub const REASON_MAX: usize = 512;
 /// Maximum number of earlier decisions that are listed as causes.
 pub const LINKS_MAX: usize = 8;
-/// Maximum length of a value in a change, in bytes.
+/// Maximum length of a value in a change, in bytes, unless it is stored whole ([`WHOLE_BYTES_MAX`]).
 pub const VALUE_MAX: usize = 128;
 
 /// An applied command that has changed something.
@@ -198,6 +207,83 @@ pub enum ChangeKind {
         /// What has happened to the object.
         removal: Removal,
     },
+    /// People have got or lost something that opens this application. It follows the changes of these people.
+    Access(Vec<PersonAccess>),
+}
+
+/// A change of one person that affects an application.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PersonAccess {
+    /// Email address at that time.
+    pub email: String,
+    /// What opens the application.
+    pub grant: GrantKind,
+    /// What has happened.
+    pub change: GrantChange,
+}
+
+/// Why an application accepts a person. It is stored, so new variants are only appended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GrantKind {
+    /// The role with this name.
+    Role(String),
+    /// The application accepts all members of its organisation.
+    Member,
+    /// The application names the person.
+    Listed,
+    /// The person administers the cluster.
+    ClusterAdministrator,
+}
+
+/// How a grant has begun or ended. It is stored, so new variants are only appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GrantChange {
+    /// The person has got it.
+    Gained,
+    /// The suspension of the person has ended.
+    Resumed,
+    /// It was removed from the person.
+    Lost,
+    /// The person was suspended.
+    Suspended,
+    /// The account was deleted.
+    PersonDeleted,
+    /// The role was deleted.
+    RoleDeleted,
+}
+
+impl GrantChange {
+    /// Returns whether the person has the grant after the change.
+    #[must_use]
+    pub fn opens(self) -> bool {
+        matches!(self, Self::Gained | Self::Resumed)
+    }
+}
+
+impl fmt::Display for GrantKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Role(name) => write!(f, "by the role {name}"),
+            Self::Member => f.write_str("as a member"),
+            Self::Listed => f.write_str("as a listed person"),
+            Self::ClusterAdministrator => f.write_str("as an administrator of the cluster"),
+        }
+    }
+}
+
+impl fmt::Display for PersonAccess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { email, grant, change } = self;
+        let verb = if change.opens() { "gets" } else { "loses" };
+        let remark = match change {
+            GrantChange::Gained | GrantChange::Lost => "",
+            GrantChange::Resumed => " (no longer suspended)",
+            GrantChange::Suspended => " (suspended)",
+            GrantChange::PersonDeleted => " (account deleted)",
+            GrantChange::RoleDeleted => " (role deleted)",
+        };
+        write!(f, "{email} {verb} access {grant}{remark}")
+    }
 }
 
 /// Why a problem has ended without a repair. It is stored, so new variants are only appended.
@@ -245,8 +331,16 @@ pub struct Edit {
 
 impl Edit {
     /// Ends the field of an edit that adds one entry to a list, or removes one. From feature level 6 on, such edits
-    /// follow the edit of the whole list, whose values can be cut.
+    /// follow the edit of the whole list, whose values can be cut. From level 8 on, a long list has only them.
     pub(crate) const ENTRY: &str = ".[]";
+    /// The field of the last edit of a change that was too large for its decision. `after` is the number of omitted edits.
+    pub const OMITTED: &str = "omitted edits";
+
+    /// Returns about how many bytes it needs.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        ITEM_BYTES + self.field.len() + self.before.len() + self.after.len()
+    }
 
     /// Returns the field of the list, if the edit adds or removes one entry.
     #[must_use]
@@ -289,6 +383,8 @@ pub enum Aspect {
     Problem,
     /// Supervised databases.
     Database,
+    /// The people who can open an application.
+    Access,
 }
 
 impl ChangeKind {
@@ -309,6 +405,7 @@ impl ChangeKind {
                 Aspect::Problem
             }
             Self::Database { .. } => Aspect::Database,
+            Self::Access(_) => Aspect::Access,
         }
     }
 
@@ -327,10 +424,29 @@ impl ChangeKind {
 }
 
 impl Decision {
+    /// Returns the changes that a list shows. Where it shows the changes of people, their effects on each application would only
+    /// repeat them.
+    pub fn listed_changes(&self) -> impl Iterator<Item = &Change> {
+        let has_people = self.changes.iter().any(|change| matches!(change.subject.object, Object::User(_)));
+        self.changes
+            .iter()
+            .filter(move |change| !(has_people && matches!(change.what, ChangeKind::Access(_))))
+    }
+
+    /// Returns whether it lacks changes or edits, because they were too many for the state.
+    #[must_use]
+    pub fn is_shortened(&self) -> bool {
+        let lacks_edits = |change: &Change| match &change.what {
+            ChangeKind::Edited(edits) => edits.last().is_some_and(|last| last.field == Edit::OMITTED),
+            _ => false,
+        };
+        self.more > 0 || self.changes.iter().any(lacks_edits)
+    }
+
     /// Returns whether the decision is about this object, or mentions it.
     #[must_use]
     pub fn concerns(&self, object: &Object) -> bool {
-        self.changes.iter().any(|change| {
+        self.listed_changes().any(|change| {
             change.subject.object == *object
                 || matches!(object, Object::Node(id) if change.what.nodes().iter().any(|node| node.id == *id))
         })
@@ -353,7 +469,7 @@ impl Decision {
     /// Returns all changes as a text.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut texts: Vec<String> = self.changes.iter().map(ToString::to_string).collect();
+        let mut texts: Vec<String> = self.listed_changes().map(ToString::to_string).collect();
         if self.more > 0 {
             texts.push(format!("and {} more changes", self.more));
         }
@@ -393,7 +509,15 @@ impl fmt::Display for Subject {
 
 impl fmt::Display for Edit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(list) = self.list() {
+            return match (self.before.as_str(), self.after.as_str()) {
+                ("", added) => write!(f, "{list} {added} added"),
+                (removed, "") => write!(f, "{list} {removed} removed"),
+                (_, replaced) => write!(f, "{list} {replaced} replaced"),
+            };
+        }
         match (self.before.as_str(), self.after.as_str()) {
+            (_, count) if self.field == Self::OMITTED => write!(f, "and {count} more edits"),
             ("", "") => write!(f, "{} replaced", self.field),
             ("", after) => write!(f, "{} = {after}", self.field),
             (before, "") => write!(f, "{} {before} removed", self.field),
@@ -426,6 +550,19 @@ impl fmt::Display for Change {
 }
 
 impl Change {
+    /// Returns about how many bytes it needs. It decides what the state stores, so a change of it needs a feature level.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let details = match &self.what {
+            ChangeKind::Edited(edits) => edits.iter().map(Edit::size).sum(),
+            ChangeKind::Access(people) => {
+                people.iter().map(|person| 2 * ITEM_BYTES + person.email.len()).sum()
+            }
+            _ => 0,
+        };
+        ITEM_BYTES + self.subject.name.len() + details
+    }
+
     /// Returns the change as a text for people, without IDs, standbys and epochs.
     #[must_use]
     pub fn summary(&self) -> String {
@@ -448,8 +585,10 @@ impl Change {
                     (Object::User(_), "yes", "no") => format!("{} removed", edit.field),
                     _ => edit.to_string(),
                 };
-                let edits: Vec<String> =
-                    edits.iter().filter(|edit| edit.list().is_none()).map(text).collect();
+                // The edit of a whole list includes those of its entries.
+                let fields: BTreeSet<&str> = edits.iter().map(|edit| edit.field.as_str()).collect();
+                let is_shown = |edit: &&Edit| edit.list().is_none_or(|list| !fields.contains(list));
+                let edits: Vec<String> = edits.iter().filter(is_shown).map(text).collect();
                 write!(f, "{subject}: {}", edits.join(", "))
             }
             (ChangeKind::Judged(NodeHealth::Up), _) => write!(f, "{subject} is up"),
@@ -491,6 +630,10 @@ impl Change {
                 write!(f, "ended: {}", removal.added_to(summary))
             }
             (ChangeKind::Database { text, .. }, _) => f.write_str(text),
+            (ChangeKind::Access(people), _) => {
+                let people: Vec<String> = people.iter().map(ToString::to_string).collect();
+                write!(f, "{subject}: {}", people.join(", "))
+            }
         }
     }
 }

@@ -116,6 +116,7 @@ impl ClusterState {
             index: _,
             unreadable: _,
             unusual: _,
+            accepted_grants: _,
             oidc_client_ids: _,
             long_objects: _,
             counters: _,

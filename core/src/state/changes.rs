@@ -10,6 +10,7 @@ mod devices;
 mod dns;
 mod dns_providers;
 mod floating;
+pub(crate) mod grants;
 mod issuance;
 mod keyring;
 mod logouts;
@@ -19,6 +20,7 @@ mod problems;
 pub(crate) mod settings;
 mod tunnels;
 mod vpn;
+mod whole;
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
@@ -28,7 +30,10 @@ use crate::{
     model::{
         Body, Object,
         cluster::keyring::KeyringChange,
-        decision::{Aspect, CHANGES_MAX, Change, ChangeKind, Decision, Edit, NodeName, Subject, VALUE_MAX},
+        decision::{
+            Aspect, CHANGES_MAX, Change, ChangeKind, Decision, Edit, NodeName, Subject, VALUE_MAX,
+            WHOLE_BYTES_MAX, WHOLE_CHANGES_MAX,
+        },
         record::{
             ApiKey, Certificate, Connector, Digest, Domain, HealthCheck, JoinToken, KeyScope, Method, Node,
             Org, Placement, RecoveryPublic, Resource, Role, Settings, Site, Target, Upgrade, UpgradeNode,
@@ -43,7 +48,8 @@ impl ClusterState {
     /// Returns the changes from this state to `after`, the result of the command `body`.
     pub(super) fn changes_to(&self, after: &Self, body: &Body) -> Changed {
         let found = after.command_change(body).into_iter().collect();
-        let found = Changed { first: found, more: 0, limit: CHANGES_MAX };
+        let room = if self.feature_level >= feature::EIGHTH { WHOLE_BYTES_MAX } else { 0 };
+        let found = Changed { first: found, more: 0, limit: WHOLE_CHANGES_MAX, room };
         // Encryption with another key is not a change for users.
         if matches!(body, Body::Keyring(change) if matches!(**change, KeyringChange::Rewrapped(_))) {
             return found;
@@ -58,7 +64,7 @@ impl ClusterState {
             matches!(change.what, ChangeKind::LineageBegun { .. } | ChangeKind::Restored { .. })
         };
         let first = decision.changes.iter().take_while(of_command).cloned().collect();
-        self.add_changes_to(after, Changed { first, more: 0, limit: usize::MAX }).first
+        self.add_changes_to(after, Changed { first, more: 0, limit: usize::MAX, room: usize::MAX }).first
     }
 
     fn add_changes_to(&self, after: &Self, found: Changed) -> Changed {
@@ -99,6 +105,7 @@ impl ClusterState {
         changes.oidc_keys();
         changes.deadlines();
         changes.sign_outs();
+        changes.grants();
         changes.found
     }
 
@@ -141,18 +148,23 @@ pub(super) struct Changed {
     pub(super) more: u32,
     /// Maximum length of `first`.
     limit: usize,
+    /// Bytes that are left for whole values, and for more than [`CHANGES_MAX`] changes.
+    room: usize,
 }
 
 impl Changed {
     fn is_full(&self) -> bool {
-        self.first.len() >= self.limit
+        self.first.len() >= if self.room > 0 { self.limit } else { CHANGES_MAX }
     }
 
     fn push(&mut self, change: impl FnOnce() -> Change) {
-        match self.is_full() {
-            true => self.more = self.more.saturating_add(1),
-            false => self.first.push(change()),
+        if self.is_full() {
+            self.more = self.more.saturating_add(1);
+            return;
         }
+        let change = change();
+        self.room = self.room.saturating_sub(change.size());
+        self.first.push(change);
     }
 }
 

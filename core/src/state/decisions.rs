@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     model::{
         Command, Object,
-        decision::{Aspect, Change, ChangeKind, Decision, LINKS_MAX, REASON_MAX},
+        decision::{Aspect, Change, ChangeKind, Decision},
     },
     state::{ClusterState, changes::Changed},
-    values::{Revision, cut},
+    values::Revision,
 };
 
 /// Number of newest decisions that are all kept. A client can be disconnected for some time, even with several changes
@@ -294,9 +294,7 @@ impl ClusterState {
         if changes.is_empty() {
             return;
         }
-        let mut cause = command.cause.clone();
-        cause.reason = cut(&cause.reason, REASON_MAX);
-        cause.because.truncate(LINKS_MAX);
+        let cause = command.cause.limited(self.feature_level);
         self.history.decisions.push(Decision {
             revision: self.revision,
             at: self.time,

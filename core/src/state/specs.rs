@@ -302,6 +302,7 @@ impl ClusterState {
             if let Key::Resource(id) = &key {
                 self.index_oidc_client(*id, spec.as_ref());
                 self.index_network(*id, spec.as_ref());
+                self.index_grants(*id, spec.as_ref());
             }
             sizes::measure(&mut self.derived.long_objects, &key, spec.as_ref());
             match (&key, &spec) {

@@ -8,7 +8,7 @@ use pangolin_core::{
         openings::{OpeningKind, TokenOpening, judge},
         revert::{is_undoable, restore, undo},
     },
-    model::{AccessSpec, Batch, Key, Kind, ResourceSpec, decision::CHANGES_MAX},
+    model::{AccessSpec, Batch, Key, Kind, ResourceSpec, decision::WHOLE_CHANGES_MAX},
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -372,7 +372,7 @@ fn a_secret_does_not_return_if_the_history_might_hide_its_replacement() {
     let key = photos(&then);
     // Roles are listed before resources.
     let roles: Vec<Key> =
-        (0..CHANGES_MAX as u64).map(|id| Kind::Role.key(900 + id).expect("a key")).collect();
+        (0..WHOLE_CHANGES_MAX as u64).map(|id| Kind::Role.key(900 + id).expect("a key")).collect();
     // Without settings, it deletes the resource.
     let with_many_others = |state: &ClusterState, name: &str, settings: Option<&Value>| {
         let mut batch = Batch::default();
@@ -402,7 +402,7 @@ fn a_secret_does_not_return_if_the_history_might_hide_its_replacement() {
         for role in &roles {
             put(&mut batch, &now, role, &json!({ "orgId": "full", "name": format!("{name} {role}") }));
         }
-        let last = Kind::Role.key(999).expect("a key");
+        let last = Kind::Role.key(1999).expect("a key");
         put(&mut batch, &now, &last, &json!({ "orgId": "full", "name": name }));
         commit(&mut now, batch).expect("accepted");
     }

@@ -129,6 +129,11 @@ impl Opening {
     }
 }
 
+/// Joins entries of settings. Unlike names of objects, they are never shortened, because the last entry can be the widest.
+fn join_all(entries: &[impl ToString]) -> String {
+    entries.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
 fn is_new_secret(edits: &[Edit]) -> bool {
     edits.iter().all(|edit| edit.field == "connectorSecret")
 }
@@ -153,10 +158,10 @@ impl fmt::Display for Opening {
                 write!(
                     f,
                     "{object}: {}. With `false` or less space, the nodes permanently delete requests and visits",
-                    join(edits)
+                    join_all(edits)
                 )
             }
-            K::Settings(object, edits) => write!(f, "{object} can give more access: {}", join(edits)),
+            K::Settings(object, edits) => write!(f, "{object} can give more access: {}", join_all(edits)),
             K::Taken { from, by, .. } if by.as_str() == host => {
                 write!(f, "{host} is now public: the restrictions of {from} do not apply to it")
             }
@@ -181,7 +186,7 @@ impl fmt::Display for Opening {
                 write!(f, "{host} no longer requires a second factor, also not of users whom you add later")
             }
             K::Rule(rule) => write!(f, "{host} no longer has the rule \"{rule}\""),
-            K::RuleLimit(rules) => write!(f, "{host} no longer has the rule limit \"{}\"", join(rules)),
+            K::RuleLimit(rules) => write!(f, "{host} no longer has the rule limit \"{}\"", join_all(rules)),
             K::OrgRule(org, rule) => write!(f, "org {org} no longer has the rule \"{rule}\""),
             K::Device => write!(f, "{host} no longer needs a known device"),
             K::Exempt(by) => {
@@ -211,14 +216,14 @@ impl fmt::Display for Opening {
                 write!(
                     f,
                     "the open ports {} of {host} need no sign-in: they check only the addresses of clients",
-                    join(ports)
+                    join_all(ports)
                 )
             }
             K::Denied(port, networks) => {
-                write!(f, "port {port} of {host} no longer denies {}", join(networks))
+                write!(f, "port {port} of {host} no longer denies {}", join_all(networks))
             }
             K::Allowed(port, networks) => {
-                write!(f, "port {port} of {host} is no longer limited to {}", join(networks))
+                write!(f, "port {port} of {host} is no longer limited to {}", join_all(networks))
             }
             K::TlsClosed { is_public } => {
                 let access = if *is_public { "is public" } else { "needs only a sign-in" };

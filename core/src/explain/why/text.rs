@@ -51,5 +51,6 @@ impl fmt::Display for Step {
 fn by(cause: &Cause, actor: &str, term: &str) -> String {
     let kind = if cause.actor.is_operator() { "operator" } else { "automatic" };
     let separator = if cause.reason.is_empty() { "" } else { ": " };
-    format!("{kind}: {actor}{term}{separator}{}", cause.reason)
+    let message = cause.message.as_ref().map(|message| format!("; message {message:?}")).unwrap_or_default();
+    format!("{kind}: {actor}{term}{separator}{}{message}", cause.reason)
 }

@@ -2,19 +2,21 @@
 
 use std::collections::BTreeSet;
 
+use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::{Changes, Edits, Record};
+use super::{Changes, Edits, Record, whole::ShortList};
 use crate::{
     model::{
         FieldChange, Form, Key, Shape, Spec,
         decision::{Change, ChangeKind, EDITS_MAX, Edit, Subject, VALUE_MAX},
+        routing::HeaderField,
     },
     state::{ClusterState, SpecChange},
     values::{cut, feature},
 };
 
-/// If more entries of a list differ, only the edit of the whole list is stored.
+/// Below feature level 8: if more entries of a list differ, only the edit of the whole list is stored.
 const ENTRIES_MAX: usize = 8;
 
 impl Changes<'_> {
@@ -44,16 +46,12 @@ impl Changes<'_> {
                     continue;
                 }
             }
-            let values = changed_values(change, before, after);
-            let has_entries = before.feature_level >= feature::SIXTH;
-            let entries: Vec<Edit> =
-                values.iter().filter(|_| has_entries).flat_map(ChangedValue::entries).collect();
-            let mut edits: Vec<Edit> =
-                values.into_iter().take(EDITS_MAX).map(ChangedValue::into_edit).collect();
-            // Some of the entries alone would hide the others.
-            if edits.len() + entries.len() <= EDITS_MAX {
-                edits.extend(entries);
-            }
+            let values = changed_values(change, before, after, before.feature_level >= feature::EIGHTH);
+            let edits = if before.feature_level >= feature::EIGHTH {
+                edits_within(values, self.found.room)
+            } else {
+                cut_edits(values, before.feature_level >= feature::SIXTH)
+            };
             if !edits.is_empty() {
                 self.found.push(|| Change { subject, what: ChangeKind::Edited(edits) });
             }
@@ -72,6 +70,47 @@ impl Changes<'_> {
         let subject = subject(key, if after.is_some() { self.after } else { self.before });
         self.push(subject, what.unwrap_or_else(|| ChangeKind::Edited(vec![replaced])));
     }
+}
+
+/// Returns the edits that are stored below feature level 8.
+fn cut_edits(values: Vec<ChangedValue>, has_entries: bool) -> Vec<Edit> {
+    let entries: Vec<Edit> = values.iter().filter(|_| has_entries).flat_map(ChangedValue::entries).collect();
+    let mut edits: Vec<Edit> = values.into_iter().take(EDITS_MAX).map(ChangedValue::into_edit).collect();
+    // Some of the entries alone would hide the others.
+    if edits.len() + entries.len() <= EDITS_MAX {
+        edits.extend(entries);
+    }
+    edits
+}
+
+/// Returns whole edits while they fit into `room` bytes. The first fields are named in any case, because an undo asks whether
+/// they have changed.
+fn edits_within(values: Vec<ChangedValue>, mut room: usize) -> Vec<Edit> {
+    let mut edits = Vec::new();
+    let mut omitted = 0;
+    for (position, value) in values.into_iter().enumerate() {
+        let whole = value.whole_edits(ShortList::Both);
+        if let Some(rest) = room.checked_sub(whole.iter().map(Edit::size).sum()) {
+            room = rest;
+            edits.extend(whole);
+        } else if position < EDITS_MAX {
+            let short = value.into_edit();
+            if whole.first() != Some(&short) {
+                omitted += whole.len();
+            }
+            edits.push(short);
+        } else {
+            omitted += whole.len();
+        }
+    }
+    if omitted > 0 {
+        edits.push(Edit {
+            field: Edit::OMITTED.to_owned(),
+            before: String::new(),
+            after: omitted.to_string(),
+        });
+    }
+    edits
 }
 
 /// Returns the name in front of the fields of an object that is only a part of its subject.
@@ -129,30 +168,44 @@ fn subject(key: &Key, state: &ClusterState) -> Subject {
 }
 
 /// Returns the changed fields of an object. References are shown by name, and secrets are not shown. For an object that is
-/// created or deleted, these are the fields that differ from their defaults.
+/// created or deleted, these are the fields that differ from their defaults. Nothing is cut: a long list has one edit for each
+/// entry that differs.
 #[must_use]
 pub fn edits(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState) -> Vec<Edit> {
-    changed_values(change, before, after).into_iter().map(ChangedValue::into_edit).collect()
+    whole_edits(change, before, after, ShortList::Whole)
 }
 
-/// The same, followed by one edit for each entry that is added to a list of an existing object, or removed from it.
+/// The same, but a short list also has only the edits of its entries.
+pub(crate) fn entry_edits(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState) -> Vec<Edit> {
+    whole_edits(change, before, after, ShortList::Entries)
+}
+
+/// Like [`edits`], but the edits of its entries follow that of a short list.
 pub(crate) fn edits_with_entries(
     change: SpecChange<'_>,
     before: &ClusterState,
     after: &ClusterState,
 ) -> Vec<Edit> {
-    let values = changed_values(change, before, after);
-    let entries: Vec<Edit> = values.iter().flat_map(ChangedValue::entries).collect();
-    values.into_iter().map(ChangedValue::into_edit).chain(entries).collect()
+    whole_edits(change, before, after, ShortList::Both)
+}
+
+fn whole_edits(
+    change: SpecChange<'_>,
+    before: &ClusterState,
+    after: &ClusterState,
+    short_list: ShortList,
+) -> Vec<Edit> {
+    let values = changed_values(change, before, after, true);
+    values.iter().flat_map(|value| value.whole_edits(short_list)).collect()
 }
 
 /// A field with its values as people can see them.
-struct ChangedValue {
-    field: String,
-    before: Value,
-    after: Value,
+pub(super) struct ChangedValue {
+    pub(super) field: String,
+    pub(super) before: Value,
+    pub(super) after: Value,
     /// The entries of a list before and after, with their hidden parts.
-    whole_entries: Option<[Vec<String>; 2]>,
+    pub(super) whole_entries: Option<[Vec<String>; 2]>,
 }
 
 impl ChangedValue {
@@ -191,7 +244,12 @@ impl ChangedValue {
     }
 }
 
-fn changed_values(change: SpecChange<'_>, before: &ClusterState, after: &ClusterState) -> Vec<ChangedValue> {
+fn changed_values(
+    change: SpecChange<'_>,
+    before: &ClusterState,
+    after: &ClusterState,
+    with_public_headers: bool,
+) -> Vec<ChangedValue> {
     let prefix = prefix(change.key);
     // The subject of a new object contains its required fields.
     let fields =
@@ -211,8 +269,8 @@ fn changed_values(change: SpecChange<'_>, before: &ClusterState, after: &Cluster
         ChangedValue {
             whole_entries: entries(&old).zip(entries(&new)).map(Into::into),
             field: cut(&field, 4 * VALUE_MAX),
-            before: shown(shape, old, before),
-            after: shown(shape, new, after),
+            before: shown(shape, old, before, with_public_headers),
+            after: shown(shape, new, after, with_public_headers),
         }
     };
     changes.into_iter().map(value).collect()
@@ -238,14 +296,18 @@ fn set_fields<'a>(
 }
 
 /// Returns a value without defaults and secrets, and with names instead of IDs.
-fn shown(shape: &Shape, value: Option<Value>, state: &ClusterState) -> Value {
+fn shown(shape: &Shape, value: Option<Value>, state: &ClusterState, with_public_headers: bool) -> Value {
     let mut value = value.unwrap_or_default();
     // An empty list means something else than null.
     if shape.is_nullable && value.as_array().is_some_and(Vec::is_empty) {
         return "[]".into();
     }
     shape.remove_defaults(&mut value);
+    let original = with_public_headers.then(|| value.clone());
     shape.hide(&mut value, &|form| matches!(form, Form::Secret | Form::Confidential));
+    if let Some(original) = &original {
+        restore_public_headers(&mut value, original);
+    }
     shape.visit_references(&mut value, &mut |_, key, id| {
         *id = state.name_of(&key).unwrap_or_else(|| key.to_string()).into();
         true
@@ -254,7 +316,27 @@ fn shown(shape: &Shape, value: Option<Value>, state: &ClusterState) -> Value {
     value
 }
 
-fn text(value: &Value) -> String {
+/// Copies the values of the header fields that contain no secret back into a value whose secrets are hidden.
+fn restore_public_headers(hidden: &mut Value, original: &Value) {
+    match (hidden, original) {
+        (Value::Array(items), Value::Array(originals)) => {
+            for (item, original) in items.iter_mut().zip(originals) {
+                match HeaderField::deserialize(original) {
+                    Ok(header) if header.is_public() => item.clone_from(original),
+                    _ => restore_public_headers(item, original),
+                }
+            }
+        }
+        (Value::Object(fields), Value::Object(_)) => {
+            for (name, field) in fields {
+                restore_public_headers(field, &original[name.as_str()]);
+            }
+        }
+        _ => {}
+    }
+}
+
+pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),

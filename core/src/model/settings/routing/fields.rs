@@ -83,6 +83,41 @@ const OPERATORS_ONLY_PREFIXES: [&str; 6] = [
     "x-vouch-",
 ];
 
+/// Standard fields that tell browsers and caches how to treat a message. Any other field can contain a credential.
+/// The history stores their values, so a change of this list needs a feature level.
+const PUBLIC: [&str; 30] = [
+    "accept",
+    "accept-encoding",
+    "accept-language",
+    "access-control-allow-credentials",
+    "access-control-allow-headers",
+    "access-control-allow-methods",
+    "access-control-allow-origin",
+    "access-control-expose-headers",
+    "access-control-max-age",
+    "cache-control",
+    "content-disposition",
+    "content-language",
+    "content-security-policy",
+    "content-security-policy-report-only",
+    "content-type",
+    "cross-origin-embedder-policy",
+    "cross-origin-opener-policy",
+    "cross-origin-resource-policy",
+    "expires",
+    "permissions-policy",
+    "pragma",
+    "referrer-policy",
+    "server",
+    "strict-transport-security",
+    "vary",
+    "x-content-type-options",
+    "x-frame-options",
+    "x-powered-by",
+    "x-robots-tag",
+    "x-xss-protection",
+];
+
 /// Returns whether clients can't send this field.
 #[must_use]
 pub fn is_reserved(name: &str) -> bool {
@@ -119,6 +154,12 @@ pub struct HeaderField {
 }
 
 impl HeaderField {
+    /// Returns whether the value is no secret, so that descriptions of changes can show it to every reader.
+    #[must_use]
+    pub fn is_public(&self) -> bool {
+        PUBLIC.contains(&self.name.as_str())
+    }
+
     /// Creates a field from a name and a value as users type them.
     ///
     /// # Errors
