@@ -19,10 +19,11 @@ use super::{
     Applied, ClusterState, Publishing,
     relations::{with_parents, zone_names},
     retain,
+    rights::{Right, Rights},
 };
 use crate::{
     model::{
-        Action, BATCH_MAX, Batch, BatchRefusal, Fault, Key, Kind, Operation, Refusal, RoleSpec, Spec,
+        Action, Actor, BATCH_MAX, Batch, BatchRefusal, Fault, Key, Kind, Operation, Refusal, RoleSpec, Spec,
         is_new_id,
         record::{Digest, KeyScope},
     },
@@ -62,11 +63,29 @@ impl ClusterState {
         Ok(created.map(|operation| ids.get(&operation.key).unwrap_or(&operation.key).object()))
     }
 
+    /// Revokes the share links and access tokens that a batch names. One that no longer exists is no error.
+    pub(super) fn revoke_keys(&mut self, before: &Self, batch: &Batch, actor: &Actor) -> Result<(), Refusal> {
+        for Operation { key, action, .. } in &batch.operations {
+            let Action::RevokeKeys(ids) = action else { continue };
+            // The checks of organisations only cover settings.
+            if Rights::of(before, actor).within(before.owner(key)) != Some(Right::Administer) {
+                return Err(Refusal::Batch(BatchRefusal::new(key, "", Fault::Forbidden)));
+            }
+            let keys = &mut self.publishing.accesses.keys;
+            for id in ids {
+                if keys.get(id).is_some_and(|known| Key::Resource(known.resource) == *key) {
+                    keys.remove(id);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Checks the tags, and returns the final keys of objects with temporary IDs.
     fn assign_ids(&mut self, batch: &Batch) -> Result<BTreeMap<Key, Key>, Box<BatchRefusal>> {
         let mut seen = BTreeSet::new();
         for Operation { key, expected, action } in &batch.operations {
-            if !seen.insert(key) {
+            if !matches!(action, Action::RevokeKeys(_)) && !seen.insert(key) {
                 return Err(BatchRefusal::new(key, "", Fault::Malformed));
             }
             // An object that does not exist has no tag.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::{
     model::{Action, Batch, Key, Operation, Spec},
     state::ClusterState,
-    values::Timestamp,
+    values::{ResourceId, Timestamp, feature},
 };
 
 impl Batch {
@@ -44,6 +44,12 @@ impl Batch {
     /// Adds the condition that an object is still as in `base`.
     pub fn keep(&mut self, base: &ClusterState, key: Key) {
         self.push(base, key, Action::Keep);
+    }
+
+    /// Revokes share links and access tokens of a resource, on condition that it is still as in `base`.
+    pub fn revoke_keys(&mut self, base: &ClusterState, resource: ResourceId, ids: Vec<String>) {
+        self.level = self.level.max(feature::EIGHTH);
+        self.push(base, Key::Resource(resource), Action::RevokeKeys(ids));
     }
 
     fn push(&mut self, base: &ClusterState, key: Key, action: Action) {

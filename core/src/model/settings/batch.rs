@@ -38,7 +38,7 @@ pub struct Batch {
     new_ids: u64,
     /// The revision whose settings the batch restores, if it is a restore.
     pub restores: Option<Revision>,
-    /// At most one operation for each object.
+    /// At most one operation for each object, apart from [`Action::RevokeKeys`].
     pub operations: Vec<Operation>,
 }
 
@@ -67,6 +67,9 @@ pub enum Action {
     Delete,
     /// Only checks the tag.
     Keep,
+    /// Revokes these share links and access tokens of a resource, from feature level 8 on. It changes no settings, so the
+    /// resource can have another operation.
+    RevokeKeys(Vec<String>),
 }
 
 impl Operation {
@@ -87,9 +90,11 @@ impl Batch {
         NEW_IDS + self.new_ids
     }
 
-    /// Returns the operations that change something.
+    /// Returns the operations that change settings.
     pub fn changes(&self) -> impl Iterator<Item = &Operation> {
-        self.operations.iter().filter(|operation| operation.action != Action::Keep)
+        self.operations
+            .iter()
+            .filter(|operation| matches!(operation.action, Action::Put { .. } | Action::Delete))
     }
 
     /// Returns the changes without those of restrictions, which only accompany the changes of resources.
