@@ -1,6 +1,8 @@
 //! Manifests: plans, errors and export.
 
+mod drift;
 mod oidc;
+mod roles;
 
 use std::cell::Cell;
 
@@ -116,7 +118,9 @@ fn apply(state: &mut ClusterState, document: &Value, options: PlanOptions) -> Ve
 /// Returns the changes, with the fields of updates.
 fn lines(plan: &ManifestPlan) -> Vec<String> {
     let line = |change: &manifest::PlannedChange| {
-        let fields: Vec<&str> = change.edits.iter().map(|(edit, _)| edit.field.as_str()).collect();
+        let mut fields: Vec<&str> =
+            change.edits.iter().map(|(edit, _)| edit.list().unwrap_or(&edit.field)).collect();
+        fields.dedup();
         match (change.existed, change.exists, change.kind.as_str()) {
             (false, _, kind) => format!("+ {kind} {}", change.name),
             (_, false, kind) => format!("- {kind} {}", change.name),
@@ -246,6 +250,11 @@ fn errors_name_the_place_and_the_remedy() {
             "resources.wiki.targets[0].healthcheck",
             "mean health_check?",
         ),
+        (
+            wiki(json!({ "response_headers": [{ "X-Frame-Options": "DENY" }] })),
+            "resources.wiki.response_headers",
+            "[{name: X-Frame-Options, value: DENY}]",
+        ),
         (targets(json!({ "port": 1 })), "resources.wiki.targets[0].port", "unknown field"),
         (targets(json!({ "site": "c" })), "resources.wiki.targets[0].site", "no site \"c\""),
         (targets(json!({ "url": "http://a b" })), "resources.wiki.targets[0].url", "a b"),
@@ -355,6 +364,19 @@ fn a_rename_keeps_the_id_and_a_replacement_warns() {
 }
 
 #[test]
+fn an_unchecked_target_beside_a_checked_one_gets_a_warning() {
+    let (state, base) = cluster();
+    let checked = merged(&target("b", 80), &json!({ "health_check": "/" }));
+    for (path, count) in [(Value::Null, 1), (json!("/api"), 0)] {
+        let targets = json!([target("a", 80), merged(&checked, &json!({ "path": path }))]);
+        let planned =
+            plan(&state, &merged(&base, &wiki(json!({ "targets": targets }))), NONE).expect("a plan");
+        let about_a = planned.warnings.iter().filter(|text| text.contains("at a of wiki gets no traffic"));
+        assert_eq!(about_a.count(), count, "{:?}", planned.warnings);
+    }
+}
+
+#[test]
 fn manual_changes_are_reverted_except_for_enabled() {
     let (mut state, base) = cluster();
     let key = find(&state, Kind::Resource, "wiki");
@@ -442,8 +464,6 @@ fn keys_of_organisations_stay_within_them() {
     let foreign = json!({ "records": [{ "name": "x", "type": "A", "values": ["192.0.2.1"] }] });
     for (change, expected) in [
         (users("ada@example.com"), None),
-        (users("joe@example.com"), Some("org full has no user")),
-        (users("nobody@example.com"), Some("org full has no user")),
         (json!({ "sites": { "new": { "local": ["n1"] } } }), Some("only administrators of the cluster")),
         (
             json!({ "sites": { "new": { "credentials": { "secret": { "hash": "" } } } } }),
@@ -542,7 +562,7 @@ fn an_export_names_what_it_leaves_out() {
     let all = manifest::omissions(&state, &slug("full"), None, &operator());
     let [own, of_cluster, secrets, headers, clients] = &all[..] else { panic!("{all:#?}") };
     assert!(headers.contains("1 header") && !of_cluster.contains("defaults_level"), "{all:#?}");
-    assert!(!own.contains("blueprint_"), "{own}");
+    assert!(!own.contains("blueprint_") && !own.contains("role"), "{own}");
     for (text, parts) in [
         (
             own,
@@ -551,7 +571,7 @@ fn an_export_names_what_it_leaves_out() {
                 "second_factor, session_limit_seconds, status_note, trust_checks)",
             ][..],
         ),
-        (own, &["zone settings (secondaries)", "origin", "2 API keys", "1 member", "1 role"]),
+        (own, &["zone settings (secondaries)", "origin", "2 API keys", "1 member"]),
         (
             of_cluster,
             &[
@@ -580,7 +600,7 @@ fn an_export_names_what_it_leaves_out() {
 }
 
 #[test]
-fn one_error_names_all_missing_secrets_roles_and_users() {
+fn one_error_names_all_missing_secrets_and_roles() {
     let resource = |name: &str, access| json!({ "host": format!("{name}.demo.test"), "access": access });
     let resources = json!({
         "a": resource("a", json!({ "pin": "stored", "users": ["staff"] })),
@@ -590,6 +610,6 @@ fn one_error_names_all_missing_secrets_roles_and_users() {
         .err()
         .expect("refused");
     assert_eq!(error.path, "resources.a.access.pin");
-    let others = r#"Also missing: role "staff", resources.b.access.password, user "joe@example.com""#;
+    let others = r#"Also missing: role "staff", resources.b.access.password"#;
     assert!(error.reason.ends_with(others), "{error}");
 }

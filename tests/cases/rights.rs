@@ -1,5 +1,7 @@
 //! A person signs in at the control host, and calls the API with the login cookie.
 
+mod manifests;
+
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use pangolin_chaos::cluster::Cluster;

@@ -16,10 +16,10 @@ use super::{
 };
 use crate::{
     model::{
-        Actor, Body, Command, Key, Refusal, Spec, UserSpec,
+        Actor, Body, Command, Key, Refusal, RoleSpec, Spec, UserSpec,
         access::{AccountChange, Credentials, Grant, PeopleChange, Session, Subject},
     },
-    values::{Slug, UserId, feature},
+    values::{RoleId, Slug, UserId, feature},
 };
 
 /// No challenge of a passkey, and no proof for the form of a code, is valid for longer than this.
@@ -103,7 +103,7 @@ impl ClusterState {
                     if named.contains(change.key)
                         && before.history.deadlines_with(change.key).next().is_none()
                     {
-                        self.take_over_memberships(*id, old, new);
+                        self.take_over_memberships(before, *id, old, new);
                     }
                     self.end_provider_memberships(*id);
                 }
@@ -143,11 +143,21 @@ impl ClusterState {
         Ok(())
     }
 
-    /// A membership that an administrator changes no longer ends with the roles from a provider.
-    fn take_over_memberships(&mut self, user: UserId, old: &UserSpec, new: &UserSpec) {
-        if let Some(record) = self.authentication.grants.accounts.get_mut(&user) {
-            record.provider_memberships.retain(|org| old.memberships.get(org) == new.memberships.get(org));
-        }
+    /// A membership that an administrator changes no longer ends with the roles from a provider. The roles of a manifest
+    /// don't count, because a manifest never decides who is a member.
+    fn take_over_memberships(&mut self, before: &Self, user: UserId, old: &UserSpec, new: &UserSpec) {
+        let Some(record) = self.authentication.grants.accounts.get(&user) else { return };
+        let is_of_manifest = |id: &RoleId| {
+            let mut roles =
+                [before, &*self].into_iter().filter_map(|state| state.get::<RoleSpec>(&Key::Role(*id)));
+            roles.any(|role| role.manifest.is_some())
+        };
+        let stays = |org: &&Slug| match (old.memberships.get(*org), new.memberships.get(*org)) {
+            (Some(old), Some(new)) => old.symmetric_difference(new).all(is_of_manifest),
+            (old, new) => old == new,
+        };
+        let remaining = record.provider_memberships.iter().filter(stays).cloned().collect();
+        self.account_record(user).provider_memberships = remaining;
     }
 
     /// Ends the sessions, tokens and API keys of users who were suspended or deleted, and the devices of deleted ones.

@@ -10,11 +10,12 @@ use super::{
     fields::{derived_from, file_name},
     inventory::{Inventory, manifest_of},
     resolve::shown_name,
+    roles::people_by_role,
 };
 use crate::{
     model::{Form, Key, Kind, ResourceSpec, STORED, Shape, Spec, rules::print_rules},
     state::ClusterState,
-    values::Slug,
+    values::{Slug, feature},
 };
 
 /// Returns the document of a manifest, or of all objects of an organisation. It has no defaults, IDs and secrets. `None` if the
@@ -75,6 +76,7 @@ fn document(
     objects: Vec<(&Key, &Spec)>,
 ) -> Option<Value> {
     let mut document = json!({ "version": VERSION, "manifest": name, "org": org });
+    let mut people = people_by_role(state, org);
     // Domains are sorted before record sets.
     for (key, spec) in objects {
         let name = shown_name(state, key);
@@ -101,6 +103,16 @@ fn document(
                     records => *records = json!([fields]),
                 }
             }
+            (Key::Role(id), Spec::Role(role)) => {
+                if let Some(people) = people.remove(id) {
+                    fields["people"] = people.into_keys().collect();
+                }
+                // Each organisation has the role of the administrators.
+                let is_implied = role.administrators && role.manifest.is_none() && fields == json!({});
+                if has_roles(state) && !is_implied {
+                    document["roles"][name] = fields;
+                }
+            }
             (_, Spec::Site(site)) => {
                 fields["credentials"]["id"] = site.connector_id.as_str().into();
                 if site.connector_secret.is_some() {
@@ -122,6 +134,11 @@ fn document(
     }
     document.sort_all_objects();
     Some(document)
+}
+
+/// Returns whether documents contain roles. During an upgrade, the cluster could not apply them yet.
+pub(super) fn has_roles(state: &ClusterState) -> bool {
+    state.feature_level() >= feature::EIGHTH
 }
 
 /// Returns the settings that have fields of their own.

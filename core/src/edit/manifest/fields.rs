@@ -16,6 +16,7 @@ pub(super) fn derived_from(kind: Kind, setting: &str) -> Option<&'static str> {
     Some(match (kind, setting) {
         _ if BY_POSITION.contains(&setting) => "",
         (Kind::Resource, "origin") | (Kind::Site, "blueprintWarnings" | "blueprintRefusals") => "",
+        (Kind::Role, "name" | "administrators") => "",
         (Kind::Resource, "ruleIds") | (_, "sentValues") => "",
         (Kind::Resource, "fullDomain" | "domainId") => "host",
         (Kind::Target, "method" | "ip" | "port") => "url",

@@ -1,11 +1,13 @@
-//! Manifests: the domains, records, sites and resources of an organisation as a document.
+//! Manifests: the roles, domains, records, sites and resources of an organisation as a document.
 //!
 //! [`Manifest::read`] checks the structure of a document, [`plan()`] returns the batch that applies it, and [`export()`] writes
 //! one. The format does not list the settings: it follows from their [`Shape`](crate::model::Shape), with names in
-//! `snake_case`, and with names instead of IDs. Only the short forms are written by hand.
+//! `snake_case`, and with names instead of IDs. Only the short forms are written by hand. [`drift()`] lists what a
+//! plan leaves although the document does not describe it.
 
 mod changes;
 mod choices;
+mod drift;
 mod export;
 mod fields;
 mod headers;
@@ -16,6 +18,8 @@ mod part;
 mod plan;
 mod read;
 mod resolve;
+mod roles;
+mod secrets;
 mod short;
 
 use std::{collections::BTreeMap, fmt::Display};
@@ -23,6 +27,7 @@ use std::{collections::BTreeMap, fmt::Display};
 pub use changes::PlannedChange;
 pub(crate) use changes::network_condition;
 pub use choices::write_choices;
+pub use drift::{Drift, KeptBecause, Unmanaged, drift, remove_drift};
 pub use export::{export, export_object};
 pub(crate) use fields::unknown as unknown_field;
 pub use inventory::{manifest_of, tag};
@@ -31,6 +36,7 @@ pub use part::batch_for_objects;
 pub use plan::{ManifestPlan, PlanOptions, plan, release};
 pub use read::{Manifest, OBJECTS_MAX, Source};
 pub use resolve::{SecretKind, Services};
+pub use secrets::{hide_header_values, mask_secrets};
 
 use crate::{
     model::{Key, Origin, Refusal, Spec},

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::{
+    export::has_roles,
     fields::{BY_POSITION, derived_from, file_name},
     inventory::{Inventory, manifest_of},
 };
@@ -47,6 +48,8 @@ pub fn omissions(
             Spec::Restriction(_) => false,
             // `apply` creates it with the organisation.
             Spec::Role(role) if role.administrators && role.name == ADMINISTRATORS => false,
+            // The document has all its settings.
+            Spec::Role(_) if has_roles(state) && is_exported(key) => false,
             _ => {
                 let is_member = matches!(spec, Spec::User(user) if user.memberships.contains_key(org));
                 own.count("member", usize::from(is_member));

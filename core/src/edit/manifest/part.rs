@@ -18,6 +18,7 @@ use crate::{
     access::principal::Principal,
     model::{Batch, Key, Kind},
     state::ClusterState,
+    values::UserId,
 };
 
 /// Most passes over the document that follow `renamed_from` from one entry to the next.
@@ -41,9 +42,10 @@ pub fn batch_for_objects(
         let document = part.document(manifest);
         let inventory = Inventory::of_keys(state, &manifest.org, &part.keys(state, manifest));
         let batch = draft(state, &document, inventory, principal, options, services).ok()?.batch;
-        // The IDs of new sites and domains depend on the other new objects, and settings contain these IDs.
+        // The IDs of new roles, sites and domains depend on the other new objects, and settings contain these IDs.
         let creates_reference = batch.changes().any(|operation| {
-            operation.expected.is_none() && matches!(operation.key.kind(), Kind::Site | Kind::Domain)
+            operation.expected.is_none()
+                && matches!(operation.key.kind(), Kind::Role | Kind::Site | Kind::Domain)
         });
         let is_accepted = || {
             batch.changes().next().is_none()
@@ -62,6 +64,8 @@ struct Part {
     /// The names of sites and domains, among words that name nothing.
     words: BTreeSet<String>,
     record_sets: BTreeSet<Key>,
+    /// The users whose roles are planned. The roles themselves are always included, because their names can be any text.
+    people: BTreeSet<UserId>,
     has_org: bool,
 }
 
@@ -84,6 +88,7 @@ impl Part {
                     part.words.extend(with_parents(name.as_str()).map(str::to_owned));
                     part.record_sets.insert(key.clone());
                 }
+                Key::User(id) => drop(part.people.insert(*id)),
                 Key::Org(_) => part.has_org = true,
                 _ => {}
             }
@@ -122,6 +127,8 @@ impl Part {
         let domains = manifest.domains.iter().filter(|domain| self.words.contains(domain.name.as_str()));
         Manifest {
             org_rules: if self.has_org { manifest.org_rules.clone() } else { None },
+            roles: manifest.roles.clone(),
+            only_people: Some(self.people.clone()),
             domains: domains.map(|domain| self.domain(domain)).collect(),
             sites: named(&manifest.sites, &self.words),
             resources: named(&manifest.resources, &self.resources),
@@ -155,6 +162,10 @@ impl Part {
         keys.extend(sites.map(|site| Key::Site(site.id)));
         keys.extend(domains.map(|domain| Key::Domain(domain.id)));
         keys.extend(resources.map(Key::Resource));
+        if manifest.roles.is_some() {
+            let roles = state.roles().values().filter(|role| role.org == manifest.org);
+            keys.extend(roles.map(|role| Key::Role(role.id)));
+        }
         keys
     }
 }

@@ -1,6 +1,7 @@
 //! Compares a manifest with the state, and returns the batch that applies it.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -9,17 +10,19 @@ use serde_json::{Value, json};
 
 use super::{
     ErrorKind, Manifest, ManifestError, Result,
-    changes::{PlannedChange, changes, refused, warnings},
+    changes::{PlannedChange, add_entry_edits, changes, refused, revocation_edits, warnings},
     duplicate, invalid,
     inventory::{Inventory, manifest_of, tag_of, with_parents},
     join,
     read::{DomainEntry, Entry, NamedEntry},
     resolve::{Resolver, Services, in_object},
+    roles::{lost_rights, people_edits, remaining_access},
 };
 use crate::{
     access::principal::Principal,
+    edit::harms::Harm,
     model::{
-        Batch, Body, Key, Kind, OfKind, OrgSpec, PortSpec, ResourceSpec, SiteSpec, Spec, TargetSpec,
+        Action, Batch, Body, Key, Kind, OfKind, OrgSpec, PortSpec, ResourceSpec, SiteSpec, Spec, TargetSpec,
         record::{Digest, Method},
         rules::{has_number, number_rules},
     },
@@ -53,6 +56,30 @@ pub struct ManifestPlan {
     pub warnings: Vec<String>,
     /// The [tag](super::tag) of the manifest before the batch. It also covers the objects that are adopted or taken over.
     pub tag: Digest,
+    /// The harms that the judge can't find, because they depend on what the document names.
+    pub harms: Vec<Harm>,
+    pub(super) basis: Basis,
+}
+
+/// What the comparison with a document has found, apart from the operations.
+pub(super) struct Basis {
+    pub(super) org: Slug,
+    /// The objects that must not change in the meantime.
+    pub(super) involved: BTreeSet<Key>,
+    /// The objects that the document contains, with their paths.
+    paths: BTreeMap<Key, String>,
+    /// The parts of the document that have no effect.
+    warnings: Vec<String>,
+    /// The objects that stay disabled, because their entries omit `enabled`.
+    pub(super) disabled: Vec<Key>,
+}
+
+/// The names by which an entry refers to its object.
+pub(super) struct Names<'a> {
+    pub(super) name: &'a str,
+    /// The value of `renamed_from`.
+    pub(super) former: Option<&'a str>,
+    pub(super) path: &'a str,
 }
 
 /// Returns the changes that make the objects of a manifest equal to its document.
@@ -70,18 +97,15 @@ pub fn plan(
         return Err(invalid(path, r#"only pangolinctl reads variables and files: send {"value": "…"}"#));
     }
     let org = &manifest.org;
-    let Draft { batch, involved, paths } =
+    let Draft { batch, basis } =
         draft(state, manifest, Inventory::of(state, org), principal, options, services)?;
-    finish(state, org, principal, batch, &involved, &paths)
+    finish(state, principal, batch, basis)
 }
 
 /// The operations of a plan, before the state has checked them.
 pub(super) struct Draft {
     pub(super) batch: Batch,
-    /// The objects that must not change in the meantime.
-    involved: BTreeSet<Key>,
-    /// The objects that the document contains, with their paths.
-    paths: BTreeMap<Key, String>,
+    basis: Basis,
 }
 
 /// Compares a document with the objects in `inventory`.
@@ -108,11 +132,15 @@ pub(super) fn draft<'a>(
             org,
             services,
             ids: roles.chain(nodes).collect(),
+            // The planner of blueprints skips them itself.
+            skipped: manifest.of_site.is_none().then(RefCell::default),
             missing: Vec::new().into(),
         },
         batch: Batch::default(),
         paths: BTreeMap::new(),
         joining: BTreeSet::new(),
+        warnings: Vec::new(),
+        disabled: Vec::new(),
     };
     let planned = planner.add_objects();
     // A site gets one warning for each resource.
@@ -122,7 +150,9 @@ pub(super) fn draft<'a>(
         None => planner.delete_missing()?,
     }
     let involved = planner.inventory.involved(&manifest.name, &planner.joining);
-    Ok(Draft { batch: planner.batch, involved, paths: planner.paths })
+    let Planner { batch, paths, mut warnings, disabled, resolver, .. } = planner;
+    warnings.extend(resolver.skipped.into_iter().flat_map(RefCell::into_inner));
+    Ok(Draft { batch, basis: Basis { org: org.clone(), involved, paths, warnings, disabled } })
 }
 
 /// Returns the changes that remove all objects from a manifest, and keep them.
@@ -135,35 +165,57 @@ pub fn release(state: &ClusterState, org: &Slug, name: &Slug, principal: &Princi
     for (key, spec) in inventory.members(name) {
         batch.put(state, key.clone(), &released(spec)?);
     }
-    finish(state, org, principal, batch, &inventory.involved(name, &BTreeSet::new()), &BTreeMap::new())
+    let involved = inventory.involved(name, &BTreeSet::new());
+    let basis = Basis {
+        org: org.clone(),
+        involved,
+        paths: BTreeMap::new(),
+        warnings: Vec::new(),
+        disabled: Vec::new(),
+    };
+    finish(state, principal, batch, basis)
 }
 
-fn released(spec: &Spec) -> Result<Spec> {
+pub(super) fn released(spec: &Spec) -> Result<Spec> {
     spec.merged(&json!({ "manifest": null })).map_err(|error| invalid("", error))
 }
 
-fn finish(
+/// Applies the operations to a copy of the state, and describes the result.
+pub(super) fn finish(
     state: &ClusterState,
-    org: &Slug,
     principal: &Principal,
     mut batch: Batch,
-    involved: &BTreeSet<Key>,
-    paths: &BTreeMap<Key, String>,
+    basis: Basis,
 ) -> Result<ManifestPlan> {
+    let Basis { org, involved, paths, .. } = &basis;
     let included: BTreeSet<Key> = batch.operations.iter().map(|operation| operation.key.clone()).collect();
     involved.difference(&included).for_each(|key| batch.keep(state, key.clone()));
     let actor = principal.actor.clone();
-    let after = match batch.changes().next() {
-        Some(_) => {
-            let body = Body::Batch(Box::new(batch.clone()));
-            let after = state.after(body, actor);
-            after.map_err(|refusal| refused(state, org, paths, refusal))?
-        }
-        None => state.clone(),
+    let after = if batch.operations.iter().all(|operation| operation.action == Action::Keep) {
+        state.clone()
+    } else {
+        let after = state.after(Body::Batch(Box::new(batch.clone())), actor);
+        after.map_err(|refusal| refused(state, org, paths, refusal))?
     };
-    let changes = changes(state, &after);
-    let warnings = warnings(state, &after);
-    Ok(ManifestPlan { batch, after, changes, warnings, tag: tag_of(state, involved) })
+    let mut changes = changes(state, &after);
+    let mut entries = people_edits(state, &after, org);
+    entries.extend(revocation_edits(state, &after, &batch));
+    add_entry_edits(&mut changes, entries);
+    let mut warnings = warnings(state, &after);
+    warnings.extend(remaining_access(state, &after, org));
+    warnings.extend(basis.warnings.iter().cloned());
+    let harms = Vec::from_iter(lost_rights(state, &after, org, principal));
+    let tag = tag_of(state, involved);
+    Ok(ManifestPlan { batch, after, changes, warnings, tag, harms, basis })
+}
+
+fn is_disabled(spec: &Spec) -> bool {
+    match spec {
+        Spec::Site(site) => !site.enabled,
+        Spec::Resource(resource) => !resource.enabled,
+        Spec::Target(target) => !target.enabled,
+        _ => false,
+    }
 }
 
 /// Copies the settings of an existing target that its entry does not decide.
@@ -181,13 +233,16 @@ fn keep_unnamed(settings: &mut Value, old: &TargetSpec, is_of_site: bool) {
     settings["tlsRoots"] = json!(old.tls_roots);
 }
 
-struct Planner<'a> {
-    state: &'a ClusterState,
-    manifest: &'a Manifest,
+pub(super) struct Planner<'a> {
+    pub(super) state: &'a ClusterState,
+    pub(super) manifest: &'a Manifest,
     options: PlanOptions,
-    inventory: Inventory<'a>,
-    resolver: Resolver<'a>,
-    batch: Batch,
+    pub(super) inventory: Inventory<'a>,
+    pub(super) resolver: Resolver<'a>,
+    pub(super) batch: Batch,
+    /// See [`Basis`].
+    pub(super) warnings: Vec<String>,
+    disabled: Vec<Key>,
     /// The objects that the document contains, with their paths.
     paths: BTreeMap<Key, String>,
     /// Existing objects that did not belong to the manifest.
@@ -198,16 +253,17 @@ impl Planner<'_> {
     /// Adds all objects of the document to the batch.
     fn add_objects(&mut self) -> Result<()> {
         let manifest = self.manifest;
+        self.roles()?;
         manifest.domains.iter().try_for_each(|domain| self.domain(domain))?;
-        for (site, id) in manifest.sites.iter().zip(self.identify(Kind::Site, &manifest.sites)?) {
+        let names: Vec<Names<'_>> = manifest.sites.iter().map(NamedEntry::names).collect();
+        for (site, id) in manifest.sites.iter().zip(self.identify(Kind::Site, &names)?) {
             self.site(site, SiteId(id))?;
         }
         // After the sites, because its rules can name them.
         self.org()?;
         self.add_names_of_others();
-        for (resource, id) in
-            manifest.resources.iter().zip(self.identify(Kind::Resource, &manifest.resources)?)
-        {
+        let names: Vec<Names<'_>> = manifest.resources.iter().map(NamedEntry::names).collect();
+        for (resource, id) in manifest.resources.iter().zip(self.identify(Kind::Resource, &names)?) {
             self.resource(resource, ResourceId(id))?;
         }
         Ok(())
@@ -239,7 +295,7 @@ impl Planner<'_> {
     }
 
     /// Adds an object with its final settings to the batch.
-    fn put(&mut self, key: Key, mut spec: Spec, path: &str) -> Result<()> {
+    pub(super) fn put(&mut self, key: Key, mut spec: Spec, path: &str) -> Result<()> {
         spec.keep_sent_values(self.state.spec(&key));
         let mut written = spec.clone();
         let located = |error| in_object(key.kind(), path, &error);
@@ -256,7 +312,7 @@ impl Planner<'_> {
     }
 
     /// Adds an object of the document to the manifest. `derived` contains settings that the entry can't have, or their defaults.
-    fn put_member(&mut self, key: Key, entry: Entry, mut derived: Value) -> Result<()> {
+    pub(super) fn put_member(&mut self, key: Key, entry: Entry, mut derived: Value) -> Result<()> {
         let before = self.state.spec(&key);
         if let Some(owner) = before.map(manifest_of).filter(|owner| *owner != Some(&self.manifest.name)) {
             let what = key.kind().as_str();
@@ -280,6 +336,9 @@ impl Planner<'_> {
                 }
                 _ => drop(self.joining.insert(key.clone())),
             }
+        }
+        if before.is_some_and(is_disabled) && !entry.settings.contains_key("enabled") {
+            self.disabled.push(key.clone());
         }
         derived["manifest"] = json!(self.manifest.of_site.is_none().then_some(&self.manifest.name));
         for (name, value) in entry.settings {
@@ -320,6 +379,13 @@ impl Planner<'_> {
             }
         }
         self.resolver.ids.insert((Kind::Domain, name.to_string()), id.0);
+        // The cluster refuses such a domain. Errors about its records would show whether another organisation has it.
+        if known.is_none()
+            && !self.resolver.principal.can_read_cluster()
+            && self.state.name_service.owner_of(name) != Some(org)
+        {
+            return Ok(());
+        }
         for (owner, kind, entry) in records {
             if self.inventory.domain_of(owner.as_str()).is_some_and(|domain| domain.org != *org) {
                 return Err(invalid(&entry.path, format!("{owner} belongs to another organisation")));
@@ -346,24 +412,24 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns the IDs of sites or resources: of the one with this name, of the one with the former name, or a new one.
-    fn identify(&mut self, kind: Kind, entries: &[NamedEntry]) -> Result<Vec<u64>> {
+    /// Returns the IDs of roles, sites or resources: of the one with this name, of the one with the former name, or a new one.
+    pub(super) fn identify(&mut self, kind: Kind, entries: &[Names<'_>]) -> Result<Vec<u64>> {
         let of_kind = self.inventory.objects.iter().filter(|(key, _)| key.kind() == kind);
         let known: BTreeMap<String, u64> =
             of_kind.filter_map(|(key, _)| self.state.name_of(key).zip(key.id())).collect_map();
-        let former = |entry: &NamedEntry| {
-            let former = entry.renamed_from.as_ref().filter(|_| !known.contains_key(entry.name.as_str()))?;
-            known.get(former.as_str()).copied()
+        let former = |entry: &Names<'_>| {
+            let former = entry.former.filter(|_| !known.contains_key(entry.name))?;
+            known.get(former).copied()
         };
         let mut renamed = BTreeMap::new();
         for (id, entry) in entries.iter().filter_map(|entry| Some((former(entry)?, entry))) {
-            let path = join(&entry.entry.path, "renamed_from");
+            let path = join(entry.path, "renamed_from");
             if let Some(first) = renamed.insert(id, path.clone()) {
                 return Err(duplicate(&path, &first, "former name"));
             }
         }
-        let id = |entry: &NamedEntry| {
-            let same = known.get(entry.name.as_str()).copied().filter(|id| !renamed.contains_key(id));
+        let id = |entry: &Names<'_>| {
+            let same = known.get(entry.name).copied().filter(|id| !renamed.contains_key(id));
             same.or_else(|| former(entry)).unwrap_or_else(|| self.batch.new_id())
         };
         Ok(entries.iter().map(id).collect())
@@ -473,6 +539,9 @@ impl Planner<'_> {
                     if let Some(old) = state.get::<TargetSpec>(key) {
                         keep_unnamed(&mut settings, old, self.manifest.of_site.is_some());
                     }
+                    if state.spec(key).is_some_and(is_disabled) && settings.get("enabled").is_none() {
+                        self.disabled.push(key.clone());
+                    }
                     spec = self.resolver.spec(Kind::Target, settings, state.spec(key), path)?;
                     key.clone()
                 }
@@ -488,18 +557,23 @@ impl Planner<'_> {
 
     /// Deletes the objects of the manifest that the document no longer contains.
     fn delete_missing(&mut self) -> Result<()> {
-        let members: Vec<&Key> = self.inventory.members(&self.manifest.name).map(|(key, _)| key).collect();
+        let members = self.inventory.members(&self.manifest.name).map(|(key, _)| key);
+        let members: Vec<&Key> =
+            members.filter(|key| key.kind() != Kind::Role || self.manifest.roles.is_some()).collect();
         let missing: Vec<&Key> =
             members.iter().copied().filter(|key| !self.paths.contains_key(key)).collect();
         // A file that ends too early loses one kind, even if records are most of its objects.
         let count = |keys: &[&Key], kind: Option<Kind>| {
             keys.iter().filter(|key| kind.is_none_or(|kind| key.kind() == kind)).count()
         };
-        let counts =
-            [None, Some(Kind::Resource)].map(|kind| (kind, count(&missing, kind), count(&members, kind)));
+        let counts = [None, Some(Kind::Resource), Some(Kind::Role)]
+            .map(|kind| (kind, count(&missing, kind), count(&members, kind)));
         let is_many = |(kind, gone, all): &(Option<Kind>, usize, usize)| {
             (*all >= MANY && gone * 2 > *all)
-                || (kind.is_some() && *all > 1 && gone == all && self.manifest.resources.is_empty())
+                || (*kind == Some(Kind::Resource)
+                    && *all > 1
+                    && gone == all
+                    && self.manifest.resources.is_empty())
         };
         if let Some((kind, gone, all)) =
             counts.into_iter().find(is_many).filter(|_| !self.options.delete_many)

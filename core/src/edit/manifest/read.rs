@@ -1,6 +1,10 @@
 //! Reads a document without the state: checks its structure, and expands its short forms.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    sync::Arc,
+};
 
 use serde_json::{Map, Value, json};
 
@@ -8,6 +12,7 @@ use super::{
     OfSite, Result, VERSION, duplicate,
     fields::{derived_from, file_name, unknown},
     invalid, join,
+    plan::Names,
     short::split_url,
 };
 use crate::{
@@ -15,12 +20,12 @@ use crate::{
         Form, Kind, PortSpec, STORED, Shape, access::ACCESS_RULES_MAX, record::RecordKind, rules::has_number,
     },
     values::{
-        CollectMap, DnsName, HostName, Slug, cut, duration,
+        CollectMap, DnsName, HostName, Slug, UserId, cut, duration,
         typed::{host_name, short_name},
     },
 };
 
-/// Maximum number of domains, record sets, sites, resources and targets in a manifest.
+/// Maximum number of roles, domains, record sets, sites, resources and targets in a manifest.
 pub const OBJECTS_MAX: usize = 20_000;
 
 /// Most entries of one setting that are copied. Each setting has a lower limit, which the plan checks.
@@ -36,6 +41,10 @@ pub struct Manifest {
     pub sources: Vec<(String, Source)>,
     /// The rules of the organisation. `None`: they stay as they are, because other manifests can contain them.
     pub(super) org_rules: Option<Vec<String>>,
+    /// `None`: the roles stay as they are, also those of this manifest.
+    pub(super) roles: Option<Arc<[RoleEntry]>>,
+    /// The users whose roles are planned, if this is only a part of a document.
+    pub(super) only_people: Option<BTreeSet<UserId>>,
     pub(super) domains: Vec<DomainEntry>,
     pub(super) sites: Vec<NamedEntry>,
     pub(super) resources: Vec<NamedEntry>,
@@ -68,6 +77,27 @@ pub(super) struct NamedEntry {
     pub(super) targets: Vec<Entry>,
 }
 
+impl NamedEntry {
+    pub(super) fn names(&self) -> Names<'_> {
+        let former = self.renamed_from.as_ref().map(Slug::as_str);
+        Names { name: self.name.as_str(), former, path: &self.entry.path }
+    }
+}
+
+pub(super) struct RoleEntry {
+    pub(super) entry: Entry,
+    pub(super) name: String,
+    pub(super) renamed_from: Option<String>,
+    /// Email addresses, in lower case.
+    pub(super) people: BTreeSet<String>,
+}
+
+impl RoleEntry {
+    pub(super) fn names(&self) -> Names<'_> {
+        Names { name: &self.name, former: self.renamed_from.as_deref(), path: &self.entry.path }
+    }
+}
+
 pub(super) struct DomainEntry {
     pub(super) entry: Entry,
     pub(super) name: HostName,
@@ -85,6 +115,8 @@ impl Manifest {
             org,
             sources: Vec::new(),
             org_rules: None,
+            roles: Some(Vec::new().into()),
+            only_people: None,
             domains: Vec::new(),
             sites: Vec::new(),
             resources: Vec::new(),
@@ -104,7 +136,11 @@ impl Manifest {
                 format!("missing or unknown version: write `version: {VERSION}`"),
             ));
         }
-        only(top, "", &["version", "manifest", "org", "org_rules", "domains", "sites", "resources"])?;
+        only(
+            top,
+            "",
+            &["version", "manifest", "org", "org_rules", "roles", "domains", "sites", "resources"],
+        )?;
         let name = required(top, "", "manifest", short_name)?;
         let org = required(top, "", "org", short_name)?;
         check_rules(top, "", "org_rules")?;
@@ -112,10 +148,23 @@ impl Manifest {
         let org_rules =
             org_rules.map(|rules| rules.iter().filter_map(Value::as_str).map(str::to_owned).collect());
         let mut reader = Reader::default();
+        let roles = reader.roles(top)?.map(Arc::from);
         let domains = reader.section(top, "domains", host_name, Reader::domain)?;
         let sites = reader.section(top, "sites", short_name, Reader::site)?;
         let resources = reader.section(top, "resources", short_name, Reader::resource)?;
-        Ok(Self { name, org, sources: reader.sources, org_rules, domains, sites, resources, of_site: None })
+        let sources = reader.sources;
+        Ok(Self {
+            name,
+            org,
+            sources,
+            org_rules,
+            roles,
+            only_people: None,
+            domains,
+            sites,
+            resources,
+            of_site: None,
+        })
     }
 }
 
@@ -209,6 +258,27 @@ impl Reader {
             read(self, name, object(value, &path)?, &path)
         };
         object(top.get(section).unwrap_or(&Value::Null), section)?.iter().map(entry).collect()
+    }
+
+    fn roles(&mut self, top: &Fields) -> Result<Option<Vec<RoleEntry>>> {
+        let Some(roles) = top.get("roles") else { return Ok(None) };
+        let is_fields = |value: &Value| value.is_object() || value.is_null();
+        if !is_fields(roles) || !object(roles, "roles")?.values().all(is_fields) {
+            return Err(invalid("roles", "write each role in the form `hr: {people: [sam@example.com]}`"));
+        }
+        self.section(top, "roles", str::parse::<String>, Self::role).map(Some)
+    }
+
+    fn role(&mut self, name: String, fields: &Fields, path: &str) -> Result<RoleEntry> {
+        let entry = self.entry(Kind::Role, fields, path, &["renamed_from", "people"])?;
+        let mut people = BTreeSet::new();
+        for (path, person) in list(fields, path, "people")? {
+            let email = person.as_str().filter(|email| email.contains('@'));
+            let email = email.ok_or_else(|| invalid(&path, "expected only the email address of a member"))?;
+            people.insert(email.trim().to_lowercase());
+        }
+        let former = fields.get("renamed_from").map(|former| text(former, &join(path, "renamed_from")));
+        Ok(RoleEntry { entry, name, renamed_from: former.transpose()?.map(str::to_owned), people })
     }
 
     fn domain(&mut self, name: HostName, fields: &Fields, path: &str) -> Result<DomainEntry> {
@@ -310,6 +380,12 @@ impl Reader {
                     self.public_ports(shape, value, &path)?
                 }
                 ("privatePorts", _) => in_lower_case(self.value(shape, value, &path)?, &path)?,
+                ("requestHeaders" | "responseHeaders", _) if !is_list_of_headers(value) => {
+                    return Err(invalid(
+                        &path,
+                        "write headers in the form `[{name: X-Frame-Options, value: DENY}]`",
+                    ));
+                }
                 ("healthCheck", Value::String(_)) => json!({ "path": value }),
                 _ => self.value(shape, value, &path)?,
             };
@@ -421,6 +497,10 @@ impl Reader {
         self.sources.push((path.to_owned(), source));
         Some("")
     }
+}
+
+fn is_list_of_headers(value: &Value) -> bool {
+    value.as_array().is_some_and(|headers| headers.iter().all(|header| header.get("name").is_some()))
 }
 
 /// Converts the keys of a map of ports, such as `7000/TCP`.

@@ -66,6 +66,8 @@ pub(super) struct Resolver<'a> {
     pub(super) services: &'a dyn Services,
     /// IDs by kind and name. Users are not included.
     pub(super) ids: BTreeMap<(Kind, String), u64>,
+    /// The warnings about the users that lists name, and that don't exist. `None`: these are errors.
+    pub(super) skipped: Option<RefCell<Vec<String>>>,
     /// The secrets, roles and users that don't exist, each with its name and its error. The plan continues without them, so
     /// that one attempt finds all.
     pub(super) missing: RefCell<Vec<(String, ManifestError)>>,
@@ -136,6 +138,9 @@ impl Resolver<'_> {
             (Form::Reference(kind), Value::String(name)) => *value = self.id(*kind, name, place)?.into(),
             (Form::Secret, _) => *value = self.secret(value, old, place)?,
             (Form::List(shape), Value::Array(items)) => {
+                if shape.form == Form::Reference(Kind::User) {
+                    self.skip_unknown_users(items, place);
+                }
                 for (position, item) in items.iter_mut().enumerate() {
                     let path = &format!("{}[{position}]", place.path);
                     self.value(shape, item, &old[position], Place { path, ..place })?;
@@ -164,7 +169,21 @@ impl Resolver<'_> {
         Ok(())
     }
 
-    fn id(&self, kind: Kind, name: &str, place: Place<'_>) -> Result<u64> {
+    /// A shorter list admits fewer people, even if it becomes empty. So a person who has left does not block the other changes.
+    fn skip_unknown_users(&self, names: &mut Vec<Value>, place: Place<'_>) {
+        let Some(skipped) = &self.skipped else { return };
+        let is_unknown = |name: &str| self.find(Kind::User, name, place).is_none();
+        for name in names.extract_if(.., |name| name.as_str().is_some_and(is_unknown)) {
+            skipped.borrow_mut().push(format!(
+                "{}: org {} has no user {:?}, so this person is skipped",
+                place.path,
+                self.org,
+                cut(name.as_str().unwrap_or_default(), 254)
+            ));
+        }
+    }
+
+    fn find(&self, kind: Kind, name: &str, place: Place<'_>) -> Option<u64> {
         let org = self.org;
         let wanted = name.trim().to_lowercase();
         let known = match kind {
@@ -185,12 +204,20 @@ impl Resolver<'_> {
                 .find(|key| key.kind() == kind && matches!(kind, Kind::User | Kind::Node) && is_named(key))?
                 .id()
         };
-        known.or_else(kept).map(Ok).unwrap_or_else(|| {
+        known.or_else(kept)
+    }
+
+    fn id(&self, kind: Kind, name: &str, place: Place<'_>) -> Result<u64> {
+        let org = self.org;
+        self.find(kind, name, place).map(Ok).unwrap_or_else(|| {
             let name = cut(name, 254);
             let reason = match kind {
                 Kind::Node => format!("there is no node {name:?}"),
                 Kind::Site => {
                     format!("org {org} has no site {name:?}, or this manifest deletes it: add it to sites")
+                }
+                Kind::Role if self.skipped.is_some() => {
+                    format!("org {org} has no role {name:?}, or this manifest deletes it: add it to roles")
                 }
                 _ => format!("org {org} has no {0} {name:?}: see `pangolinctl {0} list`", kind.as_str()),
             };
