@@ -1,7 +1,7 @@
 //! Temporary changes: what their reverts close, what they keep, and who can set and change a deadline.
 
 mod commands;
-mod edits;
+pub(crate) mod edits;
 mod fields;
 pub(crate) mod lab;
 mod manifests;

@@ -1,6 +1,7 @@
 //! Tests of the state, the decisions and the plans. `facts` contains their sample data.
 
 mod access;
+mod access_report;
 mod access_settings;
 mod accounts;
 mod alerts;

@@ -10,7 +10,7 @@ use crate::facts::{full::find, slug};
 ///
 /// Conditions for all visitors are sorted before the methods with which one visitor gets in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Grant {
+pub(crate) enum Grant {
     /// The resource `demo` exists. It starts as a public one.
     Demo,
     Enabled(&'static str),
@@ -40,7 +40,7 @@ pub(super) enum Grant {
 
 /// Adds or removes a grant. A new method also protects a public resource.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Edit {
+pub(crate) enum Edit {
     On(Grant),
     Off(Grant),
 }
@@ -112,7 +112,7 @@ impl Grant {
         }
     }
 
-    pub(super) fn is_on(self, lab: &Lab) -> bool {
+    pub(crate) fn is_on(self, lab: &Lab) -> bool {
         let Some(Field { key, path, content }) = self.field(lab) else {
             return (self == Self::Demo && lab.resource("demo").is_some())
                 || (self == Self::Target && target(lab).is_some());
@@ -129,14 +129,14 @@ impl Grant {
     }
 
     /// Returns the edit that changes this grant.
-    pub(super) fn toggle(self, lab: &Lab) -> Edit {
+    pub(crate) fn toggle(self, lab: &Lab) -> Edit {
         if self.is_on(lab) { Edit::Off(self) } else { Edit::On(self) }
     }
 }
 
 impl Edit {
     /// Returns `None` if there is nothing to change.
-    pub(super) fn batch(self, lab: &Lab) -> Option<Batch> {
+    pub(crate) fn batch(self, lab: &Lab) -> Option<Batch> {
         match self {
             Self::On(Grant::Demo) => Some(match lab.resource("demo") {
                 Some(key) => lab.replacement(&key, &lab.public_resource("demo")),
