@@ -1,6 +1,7 @@
 //! Everyday use by visitors, operators and connectors. Each of these cases failed once.
 
 pub(crate) mod access;
+mod access_report;
 pub(crate) mod accounts;
 mod aliases;
 mod attempts;

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A time that no test reaches.
-const HOUR: Duration = Duration::from_secs(3600);
+pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 /// A request that changes settings.
 struct Change {
@@ -42,13 +42,13 @@ impl Change {
 }
 
 /// Moves a deadline, for a test that can't know how long its preparation takes.
-async fn move_deadline(client: &Client, deadline: &DeadlineInfo, after: &str) -> DeadlineInfo {
+pub(crate) async fn move_deadline(client: &Client, deadline: &DeadlineInfo, after: &str) -> DeadlineInfo {
     let path = format!("/deadline/{}", deadline.deadline_id);
     client.post(&path, &json!({ "revertAfter": after })).await.expect("another deadline")
 }
 
 /// Waits until the leader has reverted a change, which must have no conflicts.
-async fn wait_for_revert(client: &Client, deadline: &DeadlineInfo) {
+pub(crate) async fn wait_for_revert(client: &Client, deadline: &DeadlineInfo) {
     let reverted = wait_for("the revert", || async {
         let list: DeadlineList = client.get("/deadlines?ended=true").await.ok()?;
         let mut all = list.deadlines.into_iter();
@@ -59,7 +59,7 @@ async fn wait_for_revert(client: &Client, deadline: &DeadlineInfo) {
 }
 
 /// Creates a protected resource of the organisation `demo`, and returns its path in the API.
-async fn create_resource(client: &Client, host: &str) -> String {
+pub(crate) async fn create_resource(client: &Client, host: &str) -> String {
     let resource: Value = client
         .put("/org/demo/resource", &json!({ "access": "public", "fullDomain": host }))
         .await
